@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The tests in this file are steps of test/bench/against, which counts the instructions of Apply. It runs TestRecordTape
@@ -49,9 +50,9 @@ func TestRecordTape(t *testing.T) {
 	out := tape{Setup: encodeEntries(t, log.setup), Counted: encodeEntries(t, log.batchCounted()), Times: log.times}
 	checkTape(t, out)
 	f, err := os.Create(*tapeFile)
-	must(t, err)
-	must(t, gob.NewEncoder(f).Encode(out))
-	must(t, f.Close())
+	rig.Must(t, err)
+	rig.Must(t, gob.NewEncoder(f).Encode(out))
+	rig.Must(t, f.Close())
 }
 
 // batchCounted joins the counted entries. A Write names the position of its session's last change, so it gets the new one.
@@ -82,7 +83,7 @@ func checkTape(t *testing.T, recorded tape) {
 	s := store.New()
 	for i, data := range slices.Concat(recorded.Setup, recorded.Counted) {
 		e, err := fsm.DecodeEntry(data)
-		must(t, err)
+		rig.Must(t, err)
 		results, _ := s.Apply(s.Index()+1, e)
 		for place, res := range results {
 			if i >= len(recorded.Setup) && res.GetCode() != wire.Code_OK {
@@ -98,12 +99,12 @@ func TestReplayTape(t *testing.T) {
 		t.Skip("make bench-against runs it")
 	}
 	f, err := os.Open(*tapeFile)
-	must(t, err)
+	rig.Must(t, err)
 	defer f.Close()
 	var recorded tape
-	must(t, gob.NewDecoder(f).Decode(&recorded))
+	rig.Must(t, gob.NewDecoder(f).Decode(&recorded))
 	dir, err := database.OpenDir(database.Config{Path: "state", FS: vfs.NewMem()})
-	must(t, err)
+	rig.Must(t, err)
 	// The database stays open, because closing would add to the instructions.
 	replica := openReplica(t, dir, nil)
 	replica.apply(t, recorded.Setup)

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/backend"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -93,19 +94,19 @@ func (s *scene) nextID() string {
 
 func (s *scene) addSession(attached bool) {
 	id, secret, err := s.Backend().OpenSession(s.t.Context(), server.SessionOptions{ID: s.nextID(), TTL: 24 * time.Hour})
-	must(s.t, err)
+	rig.Must(s.t, err)
 	_, err = s.Backend().Call(s.t.Context(), id, "set", []byte(workValue))
-	must(s.t, err)
+	rig.Must(s.t, err)
 	if attached {
 		session, err := s.client.Resume(s.t.Context(), id, secret)
-		must(s.t, err)
+		rig.Must(s.t, err)
 		s.attached = append(s.attached, session)
 	}
 }
 
 func (s *scene) forEachClient(call func(*baton.Session) error) int {
 	for _, session := range s.attached {
-		must(s.t, call(session))
+		rig.Must(s.t, call(session))
 	}
 	return len(s.attached)
 }
@@ -137,7 +138,7 @@ func (s *scene) callWithKeys() int {
 		_, err := s.Backend().Caller().CallAs(s.t.Context(), backend.Request{
 			Session: id, Method: "set", Payload: []byte(workValue), Key: rand.Text(), Caller: &wire.ExternalCaller{Credential: "shop", Backend: true},
 		})
-		must(s.t, err)
+		rig.Must(s.t, err)
 	}
 	return len(s.ids)
 }
@@ -145,7 +146,7 @@ func (s *scene) callWithKeys() int {
 func (s *scene) open() int {
 	for range workSessions {
 		_, err := s.client.Open(s.t.Context(), baton.OpenOptions{ID: s.nextID(), TTL: time.Hour})
-		must(s.t, err)
+		rig.Must(s.t, err)
 	}
 	return workSessions
 }
@@ -167,7 +168,7 @@ func (s *scene) sleep() {
 func (s *scene) wake() int {
 	for _, id := range s.ids {
 		_, err := s.Backend().Query(s.t.Context(), id, kv.MethodEcho, nil)
-		must(s.t, err)
+		rig.Must(s.t, err)
 	}
 	return len(s.ids)
 }
@@ -191,11 +192,4 @@ func (s *scene) move() int {
 		s.Move(id)
 	}
 	return len(s.ids)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

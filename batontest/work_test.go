@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/table"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // work is what a replica spends on one operation. These are counts, so they are the same on any machine.
@@ -74,14 +75,14 @@ type recording struct {
 // replay applies the entries to a replica with a database, as a follower does.
 func (r recording) replay(t *testing.T) work {
 	dir, err := database.OpenDir(database.Config{Path: "state", FS: vfs.NewMem()})
-	must(t, err)
+	rig.Must(t, err)
 	defer dir.Close()
 	replica := openReplica(t, dir, nil)
 	defer func() { replica.db.Close() }()
 	replica.apply(t, encodeEntries(t, r.setup))
 	if r.cold {
 		checkpoint, err := replica.db.Checkpoint().Wait()
-		must(t, err)
+		rig.Must(t, err)
 		replica.db.Close()
 		replica = openReplica(t, dir, checkpoint)
 	}
@@ -105,7 +106,7 @@ func (r recording) replay(t *testing.T) work {
 func encodeEntries(t *testing.T, entries []*wire.Entry) (encoded [][]byte) {
 	for _, e := range entries {
 		data, err := fsm.EncodeEntry(e)
-		must(t, err)
+		rig.Must(t, err)
 		encoded = append(encoded, data)
 	}
 	return encoded
@@ -119,10 +120,10 @@ type replica struct {
 
 func openReplica(t *testing.T, dir *database.Dir, from *database.Checkpoint) *replica {
 	db, err := dir.Open(from)
-	must(t, err)
+	rig.Must(t, err)
 	r := &replica{db: db, rows: &countingEngine{Engine: db}}
 	r.store, err = store.Open(r.rows)
-	must(t, err)
+	rig.Must(t, err)
 	return r
 }
 

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestOpenTokenWithoutQuorum: a command goes on without a token only if no node answers. Otherwise it
@@ -23,7 +25,7 @@ func TestOpenTokenWithoutQuorum(t *testing.T) {
 	}
 	defer cmd.Wait()
 	defer cmd.Process.Kill()
-	eventually(t, "the node reports that it has no quorum", func() bool {
+	rig.Eventually(t, "the node reports that it has no quorum", func() bool {
 		_, err := u.createOpenToken(t.Context(), "cart")
 		return exitCode(err) == exitNoCluster
 	})

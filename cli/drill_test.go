@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // A drill on a live cluster: refused unless it is meant and the cluster can bear
@@ -25,7 +26,7 @@ func TestDrillKill(t *testing.T) {
 	run(exitUsage, "drill", "kill", "n2", "--yes", "--sessions", "0")
 	var before admin.Status
 	var r result
-	eventually(t, "the cluster is healthy when it comes to the kill", func() bool {
+	rig.Eventually(t, "the cluster is healthy when it comes to the kill", func() bool {
 		err := f.WaitHealthy(t.Context(), 20*time.Second)
 		if err == nil {
 			before, err = f.Status(t.Context())

@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // count is what the callers of one session have received.
@@ -30,7 +30,7 @@ func TestPausedWorker(t *testing.T) {
 	f := testCluster(t)
 	for _, who := range []string{"follower", "leader"} {
 		var n *localcluster.Node
-		eventually(t, "a "+who, func() bool {
+		rig.Eventually(t, "a "+who, func() bool {
 			st, err := f.Status(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -42,16 +42,6 @@ func TestPausedWorker(t *testing.T) {
 			return n != nil
 		})
 		pauseOwner(t, f, n)
-	}
-}
-
-// eventually waits for ok; the limit only ends a test that hangs.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for limit := time.Now().Add(restartTime); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(limit) {
-			t.Fatalf("never: %s", what)
-		}
 	}
 }
 
@@ -76,14 +66,14 @@ func pauseOwner(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) {
 		callers.Go(func() { told.call(t, ctx, s) })
 		callers.Go(func() { told.read(t, ctx, s) })
 	}
-	eventually(t, "calls are under way", func() bool { return told.acked.Load() > 20 })
+	rig.Eventually(t, "calls are under way", func() bool { return told.acked.Load() > 20 })
 	was := told.epoch.Load()
 
 	if err := n.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	f.SetUnreachable(n.Name, true)
-	eventually(t, "another node serves the session", func() bool { return told.epoch.Load() > was && s.Owner().Name != n.Name })
+	rig.Eventually(t, "another node serves the session", func() bool { return told.epoch.Load() > was && s.Owner().Name != n.Name })
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +82,7 @@ func pauseOwner(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) {
 		return s.Reachable && s.State == "active" && s.Incarnation > before
 	})
 	more := told.acked.Load() + 20
-	eventually(t, "calls go on", func() bool { return told.acked.Load() > more })
+	rig.Eventually(t, "calls go on", func() bool { return told.acked.Load() > more })
 	stop()
 	callers.Wait()
 	v, err := s.Get(t.Context(), "n", baton.Confirmed)
@@ -106,7 +96,7 @@ func pauseOwner(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) {
 		t.Errorf("the node has ended: %s", n.Process.Tail(5))
 	}
 	var r result
-	eventually(t, "it can ask the others", func() bool { // it has just woken
+	rig.Eventually(t, "it can ask the others", func() bool { // it has just woken
 		r = runBaton(map[string]string{"BATON_ADDR": n.Mgmt, "BATON_PKI": f.PKI}, "", "verify")
 		return r.code != exitNoCluster
 	})

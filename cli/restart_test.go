@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // restartTime bounds one step of these tests; it only ends one that hangs.
@@ -166,7 +167,7 @@ func TestHangupReloads(t *testing.T) {
 	if err := n.Process.Signal(syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a log line or an exit", func() bool { return n.Process.Ended() || strings.Contains(n.Process.Tail(20), "were reloaded") })
+	rig.Eventually(t, "a log line or an exit", func() bool { return n.Process.Ended() || strings.Contains(n.Process.Tail(20), "were reloaded") })
 	if n.Process.Ended() {
 		t.Errorf("the node has ended: %s", n.ExitReason())
 	}

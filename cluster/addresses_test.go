@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestAllAddressesChange stops all servers and starts them elsewhere, as containers are.
@@ -47,7 +48,7 @@ func TestAllAddressesChange(t *testing.T) {
 			}
 			waitReady(t, nodes...)
 			sameState(t, nodes)
-			eventually(t, "each is on record where it is", func() bool {
+			rig.Eventually(t, "each is on record where it is", func() bool {
 				right := 0
 				for _, s := range nodes[0].c.Servers() {
 					for _, n := range nodes {

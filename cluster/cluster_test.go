@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestThreeNodesFormOneCluster(t *testing.T) {
@@ -198,7 +199,7 @@ func (l *load) count(n *testNode, id string, epoch uint64) {
 
 func (l *load) reach(n int64) {
 	l.t.Helper()
-	eventually(l.t, fmt.Sprintf("%d writes", n), func() bool { return l.settled.Load() >= n || l.t.Failed() })
+	rig.Eventually(l.t, fmt.Sprintf("%d writes", n), func() bool { return l.settled.Load() >= n || l.t.Failed() })
 }
 
 func (l *load) stopAndCheck() {
@@ -290,7 +291,7 @@ func TestWipedNodeJoins(t *testing.T) {
 	if !bytes.Equal(wiped.c.record.ClusterID(), cluster) {
 		t.Errorf("the wiped node is in cluster %x, want %x", wiped.c.record.ClusterID(), cluster)
 	}
-	eventually(t, "it votes in its former place", func() bool {
+	rig.Eventually(t, "it votes in its former place", func() bool {
 		servers := wiped.c.Servers()
 		return len(servers) == 3 && !slices.ContainsFunc(servers, func(s Server) bool { return s.ID == was || !s.Voter })
 	})
@@ -311,7 +312,7 @@ func TestWipedNodeWaitsWithoutQuorum(t *testing.T) {
 		t.Fatal(err)
 	}
 	nodes[0].mustOpen(3, addrs...)
-	eventually(t, "it has looked around", func() bool { return nodes[0].c.settled.lastError() != nil })
+	rig.Eventually(t, "it has looked around", func() bool { return nodes[0].c.settled.lastError() != nil })
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	err := nodes[0].c.WaitReady(ctx)
@@ -348,7 +349,7 @@ func TestNameInUse(t *testing.T) {
 	second := newTestNode(t, "n1")
 	t.Cleanup(second.close)
 	second.mustOpen(0, nodes[0].addr)
-	eventually(t, "a refusal", func() bool { return wire.CodeOf(second.c.settled.lastError()) == wire.Code_NAME_IN_USE })
+	rig.Eventually(t, "a refusal", func() bool { return wire.CodeOf(second.c.settled.lastError()) == wire.Code_NAME_IN_USE })
 	if len(nodes[0].c.Servers()) != 1 {
 		t.Errorf("%v", nodes[0].c.Servers())
 	}
@@ -378,7 +379,7 @@ func TestDeadNameIsReplaced(t *testing.T) {
 	t.Cleanup(heir.close)
 	heir.mustOpen(0, others[1].addr)
 	waitReady(t, heir)
-	eventually(t, "it votes in the victim's place", func() bool {
+	rig.Eventually(t, "it votes in the victim's place", func() bool {
 		got := heir.c.Servers()
 		return len(got) == 3 && !slices.ContainsFunc(got, func(s Server) bool { return s.ID == victim.id.ID || !s.Voter })
 	})
@@ -420,8 +421,8 @@ func TestWhileLeaderAndTransfer(t *testing.T) {
 	if err := leader.c.TransferLeadership(testCtx(t)); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "another leads", func() bool { l, _ := leaderOf(t, nodes); return l != leader })
-	eventually(t, "one of them runs it", func() bool { return leading.Load() == 1 })
+	rig.Eventually(t, "another leads", func() bool { l, _ := leaderOf(t, nodes); return l != leader })
+	rig.Eventually(t, "one of them runs it", func() bool { return leading.Load() == 1 })
 	before := leader.c.LogTimeUS()
 	if res, err := leader.c.ProposeWait(testCtx(t), tick()); err != nil || res[0].GetCode() != wire.Code_OK {
 		t.Errorf("%v %v", res, err)
@@ -505,7 +506,7 @@ func TestLostLogIsRefused(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 1, nil)
 	n := nodes[0]
-	eventually(t, "it is a member", func() bool { return n.c.record.IsMember() })
+	rig.Eventually(t, "it is a member", func() bool { return n.c.record.IsMember() })
 	n.close()
 	if err := os.RemoveAll(filepath.Join(n.dir, "wal")); err != nil {
 		t.Fatal(err)
@@ -535,14 +536,14 @@ func TestFollowersLearnOfWhatTheyAwait(t *testing.T) {
 	t.Cleanup(func() { closeAll(nodes) })
 	leader, others := leaderOf(t, nodes)
 	for _, n := range others {
-		eventually(t, "the follower is ready", func() bool {
+		rig.Eventually(t, "the follower is ready", func() bool {
 			_, err := leader.c.ProposeWait(testCtx(t), tick())
 			return err == nil && len(n.c.record.ClusterID()) > 0
 		})
 	}
 	register(t, leader, "worker")
 	for _, n := range others {
-		eventually(t, "the follower has the worker", func() bool {
+		rig.Eventually(t, "the follower has the worker", func() bool {
 			found := false
 			n.c.FSM().View(func(s *store.Reader) { found = s.Worker("worker") != nil })
 			return found
@@ -559,7 +560,7 @@ func TestFollowersLearnOfWhatTheyAwait(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, n := range others {
-		eventually(t, "the follower counts two voters", func() bool { return len(n.c.group.VoterConfigs().Applied.Voters) == 2 })
+		rig.Eventually(t, "the follower counts two voters", func() bool { return len(n.c.group.VoterConfigs().Applied.Voters) == 2 })
 	}
 }
 

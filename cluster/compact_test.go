@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The bytes of log after which a snapshot is due at the latest, and if the log is quiet.
@@ -34,7 +35,7 @@ func TestLogIsCompacted(t *testing.T) {
 	if b := n.c.FSM().Backlog(); written < quietBytes/2 || b.Bytes > uint64(written)-quietBytes/2 {
 		t.Errorf("a snapshot after %d bytes leaves %+v", written, b)
 	}
-	must(t, n.c.Stop())
+	rig.Must(t, n.c.Stop())
 	before, index, _ := n.c.FSM().HashAt(0)
 	size := n.c.FSM().Backlog().Snapshot
 	n.close()
@@ -72,12 +73,12 @@ func TestBacklogCountsWork(t *testing.T) {
 	t.Cleanup(func() { closeAll([]*testNode{n}) })
 	waitReady(t, n)
 	for range 20 {
-		must(t, n.c.Barrier(testCtx(t)))
+		rig.Must(t, n.c.Barrier(testCtx(t)))
 	}
 	if b := n.c.FSM().Backlog(); b.Work == 0 && b.Snapshot == 0 {
 		t.Fatalf("no work is counted: %+v", b)
 	}
-	eventually(t, "a snapshot", func() bool { return n.c.FSM().Backlog().Snapshot > 0 })
+	rig.Eventually(t, "a snapshot", func() bool { return n.c.FSM().Backlog().Snapshot > 0 })
 }
 
 // slowApplyDisk gives the database a tickingClock.
@@ -113,7 +114,7 @@ func TestCloseDuringSnapshot(t *testing.T) {
 	for seq, written := uint64(1), 0; written < snapshotBytes+snapshotBytes/8; seq++ {
 		written += w.writeMuch(t, leader, epoch, seq)
 	}
-	eventually(t, "a snapshot that hangs", func() bool { return disks[leader].hangs("snapshot") })
+	rig.Eventually(t, "a snapshot that hangs", func() bool { return disks[leader].hangs("snapshot") })
 	closed := make(chan error, 1)
 	go func() { closed <- leader.c.Close() }()
 	leaderOf(t, others)
@@ -143,16 +144,16 @@ func TestLogStaysForServersThatAreBehind(t *testing.T) {
 	awaitLooks(t, []*testNode{leader}) // the leader looks at its log as often
 	first := func() uint64 {
 		i, err := leader.c.log.FirstIndex()
-		must(t, err)
+		rig.Must(t, err)
 		return i
 	}
 	if has := late.c.group.LastIndex(); first() > has {
 		t.Errorf("the log begins at %d, and a server has the entries up to %d", first(), has)
 	}
 	late.c.group.Transport().SetIsolated(false)
-	eventually(t, "a shorter log", func() bool {
-		must(t, leader.c.Barrier(testCtx(t)))
-		must(t, leader.c.TakeSnapshot())
+	rig.Eventually(t, "a shorter log", func() bool {
+		rig.Must(t, leader.c.Barrier(testCtx(t)))
+		rig.Must(t, leader.c.TakeSnapshot())
 		return first() > 1
 	})
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // offsetClock is the operating system's clock with another zero.
@@ -141,7 +142,7 @@ func TestCloseEndsWhenAHungDiskResponds(t *testing.T) {
 	if _, err := leader.c.ProposeWait(testCtx(t), tick()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "a write that hangs", func() bool { return disks[ill].held.Load() > 0 })
+	rig.Eventually(t, "a write that hangs", func() bool { return disks[ill].held.Load() > 0 })
 	transfer := ill.c.group.Raft().LeadershipTransfer()
 	ill.c.group.GoUnlessClosing(func() { _ = transfer.Error() })
 	if err := ill.c.Close(); wire.CodeOf(err) != wire.Code_INTERNAL {
@@ -151,7 +152,7 @@ func TestCloseEndsWhenAHungDiskResponds(t *testing.T) {
 	_ = ill.lock.Close()
 	ill.c = nil
 	release()
-	eventually(t, "a closed log", disks[ill].closed.Load)
+	rig.Eventually(t, "a closed log", disks[ill].closed.Load)
 }
 
 func TestFailedAppendFailsTheNode(t *testing.T) {
@@ -304,15 +305,15 @@ func TestNewerSnapshot(t *testing.T) {
 	data, err := fsm.EncodeEntry(&wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
 		ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel + 1,
 	}}}}})
-	must(t, err)
+	rig.Must(t, err)
 	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
-	must(t, err)
+	rig.Must(t, err)
 	_, err = openDatabase(later, nil, n.dir, database.Config{}, snaps, nil)
-	must(t, err)
+	rig.Must(t, err)
 	defer later.Close()
 	later.Apply(&raft.Log{Index: 1000, Data: data})
-	must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, later))
-	must(t, closer.Close())
+	rig.Must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, later))
+	rig.Must(t, closer.Close())
 	if err := n.open(1); wire.CodeOf(err) != wire.Code_WRONG_VERSION || strings.Contains(err.Error(), "remove this node's") {
 		t.Errorf("%v", err)
 	}

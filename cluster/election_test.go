@@ -3,6 +3,8 @@ package cluster
 import (
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestElectionWhenTheLeaderEnds: the voters elect though raft would wait for an hour.
@@ -18,7 +20,7 @@ func TestElectionWhenTheLeaderEnds(t *testing.T) {
 		}
 	}
 	ended := leader.id.ID
-	eventually(t, "all follow the leader", func() bool {
+	rig.Eventually(t, "all follow the leader", func() bool {
 		a, _ := others[0].c.Leader()
 		b, _ := others[1].c.Leader()
 		return leader.c.IsLeader() && a == ended && b == ended

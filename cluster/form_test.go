@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func emptyNode(i, expect int) *wire.FindResp {
@@ -73,7 +74,7 @@ func TestBootstrapVote(t *testing.T) {
 	ask := func(who *testNode, servers ...string) *wire.PledgeResp {
 		t.Helper()
 		var resp *wire.PledgeResp
-		eventually(t, "an answer", func() bool {
+		rig.Eventually(t, "an answer", func() bool {
 			var err error
 			resp, err = c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: who.id.ID, Servers: servers})
 			return err == nil
@@ -121,7 +122,7 @@ func TestFirstNodeFormsItsClusterItself(t *testing.T) {
 	const other = "0000000000000001"
 	for _, join := range [][]string{nil, {"h:2"}} {
 		record, err := datadir.OpenRecord(t.TempDir())
-		must(t, err)
+		rig.Must(t, err)
 		c := &Cluster{cfg: Config{ID: "0000000000000002", Advertise: "h:1", Expect: 1, Join: join}, record: record}
 		c.group = group.New(group.Config{}, machine{})
 		resp, err := c.serveBootstrapVote(t.Context(), &wire.PledgeReq{Node: other, Servers: []string{other, c.cfg.ID}})
@@ -146,7 +147,7 @@ func TestNodesThatComeOneByOne(t *testing.T) {
 	t.Cleanup(func() { closeAll(nodes) })
 	for _, n := range nodes {
 		n.mustOpen(3, addrs...)
-		eventually(t, "it has looked around", func() bool { return n.c.settled.lastError() != nil || n.c.inConfiguration() })
+		rig.Eventually(t, "it has looked around", func() bool { return n.c.settled.lastError() != nil || n.c.inConfiguration() })
 		// One restart before the cluster is there must not matter.
 		n.close()
 		n.mustOpen(3, addrs...)

@@ -25,6 +25,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // testTime bounds a whole test: it only ends one that hangs.
@@ -251,17 +252,6 @@ func testCtx(t testing.TB) context.Context {
 	return ctx
 }
 
-// eventually polls until fn holds. It asserts no time; it only gives up.
-func eventually(t testing.TB, what string, fn func() bool) {
-	t.Helper()
-	ctx := testCtx(t)
-	for !fn() {
-		if env.Sleep(ctx, env.OSClock{}, 5*time.Millisecond) != nil {
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 // newCluster starts n nodes that form one cluster.
 func newCluster(t testing.TB, n int, edit func(*Config)) []*testNode {
 	t.Helper()
@@ -301,7 +291,7 @@ func waitReady(t testing.TB, nodes ...*testNode) {
 // leaderOf returns the leader, once there is one, and the others.
 func leaderOf(t testing.TB, nodes []*testNode) (leader *testNode, others []*testNode) {
 	t.Helper()
-	eventually(t, "one leader", func() bool {
+	rig.Eventually(t, "one leader", func() bool {
 		leader, others = nil, nil
 		for _, n := range nodes {
 			if n.c != nil && n.c.IsLeader() {
@@ -436,18 +426,11 @@ func configurationWith(t testing.TB, l *raftlog.Log, index uint64, id string) []
 	return nil
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // holdChange keeps a change of the servers in progress at the leader until release is called.
 func holdChange(t testing.TB, leader *testNode) (release func()) {
 	t.Helper()
 	held, end, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
-	eventually(t, "a change of the servers begins", func() bool {
+	rig.Eventually(t, "a change of the servers begins", func() bool {
 		go func() {
 			ended <- leader.c.group.Voters().WithChangeLock(func() error {
 				close(held)

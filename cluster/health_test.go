@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // sickDisk is a disk of which each part can hang or fail on its own.
@@ -149,7 +150,7 @@ func sickCluster(t *testing.T, edit func(*Config)) (nodes []*testNode, disks map
 	disks = map[*testNode]*sickDisk{}
 	for _, n := range nodes {
 		disks[n] = made[n.name]
-		eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
+		rig.Eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
 	}
 	return nodes, disks
 }
@@ -200,7 +201,7 @@ func TestDiskOfOneServer(t *testing.T) {
 						}
 					}
 					for _, n := range others {
-						eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
+						rig.Eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
 					}
 					release()
 				})
@@ -221,7 +222,7 @@ func TestSilentWhileItsDiskHangs(t *testing.T) {
 	t.Cleanup(release)
 	disks[ill].catch("log", illness{hang: gate})
 	ill.c.Propose([]*wire.Command{tick()}, func([]*wire.Result, error) {})
-	eventually(t, "it says that its disk hangs", func() bool { return hasFault(ill, group.FaultStalled) })
+	rig.Eventually(t, "it says that its disk hangs", func() bool { return hasFault(ill, group.FaultStalled) })
 	res, err := others[0].c.ProposeWait(testCtx(t), tick())
 	if err != nil || res[0].GetCode() != wire.Code_OK {
 		t.Fatalf("the others: %v %v", res, err)
@@ -229,7 +230,7 @@ func TestSilentWhileItsDiskHangs(t *testing.T) {
 	leaderOf(t, others)
 	disks[ill].catch("log", illness{})
 	release()
-	eventually(t, "it is well again", func() bool { return len(ill.c.Faults()) == 0 })
+	rig.Eventually(t, "it is well again", func() bool { return len(ill.c.Faults()) == 0 })
 	sameState(t, nodes)
 }
 
@@ -245,12 +246,12 @@ func TestCutOffNodeIsNotWell(t *testing.T) {
 				lost, others = others[0], []*testNode{lost, others[1]}
 			}
 			lost.c.group.Transport().SetIsolated(true)
-			eventually(t, "it has no leader", func() bool { return hasFault(lost, group.FaultLeader) })
+			rig.Eventually(t, "it has no leader", func() bool { return hasFault(lost, group.FaultLeader) })
 			for _, n := range others {
-				eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
+				rig.Eventually(t, n.name+" is well", func() bool { return len(n.c.Faults()) == 0 })
 			}
 			lost.c.group.Transport().SetIsolated(false)
-			eventually(t, "it is well again", func() bool { return len(lost.c.Faults()) == 0 })
+			rig.Eventually(t, "it is well again", func() bool { return len(lost.c.Faults()) == 0 })
 		})
 	}
 }

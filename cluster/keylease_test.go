@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // A new leader answers nothing while a former one may still answer reads of keys from
@@ -25,7 +26,7 @@ func TestNewLeaderAwaitsKeyLease(t *testing.T) {
 	for range 3 {
 		var old *testNode
 		var former *group.Term
-		eventually(t, "a leader answers from memory", func() bool {
+		rig.Eventually(t, "a leader answers from memory", func() bool {
 			old, _ = leaderOf(t, nodes)
 			old.queryKeys(get)
 			former = old.c.group.LeaderTerm()
@@ -34,7 +35,7 @@ func TestNewLeaderAwaitsKeyLease(t *testing.T) {
 		if err := old.c.TransferLeadership(testCtx(t)); err != nil {
 			t.Log(err) // on a busy machine the leader may have changed already
 		}
-		eventually(t, "another node leads", func() bool {
+		rig.Eventually(t, "another node leads", func() bool {
 			for _, n := range nodes {
 				if r := n.c.group.LeaderTerm(); r != nil && r != former {
 					if left := former.LeaseEnd() - env.BootTime(old.c.cfg.Clock); left > 0 {
@@ -74,7 +75,7 @@ func TestKeysEndInTime(t *testing.T) {
 	for i, n := range nodes {
 		write(uint64(i+1), &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k"), Args: [][]byte{[]byte("v")}, TtlUs: 1000})
 		get := keyOp(wire.KeyOpKind_KEY_OP_KIND_GET)
-		eventually(t, "the TTL ends for clients of "+n.name, func() bool {
+		rig.Eventually(t, "the TTL ends for clients of "+n.name, func() bool {
 			a := n.readKeys(get)
 			if a == nil {
 				a = n.queryKeys(get)

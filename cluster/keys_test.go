@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // writeKey writes to the keyspace as the first write of a gateway.
@@ -30,7 +31,7 @@ func TestAnswersShareAFrame(t *testing.T) {
 	get := []*wire.KeyOp{{Kind: wire.KeyOpKind_KEY_OP_KIND_GET, Key: []byte("k")}}
 	queries := []*wire.KeyQuery{{Ops: slices.Repeat(get, 8)}, {Ops: slices.Repeat(get, 9)}}
 	var answers []*wire.KeyAnswer
-	eventually(t, "an answer", func() bool {
+	rig.Eventually(t, "an answer", func() bool {
 		answers = n.c.keyspace.AnswerQueriesAsLeader(testCtx(t), queries, "", 0)
 		return len(answers) > 0
 	})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestLevels covers the cases that need only one build. test/upgrade runs two.
@@ -19,7 +20,7 @@ func TestLevels(t *testing.T) {
 	defer joiner.close()
 	req := &wire.JoinReq{Node: joiner.id.ID, Name: joiner.name, Addr: joiner.addr, Level: wire.FeatureLevel - 1}
 	var err error
-	eventually(t, "no other change of the servers", func() bool {
+	rig.Eventually(t, "no other change of the servers", func() bool {
 		_, err = leader.c.serveJoin(ctx, req)
 		return !wire.CodeOf(err).Retryable()
 	})
@@ -29,7 +30,7 @@ func TestLevels(t *testing.T) {
 
 	dead := others[0]
 	dead.close()
-	eventually(t, "no other change of the servers", func() bool {
+	rig.Eventually(t, "no other change of the servers", func() bool {
 		_, _, err = leader.c.Levels.Finalize(ctx)
 		return wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY
 	})
@@ -38,8 +39,8 @@ func TestLevels(t *testing.T) {
 	}
 
 	record, err := datadir.OpenRecord(dead.dir)
-	must(t, err)
-	must(t, record.RaiseLevel(wire.FeatureLevel+1))
+	rig.Must(t, err)
+	rig.Must(t, record.RaiseLevel(wire.FeatureLevel+1))
 	if _, err := datadir.LockDir(dead.dir); wire.CodeOf(err) != wire.Code_WRONG_VERSION {
 		t.Errorf("a directory of a higher level: %v", err)
 	}

@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestSnapshotReplacesLog: each node installs a snapshot when its log is too old, and restarts.
@@ -31,12 +33,12 @@ func TestSnapshotReplacesLog(t *testing.T) {
 		waitReady(t, others...)
 		write(others[0])
 		for _, n := range others {
-			must(t, n.c.TakeSnapshot())
+			rig.Must(t, n.c.TakeSnapshot())
 			// As after a long time: the log no longer has the entries that the
 			// absent node needs.
 			last, err := n.c.log.LastIndex()
-			must(t, err)
-			must(t, n.c.log.DeleteRange(1, last-1))
+			rig.Must(t, err)
+			rig.Must(t, n.c.log.DeleteRange(1, last-1))
 		}
 		for range 2 {
 			away.mustOpen(3, addrs...)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestLogTimeAcrossTransfers: a new leader does not lose the time that it took the followers to
@@ -24,14 +25,14 @@ func TestLogTimeAcrossTransfers(t *testing.T) {
 	for range 2 {
 		clock.ahead.Add(int64(jump))
 		_, err := leader.c.ProposeWait(ctx, tick())
-		must(t, err)
+		rig.Must(t, err)
 		for _, n := range others {
-			eventually(t, "the entry arrives", func() bool { return n.c.group.Raft().LastIndex() == leader.c.group.Raft().LastIndex() })
+			rig.Eventually(t, "the entry arrives", func() bool { return n.c.group.Raft().LastIndex() == leader.c.group.Raft().LastIndex() })
 		}
 		clock.ahead.Add(int64(jump)) // before the followers apply it
 		before := leader.c.LogTimeUS()
-		must(t, leader.c.TransferLeadership(ctx))
-		eventually(t, "the former leader follows", func() bool { return !leader.c.IsLeader() })
+		rig.Must(t, leader.c.TransferLeadership(ctx))
+		rig.Eventually(t, "the former leader follows", func() bool { return !leader.c.IsLeader() })
 		leader, others = leaderOf(t, nodes)
 		if after := leader.c.LogTimeUS(); after+uint64((jump-time.Second).Microseconds()) < before {
 			t.Errorf("log time fell by %d µs", before-after)

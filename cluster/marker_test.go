@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func (w *testWorker) marker() *wire.Command {
@@ -75,7 +76,7 @@ func TestDeposedLeaderConfirmsNothing(t *testing.T) {
 	var old *testNode
 	var others []*testNode
 	var term *group.Term
-	eventually(t, "a leader confirms", func() bool {
+	rig.Eventually(t, "a leader confirms", func() bool {
 		old, others = leaderOf(t, nodes)
 		term = old.c.group.LeaderTerm()
 		return old.c.answerMarker(testCtx(t), term, w.marker().GetReadMarker(), "", 0).GetCode() == wire.Code_OK && term != nil
@@ -125,9 +126,9 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		return data
 	}
 	propose(tick()) // its subscriber holds the state machine
-	eventually(t, "the state machine is held", func() bool { return len(held) == 1 })
+	rig.Eventually(t, "the state machine is held", func() bool { return len(held) == 1 })
 	fence := propose(w.fence(leader))
-	eventually(t, "the fence is committed", func() bool {
+	rig.Eventually(t, "the fence is committed", func() bool {
 		for i := leader.c.group.Raft().CommitIndex(); i > 0; i-- {
 			var e raft.Log
 			if leader.c.log.GetLog(i, &e) == nil && bytes.Equal(e.Data, fence) {

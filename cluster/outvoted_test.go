@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // divert restarts a node whose last command differs from that of the others, and returns the entry's index.
@@ -19,17 +20,17 @@ func (n *testNode) divert(nodes []*testNode) (index uint64) {
 		var tail []*raft.Log
 		for index = last.Index; len(tail) == 0 || tail[0].Type != raft.LogCommand; index-- {
 			tail = slices.Insert(tail, 0, new(raft.Log))
-			must(n.t, log.GetLog(index, tail[0]))
+			rig.Must(n.t, log.GetLog(index, tail[0]))
 		}
 		index = tail[0].Index
 		tail[0] = strayEntry(n.t, index, tail[0].Term)
-		must(n.t, log.DeleteRange(index, last.Index))
-		must(n.t, log.StoreLogs(tail))
+		rig.Must(n.t, log.DeleteRange(index, last.Index))
+		rig.Must(n.t, log.StoreLogs(tail))
 	})
 	n.mustOpen(len(nodes))
 	waitReady(n.t, nodes...)
-	must(n.t, n.c.Barrier(testCtx(n.t)))
-	must(n.t, n.c.WaitApplied(testCtx(n.t), index))
+	rig.Must(n.t, n.c.Barrier(testCtx(n.t)))
+	rig.Must(n.t, n.c.WaitApplied(testCtx(n.t), index))
 	return index
 }
 
@@ -41,8 +42,8 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 	commitEntries(t, nodes, 3)
 	stray := n.divert(nodes)
 	_, err := n.c.ProposeWait(testCtx(t), tick())
-	must(t, err)
-	eventually(t, "a repair", func() bool {
+	rig.Must(t, err)
+	rig.Eventually(t, "a repair", func() bool {
 		n.c.Scrub.wakeUp()
 		return n.c.Scrub.Status().Repairs > 0
 	})
@@ -57,12 +58,12 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 	n.close()
 	n.mustOpen(3) // a start deletes the databases of earlier processes
 	lock, err := datadir.LockDir(aside[0])
-	must(t, err)
+	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)
-	must(t, err)
+	rig.Must(t, err)
 	former, err := off.Read()
-	must(t, err)
+	rig.Must(t, err)
 	defer former.Close()
 	if former.Damage != nil || former.State.Worker("stray") == nil {
 		t.Errorf("recover does not find the former state; damage: %v", former.Damage)
@@ -72,18 +73,18 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 func TestOutvotedDatabasesAreBounded(t *testing.T) {
 	t.Parallel()
 	n := newCluster(t, 1, nil)[0]
-	must(t, n.c.TakeSnapshot())
+	rig.Must(t, n.c.TakeSnapshot())
 	var made []string
 	for range 4 {
 		aside, err := setAsideOutvoted(n.c.fsm, n.dir, n.c.cfg.Clock.Wall())
-		must(t, err)
+		rig.Must(t, err)
 		made = append(made, aside)
 	}
 	if kept := datadir.SetAsideDirs(n.dir); !slices.Equal(kept, []string{made[0], made[3]}) {
 		t.Errorf("of %v, it has kept %v", made, kept)
 	}
 	_, err := datadir.MakeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
-	must(t, err)
+	rig.Must(t, err)
 	if kept := datadir.SetAsideDirs(n.dir); len(kept) != 3 {
 		t.Errorf("after other damage it has kept %v", kept)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // countingDisk counts the appends whose sync was left for later.
@@ -52,7 +53,7 @@ func TestLeaderSyncsWhileItSends(t *testing.T) {
 		before := unsynced()
 		for range 10 {
 			_, err := nodes[0].c.ProposeWait(testCtx(t), tick())
-			must(t, err)
+			rig.Must(t, err)
 		}
 		early := unsynced() - before
 		if (early >= 10) != (size > 1) {

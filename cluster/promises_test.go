@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // promisesOn is a server's side of leases after a start on the stable store.
@@ -20,7 +21,7 @@ func promisesOn(t *testing.T, stable raft.StableStore, clock env.Clock, hadState
 	t.Helper()
 	c := &Cluster{hadState: hadState, ctx: t.Context(), fsm: fsm.New(nil), log: &raftlog.Log{}}
 	c.group = group.New(group.Config{Clock: clock}, machine{c.fsm})
-	t.Cleanup(func() { must(t, c.Close()) })
+	t.Cleanup(func() { rig.Must(t, c.Close()) })
 	c.cfg.Clock = clock
 	if err := c.openPromises(stable); err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // FuzzWithdrawals: what the stable store holds of withdrawals is read whole, or
@@ -21,7 +22,7 @@ func FuzzWithdrawals(f *testing.F) {
 		c := &Cluster{fsm: fsm.New(nil)}
 		c.cfg.Clock = env.OSClock{}
 		stable := raft.NewInmemStore()
-		must(t, stable.Set(withdrawnKey, data))
+		rig.Must(t, stable.Set(withdrawnKey, data))
 		err := c.openPromises(stable)
 		if (err == nil) != (len(data)%8 == 0) {
 			t.Fatalf("%d bytes: %v", len(data), err)

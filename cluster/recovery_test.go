@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func testKeys([]byte, uint64) ([]byte, error) { return make([]byte, wire.WrappedRootBytes), nil }
@@ -16,16 +17,16 @@ func testKeys([]byte, uint64) ([]byte, error) { return make([]byte, wire.Wrapped
 func TestRestoreOnNewDisk(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	must(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0o700))
+	rig.Must(t, os.Mkdir(filepath.Join(dir, "lost+found"), 0o700))
 	lock, err := datadir.LockDir(dir)
-	must(t, err)
+	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)
-	must(t, err)
+	rig.Must(t, err)
 	draft, err := off.NewDraft()
-	must(t, err)
+	rig.Must(t, err)
 	defer draft.Close()
-	must(t, off.Restore(draft, "n1", "127.0.0.1:7401", store.Recovery{}, testKeys))
+	rig.Must(t, off.Restore(draft, "n1", "127.0.0.1:7401", store.Recovery{}, testKeys))
 	if _, err := off.NewDraft(); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("over another: %v", err)
 	}

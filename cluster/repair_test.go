@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // withoutOwnSnapshots leaves snapshots to the test.
@@ -27,7 +28,7 @@ func commitEntries(t *testing.T, nodes []*testNode, count int) {
 	t.Helper()
 	for range count {
 		_, err := nodes[0].c.ProposeWait(testCtx(t), tick())
-		must(t, err)
+		rig.Must(t, err)
 	}
 	sameState(t, nodes)
 }
@@ -36,13 +37,13 @@ func commitEntries(t *testing.T, nodes []*testNode, count int) {
 func (n *testNode) editLog(edit func(log raft.LogStore, last raft.Log)) {
 	n.t.Helper()
 	log, _, _, closer, err := raftlog.WALDisk{}.Open(n.dir)
-	must(n.t, err)
+	rig.Must(n.t, err)
 	index, err := log.LastIndex()
-	must(n.t, err)
+	rig.Must(n.t, err)
 	var last raft.Log
-	must(n.t, log.GetLog(index, &last))
+	rig.Must(n.t, log.GetLog(index, &last))
 	edit(log, last)
-	must(n.t, closer.Close())
+	rig.Must(n.t, closer.Close())
 }
 
 // strayEntry returns an entry that no leader has committed. It changes the state.
@@ -50,7 +51,7 @@ func strayEntry(t testing.TB, index, term uint64) *raft.Log {
 	data, err := fsm.EncodeEntry(&wire.Entry{TimeUs: 1 << 40, Commands: []*wire.Command{{Kind: &wire.Command_RegisterWorker{
 		RegisterWorker: &wire.RegisterWorker{Id: "stray", Name: "stray", Nonce: []byte("0123456789abcdef")},
 	}}}})
-	must(t, err)
+	rig.Must(t, err)
 	return &raft.Log{Index: index, Term: term, Type: raft.LogCommand, Data: data}
 }
 
@@ -62,7 +63,7 @@ func (n *testNode) damageDatabase() {
 		n.t.Fatalf("%s has no checkpoint", n.name)
 	}
 	for _, path := range paths {
-		must(n.t, os.Truncate(path, 0))
+		rig.Must(n.t, os.Truncate(path, 0))
 	}
 }
 
@@ -73,7 +74,7 @@ func (n *testNode) replaceSnapshotFrom(others ...*testNode) error {
 
 func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) error {
 	record, err := datadir.OpenRecord(n.dir)
-	must(n.t, err)
+	rig.Must(n.t, err)
 	peers := peer.New(peer.Config{
 		Self: datadir.NewNodeID(), Services: peer.NewServices(), TLS: testIdentity(n.t).PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer,
 		ClusterID: record.ClusterID,
@@ -93,7 +94,7 @@ func TestRepairNeedsRoom(t *testing.T) {
 	nodes := newCluster(t, 3, withoutOwnSnapshots)
 	damaged, source := nodes[0], nodes[1]
 	commitEntries(t, nodes, 3)
-	must(t, damaged.c.TakeSnapshot())
+	rig.Must(t, damaged.c.TakeSnapshot())
 	closeAll(nodes[:1])
 	damaged.damageDatabase()
 	commitEntries(t, nodes[1:], 3)
@@ -103,19 +104,19 @@ func TestRepairNeedsRoom(t *testing.T) {
 		t.Errorf("on a full disk the repair returns %v", err)
 	}
 	room.set(wire.DiskOK)
-	must(t, damaged.replaceSnapshotWithin(room, source))
+	rig.Must(t, damaged.replaceSnapshotWithin(room, source))
 }
 
 // readOffline returns the index and the hash of the state that recover finds in dir.
 func readOffline(t *testing.T, dir string) (index, hash uint64) {
 	t.Helper()
 	lock, err := datadir.LockDir(dir)
-	must(t, err)
+	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
 	off, err := OpenOffline(lock, nil)
-	must(t, err)
+	rig.Must(t, err)
 	s, err := off.Read()
-	must(t, err)
+	rig.Must(t, err)
 	defer s.Close()
 	return s.State.Index(), s.State.Hash()
 }
@@ -128,11 +129,11 @@ func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
 	damaged, others := nodes[0], nodes[1:]
 	commitEntries(t, nodes, 3)
 	defer damaged.c.group.KeepLog()() // so that it could feed a new server from its log
-	must(t, damaged.c.TakeSnapshot())
+	rig.Must(t, damaged.c.TakeSnapshot())
 	closeAll(nodes)
 	damaged.editLog(func(log raft.LogStore, last raft.Log) {
 		for i := range uint64(100) {
-			must(t, log.StoreLog(strayEntry(t, last.Index+1+i, last.Term)))
+			rig.Must(t, log.StoreLog(strayEntry(t, last.Index+1+i, last.Term)))
 		}
 	})
 	damaged.damageDatabase()
@@ -141,15 +142,15 @@ func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
 	}
 	waitReady(t, others...)
 	commitEntries(t, others, 10)
-	must(t, damaged.replaceSnapshotFrom(others[0]))
+	rig.Must(t, damaged.replaceSnapshotFrom(others[0]))
 
 	wantHash, wantIndex, _ := others[0].c.FSM().HashAt(others[0].c.group.SnapshotEnd().Index)
 	if index, hash := readOffline(t, damaged.dir); index != wantIndex || hash != wantHash {
 		t.Errorf("recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)
 	}
 	salvaged := filepath.Join(t.TempDir(), "salvaged")
-	must(t, os.CopyFS(salvaged, os.DirFS(damaged.dir)))
-	must(t, os.Remove(filepath.Join(salvaged, raftlog.LogDir, "vote.db")))
+	rig.Must(t, os.CopyFS(salvaged, os.DirFS(damaged.dir)))
+	rig.Must(t, os.Remove(filepath.Join(salvaged, raftlog.LogDir, "vote.db")))
 	if index, hash := readOffline(t, salvaged); index != wantIndex || hash != wantHash {
 		t.Errorf("without the vote, recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)
 	}
@@ -157,7 +158,7 @@ func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
 	damaged.mustOpen(3)
 	waitReady(t, damaged)
 	commitEntries(t, nodes, 1)
-	eventually(t, "the repaired node leads", func() bool {
+	rig.Eventually(t, "the repaired node leads", func() bool {
 		leader, _ := leaderOf(t, nodes)
 		if leader != damaged {
 			_ = leader.c.group.Raft().LeadershipTransferToServer(raft.ServerID(damaged.id.ID), raft.ServerAddress(damaged.id.ID)).Error()
@@ -177,15 +178,15 @@ func TestRepairedNodeKeepsAcknowledgedEntries(t *testing.T) {
 	nodes := newCluster(t, 3, withoutOwnSnapshots)
 	damaged, source := nodes[0], nodes[1]
 	for _, n := range []*testNode{damaged, source} {
-		must(t, n.c.TakeSnapshot())
+		rig.Must(t, n.c.TakeSnapshot())
 		commitEntries(t, nodes, 5)
 	}
 	first, err := damaged.c.log.FirstIndex()
-	must(t, err)
+	rig.Must(t, err)
 	last := damaged.c.group.LastIndex()
 	damaged.kill()
 	damaged.damageDatabase()
-	must(t, damaged.replaceSnapshotFrom(source))
+	rig.Must(t, damaged.replaceSnapshotFrom(source))
 	closeAll(nodes)
 	damaged.mustOpen(3)
 	if now, _ := damaged.c.log.FirstIndex(); now != first || damaged.c.group.LastIndex() < last {
@@ -216,24 +217,24 @@ func TestRepairNeedsNoLeader(t *testing.T) {
 			defer damaged.c.group.KeepLog()()
 			commitEntries(t, nodes, 10)
 			if c.olderSnapshot {
-				must(t, intact.c.TakeSnapshot())
+				rig.Must(t, intact.c.TakeSnapshot())
 			}
 			commitEntries(t, nodes, 8)
-			must(t, damaged.c.TakeSnapshot())
+			rig.Must(t, damaged.c.TakeSnapshot())
 			end := damaged.c.group.SnapshotEnd()
 			sameState(t, nodes)
 			for _, n := range nodes {
 				n.kill()
 			}
 			damaged.editLog(func(log raft.LogStore, _ raft.Log) {
-				must(t, log.DeleteRange(1, end.Index-min(end.Index, c.trailing)))
+				rig.Must(t, log.DeleteRange(1, end.Index-min(end.Index, c.trailing)))
 			})
 			damaged.damageDatabase()
 			if c.strayAtPeer {
 				intact.editLog(func(log raft.LogStore, last raft.Log) {
-					must(t, log.DeleteRange(end.Index-2, last.Index))
+					rig.Must(t, log.DeleteRange(end.Index-2, last.Index))
 					for index := end.Index - 2; index <= end.Index; index++ {
-						must(t, log.StoreLog(strayEntry(t, index, last.Term)))
+						rig.Must(t, log.StoreLog(strayEntry(t, index, last.Term)))
 					}
 				})
 			}
@@ -249,7 +250,7 @@ func TestRepairNeedsNoLeader(t *testing.T) {
 				}
 				return
 			}
-			must(t, err)
+			rig.Must(t, err)
 			damaged.mustOpen(3)
 			if now := damaged.c.group.SnapshotEnd(); now != end {
 				t.Errorf("the snapshot ends at %v, and ended at %v", now, end)
@@ -269,7 +270,7 @@ func TestRecoverSkipsEntriesOfOtherTerms(t *testing.T) {
 	n.editLog(func(log raft.LogStore, last raft.Log) {
 		late := strayEntry(t, last.Index+1, last.Term)
 		late.Extensions = binary.AppendUvarint(nil, last.Term-1)
-		must(t, log.StoreLog(late))
+		rig.Must(t, log.StoreLog(late))
 	})
 	if index, hash := readOffline(t, n.dir); index != wantIndex || hash != wantHash {
 		t.Errorf("recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // testRoom is a disk whose state a test sets. It takes no entries and no snapshot while it is full.
@@ -58,7 +59,7 @@ func (w *testWorker) put(t *testing.T, n *testNode, epoch, seq uint64, key strin
 	cmd := w.write("s", epoch, seq)
 	cmd.GetWrite().Changes = []*wire.Change{{Key: key, Value: value, Delete: value == nil}}
 	res, err := n.c.ProposeWait(testCtx(t), cmd)
-	must(t, err)
+	rig.Must(t, err)
 	w.noteResult("s", res)
 	return res[0].GetCode()
 }
@@ -101,17 +102,17 @@ func TestFullDiskStepsAside(t *testing.T) {
 	cramped, others := leaderOf(t, nodes)
 	roomOf(others[0]).set(wire.DiskLow)
 	roomOf(cramped).set(wire.DiskLow)
-	eventually(t, "the node with room leads", others[1].c.IsLeader)
+	rig.Eventually(t, "the node with room leads", others[1].c.IsLeader)
 	leader := others[1]
 	sameState(t, nodes)
 
 	roomOf(cramped).set(wire.DiskFull)
-	must(t, leader.c.Barrier(testCtx(t)))
-	eventually(t, "a refusal", func() bool { return roomOf(cramped).refusals.Load() > 0 })
+	rig.Must(t, leader.c.Barrier(testCtx(t)))
+	rig.Eventually(t, "a refusal", func() bool { return roomOf(cramped).refusals.Load() > 0 })
 	last := cramped.c.group.LastIndex()
 	register(t, leader, "worker")
 	refused := roomOf(cramped).refusals.Load()
-	eventually(t, "further refusals", func() bool { return roomOf(cramped).refusals.Load() > refused+1 })
+	rig.Eventually(t, "further refusals", func() bool { return roomOf(cramped).refusals.Load() > refused+1 })
 	if got := cramped.c.group.LastIndex(); got != last {
 		t.Errorf("a full disk took the entries %d to %d", last+1, got)
 	}
@@ -126,16 +127,16 @@ func TestFullDiskStepsAside(t *testing.T) {
 func TestFullLeaderAppendsNothing(t *testing.T) {
 	t.Parallel()
 	n := clusterWithRooms(t, 1)[0]
-	must(t, n.c.Barrier(testCtx(t)))
+	rig.Must(t, n.c.Barrier(testCtx(t)))
 	roomOf(n).set(wire.DiskFull)
 	done := make(chan error, 1)
 	n.c.Propose([]*wire.Command{tick()}, func(_ []*wire.Result, err error) { done <- err })
-	eventually(t, "refusals, or a result", func() bool { return roomOf(n).refusals.Load() > 1 || len(done) > 0 })
+	rig.Eventually(t, "refusals, or a result", func() bool { return roomOf(n).refusals.Load() > 1 || len(done) > 0 })
 	if len(done) > 0 {
 		t.Fatal("the proposal was committed")
 	}
 	roomOf(n).set(wire.DiskOK)
-	must(t, <-done)
+	rig.Must(t, <-done)
 }
 
 // TestShortCellLogsNoLargeWrites: an overwrite of the same size is refused before it takes log. Small ones, and
@@ -149,7 +150,7 @@ func TestShortCellLogsNoLargeWrites(t *testing.T) {
 	w.put(t, n, epoch, 1, "large", randomBytes(large))
 	w.put(t, n, epoch, 2, "small", randomBytes(10))
 	_, err := n.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: w.owner, Low: true}}})
-	must(t, err)
+	rig.Must(t, err)
 	before := n.c.Stats().LogBytes
 	if code := w.put(t, n, epoch, 3, "large", randomBytes(large)); code != wire.Code_BUDGET_EXCEEDED || n.c.Stats().LogBytes > before+1000 {
 		t.Fatalf("a large overwrite: %v, and %d bytes of log", code, n.c.Stats().LogBytes-before)
@@ -204,11 +205,11 @@ func TestDeletionFreesTheDisk(t *testing.T) {
 		cmd.GetWrite().Changes[0].Value = randomBytes(valueBytes)
 		w.commit(t, n, cmd)
 	}
-	must(t, n.c.TakeSnapshot())
+	rig.Must(t, n.c.TakeSnapshot())
 	for id, epoch := range epochs {
 		w.commit(t, n, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: epoch, Owner: w.owner}}})
 	}
-	eventually(t, "small files", func() bool { return fileBytes(n) < sessions*valueBytes/4 })
+	rig.Eventually(t, "small files", func() bool { return fileBytes(n) < sessions*valueBytes/4 })
 }
 
 // TestErasure: an overwritten value leaves the files of each node, also of one that was down, and that gets a snapshot.
@@ -223,7 +224,7 @@ func TestErasure(t *testing.T) {
 	w.put(t, leader, epoch, 2, "long", long)
 	sameState(t, nodes)
 	for _, n := range nodes {
-		must(t, n.c.TakeSnapshot())
+		rig.Must(t, n.c.TakeSnapshot())
 	}
 	w.put(t, leader, epoch, 3, "short", []byte("new"))
 	w.put(t, leader, epoch, 4, "long", nil)
@@ -234,12 +235,12 @@ func TestErasure(t *testing.T) {
 	}
 
 	res, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
-	must(t, err)
+	rig.Must(t, err)
 	for _, n := range []*testNode{leader, others[1], away} {
 		if n == away {
 			n.mustOpen(0, leader.addr)
 		}
-		eventually(t, "the erasure on "+n.name, func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>store.PositionBits })
+		rig.Eventually(t, "the erasure on "+n.name, func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>store.PositionBits })
 		if left := append(filesWith(n, short), filesWith(n, long)...); len(left) > 0 {
 			t.Errorf("%s has deleted values in %v", n.name, left)
 		}
@@ -253,13 +254,13 @@ func TestErasureNamesOlderReaders(t *testing.T) {
 	leader, _ := leaderOf(t, clusterWithRooms(t, 1))
 	backup := leader.c.FSM().OpenBackup()
 	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
-	must(t, err)
-	eventually(t, "the status names the readers", func() bool { return leader.c.Reclaimer.Status().Problem == errOlderReaders.Error() })
+	rig.Must(t, err)
+	rig.Eventually(t, "the status names the readers", func() bool { return leader.c.Reclaimer.Status().Problem == errOlderReaders.Error() })
 	if s := leader.c.Reclaimer.Status(); s.Erased != 0 {
 		t.Errorf("while a backup is open: %+v", s)
 	}
 	backup.Close()
-	eventually(t, "the erasure ends", func() bool {
+	rig.Eventually(t, "the erasure ends", func() bool {
 		s := leader.c.Reclaimer.Status()
 		return s.Erased != 0 && s.Problem == ""
 	})
@@ -272,8 +273,8 @@ func TestErasureReachesOtherFiles(t *testing.T) {
 	leader, _ := leaderOf(t, clusterWithRooms(t, 1))
 	reclaimer := leader.c.Reclaimer
 	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
-	must(t, err)
-	eventually(t, "the database is erased", func() bool { return reclaimer.Status().Erased != 0 })
+	rig.Must(t, err)
+	rig.Eventually(t, "the database is erased", func() bool { return reclaimer.Status().Erased != 0 })
 	proceed := make(chan struct{})
 	reclaimer.OnErase(func(uint64) error {
 		<-proceed
@@ -283,5 +284,5 @@ func TestErasureReachesOtherFiles(t *testing.T) {
 		t.Errorf("before the other files are erased: %+v", s)
 	}
 	close(proceed)
-	eventually(t, "the other files are erased", func() bool { return reclaimer.Status().Erased != 0 })
+	rig.Eventually(t, "the other files are erased", func() bool { return reclaimer.Status().Erased != 0 })
 }

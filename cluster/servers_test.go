@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // rumour is gossip in a test: all nodes are alive but those named.
@@ -89,7 +90,7 @@ func awaitLooks(t *testing.T, nodes []*testNode) {
 		return sum
 	}
 	before := looks()
-	eventually(t, "some looks", func() bool { return looks() > before+20 })
+	rig.Eventually(t, "some looks", func() bool { return looks() > before+20 })
 }
 
 // TestJoinersLearnBeforeTheyVote grows a cluster of one. Each newcomer is seen to
@@ -108,7 +109,7 @@ func TestJoinersLearnBeforeTheyVote(t *testing.T) {
 		n.mustOpen(0, nodes[0].addr)
 		nodes = append(nodes, n)
 	}
-	eventually(t, "three voters", func() bool { return len(voting(t, nodes)) == 3 })
+	rig.Eventually(t, "three voters", func() bool { return len(voting(t, nodes)) == 3 })
 	sameState(t, nodes) // the others have heard of it
 	for _, n := range nodes[1:] {
 		var first []string
@@ -180,7 +181,7 @@ func TestInterruptedReplace(t *testing.T) {
 		nodes, spare := withSpare(t, &r, steady)
 		leader, others := leaderOf(t, nodes)
 		ctx := testCtx(t)
-		must(t, leader.c.PromoteToVoter(ctx, spare.id.ID))
+		rig.Must(t, leader.c.PromoteToVoter(ctx, spare.id.ID))
 		with := ""
 		if named {
 			with = spare.id.ID
@@ -201,10 +202,10 @@ func TestSurplusVoterDies(t *testing.T) {
 	var r rumour
 	nodes, spare := withSpare(t, &r, func(c *Config) { c.ReplaceAfter = time.Millisecond })
 	leader, others := leaderOf(t, nodes)
-	must(t, leader.c.PromoteToVoter(testCtx(t), spare.id.ID))
+	rig.Must(t, leader.c.PromoteToVoter(testCtx(t), spare.id.ID))
 	r.set(others[0].id.ID, true)
 	others[0].close()
-	eventually(t, "three voters", func() bool { return len(voting(t, append(nodes, spare))) == 3 })
+	rig.Eventually(t, "three voters", func() bool { return len(voting(t, append(nodes, spare))) == 3 })
 	if v := voting(t, append(nodes, spare)); slices.Contains(v, others[0].name) {
 		t.Errorf("%v vote", v)
 	}
@@ -317,7 +318,7 @@ func TestAutopilotReplacesTheDead(t *testing.T) {
 	}
 	others[0].close()
 	var v []string // of one leader, as the next may not know the last change
-	eventually(t, "the spare votes", func() bool { v = voting(t, all); return slices.Contains(v, "spare") })
+	rig.Eventually(t, "the spare votes", func() bool { v = voting(t, all); return slices.Contains(v, "spare") })
 	if len(v) != 3 || slices.Contains(v, others[0].name) {
 		t.Errorf("%v vote", v)
 	}
@@ -374,7 +375,7 @@ func TestIDsAreNotUsedAgain(t *testing.T) {
 		t.Errorf("without its log: %v", err)
 	}
 	lost("wal", "snapshots")
-	must(t, datadir.WriteRecord(victim.dir, datadir.RecordData{})) // an older copy of itself
+	rig.Must(t, datadir.WriteRecord(victim.dir, datadir.RecordData{})) // an older copy of itself
 	victim.mustOpen(3, addrs...)
 	if err := victim.c.WaitReady(testCtx(t)); wire.CodeOf(err) != wire.Code_ID_USED {
 		t.Errorf("without its log and its memory of it: %v", err)
@@ -402,12 +403,12 @@ func TestRemovedWhileCutOff(t *testing.T) {
 	lost.group.Transport().SetIsolated(true)
 	err := leader.c.RemoveServer(testCtx(t), others[0].id.ID, true)
 	lost.group.Transport().SetIsolated(false)
-	must(t, err)
-	eventually(t, "it reports its removal", func() bool {
+	rig.Must(t, err)
+	rig.Eventually(t, "it reports its removal", func() bool {
 		return slices.ContainsFunc(lost.Faults(), func(f Fault) bool { return strings.Contains(f.Message, "is not in its cluster any more") })
 	})
 	lost.DeclinePromotion(false)
-	eventually(t, "it votes again", func() bool { return len(voting(t, nodes)) == 3 })
+	rig.Eventually(t, "it votes again", func() bool { return len(voting(t, nodes)) == 3 })
 	sameState(t, nodes)
 }
 
@@ -422,11 +423,11 @@ func TestStoppingVotersKeepTheQuorum(t *testing.T) {
 	sameState(t, all)
 	for i, n := range others {
 		n.c.DeclinePromotion(true)
-		must(t, n.c.AwaitVoterChange(ctx))
+		rig.Must(t, n.c.AwaitVoterChange(ctx))
 		if v := voting(t, all); len(v) != 3 || slices.Contains(v, "spare") != (i == 1) {
 			t.Fatalf("%d voters are stopping, and the voters are %v", i+1, v)
 		}
 	}
 	closeAll(others)
-	must(t, leader.c.Barrier(ctx))
+	rig.Must(t, leader.c.Barrier(ctx))
 }

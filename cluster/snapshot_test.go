@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/raft/transport"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestFollowerKeepsUpAfterSnapshot: a follower that has installed a snapshot knows the snapshot's
@@ -22,11 +23,11 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	nodes := []*testNode{leader, follower}
 	write := func() {
 		for range 20 {
-			must(t, leader.c.Barrier(ctx))
+			rig.Must(t, leader.c.Barrier(ctx))
 		}
 	}
 	write()
-	must(t, leader.c.TakeSnapshot())
+	rig.Must(t, leader.c.TakeSnapshot())
 	end := leader.c.group.SnapshotEnd()
 	follower.mustOpen(0, leader.addr)
 	defer follower.close()

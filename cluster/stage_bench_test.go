@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // BenchmarkStageAppend appends entries of one write, and of a batch, to the log,
@@ -16,7 +17,7 @@ func BenchmarkStageAppend(b *testing.B) {
 	for _, size := range []int{300, 16 << 10} {
 		b.Run(fmt.Sprintf("bytes=%d", size), func(b *testing.B) {
 			logs, _, _, closer, err := raftlog.WALDisk{}.Open(b.TempDir())
-			must(b, err)
+			rig.Must(b, err)
 			data := make([]byte, size)
 			b.ReportAllocs()
 			b.SetBytes(int64(size))
@@ -30,7 +31,7 @@ func BenchmarkStageAppend(b *testing.B) {
 			if last, err := logs.LastIndex(); last != index || err != nil {
 				b.Fatalf("%d entries were appended, the log ends at %d: %v", index, last, err)
 			}
-			must(b, closer.Close())
+			rig.Must(b, closer.Close())
 		})
 	}
 }

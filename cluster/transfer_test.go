@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestLeadershipIsOfferedOnceToTheSlow: a server that still lacks the entries
@@ -26,7 +27,7 @@ func TestLeadershipIsOfferedOnceToTheSlow(t *testing.T) {
 	disks[others[0]].set(gate, nil)
 	others[1].kill()
 	leader.c.Propose([]*wire.Command{tick()}, func([]*wire.Result, error) {})
-	eventually(t, "the other one lacks an entry", func() bool { return disks[others[0]].held.Load() > 0 })
+	rig.Eventually(t, "the other one lacks an entry", func() bool { return disks[others[0]].held.Load() > 0 })
 	for i, why := range []string{"transfer timeout", "not have the whole log"} {
 		err := leader.c.TransferLeadership(testCtx(t))
 		if wire.CodeOf(err) != wire.Code_UNAVAILABLE || !strings.Contains(err.Error(), why) {
@@ -34,7 +35,7 @@ func TestLeadershipIsOfferedOnceToTheSlow(t *testing.T) {
 		}
 	}
 	open()
-	eventually(t, "leadership is handed on", func() bool {
+	rig.Eventually(t, "leadership is handed on", func() bool {
 		leader, _ := leaderOf(t, nodes)
 		return leader.c.TransferLeadership(testCtx(t)) == nil
 	})

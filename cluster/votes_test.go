@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // quiet keeps the autopilot from acting by itself.
@@ -25,7 +26,7 @@ func TestNewNodeIsWellOnceItVotes(t *testing.T) {
 	fresh.edit = func(c *Config) { c.Alive = r.alive }
 	t.Cleanup(fresh.close)
 	fresh.mustOpen(0, leader.addr, others[1].addr)
-	eventually(t, "the new node is well", func() bool { return len(fresh.c.Faults()) == 0 })
+	rig.Eventually(t, "the new node is well", func() bool { return len(fresh.c.Faults()) == 0 })
 	if v := voting(t, append(slices.Clone(nodes), fresh)); len(v) != 3 || !slices.Contains(v, "fresh") {
 		t.Errorf("%v vote", v)
 	}
@@ -67,7 +68,7 @@ func TestMissingVoteIsRemembered(t *testing.T) {
 		n.mustOpen(0, nodes[0].addr)
 		nodes = append(nodes, n)
 	}
-	eventually(t, "three voters", func() bool { return len(voting(t, nodes)) == 3 })
+	rig.Eventually(t, "three voters", func() bool { return len(voting(t, nodes)) == 3 })
 	sameState(t, nodes)
 	ctx := testCtx(t)
 	if err := nodes[0].c.RemoveServer(ctx, nodes[2].id.ID, true); err != nil {
@@ -76,7 +77,7 @@ func TestMissingVoteIsRemembered(t *testing.T) {
 	nodes[2].close()
 	for i, leader := range nodes[:2] {
 		other := nodes[1-i]
-		eventually(t, "a vote is missing while "+leader.name+" leads", func() bool {
+		rig.Eventually(t, "a vote is missing while "+leader.name+" leads", func() bool {
 			if other.c.IsLeader() {
 				_ = other.c.TransferLeadership(ctx)
 			}

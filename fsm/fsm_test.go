@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func mustPanic(t *testing.T, want string, f func()) {
@@ -72,7 +73,7 @@ func TestSubscribe(t *testing.T) {
 	apply(t, f, 4, initCommands()...)
 	apply(t, f, 6)
 	takeSnapshot(t, f)
-	must(t, f.Restore(openNewest(t, f)))
+	rig.Must(t, f.Restore(openNewest(t, f)))
 	want := fmt.Sprint([]string{
 		fmt.Sprint("a", 4, 4, []store.Event{{Kind: store.EventCluster}, {Kind: store.EventWorker, Worker: "w1"}}), "b4",
 		fmt.Sprint("a", 6, 6, []store.Event{}), "b6",

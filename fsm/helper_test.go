@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 var owner = &wire.Owner{Worker: "w1", Incarnation: 1}
@@ -127,13 +128,6 @@ func readSnapshot(r io.Reader) (*store.Store, error) {
 	return s, nil
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // onDisk starts an FSM as a node does. A nil fs stands for a temporary directory.
 func onDisk(t testing.TB, fs vfs.FS, snaps raft.SnapshotStore) *FSM {
 	t.Helper()
@@ -143,12 +137,12 @@ func onDisk(t testing.TB, fs vfs.FS, snaps raft.SnapshotStore) *FSM {
 	}
 	t.Cleanup(f.Close)
 	_, err := f.OpenDatabase(cfg, snaps, func() {})
-	must(t, err)
+	rig.Must(t, err)
 	if f.snapshots.newest() != nil {
-		must(t, f.CheckCheckpoint(false))
-		must(t, f.Restore(openNewest(t, f)))
+		rig.Must(t, f.CheckCheckpoint(false))
+		rig.Must(t, f.Restore(openNewest(t, f)))
 	}
-	must(t, f.RemoveUnusedFiles())
+	rig.Must(t, f.RemoveUnusedFiles())
 	return f
 }
 
@@ -156,7 +150,7 @@ func newSink(t testing.TB, f *FSM) raft.SnapshotSink {
 	t.Helper()
 	_, index, _ := f.HashAt(0)
 	sink, err := f.snapshots.Create(1, index, snapshotTerms.Add(1), raft.Configuration{}, 0, nil)
-	must(t, err)
+	rig.Must(t, err)
 	return sink
 }
 
@@ -166,17 +160,17 @@ var snapshotTerms atomic.Uint64
 func takeSnapshot(t testing.TB, f *FSM) {
 	t.Helper()
 	snap, err := f.Snapshot()
-	must(t, err)
+	rig.Must(t, err)
 	defer snap.Release()
-	must(t, snap.Persist(newSink(t, f)))
+	rig.Must(t, snap.Persist(newSink(t, f)))
 }
 
 func openNewest(t testing.TB, f *FSM) io.ReadCloser {
 	t.Helper()
 	listed, err := f.snapshots.List()
-	must(t, err)
+	rig.Must(t, err)
 	_, stream, err := f.snapshots.Open(listed[0].ID)
-	must(t, err)
+	rig.Must(t, err)
 	return stream
 }
 
@@ -186,7 +180,7 @@ func streamOf(t testing.TB, f *FSM) []byte {
 	stream := openNewest(t, f)
 	defer stream.Close()
 	b, err := io.ReadAll(stream)
-	must(t, err)
+	rig.Must(t, err)
 	return b
 }
 

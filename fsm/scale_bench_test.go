@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // scaleStep is how many sessions an entry opens, and how many writes one has.
@@ -154,7 +155,7 @@ func benchScale(b *testing.B, n int) {
 	b.StopTimer()
 
 	snap, err := c.f.Snapshot()
-	must(b, err)
+	rig.Must(b, err)
 	written := make(chan error, 1)
 	go func() { written <- snap.Persist(newSink(b, c.f)) }()
 	var busy []time.Duration
@@ -171,7 +172,7 @@ func benchScale(b *testing.B, n int) {
 		b.Fatal(err)
 	}
 	begun := time.Now()
-	must(b, c.f.Restore(openNewest(b, c.f)))
+	rig.Must(b, c.f.Restore(openNewest(b, c.f)))
 	snap.Release()
 	b.ReportMetric(time.Since(begun).Seconds(), "restore-s")
 	b.ReportMetric(float64(c.f.Backlog().Snapshot)/float64(n), "disk-B/session")

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/table"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func wantState(t *testing.T, f *FSM, hash, index uint64) {
@@ -21,14 +22,14 @@ func wantState(t *testing.T, f *FSM, hash, index uint64) {
 	if h, i, _ := f.HashAt(0); h != hash || i != index {
 		t.Fatalf("the hash is %x at %d, want %x at %d", h, i, hash, index)
 	}
-	must(t, f.Audit(database.Unpaced))
+	rig.Must(t, f.Audit(database.Unpaced))
 }
 
 // wantDirs checks the numbers of databases and checkpoints on a disk.
 func wantDirs(t *testing.T, fs vfs.FS, databases, checkpoints int) {
 	t.Helper()
 	names, err := fs.List("state")
-	must(t, err)
+	rig.Must(t, err)
 	if all := strings.Join(names, " "); strings.Count(all, "working") != databases || strings.Count(all, "checkpoint") != checkpoints {
 		t.Errorf("the disk has %s, want %d databases and %d checkpoints", all, databases, checkpoints)
 	}
@@ -37,14 +38,14 @@ func wantDirs(t *testing.T, fs vfs.FS, databases, checkpoints int) {
 func TestSnapshotAndRestore(t *testing.T) {
 	a := populated(t, 50, 1000)
 	snap, err := a.Snapshot()
-	must(t, err)
+	rig.Must(t, err)
 	hash, at, _ := a.HashAt(0)
 	apply(t, a, 100, writeCommand(1, 2, []byte("later"))) // does not show in the snapshot
-	must(t, snap.Persist(newSink(t, a)))
+	rig.Must(t, snap.Persist(newSink(t, a)))
 	snap.Release()
 
 	b := populated(t, 1, 1)
-	must(t, install(t, b, streamOf(t, a)))
+	rig.Must(t, install(t, b, streamOf(t, a)))
 	wantState(t, b, hash, at)
 	if _, _, ok := b.HashAt(1); ok {
 		t.Fatal("the ring still has hashes from before the restore")
@@ -61,13 +62,13 @@ func TestStartAfterPowerCut(t *testing.T) {
 	takeSnapshot(t, source)
 	fs, snaps := vfs.NewCrashableMem(), raft.NewInmemSnapshotStore()
 	f := onDisk(t, fs, snaps)
-	for i, save := range []func(){func() { must(t, install(t, f, streamOf(t, source))) }, func() { takeSnapshot(t, f) }} {
+	for i, save := range []func(){func() { rig.Must(t, install(t, f, streamOf(t, source))) }, func() { takeSnapshot(t, f) }} {
 		save()
 		hash, at, _ := f.HashAt(0)
 		wantDirs(t, fs, 1, 1)
 		apply(t, f, at+1, writeCommand(i, 2, []byte("after the snapshot")))
 		unused, err := f.Snapshot() // writes the change back
-		must(t, err)
+		rig.Must(t, err)
 		unused.Release()
 
 		after := fs.CrashClone(vfs.CrashCloneCfg{RNG: rand.New(rand.NewPCG(1, 2))})
@@ -110,7 +111,7 @@ func TestViewOutlivesItsDatabase(t *testing.T) {
 	takeSnapshot(t, f)
 	view := f.store.View()
 	takeSnapshot(t, source)
-	must(t, install(t, f, streamOf(t, source)))
+	rig.Must(t, install(t, f, streamOf(t, source)))
 	if value, _ := view.Session("s000000").Get("key"); string(value) != "value" {
 		t.Errorf("the view has %q", value)
 	}
@@ -127,7 +128,7 @@ func TestLargeKeyspaceIsReplacedInPlace(t *testing.T) {
 		&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: 1, Ops: []*wire.KeyOp{set}}}})...)
 	hash, at, _ := f.HashAt(0)
 	takeSnapshot(t, f)
-	must(t, f.Restore(openNewest(t, f)))
+	rig.Must(t, f.Restore(openNewest(t, f)))
 	wantState(t, f, hash, at)
 	if keys, _ := f.store.KeyCount(); keys != 1 {
 		t.Errorf("%d keys", keys)
@@ -148,7 +149,7 @@ func TestAuditFindsChangedRowsAndIndexes(t *testing.T) {
 
 func TestOutlineHasTheHashAndTheCounts(t *testing.T) {
 	f, outline := populated(t, 100, 100), store.NewOutline()
-	must(t, ReadSnapshot(bytes.NewReader(snapshotFile(t, f)), outline))
+	rig.Must(t, ReadSnapshot(bytes.NewReader(snapshotFile(t, f)), outline))
 	if hash, _, _ := f.HashAt(0); outline.Hash() != hash || outline.Counts().Sessions != 100 || outline.HasSession("s000000") {
 		t.Errorf("hash %x, want %x; counts %+v", outline.Hash(), hash, outline.Counts())
 	}

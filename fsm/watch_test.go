@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestWatchSession(t *testing.T) {
@@ -30,7 +31,7 @@ func TestWatchSession(t *testing.T) {
 	apply(t, f, 12, writeCommand(0, 5, nil))
 	wantSignal("the next entry", false)
 	takeSnapshot(t, f)
-	must(t, f.Restore(openNewest(t, f)))
+	rig.Must(t, f.Restore(openNewest(t, f)))
 	wantSignal("a snapshot", true)
 	apply(t, f, 13, &wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s000000", Epoch: 2, Owner: owner}}})
 	wantSignal("the close", true)

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // Between them the acceptors and QUIC's own queue take whatever has a place, so
@@ -67,7 +68,7 @@ func TestHandshakesThatWaitAreBounded(t *testing.T) {
 	}
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve() }()
-	eventually(t, "there are places again", func() bool { return dial() == nil })
+	rig.ShortTimeout.Eventually(t, "there are places again", func() bool { return dial() == nil })
 	_ = srv.Close(t.Context())
 	if err := <-served; err != nil {
 		t.Error(err)

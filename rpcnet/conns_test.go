@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // hostOfAll attaches whoever asks.
@@ -79,7 +80,7 @@ func TestConnectionIsFull(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "two sessions on the raw connection", func() bool { return srv.Stats().Sessions == 2 })
+	rig.ShortTimeout.Eventually(t, "two sessions on the raw connection", func() bool { return srv.Stats().Sessions == 2 })
 	frames := rawStream(t, raw, attach("r2"))
 	if len(frames) != 1 || frames[0].GetBye().GetCode() != wire.Code_CONNECTION_FULL {
 		t.Errorf("one too many was answered %v", frames)

@@ -125,21 +125,6 @@ func (n *fakeNode) hello() *wire.HelloOK {
 	return h
 }
 
-// eventually polls for what another goroutine brings about.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(20 * time.Second)
-	tick := time.NewTicker(2 * ms)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 // rawConn is a bare QUIC connection to a node.
 func rawConn(t *testing.T, n *fakeNode) *quic.Conn {
 	t.Helper()

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestServerRefusesWhatItCannotServe(t *testing.T) {
@@ -171,7 +172,7 @@ func TestManyClientsAtOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	eventually(t, "all connections are counted off", func() bool {
+	rig.ShortTimeout.Eventually(t, "all connections are counted off", func() bool {
 		s := cl.nodes[0].srv
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -193,7 +194,7 @@ func TestConnectionsAreCapped(t *testing.T) {
 		t.Fatalf("a third connection: %v", err)
 	}
 	_ = one.CloseWithError(0, "")
-	eventually(t, "a place is free again", func() bool {
+	rig.ShortTimeout.Eventually(t, "a place is free again", func() bool {
 		qc, err := quic.DialAddr(context.Background(), cl.nodes[0].addr(), conf, nil)
 		if err == nil {
 			_ = qc.CloseWithError(0, "")
@@ -339,7 +340,7 @@ func TestClosingNodeRefusesNewClients(t *testing.T) {
 		defer close(closed)
 		_ = node.Close(closing)
 	}()
-	eventually(t, "the node closes", node.isClosing)
+	rig.ShortTimeout.Eventually(t, "the node closes", node.isClosing)
 	_, client := certified(t)
 	_, err = quic.DialAddr(t.Context(), cl.nodes[0].addr(), client, QUICClientConfig(20*time.Second))
 	wantCode(t, StreamError(err), wire.Code_OVERLOADED)

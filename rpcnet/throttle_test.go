@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // pauseClock stands still, and counts for how many refusals connections had to wait.
@@ -74,7 +75,7 @@ func TestRefusedAgainAndAgain(t *testing.T) {
 		refusals++
 	}
 	all.Wait()
-	eventually(t, "as much waiting as refusals", func() bool {
+	rig.ShortTimeout.Eventually(t, "as much waiting as refusals", func() bool {
 		try()
 		refusals++
 		return clock.pauses.Load() >= refusals-2 // those of the last ones may be to come
@@ -167,7 +168,7 @@ func TestOnlyAttachedConnectionsCount(t *testing.T) {
 	for _, close := range closers {
 		close()
 	}
-	eventually(t, "none is left", func() bool {
+	rig.ShortTimeout.Eventually(t, "none is left", func() bool {
 		members, listeners := node.srv.AttachedConnCounts()
 		return members == 0 && listeners == 0
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // What else comes in 0-RTT (no client of ours sends it) waits for the handshake,
@@ -134,7 +135,7 @@ func TestRestartedNodeResetsFormerConnections(t *testing.T) {
 // to. The nodes send them after the handshake.
 func awaitTicket(t *testing.T, cache tls.ClientSessionCache) {
 	t.Helper()
-	eventually(t, "a session ticket came", func() bool {
+	rig.ShortTimeout.Eventually(t, "a session ticket came", func() bool {
 		_, ok := cache.Get(pki.ServerName)
 		return ok
 	})

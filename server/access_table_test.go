@@ -31,6 +31,8 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestAccessTable checks each cell of the first table in docs/security.md. The clients send
@@ -38,7 +40,7 @@ import (
 func TestAccessTable(t *testing.T) {
 	t.Parallel()
 	doc, err := os.ReadFile("../docs/security.md")
-	must(t, err)
+	rig.Must(t, err)
 	_, table, _ := strings.Cut(string(doc), "| a holder of |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	rows := strings.Split(table, "\n")[2:]
@@ -50,7 +52,7 @@ func TestAccessTable(t *testing.T) {
 	for name, dial := range map[string]func(*accessCluster, string) opener{"quic": dialQUIC, "websocket": dialWebSocket} {
 		// The sessions are on the first node, so the second relays.
 		for node, way := range []string{"directly", "through a relay"} {
-			open := dial(a, a.user[node])
+			open := dial(a, a.User[node])
 			for _, row := range rows {
 				who, want, _ := strings.Cut(strings.Trim(row, "| "), " | ")
 				h, ok := holders[who]
@@ -69,12 +71,12 @@ func TestAccessTable(t *testing.T) {
 func TestAccessEndsOnEveryPort(t *testing.T) {
 	t.Parallel()
 	a := startAccessCluster(t)
-	room, err := a.opener.Open(a.ctx, baton.OpenOptions{ID: "room", Shared: true, Node: a.name(0)})
-	must(t, err)
+	room, err := a.opener.Open(a.ctx, baton.OpenOptions{ID: "room", Shared: true, Node: a.Name(0)})
+	rig.Must(t, err)
 	page := func(user string) apiClient {
-		return apiClient{t: t, addr: a.user[0]}.with("Authorization", "Bearer "+baton.Ticket("room", room.Secret())).with("Baton-Credentials", a.jwt(user)("room"))
+		return apiClient{t: t, addr: a.User[0]}.with("Authorization", "Bearer "+baton.Ticket("room", room.Secret())).with("Baton-Credentials", a.jwt(user)("room"))
 	}
-	ports := map[string]opener{"QUIC": dialQUIC(a, a.user[0]), "WebSocket": dialWebSocket(a, a.user[0])}
+	ports := map[string]opener{"QUIC": dialQUIC(a, a.User[0]), "WebSocket": dialWebSocket(a, a.User[0])}
 	attach := func(open opener, user string, listen bool) *frameStream {
 		s := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 			Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true, Listen: listen, Credentials: []byte(a.jwt(user)("room")),
@@ -101,7 +103,7 @@ func TestAccessEndsOnEveryPort(t *testing.T) {
 				t.Fatalf("%s: %s cannot attach", port, user)
 			}
 		})
-		must(t, end())
+		rig.Must(t, end())
 		events.expect(want.Label())
 		for port, s := range attached {
 			wantEnd(port, s)
@@ -144,15 +146,15 @@ type accessCluster struct {
 
 func startAccessCluster(t *testing.T) *accessCluster {
 	public, key, err := ed25519.GenerateKey(nil)
-	must(t, err)
+	rig.Must(t, err)
 	der, err := x509.MarshalPKIXPublicKey(public)
-	must(t, err)
+	rig.Must(t, err)
 	keys := filepath.Join(t.TempDir(), "keys.pem")
-	must(t, os.WriteFile(keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
+	rig.Must(t, os.WriteFile(keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	checkJWT, err := auth.JWT{Keys: keys}.Authorize(t.Context())
-	must(t, err)
-	a := &accessCluster{ctx: testContext(t), key: key}
-	a.testCluster = startClusterWith(t, func(_ int, cfg *server.Config) {
+	rig.Must(t, err)
+	a := &accessCluster{ctx: rig.Context(t), key: key}
+	a.testCluster = startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Web, cfg.RedisAddr, cfg.RedisPassword = &server.Web{}, "127.0.0.1:0", "for-all"
 		cfg.RedisLogin = func(_ context.Context, user, password string) (string, error) {
 			if user != "shop" || password != "for-shop" {
@@ -161,22 +163,23 @@ func startAccessCluster(t *testing.T) *accessCluster {
 			return "shop:", nil
 		}
 		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
-			if len(r.Credentials) == 0 && r.Resume { // as with --auth tokens
+			if len(r.Credentials) == 0 && r.Resume {
 				return server.Identity{}, nil
 			}
 			return checkJWT(ctx, r)
 		}
 		cfg.Mux.HandleInternal("internal", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
 		cfg.Mux.HandleStream("stream", func(*server.ServerStream) error { return nil })
-	})
-	a.op, a.opener = a.admin(), a.clientWith(a.jwt("ada")("*"), a.user...)
+	}})
+
+	a.op, a.opener = a.Admin(), a.clientWith(a.jwt("ada")("*"), a.User...)
 	return a
 }
 
 func (a *accessCluster) jwt(user string) func(own string) string {
 	return func(own string) string {
 		text, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"sub": user, "baton_sessions": own, "exp": time.Now().Add(time.Hour).Unix()}).SignedString(a.key)
-		must(a.t, err)
+		rig.Must(a.t, err)
 		return text
 	}
 }
@@ -184,7 +187,7 @@ func (a *accessCluster) jwt(user string) func(own string) string {
 func (a *accessCluster) openToken(user, permission string) func(own string) string {
 	return func(own string) string {
 		token, err := a.op.CreateOpenToken(a.ctx, admin.OpenTokenRequest{Session: own, Identity: user, Permission: permission})
-		must(a.t, err)
+		rig.Must(a.t, err)
 		return token.Token
 	}
 }
@@ -195,19 +198,19 @@ func (a *accessCluster) holders() map[string]holder {
 	}
 	replaced := func(session string, whole []byte) []byte {
 		_, err := a.op.ReplaceSecret(a.ctx, admin.ReplaceSecretRequest{Session: session})
-		must(a.t, err)
+		rig.Must(a.t, err)
 		return whole
 	}
 	fixed := func(text string) func(string) string { return func(string) string { return text } }
 	listen, call, whole := narrowed(baton.PermitListen), narrowed(baton.PermitCall), narrowed(baton.PermitClose)
 	_, err := a.op.Disconnect(a.ctx, admin.DisconnectRequest{Identity: "eve"})
-	must(a.t, err)
+	rig.Must(a.t, err)
 	join, _, err := a.op.CreateJoinToken(a.ctx, admin.JoinTokenRequest{})
-	must(a.t, err)
+	rig.Must(a.t, err)
 	revoked := a.newOperator(a.op, "mallory", pki.RoleAdmin)
 	_, err = a.op.RevokeOperator(a.ctx, "mallory")
-	must(a.t, err)
-	until(a.t.(*testing.T), "the revocation at the first node", func() bool { return a.tryAdmin(holder{certificates: revoked}) == "no" })
+	rig.Must(a.t, err)
+	rig.Eventually(a.t, "the revocation at the first node", func() bool { return a.tryAdmin(holder{certificates: revoked}) == "no" })
 	return map[string]holder{
 		"nothing":          {},
 		"an open token":    {credentials: a.openToken("ada", "")},
@@ -230,7 +233,7 @@ func (a *accessCluster) holders() map[string]holder {
 		"a backup operator's credential":    {certificates: a.newOperator(a.op, "nightly", pki.RoleBackup)},
 		"an admin's credential":             {certificates: a.newOperator(a.op, "ann", pki.RoleAdmin)},
 		"a revoked admin's credential":      {certificates: revoked},
-		"the built-in `admin.crt`":          {certificates: a.pki},
+		"the built-in `admin.crt`":          {certificates: a.PKI},
 	}
 }
 
@@ -278,8 +281,8 @@ func (a *accessCluster) trySessions(open opener, h holder) []string {
 // trySession reports whether the holder can listen to a new session of Ada, call it, close it, and
 // call its internal method.
 func (a *accessCluster) trySession(open opener, h holder, shared bool) (can [4]bool) {
-	session, err := a.opener.Open(a.ctx, baton.OpenOptions{ID: a.newID(), Shared: shared, Node: a.name(0)})
-	must(a.t, err)
+	session, err := a.opener.Open(a.ctx, baton.OpenOptions{ID: a.newID(), Shared: shared, Node: a.Name(0)})
+	rig.Must(a.t, err)
 	id, secret := session.ID(), randomBytes(wire.SecretBytes)
 	if h.secret != nil {
 		secret = h.secret(id, session.Secret())
@@ -315,7 +318,7 @@ func (a *accessCluster) trySession(open opener, h holder, shared bool) (can [4]b
 }
 
 func (a *accessCluster) tryRedis(h holder) string {
-	c := dialRedis(a.t.(*testing.T), a.nodes[0].RedisAddr())
+	c := dialRedis(a.t.(*testing.T), a.Nodes[0].RedisAddr())
 	defer c.Close()
 	if password := h.credentialsFor("s"); password != nil {
 		c.do(fmt.Sprintf("AUTH %s %s", h.redisUser, password))
@@ -334,13 +337,13 @@ func (a *accessCluster) tryRedis(h holder) string {
 func (a *accessCluster) tryAdmin(h holder) string {
 	dir := h.certificates
 	if dir == "" {
-		dir = filepath.Join(a.dir, "stranger")
+		dir = filepath.Join(a.Dir, "stranger")
 		if _, err := os.Stat(dir); err != nil {
-			must(a.t, pki.Init(dir))
+			rig.Must(a.t, pki.Init(dir))
 		}
 	}
 	own, err := pki.LoadAdmin(dir)
-	must(a.t, err)
+	rig.Must(a.t, err)
 	conf := own.PeerClient(rpcnet.ALPNAdmin)
 	conf.InsecureSkipVerify, conf.VerifyConnection = true, nil // only the node's check counts
 	client := peer.NewHTTPClient(env.OSNetwork{}, env.OSClock{}, conf)
@@ -350,7 +353,7 @@ func (a *accessCluster) tryAdmin(h holder) string {
 		{"status", admin.MethodStatus.Path}, {"backups", admin.MethodBackup.Path}, {"values", admin.MethodReadSession.Path}, {"changes", admin.MethodCreateOpenToken.Path},
 	} {
 		// A method that finds fault with the empty request was reached.
-		switch err := client.Post(a.ctx, a.mgmt[0], m[1], nil, io.Discard); {
+		switch err := client.Post(a.ctx, a.Mgmt[0], m[1], nil, io.Discard); {
 		case peer.WasNeverSent(err), wire.CodeOf(err) == wire.Code_NOT_AUTHORISED, wire.CodeOf(err) == wire.Code_PERMISSION_DENIED:
 		default:
 			can = append(can, m[0])
@@ -363,11 +366,11 @@ func (a *accessCluster) tryAdmin(h holder) string {
 type opener func() (io.ReadWriteCloser, error)
 
 func dialQUIC(a *accessCluster, addr string) opener {
-	conf, err := pki.LoadClient(a.pki)
-	must(a.t, err)
+	conf, err := pki.LoadClient(a.PKI)
+	rig.Must(a.t, err)
 	conf.NextProtos = []string{rpcnet.ALPNUser}
 	conn, err := quic.DialAddr(a.ctx, addr, conf, nil)
-	must(a.t, err)
+	rig.Must(a.t, err)
 	a.t.Cleanup(func() { _ = conn.CloseWithError(0, "") })
 	return func() (io.ReadWriteCloser, error) { return conn.OpenStreamSync(a.ctx) }
 }
@@ -399,7 +402,7 @@ type frameStream struct {
 // begin opens a stream and sends its first frame.
 func (c *testCluster) begin(open opener, first *wire.ClientFrame) *frameStream {
 	conn, err := open()
-	must(c.t, err)
+	rig.Must(c.t, err)
 	s := &frameStream{conn, c.t, bufio.NewReader(conn)}
 	s.send(first)
 	return s
@@ -407,9 +410,9 @@ func (c *testCluster) begin(open opener, first *wire.ClientFrame) *frameStream {
 
 func (s *frameStream) send(f *wire.ClientFrame) {
 	b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	_, err = s.Write(b)
-	must(s.t, err)
+	rig.Must(s.t, err)
 }
 
 // next returns the next frame that answers the client. A refusal must be final.
@@ -417,9 +420,9 @@ func (s *frameStream) next() *wire.ServerFrame {
 	s.t.Helper()
 	for {
 		b, err := rpcnet.ReadFrame(s.r, wire.FrameBytesMax, nil)
-		must(s.t, err)
+		rig.Must(s.t, err)
 		f := &wire.ServerFrame{}
-		must(s.t, proto.Unmarshal(b, f))
+		rig.Must(s.t, proto.Unmarshal(b, f))
 		if code := f.GetBye().GetCode(); code.Retryable() && code != wire.Code_NOT_ATTACHED || code == wire.Code_BAD_REQUEST {
 			s.t.Fatalf("the node did not decide: %v", f)
 		}

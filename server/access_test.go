@@ -17,6 +17,8 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // byName is a Config.Authorize for which a client's credentials are its name. Credentials that
@@ -44,18 +46,18 @@ func endsWith(ctx context.Context, t *testing.T, s *baton.Session, want error) {
 // enter attaches a member and a listener of a user to a room.
 func (c *testCluster) enter(ctx context.Context, user string, room *baton.Session) (member, listener *baton.Session) {
 	c.t.Helper()
-	client := c.clientWith(user, c.user...)
+	client := c.clientWith(user, c.User...)
 	member, err := client.Resume(ctx, room.ID(), room.Secret())
-	must(c.t, err)
+	rig.Must(c.t, err)
 	listener, err = client.Listen(ctx, room.ID(), room.Secret())
-	must(c.t, err)
+	rig.Must(c.t, err)
 	return member, listener
 }
 
 // refuses checks that a user can neither resume a room nor listen to it.
 func (c *testCluster) refuses(ctx context.Context, when, user string, room *baton.Session, want error) {
 	c.t.Helper()
-	client := c.clientWith(user, c.user...)
+	client := c.clientWith(user, c.User...)
 	_, resumed := client.Resume(ctx, room.ID(), room.Secret())
 	_, listened := client.Listen(ctx, room.ID(), room.Secret())
 	if !errors.Is(resumed, want) || !errors.Is(listened, want) {
@@ -66,15 +68,15 @@ func (c *testCluster) refuses(ctx context.Context, when, user string, room *bato
 // P7: a revocation ends all clients of a user, and holds after a move and a crash.
 func TestRevocationLasts(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize = byName })
-	ctx, op := testContext(t), c.admin()
-	room, err := c.clientWith("ada", c.user...).Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
-	must(t, err)
-	own, err := c.clientWith("eve", c.user...).Open(ctx, baton.OpenOptions{ID: "own", Node: "n2"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize = byName }})
+	ctx, op := rig.Context(t), c.Admin()
+	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
+	rig.Must(t, err)
+	own, err := c.clientWith("eve", c.User...).Open(ctx, baton.OpenOptions{ID: "own", Node: "n2"})
+	rig.Must(t, err)
 	member, listener := c.enter(ctx, "eve", room)
 	list, err := op.Clients(ctx, admin.ClientFilter{Identity: "eve"})
-	must(t, err)
+	rig.Must(t, err)
 	var got []string
 	for _, client := range list.Clients {
 		got = append(got, client.Session+" "+client.Permission)
@@ -90,19 +92,19 @@ func TestRevocationLasts(t *testing.T) {
 	endsWith(ctx, t, member, baton.ErrRevoked)
 	endsWith(ctx, t, listener, baton.ErrRevoked)
 	_, err = own.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 	c.refuses(ctx, "at once", "eve", room, baton.ErrRevoked)
 	c.moveTo(ctx, op, "room", "n3")
 	c.refuses(ctx, "after a move", "eve", room, baton.ErrRevoked)
-	must(t, c.nodes[2].Close())
+	rig.Must(t, c.Nodes[2].Close())
 	_, err = room.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 	c.refuses(ctx, "after a crash", "eve", room, baton.ErrRevoked)
 
 	member, _ = c.enter(ctx, "eve+new", room)
-	access := c.nodes[0].Access()
+	access := c.Nodes[0].Access()
 	_, err = access.Disconnect(ctx, admin.DisconnectRequest{Identity: "eve"})
-	must(t, err)
+	rig.Must(t, err)
 	endsWith(ctx, t, member, baton.ErrRevoked)
 	endsWith(ctx, t, own, baton.ErrRevoked)
 	revocations, err := access.Revocations(ctx, admin.RevocationKey{})
@@ -120,10 +122,10 @@ func TestRevocationLasts(t *testing.T) {
 // P7: anonymous clients stay out after a disconnect, and a new secret shuts out the former one.
 func TestAnonymousClientsAreRevoked(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx, op := testContext(t), c.admin()
-	room, err := c.client().Open(ctx, baton.OpenOptions{ID: "room", Shared: true})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx, op := rig.Context(t), c.Admin()
+	room, err := c.Client().Open(ctx, baton.OpenOptions{ID: "room", Shared: true})
+	rig.Must(t, err)
 	_, listener := c.enter(ctx, "", room)
 	if out, err := op.Disconnect(ctx, admin.DisconnectRequest{Session: "room"}); err != nil || out.Clients != 3 {
 		t.Fatalf("disconnected %+v, %v", out, err)
@@ -132,12 +134,12 @@ func TestAnonymousClientsAreRevoked(t *testing.T) {
 	c.refuses(ctx, "after the disconnect", "", room, baton.ErrRevoked)
 	for _, want := range []error{baton.ErrRevoked, baton.ErrBadSecret} {
 		replaced, err := op.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: "room"})
-		must(t, err)
+		rig.Must(t, err)
 		endsWith(ctx, t, room, want)
 		endsWith(ctx, t, listener, want)
 		c.refuses(ctx, "after the replacement", "", room, baton.ErrBadSecret)
-		room, err = c.client().Resume(ctx, "room", replaced.Secret)
-		must(t, err)
+		room, err = c.Client().Resume(ctx, "room", replaced.Secret)
+		rig.Must(t, err)
 		_, listener = c.enter(ctx, "", room)
 	}
 }
@@ -146,62 +148,63 @@ func TestAnonymousClientsAreRevoked(t *testing.T) {
 func TestRefusedUserDoesNotReturn(t *testing.T) {
 	t.Parallel()
 	var banned sync.Map
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
 			if _, ok := banned.Load(string(r.Credentials)); ok {
 				return server.Identity{}, errors.New("banned")
 			}
 			return byName(ctx, r)
 		}
-	})
-	ctx := testContext(t)
-	room, err := c.clientWith("ada", c.user...).Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
-	must(t, err)
+	}})
+
+	ctx := rig.Context(t)
+	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
+	rig.Must(t, err)
 	member, listener := c.enter(ctx, "eve", room)
 	banned.Store("eve", true)
-	c.moveTo(ctx, c.admin(), "room", "n2")
+	c.moveTo(ctx, c.Admin(), "room", "n2")
 	endsWith(ctx, t, member, baton.ErrNotAuthorised)
 	endsWith(ctx, t, listener, baton.ErrNotAuthorised)
 
 	member, listener = c.enter(ctx, "mallory", room)
 	c.stand(3)
 	banned.Store("mallory", true)
-	must(t, c.nodes[1].Close())
+	rig.Must(t, c.Nodes[1].Close())
 	endsWith(ctx, t, member, baton.ErrNotAuthorised)
 	endsWith(ctx, t, listener, baton.ErrNotAuthorised)
 	_, err = room.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 }
 
 // At the expiry of its identity a client continues with new credentials, and ends without them.
 func TestIdentityExpires(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
 			if string(r.Credentials) == "for ever" {
 				return server.Identity{Name: "ada"}, nil
 			}
-			// The time of issue identifies the credentials. New credentials may be checked more than
-			// once: for the standby stream, and after a redirect.
+
 			issued := time.Unix(int64(r.Credentials[0]), 0)
 			if p := r.Previous; p != nil && p.IssuedAt.Equal(issued) && !r.Now.Before(p.Expires) {
 				return server.Identity{}, baton.ErrTokenExpired
 			}
 			return server.Identity{Name: "ada", IssuedAt: issued, Expires: r.Now.Add(200 * time.Millisecond)}, nil
 		}
-	})
-	ctx := testContext(t)
+	}})
+
+	ctx := rig.Context(t)
 	var fetched atomic.Int64
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user, PKI: c.pki, Credentials: func(context.Context, string) ([]byte, error) {
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: func(context.Context, string) ([]byte, error) {
 		if n := fetched.Add(1); n < 3 {
 			return fmt.Append(nil, n), nil
 		}
 		return []byte("for ever"), nil
 	}})
-	must(t, err)
+	rig.Must(t, err)
 	defer client.Close()
 	s, err := client.Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
-	must(t, err)
+	rig.Must(t, err)
 	for want := int64(1); fetched.Load() < 3; want++ {
 		if n, _, err := s.Incr(ctx, "n", 1); err != nil || n != want {
 			t.Fatalf("call %d counts %d: %v", want, n, err)
@@ -211,27 +214,28 @@ func TestIdentityExpires(t *testing.T) {
 	endsWith(ctx, t, member, baton.ErrTokenExpired)
 	endsWith(ctx, t, listener, baton.ErrTokenExpired)
 	_, err = s.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 }
 
 // The client library reports permissions, and stays attached when it may not close.
 func TestPermissionsOfClients(t *testing.T) {
 	t.Parallel()
 	var requested sync.Map
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Mux = whoami(new(atomic.Value))
 		cfg.Mux.HandleInternal("grade", func(*server.Tx, []byte) ([]byte, error) { return []byte("A"), nil })
 		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
 			requested.Store(fmt.Sprintf("%s %v %v", r.Credentials, r.Permission, r.GeneratedID), true)
 			return byName(ctx, r)
 		}
-	})
-	ctx := testContext(t)
-	room, err := c.clientWith("teacher", c.user...).Open(ctx, baton.OpenOptions{Shared: true})
-	must(t, err)
-	pupil := c.clientWith("pupil", c.user...)
+	}})
+
+	ctx := rig.Context(t)
+	room, err := c.clientWith("teacher", c.User...).Open(ctx, baton.OpenOptions{Shared: true})
+	rig.Must(t, err)
+	pupil := c.clientWith("pupil", c.User...)
 	listener, err := pupil.Listen(ctx, room.ID(), room.Secret())
-	must(t, err)
+	rig.Must(t, err)
 	if r, err := listener.Query(ctx, "who asks", nil); err != nil || string(r.Payload) != "pupil" {
 		t.Errorf("the listener is %q: %v", r.Payload, err)
 	}
@@ -239,13 +243,13 @@ func TestPermissionsOfClients(t *testing.T) {
 		t.Errorf("a resume with a listener's secret: %v", err)
 	}
 	member, err := pupil.Resume(ctx, room.ID(), baton.NarrowSecret(room.Secret(), baton.PermitCall))
-	must(t, err)
+	rig.Must(t, err)
 	for _, want := range []string{"teacher close true", "pupil listen false", "pupil call false"} {
 		if _, ok := requested.Load(want); !ok {
 			t.Errorf("Authorize did not get %q", want)
 		}
 	}
-	c.moveTo(ctx, c.admin(), room.ID(), c.name(c.other(c.ownerIndex(room))))
+	c.moveTo(ctx, c.Admin(), room.ID(), c.Name(c.other(c.ownerIndex(room))))
 	if _, err := member.Call(ctx, "grade", nil); !errors.Is(err, baton.ErrPermissionDenied) {
 		t.Errorf("a client calls an internal method: %v", err)
 	}
@@ -253,26 +257,27 @@ func TestPermissionsOfClients(t *testing.T) {
 		t.Errorf("a member with the permission %v closes: %v", member.Permission(), err)
 	}
 	_, err = member.Call(ctx, "who", nil)
-	must(t, err)
-	if grade, err := c.nodes[0].Call(ctx, room.ID(), "grade", nil); err != nil || string(grade) != "A" {
+	rig.Must(t, err)
+	if grade, err := c.Nodes[0].Call(ctx, room.ID(), "grade", nil); err != nil || string(grade) != "A" {
 		t.Errorf("the back end gets %q, %v", grade, err)
 	}
-	must(t, room.Close(ctx))
+	rig.Must(t, room.Close(ctx))
 }
 
 // P7: the instance id of a member gives another client neither its identity nor its place. P5: a
 // listener learns that its room was opened again.
 func TestInstanceIDsProveNothing(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Authorize, cfg.Mux, cfg.Web = byName, whoami(new(atomic.Value)), &server.Web{}
-	})
-	a := &accessCluster{testCluster: c, ctx: testContext(t)}
-	ctx, open := a.ctx, dialWebSocket(a, c.user[0])
-	ada := c.clientWith("ada", c.user...)
+	}})
+
+	a := &accessCluster{testCluster: c, ctx: rig.Context(t)}
+	ctx, open := a.ctx, dialWebSocket(a, c.User[0])
+	ada := c.clientWith("ada", c.User...)
 	options := baton.OpenOptions{ID: "room", Secret: randomBytes(wire.SecretBytes), Shared: true, Node: "n1"}
 	room, err := ada.Open(ctx, options)
-	must(t, err)
+	rig.Must(t, err)
 	instance := randomBytes(wire.IDBytes)
 	attach := func(user string, f *wire.AttachReq) (*frameStream, *wire.ServerFrame) {
 		f.Version, f.Session, f.Instance, f.Credentials, f.Secret = wire.Version, "room", instance, []byte(user), options.Secret
@@ -298,9 +303,9 @@ func TestInstanceIDsProveNothing(t *testing.T) {
 		t.Error("Bob was disturbed")
 	}
 
-	must(t, room.Close(ctx))
+	rig.Must(t, room.Close(ctx))
 	_, err = ada.Open(ctx, options)
-	must(t, err)
+	rig.Must(t, err)
 	c.verify(ctx) // a node that still has the former room would respond with RETRY
 	for _, f := range []*wire.AttachReq{{Pass: pass}, {Epoch: listening.GetAttached().GetEpoch()}} {
 		f.Listen = true
@@ -313,20 +318,20 @@ func TestInstanceIDsProveNothing(t *testing.T) {
 // A client that was displaced while it could not hear its owner learns that after the owner's death.
 func TestDisplacedWhileOwnerDies(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx, network := testContext(t), &deafNetwork{}
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user, PKI: c.pki, Network: network})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx, network := rig.Context(t), &deafNetwork{}
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Network: network})
+	rig.Must(t, err)
 	defer client.Close()
 	first, err := client.Open(ctx, baton.OpenOptions{Node: "n1"})
-	must(t, err)
+	rig.Must(t, err)
 	c.stand(1)
-	network.from.Store(&c.user[0])
-	second, err := c.client().Resume(ctx, first.ID(), first.Secret())
-	must(t, err)
-	must(t, c.nodes[0].Close())
+	network.from.Store(&c.User[0])
+	second, err := c.Client().Resume(ctx, first.ID(), first.Secret())
+	rig.Must(t, err)
+	rig.Must(t, c.Nodes[0].Close())
 	_, err = second.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 	endsWith(ctx, t, first, baton.ErrDisplaced)
 }
 
@@ -358,16 +363,17 @@ func (c deafConn) ReadFrom(b []byte) (int, net.Addr, error) {
 // P9: one user does not take all byte streams of a room.
 func TestMembersShareByteStreams(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Authorize = byName
 		cfg.Mux.HandleStream("wait", func(st *server.ServerStream) error {
 			<-st.Context().Done()
 			return nil
 		})
-	})
-	ctx := testContext(t)
-	room, err := c.clientWith("ada", c.user...).Open(ctx, baton.OpenOptions{Shared: true})
-	must(t, err)
+	}})
+
+	ctx := rig.Context(t)
+	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{Shared: true})
+	rig.Must(t, err)
 	for i := range wire.StreamsPerMemberMax + 1 {
 		eve, _ := c.enter(ctx, "eve", room)
 		if _, err := eve.OpenStream(ctx, "wait", nil); errors.Is(err, baton.ErrTooMany) != (i == wire.StreamsPerMemberMax) {
@@ -375,7 +381,7 @@ func TestMembersShareByteStreams(t *testing.T) {
 		}
 	}
 	_, err = room.OpenStream(ctx, "wait", nil)
-	must(t, err)
+	rig.Must(t, err)
 }
 
 // P7: a revoked client opens no byte stream, also while its Detach waits for a handler.
@@ -383,7 +389,7 @@ func TestRevokedClientOpensNoStream(t *testing.T) {
 	t.Parallel()
 	running, release := make(chan struct{}), make(chan struct{})
 	defer close(release)
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Authorize = byName
 		cfg.Mux.HandleStream("download", func(*server.ServerStream) error { return nil })
 		cfg.Mux.Handle("slow", func(*server.Tx, []byte) ([]byte, error) {
@@ -391,19 +397,20 @@ func TestRevokedClientOpensNoStream(t *testing.T) {
 			<-release
 			return nil, nil
 		})
-	})
-	ctx := testContext(t)
-	room, err := c.clientWith("ada", c.user...).Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
-	must(t, err)
-	open, instance := dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.user[0]), randomBytes(wire.IDBytes)
+	}})
+
+	ctx := rig.Context(t)
+	room, err := c.clientWith("ada", c.User...).Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
+	rig.Must(t, err)
+	open, instance := dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0]), randomBytes(wire.IDBytes)
 	eve := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Version: wire.Version, Session: room.ID(), Instance: instance, Secret: room.Secret(), Fresh: true, Credentials: []byte("eve"),
 	}}})
 	attached := eve.next().GetAttached()
 	eve.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Ack: 1, Attempt: 1, Method: "slow"}}})
 	<-running
-	_, err = c.nodes[0].Access().Disconnect(ctx, admin.DisconnectRequest{Identity: "eve"})
-	must(t, err)
+	_, err = c.Nodes[0].Access().Disconnect(ctx, admin.DisconnectRequest{Identity: "eve"})
+	rig.Must(t, err)
 	stream := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
 		Version: wire.Version, Session: room.ID(), Instance: instance, Token: attached.GetStreamToken(), Stream: 1, Method: "download", Born: attached.GetEpoch(),
 	}}})
@@ -415,17 +422,17 @@ func TestRevokedClientOpensNoStream(t *testing.T) {
 // P9: a member that ignores a move does not keep the room at its node.
 func TestRoomMovesWithoutAMember(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	room, err := c.client().Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
-	must(t, err)
-	idle := c.begin(dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.user[0]), &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	room, err := c.Client().Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
+	rig.Must(t, err)
+	idle := c.begin(dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0]), &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true,
 	}}})
 	if f := idle.next(); f.GetAttached() == nil {
 		t.Fatal(f)
 	}
-	c.moveTo(ctx, c.admin(), "room", "n2")
+	c.moveTo(ctx, c.Admin(), "room", "n2")
 	_, err = room.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // publicNetwork is a client's: the nodes' public addresses, which lead nowhere from the
@@ -39,24 +41,25 @@ func (c publicConn) WriteTo(p []byte, to net.Addr) (int, error) {
 // each other at private ones: status, moves and relays work.
 func TestPublicAndPrivateAddresses(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		_, port, _ := net.SplitHostPort(cfg.UserAddr)
 		cfg.AdvertiseUser = net.JoinHostPort(publicHost(i), port)
-	})
-	ctx := testContext(t)
-	a := c.admin()
-	await(t, "all nodes are reachable by their private addresses", func() bool {
+	}})
+
+	ctx := rig.Context(t)
+	a := c.Admin()
+	rig.Eventually(t, "all nodes are reachable by their private addresses", func() bool {
 		st, err := a.Status(ctx)
 		return err == nil && !slices.ContainsFunc(st.Nodes, func(n admin.NodeStatus) bool {
 			return !n.Reachable || n.Endpoint.MgmtHost != "127.0.0.1" || n.Endpoint.Host == "127.0.0.1"
 		})
 	})
-	public := c.nodes[0].UserAddr()
+	public := c.Nodes[0].UserAddr()
 	for _, relay := range []bool{false, true} {
-		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{public}, PKI: c.pki, Network: publicNetwork{}, RelayOnly: relay})
-		must(t, err)
+		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{public}, PKI: c.PKI, Network: publicNetwork{}, RelayOnly: relay})
+		rig.Must(t, err)
 		s, err := client.Open(ctx, baton.OpenOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		for _, target := range []string{"n2", "n3", "n1"} {
 			if s.Owner().Name != target {
 				c.moveTo(ctx, a, s.ID(), target)
@@ -65,7 +68,7 @@ func TestPublicAndPrivateAddresses(t *testing.T) {
 				t.Fatalf("relayed %v, on %s: %v", relay, target, err)
 			}
 		}
-		must(t, client.Close())
+		rig.Must(t, client.Close())
 	}
 }
 
@@ -94,17 +97,18 @@ func (oneName) LookupHost(context.Context, string) ([]netip.Addr, error) {
 func TestOneNameForAllNodes(t *testing.T) {
 	t.Parallel()
 	needLoopbackRange(t)
-	_, port, _ := net.SplitHostPort(freeAddr(t))
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	_, port, _ := net.SplitHostPort(rig.FreeAddr(t))
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		cfg.MgmtAddr = fmt.Sprintf("127.0.0.%d:%s", i+1, port)
 		cfg.Join, cfg.Network = []string{"nodes.example:" + port}, oneName{env.OSNetwork{LocalIP: net.IPv4(127, 0, 0, byte(i+1))}}
-	})
+	}})
+
 	for _, network := range []env.Network{oneName{}, &lostFirst{t: t, asked: make(chan struct{})}} {
-		a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{"nodes.example:" + port}, PKI: c.pki, Network: network})
-		must(t, err)
+		a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{"nodes.example:" + port}, PKI: c.PKI, Network: network})
+		rig.Must(t, err)
 		defer a.Close()
-		_, err = a.Status(testContext(t))
-		must(t, err)
+		_, err = a.Status(rig.Context(t))
+		rig.Must(t, err)
 	}
 }
 

@@ -12,20 +12,22 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestDrainWithPlainHTTP does what docs/reference/admin-api.md does with curl, with nothing but net/http.
 func TestDrainWithPlainHTTP(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	s, err := c.client().Open(testContext(t), baton.OpenOptions{})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	s, err := c.Client().Open(rig.Context(t), baton.OpenOptions{})
+	rig.Must(t, err)
 	owner := s.Owner().Name
 
-	ca, err := os.ReadFile(filepath.Join(c.pki, "ca.crt"))
-	must(t, err)
-	cert, err := tls.LoadX509KeyPair(filepath.Join(c.pki, "admin.crt"), filepath.Join(c.pki, "admin.key"))
-	must(t, err)
+	ca, err := os.ReadFile(filepath.Join(c.PKI, "ca.crt"))
+	rig.Must(t, err)
+	cert, err := tls.LoadX509KeyPair(filepath.Join(c.PKI, "admin.crt"), filepath.Join(c.PKI, "admin.key"))
+	rig.Must(t, err)
 	conf := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "baton", NextProtos: []string{"http/1.1"}}
 	conf.RootCAs.AppendCertsFromPEM(ca)
 	stranger := &http.Client{Transport: &http.Transport{TLSClientConfig: conf.Clone()}}
@@ -35,38 +37,38 @@ func TestDrainWithPlainHTTP(t *testing.T) {
 	post := func(addr, path, body, origin string, out any) int {
 		t.Helper()
 		req, err := http.NewRequest(http.MethodPost, "https://"+addr+path, strings.NewReader(body))
-		must(t, err)
+		rig.Must(t, err)
 		if origin != "" {
 			req.Header.Set("Origin", origin)
 		}
 		resp, err := client.Do(req)
-		must(t, err)
+		rig.Must(t, err)
 		defer resp.Body.Close()
-		must(t, json.NewDecoder(resp.Body).Decode(out))
+		rig.Must(t, json.NewDecoder(resp.Body).Decode(out))
 		return resp.StatusCode
 	}
 
 	drain := fmt.Sprintf(`{"node": %q}`, owner)
-	if resp, err := stranger.Post("https://"+c.mgmt[0]+"/v1/drain", "application/json", strings.NewReader(drain)); err == nil {
+	if resp, err := stranger.Post("https://"+c.Mgmt[0]+"/v1/drain", "application/json", strings.NewReader(drain)); err == nil {
 		t.Fatalf("without a certificate: %s", resp.Status)
 	}
 	var failure struct{ Code, Message string }
-	if status := post(c.mgmt[0], "/v1/drain", drain, "https://example.com", &failure); status != http.StatusForbidden {
+	if status := post(c.Mgmt[0], "/v1/drain", drain, "https://example.com", &failure); status != http.StatusForbidden {
 		t.Errorf("from a web page: %d, %+v", status, failure)
 	}
-	for _, addr := range c.mgmt { // two of the nodes forward to the leader
+	for _, addr := range c.Mgmt { // two of the nodes forward to the leader
 		if status := post(addr, "/v1/drain", `{"node": "none"}`, "", &failure); status != http.StatusNotFound || failure.Code != "unknown_worker" {
 			t.Errorf("an unknown node: %d, %+v", status, failure)
 		}
 	}
 	var job struct{ Job uint64 }
-	if status := post(c.mgmt[0], "/v1/drain", drain, "", &job); status != http.StatusOK {
+	if status := post(c.Mgmt[0], "/v1/drain", drain, "", &job); status != http.StatusOK {
 		t.Fatalf("the drain: %d", status)
 	}
-	until(t, "the drain is done", func() bool {
+	rig.Eventually(t, "the drain is done", func() bool {
 		var jobs []struct{ State string }
-		post(c.mgmt[1], "/v1/jobs", fmt.Sprintf(`{"job": %d}`, job.Job), "", &jobs)
+		post(c.Mgmt[1], "/v1/jobs", fmt.Sprintf(`{"job": %d}`, job.Job), "", &jobs)
 		return jobs[0].State == "done"
 	})
-	until(t, "the session has moved", func() bool { return s.Owner().Name != owner })
+	rig.Eventually(t, "the session has moved", func() bool { return s.Owner().Name != owner })
 }

@@ -13,9 +13,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // envAlarmSpan is over how long BenchmarkAlarms sets its alarms; default: a minute.
@@ -47,7 +48,7 @@ func BenchmarkAlarms(b *testing.B) {
 	var mu sync.Mutex
 	late := make([]time.Duration, 0, b.N)
 	var held notices
-	c := (&testCluster{t: b, edit: held.edit, network: func(int) env.Network { return nil }, mux: func() *server.Mux {
+	c := startCluster(b, testcluster.Options{Edit: held.edit, Mux: func() *server.Mux {
 		mux := server.KV()
 		mux.Handle("set", func(tx *server.Tx, p []byte) ([]byte, error) {
 			n, first, every := 0, int64(0), int64(0)
@@ -74,14 +75,14 @@ func BenchmarkAlarms(b *testing.B) {
 			return err
 		})
 		return mux
-	}}).start()
-	ctx, cancel := context.WithTimeout(context.Background(), 2*span+testTime)
+	}})
+	ctx, cancel := context.WithTimeout(context.Background(), 2*span+time.Duration(rig.DefaultTimeout))
 	defer cancel()
 	const each = 50
 	sessions := (b.N + each - 1) / each
 	start := time.Now().Add(10*time.Second + time.Duration(sessions)*setTime)
 	all := make([]*baton.Session, sessions)
-	client := c.client()
+	client := c.Client()
 	var setting errgroup.Group
 	setting.SetLimit(16)
 	for i := range all {
@@ -98,7 +99,7 @@ func BenchmarkAlarms(b *testing.B) {
 			return s.Detach(ctx)
 		})
 	}
-	must(b, setting.Wait())
+	rig.Must(b, setting.Wait())
 	if left := time.Until(start); left < 0 {
 		b.Fatalf("the alarms were set %v too late", -left)
 	}
@@ -109,28 +110,28 @@ func BenchmarkAlarms(b *testing.B) {
 			break
 		}
 		time.Sleep(time.Until(at))
-		n := i % len(c.nodes)
+		n := i % len(c.Nodes)
 		if i%2 == 0 {
-			must(b, c.nodes[n].Close())
+			rig.Must(b, c.Nodes[n].Close())
 			supervise.Notice(held.of(n)).Deliver() // as its supervisor would
 		} else {
-			must(b, c.nodes[n].Shutdown(ctx))
+			rig.Must(b, c.Nodes[n].Shutdown(ctx))
 		}
 		time.Sleep(restartAfter)
-		must(b, c.open(n))
+		rig.Must(b, c.Open(n))
 	}
 	time.Sleep(time.Until(start.Add(span + 5*time.Second)))
 	wrong := 0
 	for i, s := range all {
 		back, err := client.Resume(ctx, s.ID(), s.Secret())
-		must(b, err)
+		rig.Must(b, err)
 		v, err := back.Get(ctx, "ran")
-		must(b, err)
+		rig.Must(b, err)
 		if want := min(each, b.N-i*each); string(v.Value) != fmt.Sprint(want) {
 			wrong++
 			b.Logf("session %d: %s alarms of %d took effect", i, v.Value, want)
 		}
-		must(b, back.Detach(ctx))
+		rig.Must(b, back.Detach(ctx))
 	}
 	mu.Lock()
 	defer mu.Unlock()

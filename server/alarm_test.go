@@ -7,6 +7,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // alarmMux sets alarms over the next two seconds, and counts how often each has run.
@@ -44,29 +46,29 @@ const alarmsSet = 200
 // away and its owner is lost. The session outlives its TTL for that.
 func TestAlarmsWithoutClientAndOwner(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, alarmMux)
-	ctx := testContext(t)
-	client := c.client()
+	c := startCluster(t, testcluster.Options{Mux: alarmMux})
+	ctx := rig.Context(t)
+	client := c.Client()
 	s, err := client.Open(ctx, baton.OpenOptions{TTL: time.Second})
-	must(t, err)
+	rig.Must(t, err)
 	reply, err := s.Call(ctx, "set", nil)
-	must(t, err)
-	must(t, s.Detach(ctx))
-	for i, n := range c.nodes {
+	rig.Must(t, err)
+	rig.Must(t, s.Detach(ctx))
+	for i, n := range c.Nodes {
 		if n.Name() == reply.Node {
-			must(t, n.Close())
-			c.nodes[i] = nil
+			rig.Must(t, n.Close())
+			c.Nodes[i] = nil
 		}
 	}
 	for {
 		back, err := client.Resume(ctx, s.ID(), s.Secret())
-		must(t, err)
+		rig.Must(t, err)
 		ran, err := back.Query(ctx, "ran", nil)
-		must(t, err)
+		rig.Must(t, err)
 		if string(ran.Payload) == fmt.Sprint(alarmsSet) {
 			return
 		}
-		must(t, back.Detach(ctx))
+		rig.Must(t, back.Detach(ctx))
 		time.Sleep(50 * time.Millisecond)
 	}
 }

@@ -18,6 +18,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/app"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // scriptedApp is an app whose test writes each message. It is connected to all nodes.
@@ -48,11 +50,11 @@ func dialApp(ctx context.Context, addr, token string) (*websocket.Conn, *http.Re
 // connectApp connects an app that serves one session type.
 func connectApp(t *testing.T, c *testCluster, token, typ string) *scriptedApp {
 	t.Helper()
-	a := &scriptedApp{t: t, ctx: testContext(t), inbox: make(chan appMessage, 100)}
+	a := &scriptedApp{t: t, ctx: rig.Context(t), inbox: make(chan appMessage, 100)}
 	t.Cleanup(a.disconnect)
-	for _, addr := range c.user {
+	for _, addr := range c.User {
 		ws, _, err := dialApp(a.ctx, addr, token)
-		must(t, err)
+		rig.Must(t, err)
 		ws.SetReadLimit(-1)
 		a.conns = append(a.conns, ws)
 		a.write(ws, `{"type":"hello","types":{%q:{"calls":{"add":{},"echo":{},"reset":{"internal":true}},"queries":{"get":{}},"alarms":{"ring":{}},"tasks":{"work":{"attempts":1,"backoff_ms":1}}}}}`, typ)
@@ -66,8 +68,8 @@ func connectApp(t *testing.T, c *testCluster, token, typ string) *scriptedApp {
 // awaitReports waits until each node's log says that n nodes have an app for a session type.
 func awaitReports(t *testing.T, c *testCluster, typ string, n int) {
 	t.Helper()
-	for _, node := range c.nodes {
-		eventually(t, "the apps are reported", func() bool {
+	for _, node := range c.Nodes {
+		rig.Eventually(t, "the apps are reported", func() bool {
 			lacks := func(ns admin.NodeStatus) bool { return !slices.Contains(ns.AppPrefixes, typ+":") }
 			return len(slices.DeleteFunc(statusAt(t, c, node).Nodes, lacks)) == n
 		})
@@ -102,7 +104,7 @@ func (a *scriptedApp) disconnect() {
 
 func (a *scriptedApp) write(ws *websocket.Conn, format string, args ...any) {
 	a.t.Helper()
-	must(a.t, ws.Write(a.ctx, websocket.MessageText, fmt.Appendf(nil, "["+format+"]", args...)))
+	rig.Must(a.t, ws.Write(a.ctx, websocket.MessageText, fmt.Appendf(nil, "["+format+"]", args...)))
 }
 
 // expect returns the next message, which must have a type.
@@ -138,10 +140,10 @@ type appSession struct {
 
 func openAppSession(t *testing.T, c *testCluster, typ string) *appSession {
 	t.Helper()
-	s := &appSession{t: t, ctx: testContext(t), node: c.nodes[0], id: typ + ":1"}
+	s := &appSession{t: t, ctx: rig.Context(t), node: c.Nodes[0], id: typ + ":1"}
 	var err error
-	s.client, err = c.client().Open(s.ctx, baton.OpenOptions{ID: s.id})
-	must(t, err)
+	s.client, err = c.Client().Open(s.ctx, baton.OpenOptions{ID: s.id})
+	rig.Must(t, err)
 	return s
 }
 
@@ -194,19 +196,19 @@ func (s *appSession) expectState(a *scriptedApp, want string) string {
 
 func createAppToken(t *testing.T, c *testCluster, name, prefix string) string {
 	t.Helper()
-	token, _, err := c.admin().CreateAPIToken(testContext(t), admin.APITokenRequest{Name: name, Role: admin.RoleApp, Prefix: prefix})
-	must(t, err)
+	token, _, err := c.Admin().CreateAPIToken(rig.Context(t), admin.APITokenRequest{Name: name, Role: admin.RoleApp, Prefix: prefix})
+	rig.Must(t, err)
 	return token
 }
 
 // TestApps gives each subtest its own session type and token on one cluster.
 func TestApps(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web, cfg.HTTPAddr = &server.Web{}, "127.0.0.1:0" })
-	a := c.admin()
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HTTPAddr = &server.Web{}, "127.0.0.1:0" }})
+	a := c.Admin()
 	t.Cleanup(func() { // after the subtests
 		top, err := a.Top(context.Background(), admin.TopRequest{})
-		must(t, err)
+		rig.Must(t, err)
 		for _, want := range []string{"call labels:add", "query labels:get", "task task:work"} {
 			if !slices.ContainsFunc(top.Methods, func(m admin.MethodStats) bool { return m.Kind+" "+m.Method == want }) {
 				t.Errorf("top lacks the apps' %s: %+v", want, top.Methods)
@@ -288,10 +290,10 @@ func testAppRefusals(t *testing.T, c *testCluster, s *appSession, connect func()
 	if got := connectApp(t, c, createAppToken(t, c, "narrow", "narrow:"), "other").expect("error").Code; got != "permission_denied" {
 		t.Errorf("an app whose token covers none of its types got %s", got)
 	}
-	backend, _, err := c.admin().CreateAPIToken(s.ctx, admin.APITokenRequest{Name: "backend"})
-	must(t, err)
+	backend, _, err := c.Admin().CreateAPIToken(s.ctx, admin.APITokenRequest{Name: "backend"})
+	rig.Must(t, err)
 	for _, token := range []string{"", "guess", backend} {
-		if _, resp, err := dialApp(s.ctx, c.user[0], token); err == nil || resp.StatusCode != http.StatusUnauthorized {
+		if _, resp, err := dialApp(s.ctx, c.User[0], token); err == nil || resp.StatusCode != http.StatusUnauthorized {
 			t.Errorf("the token %q: %v", token, err)
 		}
 	}
@@ -300,7 +302,7 @@ func testAppRefusals(t *testing.T, c *testCluster, s *appSession, connect func()
 // testAppAbsent: without an app, calls wait and alarms are kept, and neither blocks the session.
 func testAppAbsent(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
 	a := connect()
-	awaitReports(t, c, "absent", len(c.nodes))
+	awaitReports(t, c, "absent", len(c.Nodes))
 	done := s.call("add", "")
 	m := a.expect("run")
 	for _, ws := range a.conns {
@@ -337,8 +339,8 @@ func moveAway(t *testing.T, c *testCluster, s *appSession) {
 	if s.client.Owner().Name == target {
 		target = "n2"
 	}
-	_, err := c.admin().Migrate(s.ctx, admin.MigrateRequest{Session: s.id, To: target})
-	must(t, err)
+	_, err := c.Admin().Migrate(s.ctx, admin.MigrateRequest{Session: s.id, To: target})
+	rig.Must(t, err)
 }
 
 // testAppDeploy: an app that leaves finishes its run, and the next run goes to the other app.
@@ -379,7 +381,7 @@ func testAppMove(t *testing.T, c *testCluster, s *appSession, connect func() *sc
 	a := connect()
 	done := s.clientCall("add", "")
 	before := a.expect("run")
-	awaitReports(t, c, "move", len(c.nodes))
+	awaitReports(t, c, "move", len(c.Nodes))
 	moveAway(t, c, s)
 	after := <-a.inbox
 	other := <-a.inbox
@@ -445,7 +447,7 @@ func testAppNonsense(t *testing.T, _ *testCluster, s *appSession, connect func()
 		a := connect()
 		done := s.call("add", "")
 		m := a.expect("run")
-		must(t, m.from.Write(s.ctx, websocket.MessageText, []byte(frame)))
+		rig.Must(t, m.from.Write(s.ctx, websocket.MessageText, []byte(frame)))
 		if got := a.expect("error").Code; got != want {
 			t.Errorf("%.40s: %s, want %s", frame, got, want)
 		}
@@ -465,8 +467,8 @@ func testAppRevoked(t *testing.T, c *testCluster, s *appSession, connect func() 
 	a, token := connect(), createAppToken(t, c, "successor", "revoked:")
 	done := s.call("add", "")
 	m := a.expect("run")
-	_, err := c.admin().RevokeAPIToken(s.ctx, "revoked")
-	must(t, err)
+	_, err := c.Admin().RevokeAPIToken(s.ctx, "revoked")
+	rig.Must(t, err)
 	// The write fails if the node has already closed the connection.
 	_ = m.from.Write(s.ctx, websocket.MessageText, fmt.Appendf(nil, `[{"type":"result","id":%d,"reply":0}]`, m.ID))
 	for range a.conns {
@@ -501,7 +503,7 @@ func testAppInactive(t *testing.T, _ *testCluster, s *appSession, connect func()
 	a := connect()
 	s.id = "inactive:2"
 	_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
-	must(t, err)
+	rig.Must(t, err)
 	first := s.expectState(a, `{}`)
 	if second := s.expectState(a, `{}`); second != first {
 		t.Errorf("the label has changed from %s to %s", first, second)
@@ -516,18 +518,18 @@ func testAppEcho(_ *testing.T, _ *testCluster, s *appSession, connect func() *sc
 	done("2")
 	s.id = "plain"
 	_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
-	must(s.t, err)
+	rig.Must(s.t, err)
 	s.call("echo", "1")("1")
 }
 
 // testAppPlaced: an app reaches only the last node. That node gets the new sessions, and the status reports the others.
 func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *scriptedApp) {
-	a, last := connect(), len(c.nodes)-1
-	awaitReports(t, c, "placed", len(c.nodes))
+	a, last := connect(), len(c.Nodes)-1
+	awaitReports(t, c, "placed", len(c.Nodes))
 	for _, ws := range a.conns[:last] {
-		must(t, ws.CloseNow())
+		rig.Must(t, ws.CloseNow())
 	}
-	eventually(t, "the status reports the nodes without the app", func() bool {
+	rig.Eventually(t, "the status reports the nodes without the app", func() bool {
 		st := statusAt(t, c, s.node)
 		isWell := func(n admin.NodeStatus) bool {
 			return !slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == admin.FaultNoApp && strings.Contains(f.Message, "placed:") })
@@ -539,12 +541,12 @@ func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *
 		s.id = fmt.Sprint("placed:new", i)
 		if i%2 == 0 {
 			_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: s.id})
-			must(t, err)
+			rig.Must(t, err)
 		} else {
-			_, err := c.client(c.user[0]).Open(s.ctx, baton.OpenOptions{ID: s.id})
-			must(t, err)
+			_, err := c.Client(c.User[0]).Open(s.ctx, baton.OpenOptions{ID: s.id})
+			rig.Must(t, err)
 		}
-		if info, err := c.admin().Session(s.ctx, s.id); err != nil || info.Owner != "n3" {
+		if info, err := c.Admin().Session(s.ctx, s.id); err != nil || info.Owner != "n3" {
 			t.Errorf("%s is on %q: %v", s.id, info.Owner, err)
 		}
 	}
@@ -554,7 +556,7 @@ func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *
 // TestUnknownTypeFailsPromptly: while apps are connected, a request for a type that none has ever served does not wait for its deadline.
 func TestUnknownTypeFailsPromptly(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} })
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web = &server.Web{} }})
 	connectApp(t, c, createAppToken(t, c, "app", ""), "cart")
 	s := openAppSession(t, c, "crat")
 	s.call("add", "")("no_app")
@@ -566,7 +568,7 @@ func TestUnknownTypeFailsPromptly(t *testing.T) {
 // TestQueryWaitsForApp: a node's query waits for an app beyond the time limit of handlers.
 func TestQueryWaitsForApp(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Web, cfg.HandlerTimeout = &server.Web{}, 20*time.Millisecond })
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HandlerTimeout = &server.Web{}, 20*time.Millisecond }})
 	createAppToken(t, c, "app", "cart:")
 	s := openAppSession(t, c, "cart")
 	ctx, cancel := context.WithTimeout(s.ctx, 300*time.Millisecond)
@@ -615,7 +617,7 @@ func testAppItems(t *testing.T, c *testCluster, s *appSession, connect func() *s
 		a.respond(m, "result", `"edits":[{"op":"append","list":"l"},`+edit+`]`)
 		done(want)
 	}
-	if page, err := c.admin().ReadItems(s.ctx, admin.ItemsRequest{ID: s.id, Collection: "l"}); err != nil || page.Collection.Name != "app:l" || len(page.Items) != 1 {
+	if page, err := c.Admin().ReadItems(s.ctx, admin.ItemsRequest{ID: s.id, Collection: "l"}); err != nil || page.Collection.Name != "app:l" || len(page.Items) != 1 {
 		t.Errorf("the operator reads %+v, %v", page, err)
 	}
 }
@@ -623,10 +625,10 @@ func testAppItems(t *testing.T, c *testCluster, s *appSession, connect func() *s
 // statusAt returns the status as one node sees it.
 func statusAt(t *testing.T, c *testCluster, n *server.Node) admin.Status {
 	t.Helper()
-	a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{n.MgmtAddr()}, PKI: c.pki})
-	must(t, err)
+	a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{n.MgmtAddr()}, PKI: c.PKI})
+	rig.Must(t, err)
 	defer a.Close()
 	st, err := a.Status(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	return st
 }

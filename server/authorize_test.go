@@ -17,6 +17,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // door is a Config.Authorize that accepts the credentials "good" while it is open, and
@@ -41,8 +43,8 @@ func (d *door) authorize(_ context.Context, r server.AuthRequest) (server.Identi
 
 func (c *testCluster) clientWith(token string, addrs ...string) *baton.Client {
 	c.t.Helper()
-	cl, err := baton.Dial(testContext(c.t), baton.ClientConfig{Addrs: addrs, PKI: c.pki, RelayOnly: len(addrs) == 1, Credentials: baton.Token(token)})
-	must(c.t, err)
+	cl, err := baton.Dial(rig.Context(c.t), baton.ClientConfig{Addrs: addrs, PKI: c.PKI, RelayOnly: len(addrs) == 1, Credentials: baton.Token(token)})
+	rig.Must(c.t, err)
 	c.t.Cleanup(func() { _ = cl.Close() })
 	return cl
 }
@@ -52,20 +54,20 @@ func (c *testCluster) clientWith(token string, addrs ...string) *baton.Client {
 func TestStrangersOpenNothing(t *testing.T) {
 	t.Parallel()
 	d := &door{}
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} })
-	ctx := testContext(t)
-	s, err := c.clientWith("good", c.user...).Open(ctx, baton.OpenOptions{ID: "mine"})
-	must(t, err)
-	away := c.user[c.other(c.ownerIndex(s))]
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} }})
+	ctx := rig.Context(t)
+	s, err := c.clientWith("good", c.User...).Open(ctx, baton.OpenOptions{ID: "mine"})
+	rig.Must(t, err)
+	away := c.User[c.other(c.ownerIndex(s))]
 	applied := func() uint64 {
-		st, err := c.admin().Status(ctx)
-		must(t, err)
+		st, err := c.Admin().Status(ctx)
+		rig.Must(t, err)
 		return st.AppliedIndex
 	}
 	before := applied()
 	const attempts = 100
 	for token, want := range map[string]string{"": "log in first", "expired": "the token has expired", "panic": "the authorization failed; the node's log has the reason"} {
-		direct, relayed := c.clientWith(token, c.user...), c.clientWith(token, away)
+		direct, relayed := c.clientWith(token, c.User...), c.clientWith(token, away)
 		refused := func(what string, err error) {
 			t.Helper()
 			var e *baton.Error
@@ -94,13 +96,13 @@ func TestStrangersOpenNothing(t *testing.T) {
 		t.Errorf("a WebSocket with a token gets %v", code)
 	}
 	_, err = c.clientWith("good", away).Resume(ctx, s.ID(), s.Secret())
-	must(t, err)
+	rig.Must(t, err)
 }
 
 // openByWebSocket opens a session, and returns what the node says of that.
 func (c *testCluster) openByWebSocket(ctx context.Context, credentials string) wire.Code {
 	c.t.Helper()
-	return c.firstFrame(ctx, c.user[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
+	return c.firstFrame(ctx, c.User[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
 		Version: wire.Version, Session: "web", Secret: make([]byte, wire.SecretBytes), Nonce: make([]byte, wire.IDBytes), Instance: make([]byte, wire.IDBytes),
 		Credentials: []byte(credentials),
 	}}}).GetBye().GetCode()
@@ -110,17 +112,17 @@ func (c *testCluster) openByWebSocket(ctx context.Context, credentials string) w
 func (c *testCluster) firstFrame(ctx context.Context, addr string, first *wire.ClientFrame) *wire.ServerFrame {
 	c.t.Helper()
 	ws, _, err := websocket.Dial(ctx, "ws://"+addr+"/baton", &websocket.DialOptions{Subprotocols: []string{"baton.1"}})
-	must(c.t, err)
+	rig.Must(c.t, err)
 	defer func() { _ = ws.CloseNow() }()
 	b, err := rpcnet.AppendFrame(nil, first, wire.FrameBytesMax)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	conn := websocket.NetConn(ctx, ws, websocket.MessageBinary)
 	_, err = conn.Write(b)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	b, err = rpcnet.ReadFrame(bufio.NewReader(conn), wire.FrameBytesMax, nil)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	f := &wire.ServerFrame{}
-	must(c.t, proto.Unmarshal(b, f))
+	rig.Must(c.t, proto.Unmarshal(b, f))
 	if f.GetAttached() == nil && f.GetBye() == nil && f.GetRedirect() == nil {
 		c.t.Fatalf("the answer is %v", f)
 	}
@@ -133,13 +135,13 @@ func (c *testCluster) firstFrame(ctx context.Context, addr string, first *wire.C
 func TestListenersNeedCredentials(t *testing.T) {
 	t.Parallel()
 	d := &door{}
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} })
-	ctx := testContext(t)
-	s, err := c.clientWith("good", c.user...).Open(ctx, baton.OpenOptions{ID: "s"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Web = d.authorize, &server.Web{} }})
+	ctx := rig.Context(t)
+	s, err := c.clientWith("good", c.User...).Open(ctx, baton.OpenOptions{ID: "s"})
+	rig.Must(t, err)
 	listen := func(credentials, pass string) (own string, code wire.Code) {
 		for {
-			f := c.firstFrame(ctx, c.user[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			f := c.firstFrame(ctx, c.User[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 				Version: wire.Version, Session: "s", Secret: s.Secret(), Instance: make([]byte, wire.IDBytes), Listen: true, Relay: true,
 				Credentials: []byte(credentials), Pass: []byte(pass),
 			}}})
@@ -157,20 +159,20 @@ func TestListenersNeedCredentials(t *testing.T) {
 	if code != wire.Code_OK {
 		t.Fatalf("a listener with good credentials gets %v", code)
 	}
-	l, err := c.clientWith("good", c.user...).Listen(ctx, "s", s.Secret())
-	must(t, err)
+	l, err := c.clientWith("good", c.User...).Listen(ctx, "s", s.Secret())
+	rig.Must(t, err)
 	d.shut.Store(true)
 	for range 2 {
-		c.moveTo(ctx, c.admin(), "s", c.name(c.other(c.ownerIndex(s))))
+		c.moveTo(ctx, c.Admin(), "s", c.Name(c.other(c.ownerIndex(s))))
 		_, err = s.Put(ctx, "k", []byte("v"))
-		must(t, err)
+		rig.Must(t, err)
 		if v, err := l.Get(ctx, "k"); err != nil || string(v.Value) != "v" {
 			t.Errorf("after a move the listener reads %q, %v", v.Value, err)
 		}
 	}
-	a, newest := c.admin(), uint64(0)
+	a, newest := c.Admin(), uint64(0)
 	for range wire.KeyGenerationsMax { // which drops those of before
-		must(t, retryUntilFinal(ctx, func() error {
+		rig.Must(t, retryUntilFinal(ctx, func() error {
 			ring, err := a.RotateKeys(ctx, admin.KeyRotation{})
 			if err == nil {
 				newest = ring.Generations[len(ring.Generations)-1].Generation
@@ -203,34 +205,34 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 	t.Parallel()
 	var frozen atomic.Value
 	d := &door{}
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Mux = d.authorize, whoami(&frozen) })
-	ctx := testContext(t)
-	s, err := c.clientWith("good", c.user...).Open(ctx, baton.OpenOptions{ID: "s"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Mux = d.authorize, whoami(&frozen) }})
+	ctx := rig.Context(t)
+	s, err := c.clientWith("good", c.User...).Open(ctx, baton.OpenOptions{ID: "s"})
+	rig.Must(t, err)
 	d.shut.Store(true)
 	isAda := func(when string) {
 		t.Helper()
 		called, err := s.Call(ctx, "who", nil)
-		must(t, err)
+		rig.Must(t, err)
 		queried, err := s.Query(ctx, "who asks", nil)
-		must(t, err)
+		rig.Must(t, err)
 		st, err := s.OpenStream(ctx, "who streams", nil)
-		must(t, err)
+		rig.Must(t, err)
 		streamed, err := st.RecvMessage()
-		must(t, err)
+		rig.Must(t, err)
 		if who := []string{string(called.Payload), string(queried.Payload), string(streamed)}; !slices.Equal(who, []string{"ada", "ada", "ada"}) {
 			t.Errorf("%s the handlers get the identities %q", when, who)
 		}
 	}
 	isAda("after the open")
-	c.moveTo(ctx, c.admin(), "s", c.name(c.other(c.ownerIndex(s))))
+	c.moveTo(ctx, c.Admin(), "s", c.Name(c.other(c.ownerIndex(s))))
 	isAda("after a move")
 	if frozen.Load() != "ada" {
 		t.Errorf("OnFreeze gets the identity %v", frozen.Load())
 	}
-	must(t, c.nodes[c.ownerIndex(s)].Close())
+	rig.Must(t, c.Nodes[c.ownerIndex(s)].Close())
 	isAda("after the owner's death")
-	if who := c.nodes[c.ownerIndex(s)].Identity("s"); who.Name != "ada" {
+	if who := c.Nodes[c.ownerIndex(s)].Identity("s"); who.Name != "ada" {
 		t.Errorf("a hook gets the identity %q", who.Name)
 	}
 }
@@ -239,32 +241,33 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 // session is refused to another user, even with its secret.
 func TestEachClientHasItsIdentity(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Mux = whoami(new(atomic.Value))
 		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
 			return server.Identity{Name: string(r.Credentials)}, nil
 		}
-	})
-	ctx := testContext(t)
-	ada, bob, eve := c.clientWith("ada", c.user...), c.clientWith("bob", c.user...), c.clientWith("", c.user...)
+	}})
+
+	ctx := rig.Context(t)
+	ada, bob, eve := c.clientWith("ada", c.User...), c.clientWith("bob", c.User...), c.clientWith("", c.User...)
 	room, err := ada.Open(ctx, baton.OpenOptions{ID: "room", Shared: true})
-	must(t, err)
-	relayed := c.clientWith("carol", c.user[c.other(c.ownerIndex(room))])
+	rig.Must(t, err)
+	relayed := c.clientWith("carol", c.User[c.other(c.ownerIndex(room))])
 	for want, client := range map[string]*baton.Client{"bob": bob, "": eve, "carol": relayed} {
 		s, err := client.Resume(ctx, "room", room.Secret())
-		must(t, err)
+		rig.Must(t, err)
 		if r, err := s.Call(ctx, "who", nil); err != nil || string(r.Payload) != want {
 			t.Errorf("%q is %q in the room: %v", want, r.Payload, err)
 		}
 	}
-	info, err := c.admin().Session(ctx, "room")
-	must(t, err)
+	info, err := c.Admin().Session(ctx, "room")
+	rig.Must(t, err)
 	slices.Sort(info.ClientIdentities)
 	if info.Identity != "ada" || !slices.Equal(info.ClientIdentities, []string{"", "ada", "bob", "carol"}) {
 		t.Errorf("session show: %+v", info)
 	}
-	conns, err := c.admin().Connections(ctx, admin.ConnectionFilter{Session: "room"})
-	must(t, err)
+	conns, err := c.Admin().Connections(ctx, admin.ConnectionFilter{Session: "room"})
+	rig.Must(t, err)
 	var seen []string
 	for _, conn := range conns {
 		seen = append(seen, conn.Identities...)
@@ -276,7 +279,7 @@ func TestEachClientHasItsIdentity(t *testing.T) {
 	}
 
 	private, err := ada.Open(ctx, baton.OpenOptions{ID: "private"})
-	must(t, err)
+	rig.Must(t, err)
 	if _, err := bob.Resume(ctx, "private", private.Secret()); !errors.Is(err, baton.ErrNotAuthorised) {
 		t.Errorf("another user resumes a session: %v", err)
 	}
@@ -288,8 +291,8 @@ func TestEachClientHasItsIdentity(t *testing.T) {
 // TestNodeWithoutAuthorizeOpensNothing: forgetting to configure it is safe.
 func TestNodeWithoutAuthorizeOpensNothing(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize = nil })
-	if _, err := c.client().Open(testContext(t), baton.OpenOptions{}); !errors.Is(err, baton.ErrNotAuthorised) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize = nil }})
+	if _, err := c.Client().Open(rig.Context(t), baton.OpenOptions{}); !errors.Is(err, baton.ErrNotAuthorised) {
 		t.Errorf("a session is opened: %v", err)
 	}
 }

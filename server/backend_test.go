@@ -10,6 +10,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 func wantErrCode(t *testing.T, what string, err error, want wire.Code) {
@@ -22,10 +24,10 @@ func wantErrCode(t *testing.T, what string, err error, want wire.Code) {
 func TestBackEnd(t *testing.T) {
 	t.Parallel()
 	var c *testCluster
-	c = startCluster(t, func() *server.Mux {
+	c = startCluster(t, testcluster.Options{Mux: func() *server.Mux {
 		mux := server.KV()
 		mux.Handle("add", func(tx *server.Tx, overflow []byte) ([]byte, error) {
-			for i := range len(overflow) * (wire.AlarmsMax + 1) { // only the log refuses that many alarms
+			for i := range len(overflow) * (wire.AlarmsMax + 1) {
 				_ = tx.SetAlarm(fmt.Sprint(i), time.Now().Add(time.Hour), nil)
 			}
 			n, err := tx.Incr("n", 1)
@@ -39,30 +41,31 @@ func TestBackEnd(t *testing.T) {
 		mux.Handle("nested", func(tx *server.Tx, _ []byte) ([]byte, error) {
 			ctx, cancel := context.WithCancel(tx.Context())
 			defer cancel()
-			wantErrCode(t, "Push in a handler", c.nodes[0].Push(ctx, tx.Session(), nil), wire.Code_BLOCKING_CALL)
-			wantErrCode(t, "CloseSession in a handler", c.nodes[0].CloseSession(ctx, tx.Session()), wire.Code_BLOCKING_CALL)
-			return c.nodes[0].Call(ctx, tx.Session(), "add", nil)
+			wantErrCode(t, "Push in a handler", c.Nodes[0].Push(ctx, tx.Session(), nil), wire.Code_BLOCKING_CALL)
+			wantErrCode(t, "CloseSession in a handler", c.Nodes[0].CloseSession(ctx, tx.Session()), wire.Code_BLOCKING_CALL)
+			return c.Nodes[0].Call(ctx, tx.Session(), "add", nil)
 		})
 		return mux
-	})
-	ctx := testContext(t)
-	id, secret, err := c.nodes[0].OpenSession(ctx, server.SessionOptions{Identity: "ada", Shared: true})
-	must(t, err)
-	_, _, err = c.nodes[1].OpenSession(ctx, server.SessionOptions{ID: id})
+	}})
+
+	ctx := rig.Context(t)
+	id, secret, err := c.Nodes[0].OpenSession(ctx, server.SessionOptions{Identity: "ada", Shared: true})
+	rig.Must(t, err)
+	_, _, err = c.Nodes[1].OpenSession(ctx, server.SessionOptions{ID: id})
 	wantErrCode(t, "a second open", err, wire.Code_SESSION_EXISTS)
 	entriesOf := func(f func()) uint64 {
-		must(t, c.nodes[0].Barrier(ctx))
-		before := c.nodes[0].LocalStatus(ctx).AppliedIndex
+		rig.Must(t, c.Nodes[0].Barrier(ctx))
+		before := c.Nodes[0].LocalStatus(ctx).AppliedIndex
 		f()
-		must(t, c.nodes[0].Barrier(ctx))
-		return c.nodes[0].LocalStatus(ctx).AppliedIndex - before
+		rig.Must(t, c.Nodes[0].Barrier(ctx))
+		return c.Nodes[0].LocalStatus(ctx).AppliedIndex - before
 	}
 	const queries = 60
 	look := func(want string) {
 		t.Helper()
 		if n := entriesOf(func() {
 			for i := range queries {
-				if got, err := c.nodes[i%3].Query(ctx, id, "look", nil); err != nil || string(got) != want {
+				if got, err := c.Nodes[i%3].Query(ctx, id, "look", nil); err != nil || string(got) != want {
 					t.Fatalf("query: %q, %v; want %q", got, err, want)
 				}
 			}
@@ -80,10 +83,10 @@ func TestBackEnd(t *testing.T) {
 			wg.Go(func() {
 				for j := range each {
 					if j == i {
-						_, err := c.nodes[i%3].Call(ctx, id, "add", []byte{1})
+						_, err := c.Nodes[i%3].Call(ctx, id, "add", []byte{1})
 						wantErrCode(t, "a call that the log refuses", err, wire.Code_TOO_MANY)
 					}
-					if _, err := c.nodes[i%3].Call(ctx, id, "add", nil); err != nil {
+					if _, err := c.Nodes[i%3].Call(ctx, id, "add", nil); err != nil {
 						t.Error(err)
 					}
 				}
@@ -96,20 +99,20 @@ func TestBackEnd(t *testing.T) {
 	sum := fmt.Sprint("ada:", callers*each)
 	look(sum)
 
-	_, err = c.nodes[1].Query(ctx, id, "add", nil)
+	_, err = c.Nodes[1].Query(ctx, id, "add", nil)
 	wantErrCode(t, "a query of a method that writes", err, wire.Code_NOT_READ_ONLY)
-	_, err = c.nodes[1].Call(ctx, id, "nested", nil)
+	_, err = c.Nodes[1].Call(ctx, id, "nested", nil)
 	wantErrCode(t, "Call in a handler", err, wire.Code_BLOCKING_CALL)
 
-	s, err := c.client().Resume(ctx, id, secret)
-	must(t, err)
+	s, err := c.Client().Resume(ctx, id, secret)
+	rig.Must(t, err)
 	look(sum)
-	must(t, c.nodes[2].CloseSession(ctx, id))
-	if _, err := c.nodes[1].Query(ctx, id, "look", nil); err == nil {
+	rig.Must(t, c.Nodes[2].CloseSession(ctx, id))
+	if _, err := c.Nodes[1].Query(ctx, id, "look", nil); err == nil {
 		t.Error("a closed session answered a query")
 	}
 	if _, err := s.Call(ctx, "add", nil); baton.CodeOf(err) != baton.CodeSessionClosed {
 		t.Errorf("a client of the closed session: %v", err)
 	}
-	wantErrCode(t, "closing an unknown session", c.nodes[2].CloseSession(ctx, "none"), wire.Code_UNKNOWN_SESSION)
+	wantErrCode(t, "closing an unknown session", c.Nodes[2].CloseSession(ctx, "none"), wire.Code_UNKNOWN_SESSION)
 }

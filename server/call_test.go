@@ -10,6 +10,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestCallsFromNodes: nodes call a session whose client is away, and each call takes effect
@@ -25,17 +27,17 @@ func TestCallsFromNodes(t *testing.T) {
 		mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, baton.AppError("full", "no seat") })
 		return mux
 	}
-	c := startCluster(t, mux)
-	ctx := testContext(t)
-	client := c.client()
+	c := startCluster(t, testcluster.Options{Mux: mux})
+	ctx := rig.Context(t)
+	client := c.Client()
 	s, err := client.Open(ctx, baton.OpenOptions{})
-	must(t, err)
+	rig.Must(t, err)
 	reply, err := s.Put(ctx, "k", nil)
-	must(t, err)
-	must(t, s.Detach(ctx))
+	rig.Must(t, err)
+	rig.Must(t, s.Detach(ctx))
 
 	var others []*server.Node
-	for _, n := range c.nodes {
+	for _, n := range c.Nodes {
 		if n.Name() != reply.Node {
 			others = append(others, n)
 		}
@@ -53,18 +55,18 @@ func TestCallsFromNodes(t *testing.T) {
 			})
 		}
 	}
-	for i, n := range c.nodes {
+	for i, n := range c.Nodes {
 		if n.Name() == reply.Node {
-			must(t, n.Close())
+			rig.Must(t, n.Close())
 			if _, err := n.Call(ctx, s.ID(), "echo", nil); wire.CodeOf(err) != wire.Code_SHUTTING_DOWN {
 				t.Errorf("a call from a node that has stopped: %v", err)
 			}
-			c.nodes[i] = nil
+			c.Nodes[i] = nil
 		}
 	}
 	wg.Wait()
 	for i := range 3 {
-		must(t, others[0].Push(ctx, s.ID(), fmt.Append(nil, i)))
+		rig.Must(t, others[0].Push(ctx, s.ID(), fmt.Append(nil, i)))
 	}
 	if _, err := others[1].Call(ctx, s.ID(), "refuse", nil); baton.AppCode(err) != "full" {
 		t.Errorf("a handler's error: %v", err)
@@ -79,11 +81,11 @@ func TestCallsFromNodes(t *testing.T) {
 	}
 
 	back, err := client.Resume(ctx, s.ID(), s.Secret())
-	must(t, err)
+	rig.Must(t, err)
 	pushed := make(chan string, 3)
 	back.OnPush(func(p baton.Push) { pushed <- string(p.Payload) })
 	v, err := back.Get(ctx, "n")
-	must(t, err)
+	rig.Must(t, err)
 	if string(v.Value) != fmt.Sprint(calls) {
 		t.Errorf("%d calls took effect %s times", calls, v.Value)
 	}
@@ -109,7 +111,7 @@ func leaveRoom(ctx context.Context, t *testing.T, s *baton.Session, nodes []*ser
 	}
 	wg.Wait()
 	_, err := s.Put(ctx, "k", nil)
-	must(t, err)
+	rig.Must(t, err)
 	large := make([]byte, 2*wire.ReplyBytesMax/5)
 	for _, n := range nodes { // later calls must not take the room that an earlier one needs
 		for range 24 {
@@ -122,5 +124,5 @@ func leaveRoom(ctx context.Context, t *testing.T, s *baton.Session, nodes []*ser
 	}
 	wg.Wait()
 	_, err = s.Call(ctx, "echo", large)
-	must(t, err)
+	rig.Must(t, err)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // cancelOnText is a log's output. It cancels a context at the first record that contains a text.
@@ -37,12 +38,10 @@ func (c *testCluster) expectRefusal(t *testing.T, text string, edit func(*server
 	var wg sync.WaitGroup
 	for _, i := range nodes {
 		wg.Go(func() {
-			ctx, cancel := context.WithCancel(testContext(t))
+			ctx, cancel := context.WithCancel(rig.Context(t))
 			defer cancel()
-			cfg := server.Config{
-				Name: c.name(i), Cell: c.cells[i], Data: filepath.Join(c.dir, c.name(i)), PKI: c.pki, UserAddr: c.user[i], MgmtAddr: c.mgmt[i],
-				Join: c.mgmt, Expect: 3, Profile: "local", Log: slog.New(slog.NewTextHandler(cancelOnText{text, cancel}, nil)),
-			}
+			cfg := c.Config(i)
+			cfg.Log = slog.New(slog.NewTextHandler(cancelOnText{text, cancel}, nil))
 			edit(&cfg)
 			n, err := server.Open(ctx, cfg)
 			if err == nil {
@@ -59,11 +58,11 @@ func (c *testCluster) expectRefusal(t *testing.T, text string, edit func(*server
 // awaitCellNodes waits until the cells have the given nodes, as the node at index via reports them.
 func (c *testCluster) awaitCellNodes(t *testing.T, via int, want string) {
 	t.Helper()
-	a, err := admin.Dial(testContext(t), admin.Config{Addrs: c.mgmt[via : via+1], PKI: c.pki})
-	must(t, err)
+	a, err := admin.Dial(rig.Context(t), admin.Config{Addrs: c.Mgmt[via : via+1], PKI: c.PKI})
+	rig.Must(t, err)
 	defer a.Close()
-	eventually(t, want, func() bool {
-		status, _ := a.Cells(testContext(t))
+	rig.Eventually(t, want, func() bool {
+		status, _ := a.Cells(rig.Context(t))
 		var got []string
 		for _, cell := range status.Cells {
 			got = append(got, fmt.Sprint(cell.Name, slices.Sorted(slices.Values(cell.Nodes))))
@@ -76,7 +75,7 @@ func (c *testCluster) awaitCellNodes(t *testing.T, via int, want string) {
 func TestCellsFormAndStayApart(t *testing.T) {
 	t.Parallel()
 	c := startCells(t, 3, nil)
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	const formed = "first[n1 n2 n3] c1[n4 n5 n6] c2[n7 n8 n9]"
 	c.awaitCellNodes(t, 0, formed)
 	wipe := func(cfg *server.Config) { cfg.Data = t.TempDir() }
@@ -87,53 +86,53 @@ func TestCellsFormAndStayApart(t *testing.T) {
 	}
 
 	step("a directory keeps its cell", func(t *testing.T) {
-		c.closeAll(0, 3)
+		c.Kill(0, 3)
 		c.expectRefusal(t, "belongs to cell first, not c1", func(cfg *server.Config) { cfg.Cell = "c1" }, 0)
 		c.expectRefusal(t, "belongs to cell c1, not first", func(cfg *server.Config) { cfg.Cell = "first" }, 3)
 	})
 	step("nodes of two cells swap their addresses", func(t *testing.T) {
-		c.mgmt[0], c.mgmt[3] = c.mgmt[3], c.mgmt[0]
-		c.edit = func(_ int, cfg *server.Config) { cfg.Cell = "" }
-		must(t, c.openAll(0, 3))
-		c.edit = nil
+		c.Mgmt[0], c.Mgmt[3] = c.Mgmt[3], c.Mgmt[0]
+		c.Edit = func(_ int, cfg *server.Config) { cfg.Cell = "" }
+		rig.Must(t, c.Open(0, 3))
+		c.Edit = nil
 		c.awaitCellNodes(t, 6, formed)
 		if v := c.verify(ctx); !v.OK {
 			t.Fatalf("%+v", v)
 		}
 	})
 	step("a node's name is unique in the cluster", func(t *testing.T) {
-		i := c.reserveNode("c1")
+		i := c.Reserve("c1")
 		for _, cell := range []string{"c1", "c3"} {
 			c.expectRefusal(t, "belongs to a node of another cell", func(cfg *server.Config) { wipe(cfg); cfg.Name, cfg.Cell = "n7", cell }, i)
 		}
 	})
 	step("a wiped first cell forms no new cluster", func(t *testing.T) {
-		c.closeAll(0, 1, 2)
+		c.Kill(0, 1, 2)
 		c.expectRefusal(t, "has a cell named first, but no node with that cell's data responds", wipe, 0, 1, 2)
 	})
 	step("a node joins through another cell while the first is down", func(t *testing.T) {
-		c.edit = func(_ int, cfg *server.Config) { cfg.Join, cfg.Expect = c.mgmt[6:7], 0 }
-		must(t, c.open(9))
-		c.edit = nil
-		must(t, c.openAll(0, 1, 2))
+		c.Edit = func(_ int, cfg *server.Config) { cfg.Join, cfg.Expect = c.Mgmt[6:7], 0 }
+		rig.Must(t, c.Open(9))
+		c.Edit = nil
+		rig.Must(t, c.Open(0, 1, 2))
 		c.awaitCellNodes(t, 0, "first[n1 n2 n3] c1[n10 n4 n5 n6] c2[n7 n8 n9]")
 	})
 	step("a wiped cell does not form again", func(t *testing.T) {
-		c.closeAll(6, 7, 8)
+		c.Kill(6, 7, 8)
 		c.expectRefusal(t, "has a cell named c2, but no node with that cell's data responds", wipe, 6, 7, 8)
 	})
 	step("a removed cell's directories are refused, and its name is free", func(t *testing.T) {
-		a := c.admin()
-		must(t, retryUntilFinal(ctx, func() error { return a.RemoveCell(ctx, "c2") }))
+		a := c.Admin()
+		rig.Must(t, retryUntilFinal(ctx, func() error { return a.RemoveCell(ctx, "c2") }))
 		c.awaitCellNodes(t, 3, "first[n1 n2 n3] c1[n10 n4 n5 n6]")
-		if err := c.open(6); baton.CodeOf(err).String() != "id_used" || !strings.Contains(err.Error(), "cell c2 has been removed") {
+		if err := c.Open(6); baton.CodeOf(err).String() != "id_used" || !strings.Contains(err.Error(), "cell c2 has been removed") {
 			t.Fatal(err)
 		}
-		c.reserveNode("c2")
+		c.Reserve("c2")
 		for _, i := range []int{7, 8} {
-			must(t, os.RemoveAll(filepath.Join(c.dir, c.name(i))))
+			rig.Must(t, os.RemoveAll(filepath.Join(c.Dir, c.Name(i))))
 		}
-		must(t, c.openAll(7, 8, 10))
+		rig.Must(t, c.Open(7, 8, 10))
 		c.expectRefusal(t, "different logs of cell c2", func(*server.Config) {}, 6)
 	})
 }

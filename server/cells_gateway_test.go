@@ -20,6 +20,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // gatewayTest is a cluster whose nodes have all ports. Nodes 0 to 2 are the first cell, and nodes 3 to 5 the second.
@@ -62,11 +64,11 @@ type apiClient struct {
 }
 
 func (g *gatewayTest) backend(t *testing.T, node int) apiClient {
-	return apiClient{t: t, addr: g.user[node]}.with("Authorization", "Bearer "+g.token)
+	return apiClient{t: t, addr: g.User[node]}.with("Authorization", "Bearer "+g.token)
 }
 
 func (g *gatewayTest) page(t *testing.T, node int, ticket, user string) apiClient {
-	return apiClient{t: t, addr: g.user[node]}.with("Authorization", "Bearer "+ticket).with("Baton-Credentials", user)
+	return apiClient{t: t, addr: g.User[node]}.with("Authorization", "Bearer "+ticket).with("Baton-Credentials", user)
 }
 
 func (c apiClient) with(name, value string) apiClient {
@@ -78,13 +80,13 @@ func (c apiClient) with(name, value string) apiClient {
 func (c apiClient) send(line string) *http.Response {
 	c.t.Helper()
 	parts := append(strings.SplitN(line, " ", 3), "")
-	req, err := http.NewRequestWithContext(testContext(c.t), parts[0], "http://"+c.addr+"/v1/sessions/"+parts[1], strings.NewReader(parts[2]))
-	must(c.t, err)
+	req, err := http.NewRequestWithContext(rig.Context(c.t), parts[0], "http://"+c.addr+"/v1/sessions/"+parts[1], strings.NewReader(parts[2]))
+	rig.Must(c.t, err)
 	for i := 0; i < len(c.headers); i += 2 {
 		req.Header.Set(c.headers[i], c.headers[i+1])
 	}
 	resp, err := http.DefaultClient.Do(req)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	c.t.Cleanup(func() { _ = resp.Body.Close() })
 	return resp
 }
@@ -100,7 +102,7 @@ func (c apiClient) do(line string) (r apiResponse) {
 	c.t.Helper()
 	resp := c.send(line)
 	body, err := io.ReadAll(resp.Body)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	_ = json.Unmarshal(body, &r) // a reply need not be an object
 	r.status, r.body, r.header = strconv.Itoa(resp.StatusCode), string(body), resp.Header
 	return r
@@ -155,13 +157,13 @@ func countEvent(n int) string { return fmt.Sprintf("id: %d\ndata: {\"value\":%[1
 
 func TestGatewaysAcrossCells(t *testing.T) {
 	t.Parallel()
-	g := &gatewayTest{testCluster: startClusterWith(t, configureGateways)}
-	g.operator = g.admin()
+	g := &gatewayTest{testCluster: startCluster(t, testcluster.Options{Edit: configureGateways})}
+	g.operator = g.Admin()
 	var err error
-	g.token, _, err = g.operator.CreateAPIToken(testContext(t), admin.APITokenRequest{Name: "backend"})
-	must(t, err)
+	g.token, _, err = g.operator.CreateAPIToken(rig.Context(t), admin.APITokenRequest{Name: "backend"})
+	rig.Must(t, err)
 	appToken := createAppToken(t, g.testCluster, "app", "cart:")
-	g.addCell("c1")
+	g.AddCell("c1")
 	if !t.Run("handoff", g.testHandoff) {
 		return
 	}
@@ -200,8 +202,8 @@ func (g *gatewayTest) testHandoff(t *testing.T) {
 	calls := 0
 	for settled := false; !settled; {
 		if calls > 0 {
-			status, err := g.operator.Cells(testContext(t))
-			must(t, err)
+			status, err := g.operator.Cells(rig.Context(t))
+			rig.Must(t, err)
 			settled = status.Settled
 		}
 		calls++
@@ -212,7 +214,7 @@ func (g *gatewayTest) testHandoff(t *testing.T) {
 			}
 		}
 		if calls == 1 {
-			must(t, g.operator.BalanceCells(testContext(t)))
+			rig.Must(t, g.operator.BalanceCells(rig.Context(t)))
 		}
 	}
 	for _, id := range ids {
@@ -260,37 +262,37 @@ func (g *gatewayTest) testRoutes(t *testing.T, prefix string, node int) {
 	for range 4 {
 		b.expect("200", "POST "+id+"/calls/flood")
 	}
-	s := apiClient{t: t, addr: g.user[node]}.listen(id + "/pushes?after=0&token=" + token)
+	s := apiClient{t: t, addr: g.User[node]}.listen(id + "/pushes?after=0&token=" + token)
 	s.expect("id: 2\nevent: gap\ndata: {\"missed\":2}", "id: 3\n", "id: 4\n", "id: 5\n")
 
 	ann.expect("204", "DELETE "+id)
 	s.expect(`"session_closed"`, "EOF")
 	b.expect("200 1", "POST "+id+"/calls/count?open")
 	ann.expect("401 bad_secret", "GET "+id+"/keys/n")
-	apiClient{t: t, addr: g.user[node]}.expect("404 session_closed", "GET "+id+"/pushes?token="+token)
-	apiClient{t: t, addr: g.user[node]}.with("Baton-Credentials", "ann").expect("201", "PUT "+id+"2")
+	apiClient{t: t, addr: g.User[node]}.expect("404 session_closed", "GET "+id+"/pushes?token="+token)
+	apiClient{t: t, addr: g.User[node]}.with("Baton-Credentials", "ann").expect("201", "PUT "+id+"2")
 }
 
 // testAccess ends the access to a session of the first cell, whose streams are at a node of the second.
 func (g *gatewayTest) testAccess(t *testing.T) {
-	ctx, id := testContext(t), g.ids[0]+"room"
+	ctx, id := rig.Context(t), g.ids[0]+"room"
 	ticket := g.backend(t, 3).expect("201", "PUT "+id+` {"shared":true}`).Ticket
 	listen := func(user string) eventStream { return g.page(t, 3, ticket, user).listen(id + "/pushes") }
 	banned, revoked, other := listen("banned"), listen("revoked"), listen("other")
 	token := g.page(t, 3, ticket, "banned").expect("200", "POST "+id+"/listen-tokens").Token
 
 	_, err := g.operator.Disconnect(ctx, admin.DisconnectRequest{Session: id, Identity: "banned"})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = g.operator.Disconnect(ctx, admin.DisconnectRequest{Identity: "revoked"})
-	must(t, err)
+	rig.Must(t, err)
 	g.backend(t, 3).expect("200 1", "POST "+id+"/calls/count")
 	banned.expect(`"revoked"`, "EOF")
 	revoked.expect(`"revoked"`, "EOF")
 	other.expect(countEvent(1))
-	apiClient{t: t, addr: g.user[4]}.expect("401 revoked", "GET "+id+"/pushes?token="+token)
+	apiClient{t: t, addr: g.User[4]}.expect("401 revoked", "GET "+id+"/pushes?token="+token)
 
 	_, err = g.operator.ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: id})
-	must(t, err)
+	rig.Must(t, err)
 	g.backend(t, 3).expect("200 2", "POST "+id+"/calls/count")
 	other.expect(`"bad_secret"`, "EOF")
 }
@@ -302,12 +304,12 @@ func (g *gatewayTest) testLimits(t *testing.T) {
 	slowTicket, nearTicket := g.backend(t, 3).expect("201", "PUT "+slow).Ticket, g.backend(t, 3).expect("201", "PUT "+near).Ticket
 	var requests sync.WaitGroup
 	defer requests.Wait()
-	ctx, cancel := context.WithCancel(testContext(t))
+	ctx, cancel := context.WithCancel(rig.Context(t))
 	defer cancel()
 	statuses := make(chan string, pendingMax+1)
 	for range pendingMax + 1 {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+g.user[3]+"/v1/sessions/"+slow+"/queries/wait", nil)
-		must(t, err)
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+g.User[3]+"/v1/sessions/"+slow+"/queries/wait", nil)
+		rig.Must(t, err)
 		req.Header = http.Header{"Authorization": {"Bearer " + slowTicket}, "Baton-Credentials": {"busy"}}
 		requests.Go(func() {
 			if resp, err := http.DefaultClient.Do(req); err != nil {
@@ -327,22 +329,22 @@ func (g *gatewayTest) testLimits(t *testing.T) {
 }
 
 func (g *gatewayTest) testApps(t *testing.T, token string) {
-	for _, addr := range []string{g.user[0], g.user[3]} {
-		ws, _, err := dialApp(testContext(t), addr, token)
-		must(t, err)
-		(&scriptedApp{t: t, ctx: testContext(t)}).write(ws, `{"type":"hello","types":{"cart":{}}}`)
-		_, frame, err := ws.Read(testContext(t))
-		must(t, errors.Join(err, ws.CloseNow()))
-		for _, want := range g.user {
+	for _, addr := range []string{g.User[0], g.User[3]} {
+		ws, _, err := dialApp(rig.Context(t), addr, token)
+		rig.Must(t, err)
+		(&scriptedApp{t: t, ctx: rig.Context(t)}).write(ws, `{"type":"hello","types":{"cart":{}}}`)
+		_, frame, err := ws.Read(rig.Context(t))
+		rig.Must(t, errors.Join(err, ws.CloseNow()))
+		for _, want := range g.User {
 			if !strings.Contains(string(frame), `"http://`+want+`"`) {
 				t.Errorf("%s announces %s, without %s", addr, frame, want)
 			}
 		}
 	}
 	id := "cart:" + g.ids[1]
-	s := &appSession{t: t, ctx: testContext(t), node: g.nodes[0], id: id}
+	s := &appSession{t: t, ctx: rig.Context(t), node: g.Nodes[0], id: id}
 	_, _, err := s.node.OpenSession(s.ctx, server.SessionOptions{ID: id})
-	must(t, err)
+	rig.Must(t, err)
 	a := connectApp(t, g.testCluster, token, "cart")
 	done := s.call("add", "1")
 	a.respond(a.expect("run"), "result", `"reply":7`)
@@ -362,7 +364,7 @@ func (c *redisClient) expectLines(want string) {
 	var lines []string
 	for range 7 {
 		line, err := c.r.ReadString('\n')
-		must(c.t, err)
+		rig.Must(c.t, err)
 		lines = append(lines, line)
 		if line == want+"\r\n" {
 			return
@@ -372,14 +374,14 @@ func (c *redisClient) expectLines(want string) {
 }
 
 func (g *gatewayTest) subscribe(t *testing.T, node int, channel string) *redisClient {
-	c := dialRedis(t, g.nodes[node].RedisAddr())
+	c := dialRedis(t, g.Nodes[node].RedisAddr())
 	c.expect("*3", "SUBSCRIBE "+channel)
 	c.expectLines(":1")
 	return c
 }
 
 func (g *gatewayTest) testRedis(t *testing.T) {
-	first, second := dialRedis(t, g.nodes[0].RedisAddr()), dialRedis(t, g.nodes[3].RedisAddr())
+	first, second := dialRedis(t, g.Nodes[0].RedisAddr()), dialRedis(t, g.Nodes[3].RedisAddr())
 	second.expect("+OK", "SET k 1")
 	first.expect(":2", "INCR k")
 	second.expect("2", "GET k")
@@ -405,22 +407,22 @@ func (g *gatewayTest) testRedis(t *testing.T) {
 // testFirstCellLooksDown changes one node's table of the health of cells. All of its ports then refuse the first cell.
 func (g *gatewayTest) testFirstCellLooksDown(t *testing.T) {
 	const node = 5
-	ctx, down, up, b := testContext(t), g.ids[0]+"looks", g.ids[1]+"looks", g.backend(t, node)
+	ctx, down, up, b := rig.Context(t), g.ids[0]+"looks", g.ids[1]+"looks", g.backend(t, node)
 	b.expect("201", "PUT "+down)
 	g.backend(t, 0).expect("201", "PUT "+down+"2")
 	b.expect("201", "PUT "+up)
-	operator, err := admin.Dial(ctx, admin.Config{Addrs: g.mgmt[node:], PKI: g.pki})
-	must(t, err)
+	operator, err := admin.Dial(ctx, admin.Config{Addrs: g.Mgmt[node:], PKI: g.PKI})
+	rig.Must(t, err)
 	defer operator.Close()
-	redis := dialRedis(t, g.nodes[node].RedisAddr())
-	undo := g.nodes[node].ForceCellDown(wire.FirstCell)
+	redis := dialRedis(t, g.Nodes[node].RedisAddr())
+	undo := g.Nodes[node].ForceCellDown(wire.FirstCell)
 
 	b.expect("503 retry", "POST "+down+"/calls/count")
 	redis.expect("-CLUSTERDOWN", "GET k")
 	if _, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: "never"}); wire.CodeOf(err) != wire.Code_RETRY {
 		t.Errorf("the management port returned %v", err)
 	}
-	if loc := g.nodes[node].Find(ctx, down+"2"); loc != nil { // as the user port and node calls do
+	if loc := g.Nodes[node].Find(ctx, down+"2"); loc != nil { // as the user port and node calls do
 		t.Errorf("a lookup returned %v", loc)
 	}
 	b.expect("200 1", "POST "+up+"/calls/count")
@@ -428,21 +430,21 @@ func (g *gatewayTest) testFirstCellLooksDown(t *testing.T) {
 
 	undo()
 	for ; b.do("GET "+down+"/queries/cell").status != "200" || redis.do("EXISTS never") != ":0"; time.Sleep(10 * time.Millisecond) {
-		must(t, ctx.Err())
+		rig.Must(t, ctx.Err())
 	}
 }
 
 // testRedisRestart restarts each node of the first cell under writes and subscribers at the second.
 func (g *gatewayTest) testRedisRestart(t *testing.T) {
-	c, sub := dialRedis(t, g.nodes[3].RedisAddr()), g.subscribe(t, 4, "counts")
+	c, sub := dialRedis(t, g.Nodes[3].RedisAddr()), g.subscribe(t, 4, "counts")
 	var restarts sync.WaitGroup
 	defer restarts.Wait()
 	n := 1
 	for i := range 3 {
 		done := make(chan error, 1)
 		restarts.Go(func() {
-			g.closeAll(i)
-			done <- g.open(i)
+			g.Kill(i)
+			done <- g.Open(i)
 		})
 		// A node has no messages from before its start, so the subscriber gets a later one before the next node stops.
 		for isBack := false; !isBack; n++ {
@@ -451,7 +453,7 @@ func (g *gatewayTest) testRedisRestart(t *testing.T) {
 			c.expect(":0", fmt.Sprint("PUBLISH counts m", n))
 			sub.expectLines(fmt.Sprint("m", n))
 		}
-		must(t, <-done)
+		rig.Must(t, <-done)
 	}
 }
 
@@ -460,7 +462,7 @@ func (g *gatewayTest) testFirstCellStopped(t *testing.T) {
 	ticket := b.expect("201", "PUT "+down).Ticket
 	b.expect("201", "PUT "+up)
 	lost, kept := b.listen(down+"/pushes"), b.listen(up+"/pushes")
-	g.closeAll(0, 1, 2)
+	g.Kill(0, 1, 2)
 
 	for _, r := range []apiResponse{
 		b.expect("503 retry", "POST "+down+"/calls/count"), b.expect("503 retry", "PUT "+down+"2"),
@@ -473,14 +475,14 @@ func (g *gatewayTest) testFirstCellStopped(t *testing.T) {
 	lost.expect(": retry\n")
 	b.expect("200 1", "POST "+up+"/calls/count")
 	kept.expect(countEvent(1))
-	g.closeAll(5)
-	must(t, g.open(5))
-	dialRedis(t, g.nodes[5].RedisAddr()).expect("-CLUSTERDOWN the keys are in cell first", "GET restarts")
-	c := dialRedis(t, g.nodes[3].RedisAddr())
+	g.Kill(5)
+	rig.Must(t, g.Open(5))
+	dialRedis(t, g.Nodes[5].RedisAddr()).expect("-CLUSTERDOWN the keys are in cell first", "GET restarts")
+	c := dialRedis(t, g.Nodes[3].RedisAddr())
 	c.expect("-CLUSTERDOWN the keys are in cell first", "SET never 1")
 
-	must(t, g.openAll(0, 1, 2))
-	for ctx := testContext(t); b.do("GET "+down+"/queries/cell").status != "200" || c.do("EXISTS never") != ":0"; time.Sleep(10 * time.Millisecond) {
-		must(t, ctx.Err())
+	rig.Must(t, g.Open(0, 1, 2))
+	for ctx := rig.Context(t); b.do("GET "+down+"/queries/cell").status != "200" || c.do("EXISTS never") != ":0"; time.Sleep(10 * time.Millisecond) {
+		rig.Must(t, ctx.Err())
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/archive"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestLargeSessionChangesCells: a session of 100 MB, or 4 MB with -short, moves to another cell while its client appends.
@@ -22,27 +23,27 @@ func TestLargeSessionChangesCells(t *testing.T) {
 		archive.Register(mux)
 		return mux
 	})
-	ctx, a, id := testContext(t), c.admin(), "large"
+	ctx, a, id := rig.Context(t), c.Admin(), "large"
 	for cellOfID(id) != 1 {
 		id += "r"
 	}
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: id, TTL: baton.TTLNever})
-	must(t, err)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: id, TTL: baton.TTLNever})
+	rig.Must(t, err)
 	w := archive.NewWriter(s)
 	for w.Entries() < size/entryBytes {
-		must(t, w.Add(ctx, entryBytes))
+		rig.Must(t, w.Add(ctx, entryBytes))
 	}
-	must(t, retryUntilFinal(ctx, func() error { return a.BalanceCells(ctx) }))
+	rig.Must(t, retryUntilFinal(ctx, func() error { return a.BalanceCells(ctx) }))
 	began, before, longest := time.Now(), w.Entries(), time.Duration(0)
 	for moved := false; !moved; {
 		moved = ownerOf(s) >= 3
 		sent := time.Now()
-		must(t, w.Add(ctx, 1000))
+		rig.Must(t, w.Add(ctx, 1000))
 		longest = max(longest, time.Since(sent))
 	}
 	t.Logf("%d appends in the %v of the move; the longest took %v", w.Entries()-before, time.Since(began), longest)
-	must(t, w.Check(ctx))
-	eventually(t, "the handoff has ended", func() bool {
+	rig.Must(t, w.Check(ctx))
+	rig.Eventually(t, "the handoff has ended", func() bool {
 		st, _ := a.Cells(ctx)
 		return st.Settled
 	})

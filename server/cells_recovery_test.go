@@ -18,6 +18,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // recoveryTest is a cluster of the cells first and c1, with sessions that count their increments.
@@ -33,12 +35,12 @@ func startRecoveryTest(t *testing.T, prefix string, edit func(int, *server.Confi
 		t.Skip("a recovered cell waits for the leases of its former log")
 	}
 	t.Parallel()
-	c := &recoveryTest{testCluster: startClusterWith(t, edit), ctx: testContext(t)}
-	c.addCell("c1")
-	client := c.client()
+	c := &recoveryTest{testCluster: startCluster(t, testcluster.Options{Edit: edit}), ctx: rig.Context(t)}
+	c.AddCell("c1")
+	client := c.Client()
 	for i := range 16 {
 		s, err := client.Open(c.ctx, baton.OpenOptions{ID: fmt.Sprint(prefix, i)})
-		must(t, err)
+		rig.Must(t, err)
 		c.sessions = append(c.sessions, s)
 	}
 	c.increment()
@@ -48,12 +50,12 @@ func startRecoveryTest(t *testing.T, prefix string, edit func(int, *server.Confi
 func (c *recoveryTest) increment() {
 	for _, s := range c.sessions {
 		_, _, err := s.Incr(c.ctx, "n", 1)
-		must(c.t, err)
+		rig.Must(c.t, err)
 	}
 }
 
 func (c *recoveryTest) balance(a *admin.Client) {
-	eventually(c.t, "the cells are balanced", func() bool {
+	rig.Eventually(c.t, "the cells are balanced", func() bool {
 		_ = a.BalanceCells(c.ctx) // refused until the first cell knows the new nodes
 		status, err := a.Cells(c.ctx)
 		return err == nil && status.Settled && status.Cells[1].Slots > 0
@@ -63,28 +65,28 @@ func (c *recoveryTest) balance(a *admin.Client) {
 func (c *recoveryTest) save(a *admin.Client) []byte {
 	var file bytes.Buffer
 	_, err := a.SaveSnapshot(c.ctx, &file)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	return file.Bytes()
 }
 
 // restore restores a cell onto a new node, and starts that node.
 func (c *recoveryTest) restore(file []byte, cell, clusterID string) (node int, info server.SnapshotInfo) {
-	i := c.reserveNode(cell)
+	i := c.Reserve(cell)
 	info, err := server.Restore(server.NewCluster{
-		Data: filepath.Join(c.dir, c.name(i)), PKI: c.pki, Name: c.name(i), MgmtAddr: c.mgmt[i], Cell: cell, ClusterID: clusterID,
+		Data: filepath.Join(c.Dir, c.Name(i)), PKI: c.PKI, Name: c.Name(i), MgmtAddr: c.Mgmt[i], Cell: cell, ClusterID: clusterID,
 	}, bytes.NewReader(file))
-	must(c.t, err)
-	must(c.t, c.open(i))
+	rig.Must(c.t, err)
+	rig.Must(c.t, c.Open(i))
 	return i, info
 }
 
 func (c *recoveryTest) isRecovering(node int) bool {
-	return slices.ContainsFunc(c.nodes[node].Faults(), func(f admin.Fault) bool { return f.Code == "recovering" })
+	return slices.ContainsFunc(c.Nodes[node].Faults(), func(f admin.Fault) bool { return f.Code == "recovering" })
 }
 
 func (c *recoveryTest) adminOf(node int) *admin.Client {
-	a, err := admin.Dial(c.ctx, admin.Config{Addrs: c.mgmt[node : node+1], PKI: c.pki})
-	must(c.t, err)
+	a, err := admin.Dial(c.ctx, admin.Config{Addrs: c.Mgmt[node : node+1], PKI: c.PKI})
+	rig.Must(c.t, err)
 	c.t.Cleanup(func() { _ = a.Close() })
 	return a
 }
@@ -92,22 +94,22 @@ func (c *recoveryTest) adminOf(node int) *admin.Client {
 // checkSessions resumes each session through a node, and checks that it exists once, and has the count that want
 // returns for its owner.
 func (c *recoveryTest) checkSessions(node int, want func(owner string) int64) {
-	client := c.client(c.user[node])
+	client := c.Client(c.User[node])
 	for _, old := range c.sessions {
 		var s *baton.Session
 		var err error
-		eventually(c.t, old.ID()+" has an owner", func() bool {
+		rig.Eventually(c.t, old.ID()+" has an owner", func() bool {
 			s, err = client.Resume(c.ctx, old.ID(), old.Secret())
 			return err == nil || errors.Is(err, baton.ErrUnknownSession)
 		})
-		must(c.t, err)
+		rig.Must(c.t, err)
 		sum, r, err := s.Incr(c.ctx, "n", 0)
 		if err != nil || sum != want(r.Node) {
 			c.t.Errorf("%s has the count %d on %s: %v", s.ID(), sum, r.Node, err)
 		}
 	}
 	status, err := c.adminOf(node).Cells(c.ctx)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	if a, b := status.Cells[0], status.Cells[1]; a.Slots != 2048 || b.Slots != 2048 || a.Sessions+b.Sessions != len(c.sessions) {
 		c.t.Errorf("the cells are %+v", status)
 	}
@@ -125,30 +127,30 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 	c.balance(a)
 	c.increment()
 	_, err = a.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"})
-	must(t, err)
+	rig.Must(t, err)
 	token, _, err := a.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "late", Life: time.Hour})
-	must(t, err)
+	rig.Must(t, err)
 	backend := func(node int) apiClient {
-		return apiClient{t: t, addr: c.user[node]}.with("Authorization", "Bearer "+token)
+		return apiClient{t: t, addr: c.User[node]}.with("Authorization", "Bearer "+token)
 	}
 	positions := map[string]string{}
 	for _, s := range c.sessions {
 		positions[s.ID()] = backend(0).do("GET " + s.ID() + "/keys/n").header.Get("Baton-Last-Push")
 	}
-	c.closeAll(0, 1, 2)
+	c.Kill(0, 1, 2)
 	if _, err := a.SaveSnapshot(c.ctx, &bytes.Buffer{}); err == nil || !strings.Contains(err.Error(), "no backup of cell first") {
 		t.Errorf("a backup without the first cell: %v", err)
 	}
 
 	first, _ := c.restore(file, "first", before.ClusterID)
 	want := func(owner string) int64 {
-		if owner == c.name(first) {
+		if owner == c.Name(first) {
 			return 1
 		}
 		return 2
 	}
 	for _, s := range c.sessions { // the clients of the restored sessions learn that writes may be lost
-		if _, r, err := s.Incr(c.ctx, "n", 0); r.Node == c.name(first) || err != nil && baton.CodeOf(err) != baton.CodeClientGone {
+		if _, r, err := s.Incr(c.ctx, "n", 0); r.Node == c.Name(first) || err != nil && baton.CodeOf(err) != baton.CodeClientGone {
 			t.Errorf("the former client of %s is served by %q: %v", s.ID(), r.Node, err)
 		}
 	}
@@ -162,20 +164,20 @@ func TestOneCellIsRestoredAndRecovered(t *testing.T) {
 			eventStream{t, bufio.NewReader(backend(node).send("GET " + s.ID() + "/pushes?after=" + positions[s.ID()]).Body)}.expect(event)
 		}
 	}
-	revocations, err := c.nodes[first].Access().Revocations(c.ctx, admin.RevocationKey{})
-	must(t, err)
+	revocations, err := c.Nodes[first].Access().Revocations(c.ctx, admin.RevocationKey{})
+	rig.Must(t, err)
 	tokens, err := c.adminOf(first).APITokens(c.ctx)
 	if err != nil || len(revocations) != 1 || len(tokens) != 1 {
 		t.Errorf("the first cell has the revocations %v and the tokens %v: %v", revocations, tokens, err)
 	}
 
 	c.save(a) // node 3 has applied all writes of c1
-	c.closeAll(3, 4, 5)
-	_, err = server.Recover(server.NewCluster{Data: filepath.Join(c.dir, c.name(3)), PKI: c.pki}, false)
-	must(t, err)
-	must(t, c.open(3))
-	must(t, os.RemoveAll(filepath.Join(c.dir, c.name(4))))
-	must(t, c.open(4))
+	c.Kill(3, 4, 5)
+	_, err = server.Recover(server.NewCluster{Data: filepath.Join(c.Dir, c.Name(3)), PKI: c.PKI}, false)
+	rig.Must(t, err)
+	rig.Must(t, c.Open(3))
+	rig.Must(t, os.RemoveAll(filepath.Join(c.Dir, c.Name(4))))
+	rig.Must(t, c.Open(4))
 	c.checkSessions(first, want)
 }
 
@@ -197,21 +199,21 @@ func TestCellsAreRestoredDuringAHandoff(t *testing.T) {
 	a := c.adminOf(0)
 	archive := c.save(a)
 	saved, err := server.InspectSnapshot(bytes.NewReader(archive))
-	must(t, err)
+	rig.Must(t, err)
 	awaitImports := func() {
-		eventually(t, "c1 has all sessions but one", func() bool {
+		rig.Eventually(t, "c1 has all sessions but one", func() bool {
 			_ = a.BalanceCells(c.ctx)
 			status, err := a.Cells(c.ctx)
 			return err == nil && status.Cells[1].Sessions == len(c.sessions)-1
 		})
 	}
 	awaitImports()
-	c.closeAll(3, 4, 5)
+	c.Kill(3, 4, 5)
 	target, _ := c.restore(archive, "c1", saved.ClusterID)
-	must(t, c.openAll(c.reserveNode("c1"), c.reserveNode("c1"))) // a single voter leaves the jump of log time pending
+	rig.Must(t, c.Open(c.Reserve("c1"), c.Reserve("c1"))) // a single voter leaves the jump of log time pending
 	awaitImports()
 
-	c.closeAll(0, 1, 2)
+	c.Kill(0, 1, 2)
 	c.restore(archive, "first", saved.ClusterID)
 	c.balance(c.adminOf(target))
 	c.checkSessions(target, func(string) int64 { return 1 })
@@ -232,7 +234,7 @@ func TestAllCellsAreRestored(t *testing.T) {
 	c.increment()
 	after := time.Now()
 	var set backup.Set
-	eventually(t, "a scheduled backup of all cells", func() bool {
+	rig.Eventually(t, "a scheduled backup of all cells", func() bool {
 		set, _ = backup.NewestSet(c.ctx, target)
 		return len(set) == 2 && set[0].Time.After(after)
 	})
@@ -243,20 +245,20 @@ func TestAllCellsAreRestored(t *testing.T) {
 	}
 	c.increment()
 
-	joinFrom = len(c.nodes)
+	joinFrom = len(c.Nodes)
 	part, _ := set.Find("first")
 	file, err := os.ReadFile(filepath.Join(target.String(), part.Name()))
-	must(t, err)
+	rig.Must(t, err)
 	first, info := c.restore(file, "first", "")
 	restored := c.adminOf(first)
-	eventually(t, "the first cell waits for c1", func() bool {
+	rig.Eventually(t, "the first cell waits for c1", func() bool {
 		status, _ := restored.Cells(c.ctx)
 		return strings.Contains(status.Obstacles(), "it needs cell c1")
 	})
 	if !c.isRecovering(first) || info.ClusterID == saved.ClusterID {
-		t.Fatalf("cluster %s has the faults %v", info.ClusterID, c.nodes[first].Faults())
+		t.Fatalf("cluster %s has the faults %v", info.ClusterID, c.Nodes[first].Faults())
 	}
-	apiClient{t: t, addr: c.user[first]}.with("Authorization", "Bearer unknown").expect("503 unavailable", "GET s0/keys/n")
+	apiClient{t: t, addr: c.User[first]}.with("Authorization", "Bearer unknown").expect("503 unavailable", "GET s0/keys/n")
 	second, _ := c.restore(archive, "c1", info.ClusterID)
 	c.checkSessions(second, func(string) int64 { return 2 })
 	if c.isRecovering(first) || c.isRecovering(second) {

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // routeTest is a cluster of two cells. Once they are balanced, cell 0 has the lower half of the slots.
@@ -76,9 +77,9 @@ func (r *routeTest) newID(cell int) string {
 
 func (r *routeTest) dial(t *testing.T, node int, cfg baton.ClientConfig) *baton.Client {
 	t.Helper()
-	cfg.Addrs, cfg.PKI = []string{r.user[node]}, r.pki
+	cfg.Addrs, cfg.PKI = []string{r.User[node]}, r.PKI
 	cl, err := baton.Dial(r.ctx, cfg)
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = cl.Close() })
 	return cl
 }
@@ -95,7 +96,7 @@ func (r *routeTest) wantCount(t *testing.T, s baton.Caller, method string, want 
 		}
 	}
 	reply, err := call(r.ctx, method, nil)
-	must(t, err)
+	rig.Must(t, err)
 	if string(reply.Payload) != fmt.Sprint(want) {
 		t.Fatalf("%s returned %s, want %d", method, reply.Payload, want)
 	}
@@ -114,7 +115,7 @@ func receiveFrom[T any](r *routeTest, t *testing.T, what string, ch <-chan T) (v
 func TestAnyNodeServesAnyCell(t *testing.T) {
 	t.Parallel()
 	r := &routeTest{
-		ctx: testContext(t), began: make(chan string, 16), ended: make(chan string, 16), finish: make(chan struct{}),
+		ctx: rig.Context(t), began: make(chan string, 16), ended: make(chan string, 16), finish: make(chan struct{}),
 		results: make(chan int, 16), alarms: make(chan struct{}, 16),
 	}
 	r.testCluster = startCells(t, 2, r.newMux)
@@ -128,17 +129,17 @@ func TestAnyNodeServesAnyCell(t *testing.T) {
 	if !testing.Short() {
 		t.Run("lost owner", r.testLostOwner)
 		t.Run("the second cell is silent", func(t *testing.T) { r.testStoppedCell(t, 1, true) })
-		must(t, r.openAll(3, 4, 5))
+		rig.Must(t, r.Open(3, 4, 5))
 	}
 	t.Run("the first cell is stopped", func(t *testing.T) { r.testStoppedCell(t, 0, false) })
 }
 
 // testHandoffs balances the cells while sessions of the leaving slots are opened, called, listened to, and run tasks.
 func (r *routeTest) testHandoffs(t *testing.T) {
-	ctx, slotless := r.ctx, r.nodes[3]
+	ctx, slotless := r.ctx, r.Nodes[3]
 	open := func() (string, []byte) {
 		id, secret, err := slotless.OpenSession(ctx, server.SessionOptions{ID: r.newID(1)})
-		must(t, err)
+		rig.Must(t, err)
 		return id, secret
 	}
 	finished, _ := open()
@@ -146,23 +147,23 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 	closed, _ := open()
 	for _, id := range []string{finished, cancelled, closed} {
 		_, err := slotless.Call(ctx, id, "start", nil)
-		must(t, err)
+		rig.Must(t, err)
 		receiveFrom(r, t, "the attempt begins", r.began)
 	}
 	counted, secret := open()
 	listener, err := r.dial(t, 4, baton.ClientConfig{}).Listen(ctx, counted, secret)
-	must(t, err)
+	rig.Must(t, err)
 	pushes := make(chan string, 1)
 	listener.OnPush(func(p baton.Push) { pushes <- string(p.Payload) })
 	relayed, err := r.dial(t, 0, baton.ClientConfig{RelayOnly: true}).Open(ctx, baton.OpenOptions{ID: r.newID(1)})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = relayed.Call(ctx, "remind", nil)
-	must(t, err)
+	rig.Must(t, err)
 
 	var wg sync.WaitGroup
 	var settled atomic.Bool
 	var adds atomic.Int64
-	for _, n := range []*server.Node{r.nodes[1], r.nodes[4]} {
+	for _, n := range []*server.Node{r.Nodes[1], r.Nodes[4]} {
 		wg.Go(func() {
 			for !settled.Load() {
 				_, _, err := n.OpenSession(ctx, server.SessionOptions{ID: r.newID(1)})
@@ -179,15 +180,15 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 	}
 	stop := func() { settled.Store(true); wg.Wait() }
 	defer stop()
-	operator := r.admin()
-	must(t, operator.BalanceCells(ctx))
-	eventually(t, "the cells are balanced", func() bool {
+	operator := r.Admin()
+	rig.Must(t, operator.BalanceCells(ctx))
+	rig.Eventually(t, "the cells are balanced", func() bool {
 		status, err := operator.Cells(ctx)
 		return err == nil && status.Settled && status.Cell("c1").Slots == wire.Slots/2
 	})
 	stop()
-	r.wantCount(t, r.nodes[0].Session(counted), "count", int(adds.Load()))
-	must(t, r.nodes[0].Push(ctx, counted, []byte("moved")))
+	r.wantCount(t, r.Nodes[0].Session(counted), "count", int(adds.Load()))
+	rig.Must(t, r.Nodes[0].Push(ctx, counted, []byte("moved")))
 	if got := receiveFrom(r, t, "the listener gets a push", pushes); got != "moved" {
 		t.Errorf("the listener got %q", got)
 	}
@@ -196,12 +197,12 @@ func (r *routeTest) testHandoffs(t *testing.T) {
 		t.Errorf("%s still owns the relayed client's session", relayed.Owner().Name)
 	}
 
-	_, err = r.nodes[5].Call(ctx, cancelled, "cancel", nil)
-	must(t, err)
+	_, err = r.Nodes[5].Call(ctx, cancelled, "cancel", nil)
+	rig.Must(t, err)
 	if id := receiveFrom(r, t, "the cancelled attempt ends", r.ended); id != cancelled || len(r.ended) > 0 {
 		t.Fatalf("the attempts of %s and %d more sessions have ended, want only that of %s", id, len(r.ended), cancelled)
 	}
-	must(t, r.nodes[5].CloseSession(ctx, closed))
+	rig.Must(t, r.Nodes[5].CloseSession(ctx, closed))
 	if id := receiveFrom(r, t, "the closed session's attempt ends", r.ended); id != closed {
 		t.Fatalf("the attempt of %s has ended, want %s", id, closed)
 	}
@@ -217,49 +218,49 @@ func (r *routeTest) testClients(t *testing.T) {
 		for _, relay := range []bool{false, true} {
 			foreign := 3 * (1 - cell)
 			cl := r.dial(t, foreign, baton.ClientConfig{RelayOnly: relay})
-			s, err := cl.Open(r.ctx, baton.OpenOptions{ID: r.newID(cell), Node: r.name(foreign)})
-			must(t, err)
+			s, err := cl.Open(r.ctx, baton.OpenOptions{ID: r.newID(cell), Node: r.Name(foreign)})
+			rig.Must(t, err)
 			r.wantCount(t, s, "add", 1)
 			if ownerOf(s)/3 != cell {
 				t.Fatalf("%s owns a session of cell %d", s.Owner().Name, cell)
 			}
 			stream, err := s.OpenStream(r.ctx, "mirror", nil)
-			must(t, err)
-			must(t, stream.SendMessage([]byte("bytes")))
+			rig.Must(t, err)
+			rig.Must(t, stream.SendMessage([]byte("bytes")))
 			if echo, err := stream.RecvMessage(); string(echo) != "bytes" {
 				t.Errorf("the stream returned %q, %v", echo, err)
 			}
-			must(t, s.Detach(r.ctx))
+			rig.Must(t, s.Detach(r.ctx))
 
-			_, err = cl.Open(r.ctx, baton.OpenOptions{ID: s.ID(), Node: r.name(foreign)})
+			_, err = cl.Open(r.ctx, baton.OpenOptions{ID: s.ID(), Node: r.Name(foreign)})
 			wantErrCode(t, "a second Open", err, wire.Code_SESSION_EXISTS)
 			_, err = cl.Resume(r.ctx, s.ID(), make([]byte, wire.SecretBytes))
 			wantErrCode(t, "a wrong secret", err, wire.Code_BAD_SECRET)
 			_, err = cl.Resume(r.ctx, r.newID(cell), s.Secret())
 			wantErrCode(t, "an unknown id", err, wire.Code_UNKNOWN_SESSION)
 			s, err = cl.Resume(r.ctx, s.ID(), s.Secret())
-			must(t, err)
+			rig.Must(t, err)
 			r.wantCount(t, s, "add", 2)
-			must(t, s.Close(r.ctx))
+			rig.Must(t, s.Close(r.ctx))
 		}
 	}
 }
 
 func (r *routeTest) testNodeCalls(t *testing.T) {
 	for cell := range 2 {
-		n, id := r.nodes[3*(1-cell)], r.newID(cell)
+		n, id := r.Nodes[3*(1-cell)], r.newID(cell)
 		_, err := n.Call(r.ctx, id, "add", nil)
 		wantErrCode(t, "a call before the Open", err, wire.Code_UNKNOWN_SESSION)
 		for range 2 { // the second session must not be taken for the first
 			_, _, err = n.OpenSession(r.ctx, server.SessionOptions{ID: id})
-			must(t, err)
+			rig.Must(t, err)
 			r.wantCount(t, n.Session(id), "add", 1)
 			r.wantCount(t, n.Session(id), "count", 1)
-			eventually(t, "the location is cached", func() bool {
+			rig.Eventually(t, "the location is cached", func() bool {
 				first := n.Find(r.ctx, id)
 				return first != nil && first == n.Find(r.ctx, id)
 			})
-			must(t, r.nodes[3*(1-cell)+1].CloseSession(r.ctx, id))
+			rig.Must(t, r.Nodes[3*(1-cell)+1].CloseSession(r.ctx, id))
 			_, err = n.Call(r.ctx, id, "add", nil)
 			wantErrCode(t, "a call after the close", err, wire.Code_SESSION_CLOSED)
 		}
@@ -270,26 +271,26 @@ func (r *routeTest) testGeneratedIDs(t *testing.T) {
 	cl := r.dial(t, 0, baton.ClientConfig{})
 	for i := range 12 {
 		node := i % 6
-		s, err := cl.Open(r.ctx, baton.OpenOptions{Node: r.name(node)})
-		must(t, err)
-		id, _, err := r.nodes[node].OpenSession(r.ctx, server.SessionOptions{})
-		must(t, err)
+		s, err := cl.Open(r.ctx, baton.OpenOptions{Node: r.Name(node)})
+		rig.Must(t, err)
+		id, _, err := r.Nodes[node].OpenSession(r.ctx, server.SessionOptions{})
+		rig.Must(t, err)
 		// A client leaves a node that is slow to connect, and then its id may be of any cell.
 		if cellOfID(id) != node/3 || ownerOf(s) != node && i >= 6 {
-			t.Errorf("%s opened a session in cell %d, and its client one at %s", r.name(node), cellOfID(id), s.Owner().Name)
+			t.Errorf("%s opened a session in cell %d, and its client one at %s", r.Name(node), cellOfID(id), s.Owner().Name)
 		}
 	}
 }
 
 func (r *routeTest) testOpenTokens(t *testing.T) {
-	operator := r.admin()
+	operator := r.Admin()
 	for cell := range 2 {
 		token, err := operator.CreateOpenToken(r.ctx, admin.OpenTokenRequest{Session: r.newID(cell)})
-		must(t, err)
+		rig.Must(t, err)
 		cl := r.dial(t, 3*(1-cell), baton.ClientConfig{RelayOnly: true, Credentials: baton.Token(token.Token)})
 		s, err := cl.Open(r.ctx, baton.OpenOptions{ID: token.Session})
-		must(t, err)
-		must(t, s.Close(r.ctx))
+		rig.Must(t, err)
+		rig.Must(t, s.Close(r.ctx))
 		_, err = cl.Open(r.ctx, baton.OpenOptions{ID: token.Session})
 		wantErrCode(t, "a token's second use", err, wire.Code_TOKEN_USED)
 	}
@@ -297,31 +298,31 @@ func (r *routeTest) testOpenTokens(t *testing.T) {
 
 func (r *routeTest) testLostOwner(t *testing.T) {
 	s, err := r.dial(t, 0, baton.ClientConfig{RelayOnly: true}).Open(r.ctx, baton.OpenOptions{ID: r.newID(1)})
-	must(t, err)
-	r.wantCount(t, r.nodes[1].Session(s.ID()), "add", 1)
+	rig.Must(t, err)
+	r.wantCount(t, r.Nodes[1].Session(s.ID()), "add", 1)
 	owner := ownerOf(s)
-	r.closeAll(owner)
-	r.wantCount(t, r.nodes[1].Session(s.ID()), "add", 2)
+	r.Kill(owner)
+	r.wantCount(t, r.Nodes[1].Session(s.ID()), "add", 2)
 	r.wantCount(t, s, "add", 3)
-	must(t, r.open(owner))
+	rig.Must(t, r.Open(owner))
 }
 
 // testStoppedCell stops a cell. If silent is set, connections to its nodes are then accepted, and get no response.
 func (r *routeTest) testStoppedCell(t *testing.T, down int, silent bool) {
 	up := 1 - down
-	n, stopped := r.nodes[3*up], []int{3 * down, 3*down + 1, 3*down + 2}
+	n, stopped := r.Nodes[3*up], []int{3 * down, 3*down + 1, 3*down + 2}
 	name := "cell " + []string{"first", "c1"}[down]
 	cl := r.dial(t, stopped[0], baton.ClientConfig{}) // its only address is in the cell that stops
 	kept, err := cl.Open(r.ctx, baton.OpenOptions{ID: r.newID(up)})
-	must(t, err)
+	rig.Must(t, err)
 	lost, secret, err := n.OpenSession(r.ctx, server.SessionOptions{ID: r.newID(down)})
-	must(t, err)
+	rig.Must(t, err)
 	r.wantCount(t, n.Session(lost), "add", 1)
-	r.closeAll(stopped...)
+	r.Kill(stopped...)
 	for _, i := range stopped {
 		if silent {
-			l, err := net.Listen("tcp", r.mgmt[i])
-			must(t, err)
+			l, err := net.Listen("tcp", r.Mgmt[i])
+			rig.Must(t, err)
 			defer l.Close()
 		}
 	}
@@ -351,19 +352,19 @@ func (r *routeTest) testStoppedCell(t *testing.T, down int, silent bool) {
 	}
 
 	r.wantCount(t, kept, "add", 1)
-	operator, err := admin.Dial(r.ctx, admin.Config{Addrs: r.mgmt[3*up : 3*up+3], PKI: r.pki})
-	must(t, err)
+	operator, err := admin.Dial(r.ctx, admin.Config{Addrs: r.Mgmt[3*up : 3*up+3], PKI: r.PKI})
+	rig.Must(t, err)
 	defer operator.Close()
 	for range 5 { // half of the random ids are in the stopped cell
 		for _, client := range []*baton.Client{cl, relayed} {
 			s, err := client.Open(r.ctx, baton.OpenOptions{})
-			must(t, err)
+			rig.Must(t, err)
 			r.wantCount(t, s, "add", 1)
 		}
 		_, _, err := n.OpenSession(r.ctx, server.SessionOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		token, err := operator.CreateOpenToken(r.ctx, admin.OpenTokenRequest{})
-		must(t, err)
+		rig.Must(t, err)
 		if cellOfID(token.Session) != up {
 			t.Errorf("an open token is for the stopped cell")
 		}

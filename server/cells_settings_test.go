@@ -12,6 +12,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // settingsTest is a cluster of two cells. Each admin client knows only the nodes of one cell.
@@ -25,19 +27,19 @@ type settingsTest struct {
 
 func TestSettingsCoverAllCells(t *testing.T) {
 	t.Parallel()
-	c := &settingsTest{t: t, ctx: testContext(t)}
-	c.testCluster = startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Authorize, cfg.ByteBudget = byName, c.budget })
-	c.inFirst = c.admin()
+	c := &settingsTest{t: t, ctx: rig.Context(t)}
+	c.testCluster = startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.ByteBudget = byName, c.budget }})
+	c.inFirst = c.Admin()
 	// These settings are older than the second cell.
 	_, _, err := c.inFirst.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "early", Life: time.Hour})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = c.inFirst.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "early"})
-	must(t, err)
-	c.addCell("c1")
-	c.inNext, err = admin.Dial(c.ctx, admin.Config{Addrs: c.mgmt[3:], PKI: c.pki})
-	must(t, err)
+	rig.Must(t, err)
+	c.AddCell("c1")
+	c.inNext, err = admin.Dial(c.ctx, admin.Config{Addrs: c.Mgmt[3:], PKI: c.PKI})
+	rig.Must(t, err)
 	defer c.inNext.Close()
-	eventually(t, "the cells are balanced", func() bool {
+	rig.Eventually(t, "the cells are balanced", func() bool {
 		_ = c.inFirst.BalanceCells(c.ctx) // refused until the first cell knows the new nodes
 		status, err := c.inFirst.Cells(c.ctx)
 		return err == nil && status.Settled && status.Cells[1].Slots > 0 && len(status.Cells[1].Nodes) == 3
@@ -57,26 +59,26 @@ func TestSettingsCoverAllCells(t *testing.T) {
 
 // openInSecondCell opens a room that the second cell owns.
 func (c *settingsTest) openInSecondCell(prefix string) *baton.Session {
-	client := c.clientWith("ada", c.user[3:]...)
+	client := c.clientWith("ada", c.User[3:]...)
 	for i := 0; ; i++ {
 		room, err := client.Open(c.ctx, baton.OpenOptions{ID: fmt.Sprint(prefix, i), Shared: true})
-		must(c.t, err)
+		rig.Must(c.t, err)
 		list, err := c.inFirst.Clients(c.ctx, admin.ClientFilter{Session: room.ID()})
-		must(c.t, err)
+		rig.Must(c.t, err)
 		if len(list.Clients) != 1 {
 			c.t.Fatalf("the clients of %s are %+v", room.ID(), list)
 		}
-		if list.Clients[0].Node > c.name(2) {
+		if list.Clients[0].Node > c.Name(2) {
 			return room
 		}
-		must(c.t, room.Close(c.ctx))
+		rig.Must(c.t, room.Close(c.ctx))
 	}
 }
 
 // tokensOfSecondCell returns the names in the second cell's own table.
 func (c *settingsTest) tokensOfSecondCell() (names []string) {
 	list, err := c.inNext.APITokens(c.ctx)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	for _, token := range list {
 		names = append(names, token.Name)
 		if token.Name == "early" && (token.ExpiresInUS <= 0 || token.ExpiresInUS > (time.Hour+time.Minute).Microseconds()) {
@@ -89,18 +91,18 @@ func (c *settingsTest) tokensOfSecondCell() (names []string) {
 func (c *settingsTest) checkTokensAndLimits() {
 	t := c.t
 	_, info, err := c.inNext.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "shop"})
-	must(t, err)
+	rig.Must(t, err)
 	if got := c.tokensOfSecondCell(); info.MissingIn != "" || !slices.Equal(got, []string{"early", "shop"}) {
 		t.Errorf("after the creation of %+v the tokens are %q", info, got)
 	}
 	change, err := c.inNext.RevokeAPIToken(c.ctx, "shop")
-	must(t, err)
+	rig.Must(t, err)
 	if got := c.tokensOfSecondCell(); !slices.Equal(got, []string{"early"}) {
 		t.Errorf("after the revocation of %+v the tokens are %q", change, got)
 	}
 
 	_, err = c.inNext.SetLimits(c.ctx, admin.LimitsChange{ByteBudget: 1 << 28, Identity: &admin.Quota{Sessions: 50}})
-	must(t, err)
+	rig.Must(t, err)
 	if limits, err := c.inNext.Limits(c.ctx); err != nil || limits.ByteBudget.Limit != 1<<28 || limits.Identity.Sessions != 50 {
 		t.Errorf("the second cell's limits are %+v, %v", limits, err)
 	}
@@ -112,7 +114,7 @@ func (c *settingsTest) checkTokensAndLimits() {
 // checkKeys rotates the keys, and uses an open token of the new generation in the other cell.
 func (c *settingsTest) checkKeys(room *baton.Session) {
 	ring, err := c.inNext.RotateKeys(c.ctx, admin.KeyRotation{})
-	must(c.t, err)
+	rig.Must(c.t, err)
 	if len(ring.Nodes) != 6 {
 		c.t.Errorf("the ring lists the nodes %+v", ring.Nodes)
 	}
@@ -120,9 +122,9 @@ func (c *settingsTest) checkKeys(room *baton.Session) {
 		c.t.Errorf("the second cell's ring is %+v, %v", ring, err)
 	}
 	token, err := c.inFirst.CreateOpenToken(c.ctx, admin.OpenTokenRequest{Session: room.ID()})
-	must(c.t, err)
-	_, err = c.clientWith(token.Token, c.user[3:]...).Listen(c.ctx, room.ID(), room.Secret())
-	must(c.t, err)
+	rig.Must(c.t, err)
+	_, err = c.clientWith(token.Token, c.User[3:]...).Listen(c.ctx, room.ID(), room.Secret())
+	rig.Must(c.t, err)
 }
 
 func (c *settingsTest) checkRevocations(room *baton.Session) {
@@ -130,7 +132,7 @@ func (c *settingsTest) checkRevocations(room *baton.Session) {
 	eve, _ := c.enter(c.ctx, "eve", room)
 	bob, _ := c.enter(c.ctx, "bob", room)
 	// Each request begins in the cell that does not commit it.
-	if out, err := c.nodes[3].Access().Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"}); err != nil || out.Clients != 2 {
+	if out, err := c.Nodes[3].Access().Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"}); err != nil || out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
 	if out, err := c.inFirst.Disconnect(c.ctx, admin.DisconnectRequest{Session: room.ID(), Identity: "bob"}); err != nil || out.Clients != 2 {
@@ -141,7 +143,7 @@ func (c *settingsTest) checkRevocations(room *baton.Session) {
 	endsWith(c.ctx, t, bob, baton.ErrRevoked)
 
 	want := []admin.RevocationKey{{Identity: "early"}, {Identity: "eve"}, {Session: room.ID(), Identity: "bob"}}
-	for _, n := range []*server.Node{c.nodes[0], c.nodes[3]} {
+	for _, n := range []*server.Node{c.Nodes[0], c.Nodes[3]} {
 		list, err := n.Access().Revocations(c.ctx, admin.RevocationKey{})
 		if err != nil || !slices.EqualFunc(list, want, func(r admin.Revocation, key admin.RevocationKey) bool { return r.RevocationKey == key && r.By != "" }) {
 			t.Fatalf("%s lists %+v, %v", n.Name(), list, err)
@@ -156,18 +158,18 @@ func (c *settingsTest) checkRevocations(room *baton.Session) {
 
 	other := c.openInSecondCell("spare")
 	_, err := c.inFirst.ReplaceSecret(c.ctx, admin.ReplaceSecretRequest{Session: other.ID()})
-	must(t, err)
+	rig.Must(t, err)
 	endsWith(c.ctx, t, other, baton.ErrBadSecret)
 }
 
 func (c *settingsTest) checkEnrolment() {
 	token, _, err := c.inNext.CreateJoinToken(c.ctx, admin.JoinTokenRequest{})
-	must(c.t, err)
+	rig.Must(c.t, err)
 	enrol := func(name string) error {
-		return server.Enrol(c.ctx, server.EnrolConfig{Token: token, Addrs: c.mgmt[3:], Name: name, Host: "127.0.0.1", PKI: filepath.Join(c.t.TempDir(), "pki")})
+		return server.Enrol(c.ctx, server.EnrolConfig{Token: token, Addrs: c.Mgmt[3:], Name: name, Host: "127.0.0.1", PKI: filepath.Join(c.t.TempDir(), "pki")})
 	}
-	wantCode(c.t, enrol(c.name(4)), wire.Code_NAME_IN_USE)
-	must(c.t, enrol("new"))
+	wantCode(c.t, enrol(c.Name(4)), wire.Code_NAME_IN_USE)
+	rig.Must(c.t, enrol("new"))
 	if list, err := c.inNext.JoinTokens(c.ctx); err != nil || len(list) != 1 || list[0].Node != "new" {
 		c.t.Errorf("the join tokens are %+v, %v", list, err)
 	}
@@ -176,27 +178,27 @@ func (c *settingsTest) checkEnrolment() {
 // checkStoppedSecondCell changes settings while the second cell is down. That cell catches up by itself.
 func (c *settingsTest) checkStoppedSecondCell(room *baton.Session) {
 	t := c.t
-	c.closeAll(3, 4, 5)
+	c.Kill(3, 4, 5)
 	_, info, err := c.inFirst.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "late"})
-	must(t, err)
+	rig.Must(t, err)
 	change, err := c.inFirst.RevokeAPIToken(c.ctx, "early")
-	must(t, err)
+	rig.Must(t, err)
 	out, err := c.inFirst.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"})
-	must(t, err)
+	rig.Must(t, err)
 	if info.MissingIn != "cell c1" || !slices.Contains(change.Unreachable, "cell c1") || !slices.Contains(out.Unreachable, "cell c1") {
 		t.Errorf("the stopped cell is not named in %+v, %+v, %+v", info, change, out)
 	}
 	_, err = c.inFirst.RotateKeys(c.ctx, admin.KeyRotation{})
-	must(t, err)
+	rig.Must(t, err)
 	brief, cancel := context.WithTimeout(c.ctx, time.Second)
 	defer cancel()
 	if _, err := c.inFirst.FinalizeUpgrade(brief); err == nil {
 		t.Error("an upgrade is finalized without a cell")
 	}
 
-	must(t, c.openAll(3, 4, 5))
-	eventually(t, "the second cell has caught up", func() bool {
-		_, err := c.clientWith("eve", c.user[3:]...).Listen(c.ctx, room.ID(), room.Secret())
+	rig.Must(t, c.Open(3, 4, 5))
+	rig.Eventually(t, "the second cell has caught up", func() bool {
+		_, err := c.clientWith("eve", c.User[3:]...).Listen(c.ctx, room.ID(), room.Secret())
 		return wire.CodeOf(err) == wire.Code_REVOKED && slices.Equal(c.tokensOfSecondCell(), []string{"late"})
 	})
 }
@@ -204,23 +206,23 @@ func (c *settingsTest) checkStoppedSecondCell(room *baton.Session) {
 // checkStoppedFirstCell restarts a node, with another limit in its configuration, while the first cell is down.
 func (c *settingsTest) checkStoppedFirstCell(room *baton.Session) {
 	t := c.t
-	c.closeAll(0, 1, 2, 3)
+	c.Kill(0, 1, 2, 3)
 	c.budget = 1 << 29
-	must(t, c.open(3))
+	rig.Must(t, c.Open(3))
 	c.refuses(c.ctx, "without the first cell", "eve", room, baton.ErrRevoked)
 	c.enter(c.ctx, "bob", room)
-	access := c.nodes[3].Access()
+	access := c.Nodes[3].Access()
 	_, err := access.Disconnect(c.ctx, admin.DisconnectRequest{Session: room.ID(), Identity: "bob"})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = access.Disconnect(c.ctx, admin.DisconnectRequest{Identity: "ada"})
 	wantCode(t, err, wire.Code_RETRY)
 
 	c.budget = 0
-	must(t, c.openAll(0, 1, 2))
-	c.closeAll(3)
+	rig.Must(t, c.Open(0, 1, 2))
+	c.Kill(3)
 	c.budget = 1 << 29
-	must(t, c.open(3))
-	eventually(t, "the node's configuration has changed the budget", func() bool {
+	rig.Must(t, c.Open(3))
+	rig.Eventually(t, "the node's configuration has changed the budget", func() bool {
 		limits, err := c.inNext.Limits(c.ctx)
 		return err == nil && limits.ByteBudget.Limit == c.budget
 	})

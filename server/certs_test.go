@@ -14,6 +14,8 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // laterClock is a clock whose date a test moves on; its waits do not last whole
@@ -36,18 +38,9 @@ func (c *laterClock) AfterFunc(d time.Duration, f func()) env.Timer {
 func shownCert(t *testing.T, addr string) []byte {
 	t.Helper()
 	c, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"http/1.1"}})
-	must(t, err)
+	rig.Must(t, err)
 	defer c.Close()
 	return c.ConnectionState().PeerCertificates[0].Raw
-}
-
-func until(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for ctx := testContext(t); !ok(); {
-		if env.Sleep(ctx, env.OSClock{}, 10*time.Millisecond) != nil {
-			t.Fatalf("never: %s", what)
-		}
-	}
 }
 
 // TestCertificateIsRenewedWithoutARestart: a node warns of its certificate's end,
@@ -56,37 +49,37 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 	t.Parallel()
 	dir, clock := t.TempDir(), &laterClock{}
 	certs := filepath.Join(dir, "pki")
-	must(t, pki.Init(certs))
-	must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
+	rig.Must(t, pki.Init(certs))
+	rig.Must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
 	key, away := filepath.Join(certs, "ca.key"), filepath.Join(dir, "ca.key")
-	must(t, os.Rename(key, away)) // otherwise the node renews its certificate itself
-	addr := freeAddr(t)
-	n, err := server.Open(testContext(t), server.Config{
+	rig.Must(t, os.Rename(key, away)) // otherwise the node renews its certificate itself
+	addr := rig.FreeAddr(t)
+	n, err := server.Open(rig.Context(t), server.Config{
 		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: addr, HTTPAddr: "127.0.0.1:0",
 		Expect: 1, Profile: "local", Clock: clock,
 	})
-	must(t, err)
+	rig.Must(t, err)
 	defer n.Close()
-	operator, err := admin.Dial(testContext(t), admin.Config{Addrs: []string{addr}, PKI: certs})
-	must(t, err)
+	operator, err := admin.Dial(rig.Context(t), admin.Config{Addrs: []string{addr}, PKI: certs})
+	rig.Must(t, err)
 	defer operator.Close()
 
-	st, err := operator.Status(testContext(t))
-	must(t, err)
+	st, err := operator.Status(rig.Context(t))
+	rig.Must(t, err)
 	end := st.Nodes[0].CertificateEnd
 	if left := time.Until(end); left < 4*365*24*time.Hour {
 		t.Fatalf("status: the certificate lasts for %v", left)
 	}
 	warned := func() bool {
-		d, err := operator.Debug(testContext(t))
-		must(t, err)
+		d, err := operator.Debug(rig.Context(t))
+		rig.Must(t, err)
 		return strings.Contains(d.Log, "certificate ends")
 	}
 	if warned() {
 		t.Error("warned of a certificate that lasts for years")
 	}
 	clock.ahead.Store(int64(time.Until(end) - 20*24*time.Hour))
-	until(t, "a warning", warned)
+	rig.Eventually(t, "a warning", warned)
 	if h := askHealth(t, n, "/readyz"); h.has("certificate_expired") {
 		t.Errorf("too early: %+v", h)
 	}
@@ -96,12 +89,12 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 	awaitHealth(t, n, "well", well)
 
 	former := shownCert(t, addr)
-	must(t, os.Rename(away, key))
-	must(t, pki.Renew(certs, "n1"))
-	until(t, "the renewed certificate", func() bool { return !bytes.Equal(shownCert(t, addr), former) })
-	until(t, "a log line about it", func() bool { // logged after the change is visible
-		d, err := operator.Debug(testContext(t))
-		must(t, err)
+	rig.Must(t, os.Rename(away, key))
+	rig.Must(t, pki.Renew(certs, "n1"))
+	rig.Eventually(t, "the renewed certificate", func() bool { return !bytes.Equal(shownCert(t, addr), former) })
+	rig.Eventually(t, "a log line about it", func() bool { // logged after the change is visible
+		d, err := operator.Debug(rig.Context(t))
+		rig.Must(t, err)
 		return strings.Contains(d.Log, "was renewed") && strings.Contains(d.Metrics, `baton_certificate_end_timestamp_seconds{of="node"}`)
 	})
 }
@@ -110,17 +103,18 @@ func TestCertificateIsRenewedWithoutARestart(t *testing.T) {
 func TestCertificatesRenewThemselves(t *testing.T) {
 	t.Parallel()
 	clock, files := &renewalClock{}, ownFiles(t, true)
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		files(i, cfg)
 		cfg.Clock = clock
-	})
-	former := [][]byte{shownCert(t, c.mgmt[0]), shownCert(t, c.mgmt[1])}
+	}})
+
+	former := [][]byte{shownCert(t, c.Mgmt[0]), shownCert(t, c.Mgmt[1])}
 	clock.ahead.Store(int64((4*365 + 1) * 24 * time.Hour))
 	for i := range former {
-		until(t, "a renewed certificate", func() bool { return !bytes.Equal(shownCert(t, c.mgmt[i]), former[i]) })
+		rig.Eventually(t, "a renewed certificate", func() bool { return !bytes.Equal(shownCert(t, c.Mgmt[i]), former[i]) })
 	}
-	_, err := c.admin().Status(testContext(t))
-	must(t, err)
+	_, err := c.Admin().Status(rig.Context(t))
+	rig.Must(t, err)
 }
 
 // renewalClock also shortens the pause between two attempts to renew.
@@ -136,11 +130,11 @@ func (c *renewalClock) AfterFunc(d time.Duration, f func()) env.Timer {
 func TestReloadUsesARenewedCertificate(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n, err := server.Open(testContext(t), server.Config{Data: dir})
-	must(t, err)
+	n, err := server.Open(rig.Context(t), server.Config{Data: dir})
+	rig.Must(t, err)
 	defer n.Close()
 	former := shownCert(t, n.MgmtAddr())
-	must(t, pki.Renew(filepath.Join(dir, "pki"), n.Name()))
+	rig.Must(t, pki.Renew(filepath.Join(dir, "pki"), n.Name()))
 	_ = n.Reload() // it also reports the deleted files of other tests
 	if bytes.Equal(shownCert(t, n.MgmtAddr()), former) {
 		t.Error("the node shows its former certificate")

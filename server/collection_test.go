@@ -12,29 +12,32 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 	t.Parallel()
 	notes, byText := server.List[[]byte]("notes"), server.Map[int64]("numbers")
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Web, cfg.Mux = &server.Web{}, server.NewMux()
 		cfg.Mux.Handle("note", func(tx *server.Tx, text []byte) ([]byte, error) {
 			n, err := notes.Append(tx, text)
 			return nil, errors.Join(err, byText.Set(tx, string(text), n))
 		})
-	})
-	ctx, operator := testContext(t), c.admin()
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "s"})
-	must(t, err)
+	}})
+
+	ctx, operator := rig.Context(t), c.Admin()
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s"})
+	rig.Must(t, err)
 	for _, text := range []string{"b1", "a1", "a2"} {
 		_, err := s.Call(ctx, "note", []byte(text))
-		must(t, err)
+		rig.Must(t, err)
 	}
 
 	t.Run("sizes", func(t *testing.T) {
 		info, err := operator.Session(ctx, "s")
-		must(t, err)
+		rig.Must(t, err)
 		want := []admin.CollectionInfo{{Name: "notes", Kind: admin.KindList, Items: 3, Last: 3, Bytes: 204}, {Name: "numbers", Kind: admin.KindMap, Items: 3, Bytes: 201}}
 		if !slices.Equal(info.Contents.Collections, want) {
 			t.Errorf("the collections are %+v", info.Contents.Collections)
@@ -44,9 +47,9 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 			"close":    "permission_denied",
 		} {
 			token, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: permission, Role: admin.RoleBackend, Permission: permission})
-			must(t, err)
+			rig.Must(t, err)
 			for path, want := range map[string]string{"collections": want, "queries/baton.read": "bad_request"} {
-				if got := getAs(t, token, "http://"+c.user[0]+"/v1/sessions/s/"+path); !strings.Contains(got, want) {
+				if got := getAs(t, token, "http://"+c.User[0]+"/v1/sessions/s/"+path); !strings.Contains(got, want) {
 					t.Errorf("%s with the permission %s: %s", path, permission, got)
 				}
 			}
@@ -85,7 +88,7 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 	})
 	t.Run("limit", func(t *testing.T) {
 		limits, err := operator.SetLimits(ctx, admin.LimitsChange{SessionItems: 500})
-		must(t, err)
+		rig.Must(t, err)
 		if _, err := s.Call(ctx, "note", []byte("c1")); baton.CodeOf(err) != baton.CodeCollectionsFull || limits.SessionItems != 500 {
 			t.Errorf("a call beyond the limit %d: %v", limits.SessionItems, err)
 		}
@@ -95,12 +98,12 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 // getAs returns the body of the response to a GET with a bearer token.
 func getAs(t *testing.T, token, url string) string {
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
-	must(t, err)
+	rig.Must(t, err)
 	req.Header.Set("Authorization", "Bearer "+token)
 	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
+	rig.Must(t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
-	must(t, err)
+	rig.Must(t, err)
 	return string(body)
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // envWriteData names an archive, such as node-1: then TestOpensFormerData first writes the
@@ -49,7 +50,7 @@ func TestOpensFormerData(t *testing.T) {
 		writeData(t, "testdata/"+name+".tar.gz")
 	}
 	archives, err := filepath.Glob(formerData)
-	fatal(t, err)
+	rig.Must(t, err)
 	if len(archives) == 0 {
 		t.Fatalf("no file matches %s", formerData)
 	}
@@ -57,19 +58,19 @@ func TestOpensFormerData(t *testing.T) {
 		t.Run(filepath.Base(archive), func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			fatal(t, unpack(archive, dir))
+			rig.Must(t, unpack(archive, dir))
 			ctx, cancel := context.WithTimeout(context.Background(), formerTime)
 			defer cancel()
 			n, client := openFormer(t, ctx, dir)
 			s, err := client.Resume(ctx, formerID, formerSecret)
-			fatal(t, err)
+			rig.Must(t, err)
 			v, err := s.Get(ctx, "before the snapshot")
-			fatal(t, err)
+			rig.Must(t, err)
 			if string(v.Value) != "there" {
 				t.Errorf("a value of the snapshot is %q", v.Value)
 			}
 			sum, _, err := s.Incr(ctx, "n", 1)
-			fatal(t, err)
+			rig.Must(t, err)
 			if sum != formerWrites+1 {
 				t.Errorf("the counter went on to %d, from %d", sum, formerWrites)
 			}
@@ -104,11 +105,11 @@ func TestOpensFormerData(t *testing.T) {
 func TestRefusesUnreleasedData(t *testing.T) {
 	t.Parallel()
 	dir, packed := t.TempDir(), t.TempDir()
-	fatal(t, unpack("testdata/unreleased.tar.gz", dir))
+	rig.Must(t, unpack("testdata/unreleased.tar.gz", dir))
 	content := func() []byte {
-		fatal(t, pack(dir, filepath.Join(packed, "now")))
+		rig.Must(t, pack(dir, filepath.Join(packed, "now")))
 		b, err := os.ReadFile(filepath.Join(packed, "now"))
-		fatal(t, err)
+		rig.Must(t, err)
 		return b
 	}
 	before, data := content(), filepath.Join(dir, "n1")
@@ -121,13 +122,6 @@ func TestRefusesUnreleasedData(t *testing.T) {
 	}
 	if !bytes.Equal(before, content()) {
 		t.Error("the directory has changed")
-	}
-}
-
-func fatal(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -146,10 +140,10 @@ func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Cl
 		AdvertiseMgmt: formerAddr, Expect: 1, Profile: "local", Authorize: Anyone, Mux: mux,
 	}
 	n, err := Open(ctx, cfg)
-	fatal(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = n.Close() })
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.UserAddr()}, PKI: cfg.PKI})
-	fatal(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return n, client
 }
@@ -158,43 +152,43 @@ func openFormer(t *testing.T, ctx context.Context, dir string) (*Node, *baton.Cl
 // directory can hold.
 func writeData(t *testing.T, archive string) {
 	dir := t.TempDir()
-	fatal(t, pki.Init(filepath.Join(dir, "pki")))
-	fatal(t, pki.Issue(filepath.Join(dir, "pki"), "n1", []string{"127.0.0.1"}))
+	rig.Must(t, pki.Init(filepath.Join(dir, "pki")))
+	rig.Must(t, pki.Issue(filepath.Join(dir, "pki"), "n1", []string{"127.0.0.1"}))
 	ctx, cancel := context.WithTimeout(context.Background(), formerTime)
 	defer cancel()
 	n, client := openFormer(t, ctx, dir)
 	s, err := client.Open(ctx, baton.OpenOptions{ID: formerID, Secret: formerSecret, TTL: baton.TTLNever})
-	fatal(t, err)
+	rig.Must(t, err)
 	s.OnPush(nil)
 	_, err = s.Put(ctx, "before the snapshot", []byte("there"))
-	fatal(t, err)
+	rig.Must(t, err)
 	_, err = s.Call(ctx, "append", formerItem)
-	fatal(t, err)
+	rig.Must(t, err)
 	closed, err := client.Open(ctx, baton.OpenOptions{ID: "closed", Secret: formerSecret})
-	fatal(t, err)
-	fatal(t, closed.Close(ctx))
+	rig.Must(t, err)
+	rig.Must(t, closed.Close(ctx))
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{n.mgmt.Addr().String()}, PKI: filepath.Join(dir, "pki")})
-	fatal(t, err)
+	rig.Must(t, err)
 	defer operator.Close()
 	_, err = operator.RotateKeys(ctx, admin.KeyRotation{})
-	fatal(t, err)
+	rig.Must(t, err)
 	for i := range formerWrites {
 		if i == formerWrites/2 {
-			fatal(t, n.cluster.TakeSnapshot())
+			rig.Must(t, n.cluster.TakeSnapshot())
 		}
 		_, _, err = s.Incr(ctx, "n", 1)
-		fatal(t, err)
+		rig.Must(t, err)
 	}
-	fatal(t, s.Detach(ctx))
+	rig.Must(t, s.Detach(ctx))
 	reader, err := client.Resume(ctx, formerID, formerSecret)
-	fatal(t, err)
+	rig.Must(t, err)
 	_, err = reader.Push(ctx, []byte("unread")) // no OnPush: it stays
-	fatal(t, err)
+	rig.Must(t, err)
 	_, err = os.Stat(archive)
 	if !errors.Is(err, os.ErrNotExist) {
 		t.Fatalf("there is one already: %v", err)
 	}
-	fatal(t, pack(dir, archive)) // while it runs, as a crash leaves it
+	rig.Must(t, pack(dir, archive)) // while it runs, as a crash leaves it
 }
 
 func pack(dir, path string) error {

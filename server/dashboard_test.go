@@ -12,6 +12,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // dashboardMux has the method "fill", which gives a session more keys than are listed, an alarm and
@@ -39,17 +41,17 @@ func dashboardMux(taskStarted chan<- struct{}) *server.Mux {
 }
 
 func TestDashboard(t *testing.T) {
-	ctx, taskStarted := testContext(t), make(chan struct{}, 16)
-	c := startCluster(t, func() *server.Mux { return dashboardMux(taskStarted) })
-	operator := c.admin()
+	ctx, taskStarted := rig.Context(t), make(chan struct{}, 16)
+	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux { return dashboardMux(taskStarted) }})
+	operator := c.Admin()
 	createToken := func(role string) string {
 		text, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: role, Role: role})
-		must(t, err)
+		rig.Must(t, err)
 		return text
 	}
 	token := createToken(admin.RoleDashboard)
-	handlers := make([]http.Handler, len(c.nodes))
-	for i, n := range c.nodes {
+	handlers := make([]http.Handler, len(c.Nodes))
+	for i, n := range c.Nodes {
 		handlers[i] = n.HTTPHandler()
 	}
 	// expect sends a request, such as "GET api/status", to each node, and returns the last body.
@@ -69,10 +71,10 @@ func TestDashboard(t *testing.T) {
 		}
 		return body
 	}
-	s, err := c.client(c.user...).Open(ctx, baton.OpenOptions{ID: "doc:1"})
-	must(t, err)
+	s, err := c.Client(c.User...).Open(ctx, baton.OpenOptions{ID: "doc:1"})
+	rig.Must(t, err)
 	_, err = baton.Method[string, bool]("fill").Call(ctx, s, "confidential")
-	must(t, err)
+	rig.Must(t, err)
 	<-taskStarted
 	reads := []string{"status", "top?window=5m", "report?window=1h", "jobs", "sessions?prefix=doc", "session?id=doc:1"}
 
@@ -108,7 +110,7 @@ func TestDashboard(t *testing.T) {
 			History admin.Explanation
 			Clients admin.ClientList
 		}
-		must(t, json.Unmarshal([]byte(expect(t, http.StatusOK, token, "GET api/session?id=doc:1")), &got))
+		rig.Must(t, json.Unmarshal([]byte(expect(t, http.StatusOK, token, "GET api/session?id=doc:1")), &got))
 		if got.Clients.Total != 1 || len(got.History.Acts) != 0 {
 			t.Errorf("clients %+v, acts %+v", got.Clients, got.History.Acts)
 		}
@@ -125,8 +127,8 @@ func TestDashboard(t *testing.T) {
 	})
 	t.Run("revoked", func(t *testing.T) {
 		_, err := operator.RevokeAPIToken(ctx, admin.RoleDashboard)
-		must(t, err)
+		rig.Must(t, err)
 		expect(t, http.StatusUnauthorized, token, "GET api/status")
 	})
-	must(t, s.Close(ctx)) // ends the task
+	rig.Must(t, s.Close(ctx)) // ends the task
 }

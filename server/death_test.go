@@ -9,6 +9,8 @@ import (
 
 	"github.com/baton-cluster/baton/internal/node/supervise"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // notices holds the nodes' notices of death, as their supervisors would.
@@ -52,13 +54,13 @@ func taken(t *testing.T, datagram []byte, addr string) bool {
 func TestNoticeEndsOneIncarnation(t *testing.T) {
 	t.Parallel()
 	var held notices
-	c := startClusterWith(t, held.edit)
-	ctx, a := testContext(t), c.admin()
+	c := startCluster(t, testcluster.Options{Edit: held.edit})
+	ctx, a := rig.Context(t), c.Admin()
 	incarnation := func(i int) uint64 {
 		st, err := a.Status(ctx)
 		if err == nil {
 			for _, n := range st.Nodes {
-				if n.Name == c.name(i) && n.State == "active" {
+				if n.Name == c.Name(i) && n.State == "active" {
 					return n.Incarnation
 				}
 			}
@@ -67,7 +69,7 @@ func TestNoticeEndsOneIncarnation(t *testing.T) {
 	}
 	for i := range 2 { // a notice that is not taken is repeated for a second
 		first := uint64(0)
-		eventually(t, "the notice is for both others", func() bool {
+		rig.Eventually(t, "the notice is for both others", func() bool {
 			first = incarnation(i)
 			return first != 0 && len(held.of(i).To) == 2
 		})
@@ -80,15 +82,15 @@ func TestNoticeEndsOneIncarnation(t *testing.T) {
 			}
 		}
 		if now := incarnation(i); now != first {
-			t.Fatalf("%s: incarnation %d follows %d after a forged notice", c.name(i), now, first)
+			t.Fatalf("%s: incarnation %d follows %d after a forged notice", c.Name(i), now, first)
 		}
 		before, err := a.Status(ctx)
-		must(t, err)
+		rig.Must(t, err)
 		supervise.Notice(former).Deliver()
 		second := uint64(0)
-		eventually(t, "another incarnation follows", func() bool {
+		rig.Eventually(t, "another incarnation follows", func() bool {
 			// Only the other nodes have the proof. Unlike a process that has ended, this one may win their election.
-			if st, err := a.Status(ctx); err == nil && st.Leader == c.name(i) && st.Term > before.Term && incarnation(i) == first {
+			if st, err := a.Status(ctx); err == nil && st.Leader == c.Name(i) && st.Term > before.Term && incarnation(i) == first {
 				_ = a.TransferLeader(ctx)
 			}
 			second = incarnation(i)
@@ -96,7 +98,7 @@ func TestNoticeEndsOneIncarnation(t *testing.T) {
 		})
 		supervise.Notice(former).Deliver()
 		if now := incarnation(i); now != second {
-			t.Fatalf("%s: the proof of incarnation %d has ended %d", c.name(i), first, second)
+			t.Fatalf("%s: the proof of incarnation %d has ended %d", c.Name(i), first, second)
 		}
 	}
 }

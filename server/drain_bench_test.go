@@ -17,6 +17,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // sends counts what the sockets of a cluster and its clients are given to send:
@@ -98,18 +100,19 @@ func drained(b *testing.B) (sessions, conns int) {
 func BenchmarkDrain(b *testing.B) {
 	sessions, conns := drained(b)
 	var nodesUDP, clientsUDP, tcp atomic.Int64
-	c := startClusterWith(b, func(_ int, cfg *server.Config) {
+	c := startCluster(b, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Network = sends{env.OSNetwork{}, &nodesUDP, &tcp}
-		cfg.Profile = "wan" // an election on a busy machine would count as part of the moves
-	})
+		cfg.Profile = "wan"
+	}})
+
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
 	clients := make([]*baton.Client, conns)
 	var g errgroup.Group
 	g.SetLimit(64)
 	for i := range clients {
-		cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user, PKI: c.pki, Network: sends{env.OSNetwork{}, &clientsUDP, &tcp}})
-		must(b, err)
+		cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Network: sends{env.OSNetwork{}, &clientsUDP, &tcp}})
+		rig.Must(b, err)
 		b.Cleanup(func() { _ = cl.Close() })
 		clients[i] = cl
 	}
@@ -119,11 +122,11 @@ func BenchmarkDrain(b *testing.B) {
 			return err
 		})
 	}
-	must(b, g.Wait())
-	a := c.admin()
+	rig.Must(b, g.Wait())
+	a := c.Admin()
 	entries := func() (n uint64) {
 		st, err := a.Status(ctx)
-		must(b, err)
+		rig.Must(b, err)
 		for _, node := range st.Nodes {
 			n += node.Batch.Entries
 		}
@@ -135,13 +138,13 @@ func BenchmarkDrain(b *testing.B) {
 	_ = syscall.Getrusage(0, &before)
 	node, moved := 1, 0
 	for range b.N {
-		r, err := a.Drain(ctx, c.name(node), admin.DrainOptions{}, nil)
-		must(b, err)
+		r, err := a.Drain(ctx, c.Name(node), admin.DrainOptions{}, nil)
+		rig.Must(b, err)
 		if r.Lost+r.Duplicated+r.Failed > 0 {
 			b.Fatalf("%+v", r)
 		}
 		moved += r.Moved
-		must(b, a.Undrain(ctx, c.name(node)))
+		rig.Must(b, a.Undrain(ctx, c.Name(node)))
 		node = (node + 1) % 3
 	}
 	_ = syscall.Getrusage(0, &after)

@@ -16,6 +16,8 @@ import (
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // Exactly once at its edges, from outside: real nodes, and a client that speaks the
@@ -42,19 +44,19 @@ func newRawClient(t *testing.T, c *testCluster, session string, secret []byte) *
 // attach attaches at node i and returns the first frame that comes back.
 func (r *rawClient) attach(ctx context.Context, i int) *wire.ServerFrame {
 	r.t.Helper()
-	conf, err := pki.LoadClient(r.c.pki)
-	must(r.t, err)
+	conf, err := pki.LoadClient(r.c.PKI)
+	rig.Must(r.t, err)
 	packet, err := net.ListenPacket("udp", "127.0.0.1:0")
-	must(r.t, err)
+	rig.Must(r.t, err)
 	tr := &quic.Transport{Conn: packet}
 	r.t.Cleanup(func() { _ = tr.Close(); _ = packet.Close() })
-	addr, err := net.ResolveUDPAddr("udp", r.c.user[i])
-	must(r.t, err)
+	addr, err := net.ResolveUDPAddr("udp", r.c.User[i])
+	rig.Must(r.t, err)
 	conn, err := tr.Dial(ctx, addr, conf, nil)
-	must(r.t, err)
+	rig.Must(r.t, err)
 	r.t.Cleanup(func() { _ = conn.CloseWithError(0, "") }) // else the node waits for it when it closes
 	r.st, err = conn.OpenStreamSync(ctx)
-	must(r.t, err)
+	rig.Must(r.t, err)
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = r.st.SetDeadline(deadline)
 	}
@@ -100,17 +102,17 @@ func (r *rawClient) attachedAt(ctx context.Context, nodes ...int) *wire.Attached
 func (r *rawClient) send(f *wire.ClientFrame) {
 	r.t.Helper()
 	b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
-	must(r.t, err)
+	rig.Must(r.t, err)
 	_, err = r.st.Write(b)
-	must(r.t, err)
+	rig.Must(r.t, err)
 }
 
 func (r *rawClient) read() *wire.ServerFrame {
 	r.t.Helper()
 	b, err := rpcnet.ReadFrame(r.st, wire.FrameBytesMax, nil)
-	must(r.t, err)
+	rig.Must(r.t, err)
 	f := &wire.ServerFrame{}
-	must(r.t, proto.Unmarshal(b, f))
+	rig.Must(r.t, proto.Unmarshal(b, f))
 	return f
 }
 
@@ -141,10 +143,10 @@ func counts() *server.Mux {
 // openRaw opens a session with the library, leaves it, and returns a raw client of it.
 func openRaw(ctx context.Context, t *testing.T, c *testCluster, node string) *rawClient {
 	t.Helper()
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "s", Node: node})
-	must(t, err)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s", Node: node})
+	rig.Must(t, err)
 	secret := s.Secret()
-	must(t, s.Detach(ctx))
+	rig.Must(t, s.Detach(ctx))
 	return newRawClient(t, c, "s", secret)
 }
 
@@ -161,8 +163,8 @@ func wantReply(t *testing.T, r *wire.Response, want string) {
 // typed and retryable, and an acknowledgement makes room.
 func TestRetriesGetTheFirstAnswer(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, counts)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{Mux: counts})
+	ctx := rig.Context(t)
 	r := openRaw(ctx, t, c, "n1")
 	r.attached(ctx)
 	for seq := uint64(1); seq <= wire.RepliesMax; seq++ {
@@ -177,7 +179,7 @@ func TestRetriesGetTheFirstAnswer(t *testing.T) {
 	r.attached(ctx) // another connection of the same instance
 	wantReply(t, r.call(7, 1, 3, "count", "n"), "7")
 
-	must(t, c.nodes[0].Close())
+	rig.Must(t, c.Nodes[0].Close())
 	if a := r.attachedAt(ctx, 1, 2); a.GetLast() != wire.RepliesMax {
 		t.Fatalf("the next owner knows of %d requests: %v", a.GetLast(), a)
 	}
@@ -192,7 +194,7 @@ func TestRetriesGetTheFirstAnswer(t *testing.T) {
 		t.Fatalf("an acknowledged answer is asked for: %v", gone)
 	}
 	wantReply(t, r.call(over+1, over+1, 1, "count", "n"), fmt.Sprint(over+1))
-	must(t, c.open(0))
+	rig.Must(t, c.Open(0))
 }
 
 // TestRetryWhileTheHandlerRunsAtTheFormerOwner: the first attempt is in its handler
@@ -202,7 +204,7 @@ func TestRetryWhileTheHandlerRunsAtTheFormerOwner(t *testing.T) {
 	t.Parallel()
 	entered, let := make(chan int, 1), make(chan struct{})
 	var held atomic.Bool
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		cfg.Mux = counts()
 		cfg.Mux.Handle("slow", func(tx *server.Tx, key []byte) ([]byte, error) {
 			n, err := tx.Incr(string(key), 1)
@@ -212,8 +214,9 @@ func TestRetryWhileTheHandlerRunsAtTheFormerOwner(t *testing.T) {
 			}
 			return fmt.Append(nil, n), err
 		})
-	})
-	ctx := testContext(t)
+	}})
+
+	ctx := rig.Context(t)
 	r := openRaw(ctx, t, c, "n1")
 	epoch := r.attached(ctx).GetEpoch()
 	wantReply(t, r.call(1, 1, 1, "count", "n"), "1")
@@ -225,13 +228,13 @@ func TestRetryWhileTheHandlerRunsAtTheFormerOwner(t *testing.T) {
 		t.Fatal(ctx.Err())
 	}
 	closed := make(chan error, 1)
-	go func() { closed <- c.nodes[owner].Close() }()
+	go func() { closed <- c.Nodes[owner].Close() }()
 	if a := r.attachedAt(ctx, c.other(owner), c.other(c.other(owner))); a.GetEpoch() <= epoch || a.GetLast() != 1 {
 		t.Fatalf("at the next owner, after epoch %d: %v", epoch, a)
 	}
 	wantReply(t, r.call(2, 2, 2, "slow", "n"), "2")
 	close(let)
-	must(t, <-closed)
+	rig.Must(t, <-closed)
 	wantReply(t, r.call(2, 2, 3, "slow", "n"), "2")
 	wantReply(t, r.call(3, 3, 1, "count", "n"), "3")
 }
@@ -240,20 +243,20 @@ func TestRetryWhileTheHandlerRunsAtTheFormerOwner(t *testing.T) {
 // asks never reaches the session that is opened under its id later.
 func TestReopenedUnderTheSameID(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, counts)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{Mux: counts})
+	ctx := rig.Context(t)
 	r := openRaw(ctx, t, c, "n1")
 	epoch := r.attached(ctx).GetEpoch()
 	wantReply(t, r.call(1, 1, 1, "count", "n"), "1")
-	other, err := c.client().Resume(ctx, "s", r.secret)
-	must(t, err)
-	must(t, other.Close(ctx))
-	again, err := c.client().Open(ctx, baton.OpenOptions{ID: "s", Node: "n2"})
-	must(t, err)
+	other, err := c.Client().Resume(ctx, "s", r.secret)
+	rig.Must(t, err)
+	rig.Must(t, other.Close(ctx))
+	again, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s", Node: "n2"})
+	rig.Must(t, err)
 	if again.Epoch() <= epoch {
 		t.Fatalf("epoch %d after %d", again.Epoch(), epoch)
 	}
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		refused := r.answered(ctx, i)
 		if code := refused.GetBye().GetCode(); refused.GetRedirect() == nil && code != wire.Code_BAD_SECRET {
 			t.Fatalf("the former client at node %d: %v", i+1, refused)
@@ -262,13 +265,13 @@ func TestReopenedUnderTheSameID(t *testing.T) {
 	// With the new secret even, the instance's requests are of another session.
 	known := newRawClient(t, c, "s", again.Secret())
 	known.instance, known.fresh = r.instance, false
-	for i := range c.nodes {
+	for i := range c.Nodes {
 		if f := known.answered(ctx, i); f.GetRedirect() == nil && f.GetBye().GetCode() != wire.Code_DISPLACED {
 			t.Fatalf("the former instance with the new secret at node %d: %v", i+1, f)
 		}
 	}
 	n, _, err := again.Incr(ctx, "n", 1)
-	must(t, err)
+	rig.Must(t, err)
 	if n != 1 {
 		t.Fatalf("n = %d in a new session", n)
 	}

@@ -13,10 +13,11 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // enrol asks to join the cluster as a node of that name, with files of its own.
@@ -26,7 +27,7 @@ func (c *testCluster) enrol(name, token string) (dir string, err error) {
 }
 
 func (c *testCluster) enrolAt(dir, name, token string) error {
-	return server.Enrol(testContext(c.t), server.EnrolConfig{Token: token, Addrs: c.mgmt[1:], Name: name, Host: "127.0.0.1", PKI: dir})
+	return server.Enrol(rig.Context(c.t), server.EnrolConfig{Token: token, Addrs: c.Mgmt[1:], Name: name, Host: "127.0.0.1", PKI: dir})
 }
 
 func wantCode(t testing.TB, err error, want wire.Code) {
@@ -41,23 +42,23 @@ func wantCode(t testing.TB, err error, want wire.Code) {
 func TestJoinByToken(t *testing.T) {
 	t.Parallel()
 	// n1 alone has the authority's key; the others and the operator do not.
-	c := (&testCluster{t: t, network: osNetwork, edit: ownFiles(t, true)}).start()
-	ctx := testContext(t)
-	a := c.admin()
+	c := startCluster(t, testcluster.Options{Edit: ownFiles(t, true)})
+	ctx := rig.Context(t)
+	a := c.Admin()
 	text, info, err := a.CreateJoinToken(ctx, admin.JoinTokenRequest{})
-	must(t, err)
+	rig.Must(t, err)
 	if info.State != "pending" || info.ExpiresInUS <= 0 || info.ExpiresInUS > time.Hour.Microseconds() {
 		t.Errorf("a new token is %+v", info)
 	}
 	dir, err := c.enrol("n4", text)
-	must(t, err)
+	rig.Must(t, err)
 	n, err := server.Open(ctx, server.Config{
-		Name: "n4", Data: filepath.Join(c.dir, "n4"), PKI: dir, UserAddr: freeAddr(t), MgmtAddr: freeAddr(t), Join: c.mgmt, Profile: "local", Authorize: server.Anyone,
+		Name: "n4", Data: filepath.Join(c.Dir, "n4"), PKI: dir, UserAddr: rig.FreeAddr(t), MgmtAddr: rig.FreeAddr(t), Join: c.Mgmt, Profile: "local", Authorize: server.Anyone,
 	})
-	must(t, err)
+	rig.Must(t, err)
 	defer n.Close()
-	s, err := c.client(n.UserAddr()).Open(ctx, baton.OpenOptions{ID: "s", Node: "n4"})
-	must(t, err)
+	s, err := c.Client(n.UserAddr()).Open(ctx, baton.OpenOptions{ID: "s", Node: "n4"})
+	rig.Must(t, err)
 	if _, _, err := s.Incr(ctx, "k", 1); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +73,7 @@ func TestJoinByToken(t *testing.T) {
 	_, err = c.enrol("n4", text) // another host that has got hold of it
 	wantCode(t, err, wire.Code_TOKEN_USED)
 	list, err := a.JoinTokens(ctx)
-	must(t, err)
+	rig.Must(t, err)
 	if len(list) != 1 || list[0].State != "used" || list[0].Node != "n4" {
 		t.Errorf("the tokens are %+v", list)
 	}
@@ -84,20 +85,20 @@ func TestJoinByToken(t *testing.T) {
 // asks for one. That is no refusal: it gets one when the node is back.
 func TestAuthorityIsSilent(t *testing.T) {
 	t.Parallel()
-	c := (&testCluster{t: t, network: osNetwork, edit: ownFiles(t, true)}).start()
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{Edit: ownFiles(t, true)})
+	ctx := rig.Context(t)
 	var text string
-	must(t, retryUntilFinal(ctx, func() (err error) {
-		text, _, err = c.admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
+	rig.Must(t, retryUntilFinal(ctx, func() (err error) {
+		text, _, err = c.Admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
 		return err
 	}))
-	must(t, c.nodes[0].Close())
-	_, _, err := c.admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
+	rig.Must(t, c.Nodes[0].Close())
+	_, _, err := c.Admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	var asked sync.Once
-	must(t, server.Enrol(ctx, server.EnrolConfig{
-		Token: text, Addrs: c.mgmt[1:], Name: "n4", Host: "127.0.0.1", PKI: filepath.Join(t.TempDir(), "pki"),
-		Log: slog.New(onWarning{slog.DiscardHandler, func() { asked.Do(func() { must(t, c.open(0)) }) }}),
+	rig.Must(t, server.Enrol(ctx, server.EnrolConfig{
+		Token: text, Addrs: c.Mgmt[1:], Name: "n4", Host: "127.0.0.1", PKI: filepath.Join(t.TempDir(), "pki"),
+		Log: slog.New(onWarning{slog.DiscardHandler, func() { asked.Do(func() { rig.Must(t, c.Open(0)) }) }}),
 	}))
 }
 
@@ -107,37 +108,37 @@ func TestAddressOfADeadNodeIsTaken(t *testing.T) {
 	t.Parallel()
 	dirs := make([]string, 3)
 	own := ownFiles(t, false)
-	c := (&testCluster{t: t, network: osNetwork, edit: func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		own(i, cfg)
 		dirs[i] = cfg.PKI
-	}}).start()
-	ctx := testContext(t)
+	}})
+	ctx := rig.Context(t)
 	order := c.byID() // so they are asked
 	dead, asked, signs := order[0], order[1], order[2]
-	key, err := os.ReadFile(filepath.Join(c.pki, "ca.key"))
-	must(t, err)
-	must(t, os.WriteFile(filepath.Join(dirs[signs], "ca.key"), key, 0o600))
+	key, err := os.ReadFile(filepath.Join(c.PKI, "ca.key"))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(filepath.Join(dirs[signs], "ca.key"), key, 0o600))
 	var text string
-	must(t, retryUntilFinal(ctx, func() (err error) {
-		text, _, err = c.admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
+	rig.Must(t, retryUntilFinal(ctx, func() (err error) {
+		text, _, err = c.Admin().CreateJoinToken(ctx, admin.JoinTokenRequest{})
 		return err
 	}))
-	must(t, c.nodes[dead].Close())
-	strangerAt(t, c.mgmt[dead])
-	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{c.mgmt[dead], c.mgmt[asked]}, PKI: c.pki})
-	must(t, err)
+	rig.Must(t, c.Nodes[dead].Close())
+	strangerAt(t, c.Mgmt[dead])
+	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{c.Mgmt[dead], c.Mgmt[asked]}, PKI: c.PKI})
+	rig.Must(t, err)
 	defer operator.Close()
 	_, err = operator.Status(ctx)
-	must(t, err)
-	must(t, server.Enrol(ctx, server.EnrolConfig{
-		Token: text, Addrs: c.mgmt[asked : asked+1], Name: "n4", Host: "127.0.0.1", PKI: filepath.Join(t.TempDir(), "pki"),
+	rig.Must(t, err)
+	rig.Must(t, server.Enrol(ctx, server.EnrolConfig{
+		Token: text, Addrs: c.Mgmt[asked : asked+1], Name: "n4", Host: "127.0.0.1", PKI: filepath.Join(t.TempDir(), "pki"),
 	}))
 }
 
-// byID returns the places of the nodes in c.nodes, by rising id.
+// byID returns the places of the nodes in c.Nodes, by rising id.
 func (c *testCluster) byID() []int {
 	order := []int{0, 1, 2}
-	slices.SortFunc(order, func(a, b int) int { return strings.Compare(c.nodes[a].ID(), c.nodes[b].ID()) })
+	slices.SortFunc(order, func(a, b int) int { return strings.Compare(c.Nodes[a].ID(), c.Nodes[b].ID()) })
 	return order
 }
 
@@ -145,12 +146,12 @@ func (c *testCluster) byID() []int {
 func strangerAt(t *testing.T, addr string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "pki")
-	must(t, pki.Init(dir))
-	must(t, pki.Issue(dir, "stranger", []string{"127.0.0.1"}))
-	n, err := server.Open(testContext(t), server.Config{
-		Name: "stranger", Data: t.TempDir(), PKI: dir, UserAddr: freeAddr(t), MgmtAddr: addr, Expect: 1, Profile: "local", Authorize: server.Anyone,
+	rig.Must(t, pki.Init(dir))
+	rig.Must(t, pki.Issue(dir, "stranger", []string{"127.0.0.1"}))
+	n, err := server.Open(rig.Context(t), server.Config{
+		Name: "stranger", Data: t.TempDir(), PKI: dir, UserAddr: rig.FreeAddr(t), MgmtAddr: addr, Expect: 1, Profile: "local", Authorize: server.Anyone,
 	})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = n.Close() })
 }
 
@@ -158,17 +159,17 @@ func strangerAt(t *testing.T, addr string) {
 // node leaves.
 func TestLeaveAsksOthersThanAStranger(t *testing.T) {
 	t.Parallel()
-	c, ctx := startCluster(t, nil), testContext(t)
-	must(t, pki.Issue(c.pki, "n4", []string{"127.0.0.1"}))
+	c, ctx := startCluster(t, testcluster.Options{}), rig.Context(t)
+	rig.Must(t, pki.Issue(c.PKI, "n4", []string{"127.0.0.1"}))
 	spare, err := server.Open(ctx, server.Config{
-		Name: "n4", Data: filepath.Join(c.dir, "n4"), PKI: c.pki, UserAddr: freeAddr(t), MgmtAddr: freeAddr(t), Join: c.mgmt, Profile: "local", Authorize: server.Anyone,
+		Name: "n4", Data: filepath.Join(c.Dir, "n4"), PKI: c.PKI, UserAddr: rig.FreeAddr(t), MgmtAddr: rig.FreeAddr(t), Join: c.Mgmt, Profile: "local", Authorize: server.Anyone,
 	})
-	must(t, err)
+	rig.Must(t, err)
 	defer spare.Close()
 	order := c.byID()
-	must(t, c.nodes[order[0]].Close())
-	strangerAt(t, c.mgmt[order[0]])
-	must(t, c.nodes[order[1]].Leave(ctx))
+	rig.Must(t, c.Nodes[order[0]].Close())
+	strangerAt(t, c.Mgmt[order[0]])
+	rig.Must(t, c.Nodes[order[1]].Leave(ctx))
 }
 
 // onWarning calls do where something is logged as a warning.
@@ -187,31 +188,31 @@ func (h onWarning) Handle(context.Context, slog.Record) error {
 // TestJoinTokenAgain: a node whose answer was lost asks again and gets its certificate.
 func TestJoinTokenAgain(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	text, _, err := c.admin().CreateJoinToken(ctx, admin.JoinTokenRequest{Name: "n4"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	text, _, err := c.Admin().CreateJoinToken(ctx, admin.JoinTokenRequest{Name: "n4"})
+	rig.Must(t, err)
 	dir, err := c.enrol("n4", text)
-	must(t, err)
+	rig.Must(t, err)
 	for _, lost := range []string{"n4.crt", "ca.crt", "cluster.key"} {
-		must(t, os.Remove(filepath.Join(dir, lost)))
+		rig.Must(t, os.Remove(filepath.Join(dir, lost)))
 	}
-	must(t, c.enrolAt(dir, "n4", text))
+	rig.Must(t, c.enrolAt(dir, "n4", text))
 	// A node that has its files sends no request.
-	must(t, server.Enrol(ctx, server.EnrolConfig{Token: "gone by now", Name: "n4", PKI: dir}))
-	must(t, c.enrolAt(dir, "n4", ""))
+	rig.Must(t, server.Enrol(ctx, server.EnrolConfig{Token: "gone by now", Name: "n4", PKI: dir}))
+	rig.Must(t, c.enrolAt(dir, "n4", ""))
 }
 
 func TestJoinTokenRefusals(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	a := c.admin()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	a := c.Admin()
 	create := func(req admin.JoinTokenRequest) (string, admin.JoinTokenInfo) {
 		t.Helper()
 		var text string
 		var info admin.JoinTokenInfo
-		must(t, retryUntilFinal(ctx, func() (err error) {
+		rig.Must(t, retryUntilFinal(ctx, func() (err error) {
 			text, info, err = a.CreateJoinToken(ctx, req)
 			return err
 		}))
@@ -235,7 +236,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 
 	revoked, info := create(admin.JoinTokenRequest{})
 	_, err := a.RevokeJoinToken(ctx, info.ID)
-	must(t, err)
+	rig.Must(t, err)
 	refused("n4", revoked, wire.Code_TOKEN_REVOKED)
 
 	named, _ := create(admin.JoinTokenRequest{Name: "n4"})
@@ -243,7 +244,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 
 	ended, _ := create(admin.JoinTokenRequest{Life: time.Second})
 	for list, err := a.JoinTokens(ctx); ; list, err = a.JoinTokens(ctx) {
-		must(t, err)
+		rig.Must(t, err)
 		expired := 0
 		for _, l := range list {
 			if l.State == "expired" {
@@ -253,15 +254,15 @@ func TestJoinTokenRefusals(t *testing.T) {
 		if expired == 1 {
 			break
 		}
-		must(t, ctx.Err())
+		rig.Must(t, ctx.Err())
 		time.Sleep(20 * time.Millisecond)
 	}
 	refused("n4", ended, wire.Code_TOKEN_EXPIRED)
 
 	// A token of this authority that this cluster never made, and one of another.
-	refused("n4", strangersToken(t, c.pki), wire.Code_TOKEN_WRONG_CLUSTER)
+	refused("n4", strangersToken(t, c.PKI), wire.Code_TOKEN_WRONG_CLUSTER)
 	other := filepath.Join(t.TempDir(), "other")
-	must(t, pki.Init(other))
+	rig.Must(t, pki.Init(other))
 	refused("n4", strangersToken(t, other), wire.Code_WRONG_CLUSTER)
 
 	_, _, err = a.CreateJoinToken(ctx, admin.JoinTokenRequest{Name: "n1"})
@@ -274,17 +275,17 @@ func TestJoinTokenRefusals(t *testing.T) {
 	wantCode(t, err, wire.Code_TOKEN_UNKNOWN)
 
 	// After all that the first one still works, also when its leader has gone.
-	must(t, retryUntilFinal(ctx, func() error { return a.TransferLeader(ctx) }))
+	rig.Must(t, retryUntilFinal(ctx, func() error { return a.TransferLeader(ctx) }))
 	_, err = c.enrol("n4", pending)
-	must(t, err)
+	rig.Must(t, err)
 }
 
 // TestNoAuthority: without the authority's key no token is created, because no node
 // could honour it, and the error says what to do.
 func TestNoAuthority(t *testing.T) {
 	t.Parallel()
-	c := (&testCluster{t: t, network: osNetwork, edit: ownFiles(t, false)}).start()
-	ctx, a := testContext(t), c.admin()
+	c := startCluster(t, testcluster.Options{Edit: ownFiles(t, false)})
+	ctx, a := rig.Context(t), c.Admin()
 	wantCode(t, retryUntilFinal(ctx, func() error {
 		_, _, err := a.CreateJoinToken(ctx, admin.JoinTokenRequest{})
 		return err
@@ -317,13 +318,11 @@ func ownFiles(t *testing.T, authority bool) func(i int, cfg *server.Config) {
 	}
 }
 
-func osNetwork(int) env.Network { return nil }
-
 // strangersToken is a token by who has the authority's certificate, and no cluster.
 func strangersToken(t *testing.T, dir string) string {
 	t.Helper()
 	id, err := pki.LoadAdmin(dir)
-	must(t, err)
+	rig.Must(t, err)
 	return id.NewJoinToken().Text()
 }
 
@@ -331,7 +330,7 @@ func strangersToken(t *testing.T, dir string) string {
 func forged(t *testing.T, text string, edit func(*pki.JoinToken)) string {
 	t.Helper()
 	token, err := pki.ParseJoinToken(text)
-	must(t, err)
+	rig.Must(t, err)
 	edit(&token)
 	return token.Text()
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestExamplesRunAsTheGuideShowsThem builds and runs the two programs of the guide,
@@ -17,11 +18,11 @@ import (
 func TestExamplesRunAsTheGuideShowsThem(t *testing.T) {
 	t.Parallel()
 	guide, err := os.ReadFile("../docs/guides/go-programs.md")
-	must(t, err)
+	rig.Must(t, err)
 	dir := t.TempDir()
 	for _, name := range []string{"server", "client"} {
 		src, err := os.ReadFile(filepath.Join("../examples", name, "main.go"))
-		must(t, err)
+		rig.Must(t, err)
 		_, body, _ := bytes.Cut(src, []byte("package main\n"))
 		if !bytes.Contains(guide, bytes.TrimSpace(body)) {
 			t.Errorf("go-programs.md does not show examples/%s/main.go as it is", name)
@@ -31,8 +32,8 @@ func TestExamplesRunAsTheGuideShowsThem(t *testing.T) {
 	srv := exec.Command(filepath.Join(dir, "server"), "dev", "--json", "--dir", filepath.Join(dir, "dev"))
 	srv.Stderr = os.Stderr
 	stdout, err := srv.StdoutPipe()
-	must(t, err)
-	must(t, srv.Start())
+	rig.Must(t, err)
+	rig.Must(t, srv.Start())
 	t.Cleanup(func() {
 		_ = srv.Process.Kill()
 		_ = srv.Wait()
@@ -43,16 +44,16 @@ func TestExamplesRunAsTheGuideShowsThem(t *testing.T) {
 			UserAddr string `json:"user_addr"`
 		}
 	}
-	must(t, json.NewDecoder(stdout).Decode(&dev))
-	out, err := exec.CommandContext(testContext(t), filepath.Join(dir, "client"), dev.Nodes[0].UserAddr, dev.PKI).CombinedOutput()
+	rig.Must(t, json.NewDecoder(stdout).Decode(&dev))
+	out, err := exec.CommandContext(rig.Context(t), filepath.Join(dir, "client"), dev.Nodes[0].UserAddr, dev.PKI).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	if !strings.HasPrefix(string(out), "votes: 1; pushed: ada; served by n") {
 		t.Fatalf("the client said %q", out)
 	}
-	must(t, srv.Process.Signal(os.Interrupt))
-	must(t, srv.Wait())
+	rig.Must(t, srv.Process.Signal(os.Interrupt))
+	rig.Must(t, srv.Wait())
 }
 
 // build writes the programs of packages to out. It leaves out what only debuggers need, as go test
@@ -73,7 +74,7 @@ func TestMigrateExample(t *testing.T) {
 	}
 	bin := filepath.Join(t.TempDir(), "migrate")
 	build(t, bin, "../examples/migrate")
-	out, err := exec.CommandContext(testContext(t), bin, "4").CombinedOutput()
+	out, err := exec.CommandContext(rig.Context(t), bin, "4").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

@@ -11,6 +11,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // retryUntilFinal asks until the answer is final: a retryable error only means that the cluster
@@ -30,8 +32,8 @@ func retryUntilFinal(ctx context.Context, ask func() error) error {
 func (c *testCluster) ownerIndex(s *baton.Session) int {
 	c.t.Helper()
 	owner := c.lastChange(s.ID()).Owner
-	for i := range c.nodes {
-		if c.name(i) == owner {
+	for i := range c.Nodes {
+		if c.Name(i) == owner {
 			return i
 		}
 	}
@@ -48,8 +50,8 @@ func (c *testCluster) lastChange(id string) admin.OwnerChange {
 
 func (c *testCluster) explain(id string) (e admin.Explanation) {
 	c.t.Helper()
-	ctx, a := testContext(c.t), c.admin()
-	must(c.t, retryUntilFinal(ctx, func() (err error) {
+	ctx, a := rig.Context(c.t), c.Admin()
+	rig.Must(c.t, retryUntilFinal(ctx, func() (err error) {
 		e, err = a.Explain(ctx, id)
 		return err
 	}))
@@ -60,9 +62,9 @@ func (c *testCluster) explain(id string) (e admin.Explanation) {
 // is slow to answer is left out of it.
 func (c *testCluster) verify(ctx context.Context, down ...string) (v admin.Verdict) {
 	c.t.Helper()
-	a := c.admin()
-	eventually(c.t, "a verdict on all nodes", func() bool {
-		must(c.t, retryUntilFinal(ctx, func() (err error) {
+	a := c.Admin()
+	rig.Eventually(c.t, "a verdict on all nodes", func() bool {
+		rig.Must(c.t, retryUntilFinal(ctx, func() (err error) {
 			v, err = a.Verify(ctx)
 			return err
 		}))
@@ -71,44 +73,44 @@ func (c *testCluster) verify(ctx context.Context, down ...string) (v admin.Verdi
 	return v
 }
 
-func (c *testCluster) other(i int) int { return (i + 1) % len(c.nodes) }
+func (c *testCluster) other(i int) int { return (i + 1) % len(c.Nodes) }
 
 func TestOwnerStopsAndSessionGoesOn(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "bob"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "bob"})
+	rig.Must(t, err)
 	for range 5 {
 		_, _, err := s.Incr(ctx, "n", 1)
-		must(t, err)
+		rig.Must(t, err)
 	}
 	before := s.Epoch()
 	owner := c.ownerIndex(s)
-	must(t, c.nodes[owner].Close())
+	rig.Must(t, c.Nodes[owner].Close())
 	sum, r, err := s.Incr(ctx, "n", 1)
-	must(t, err)
-	if sum != 6 || r.Epoch <= before || r.Node == c.name(owner) {
+	rig.Must(t, err)
+	if sum != 6 || r.Epoch <= before || r.Node == c.Name(owner) {
 		t.Fatalf("after the owner stopped: %d, epoch %d (was %d), on %s", sum, r.Epoch, before, r.Node)
 	}
-	must(t, c.open(owner))
+	rig.Must(t, c.Open(owner))
 	e := c.explain("bob")
-	if len(e.Changes) < 2 || e.Changes[0].From != "" || e.Changes[1].From != c.name(owner) {
+	if len(e.Changes) < 2 || e.Changes[0].From != "" || e.Changes[1].From != c.Name(owner) {
 		t.Fatalf("history: %+v", e.Changes)
 	}
 }
 
 func TestShutdownDrainsWhileClientsCall(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	client := c.client()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	client := c.Client()
 	const sessions, calls = 8, 50
 	var wg sync.WaitGroup
 	fail := make(chan error, sessions)
 	for i := range sessions {
 		s, err := client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("s", i)})
-		must(t, err)
+		rig.Must(t, err)
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
@@ -124,11 +126,11 @@ func TestShutdownDrainsWhileClientsCall(t *testing.T) {
 			}
 		}()
 	}
-	must(t, c.nodes[0].Shutdown(ctx))
+	rig.Must(t, c.Nodes[0].Shutdown(ctx))
 	wg.Wait()
 	close(fail)
-	must(t, <-fail)
-	must(t, c.open(0))
+	rig.Must(t, <-fail)
+	rig.Must(t, c.Open(0))
 	if v := c.verify(ctx); !v.OK {
 		t.Fatalf("verify: %+v", v)
 	}
@@ -136,28 +138,28 @@ func TestShutdownDrainsWhileClientsCall(t *testing.T) {
 
 func TestAllNodesRestartWithTheirState(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	first := c.client()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	first := c.Client()
 	s, err := first.Open(ctx, baton.OpenOptions{ID: "carol"})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = s.Put(ctx, "k", []byte("v"))
-	must(t, err)
-	must(t, first.Close()) // or it would attach again, and displace the second
-	for i := range c.nodes {
-		must(t, c.nodes[i].Close())
+	rig.Must(t, err)
+	rig.Must(t, first.Close()) // or it would attach again, and displace the second
+	for i := range c.Nodes {
+		rig.Must(t, c.Nodes[i].Close())
 	}
-	errs := make(chan error, len(c.nodes))
-	for i := range c.nodes {
-		go func() { errs <- c.open(i) }()
+	errs := make(chan error, len(c.Nodes))
+	for i := range c.Nodes {
+		go func() { errs <- c.Open(i) }()
 	}
-	for range c.nodes {
-		must(t, <-errs)
+	for range c.Nodes {
+		rig.Must(t, <-errs)
 	}
-	again, err := c.client().Resume(ctx, "carol", s.Secret())
-	must(t, err)
+	again, err := c.Client().Resume(ctx, "carol", s.Secret())
+	rig.Must(t, err)
 	v, err := again.Get(ctx, "k")
-	must(t, err)
+	rig.Must(t, err)
 	if string(v.Value) != "v" {
 		t.Fatalf("read %q", v.Value)
 	}
@@ -165,11 +167,11 @@ func TestAllNodesRestartWithTheirState(t *testing.T) {
 
 func TestRefusalsAreTyped(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	client := c.client()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	client := c.Client()
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "dave"})
-	must(t, err)
+	rig.Must(t, err)
 	for name, tc := range map[string]struct {
 		do   func() error
 		want error
@@ -180,8 +182,8 @@ func TestRefusalsAreTyped(t *testing.T) {
 		"large value":     {func() error { _, err := s.Put(ctx, "k", make([]byte, 1<<20)); return err }, nil},
 		"closed": {func() error {
 			o, err := client.Open(ctx, baton.OpenOptions{ID: "erin"})
-			must(t, err)
-			must(t, o.Close(ctx))
+			rig.Must(t, err)
+			rig.Must(t, o.Close(ctx))
 			_, err = client.Resume(ctx, "erin", o.Secret())
 			return err
 		}, baton.ErrSessionClosed},
@@ -194,5 +196,5 @@ func TestRefusalsAreTyped(t *testing.T) {
 		})
 	}
 	_, _, err = s.Incr(ctx, "n", 1)
-	must(t, err)
+	rig.Must(t, err)
 }

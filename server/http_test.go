@@ -25,6 +25,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // hangingDisk is the product's, with a gate before each write to the vote's
@@ -72,14 +74,14 @@ func (h healthAnswer) has(code string) bool {
 // askHealth asks a node how it is. Status and body must agree.
 func askHealth(t *testing.T, n *server.Node, path string) (h healthAnswer) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), testTime)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(rig.DefaultTimeout))
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.HTTPAddr()+path, nil)
-	must(t, err)
+	rig.Must(t, err)
 	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
+	rig.Must(t, err)
 	defer resp.Body.Close()
-	must(t, json.NewDecoder(resp.Body).Decode(&h))
+	rig.Must(t, json.NewDecoder(resp.Body).Decode(&h))
 	if h.OK != (resp.StatusCode == http.StatusOK) || h.OK != (len(h.Reasons) == 0) {
 		t.Errorf("%s: %s, %+v", path, resp.Status, h)
 	}
@@ -88,7 +90,7 @@ func askHealth(t *testing.T, n *server.Node, path string) (h healthAnswer) {
 
 func awaitHealth(t *testing.T, n *server.Node, what string, ok func(healthAnswer) bool) {
 	t.Helper()
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	var h healthAnswer
 	for {
 		if h = askHealth(t, n, "/readyz"); ok(h) {
@@ -107,12 +109,13 @@ func well(h healthAnswer) bool { return h.OK }
 func TestReadyzTurnsRedWhenItsDiskHangs(t *testing.T) {
 	t.Parallel()
 	disks := make([]*hangingDisk, 3)
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		disks[i] = &hangingDisk{}
 		cfg.Disk, cfg.HTTPAddr = disks[i], "127.0.0.1:0"
-		cfg.Profile = "wan" // a node stops only after twenty seconds
-	})
-	for _, n := range c.nodes {
+		cfg.Profile = "wan"
+	}})
+
+	for _, n := range c.Nodes {
 		awaitHealth(t, n, "well", well)
 		if h := askHealth(t, n, "/livez"); !h.OK {
 			t.Errorf("%s: %+v", n.Name(), h)
@@ -127,12 +130,12 @@ func TestReadyzTurnsRedWhenItsDiskHangs(t *testing.T) {
 		disks[0].mu.Unlock()
 	}
 	set(gate)
-	awaitHealth(t, c.nodes[0], "known to hang", func(h healthAnswer) bool { return h.has("disk_stalled") })
-	ctx := testContext(t)
+	awaitHealth(t, c.Nodes[0], "known to hang", func(h healthAnswer) bool { return h.has("disk_stalled") })
+	ctx := rig.Context(t)
 	status := func(what string, ok func(admin.Status) bool) {
 		t.Helper()
 		for {
-			st, err := c.admin().Status(ctx)
+			st, err := c.Admin().Status(ctx)
 			if err == nil && ok(st) {
 				return
 			}
@@ -144,7 +147,7 @@ func TestReadyzTurnsRedWhenItsDiskHangs(t *testing.T) {
 	status("red", func(st admin.Status) bool { return !st.Healthy && st.FailureTolerance == 0 })
 	set(nil)
 	release()
-	for _, n := range c.nodes {
+	for _, n := range c.Nodes {
 		awaitHealth(t, n, "well again", well)
 	}
 	status("green", func(st admin.Status) bool { return st.Healthy && st.FailureTolerance == 1 })
@@ -173,24 +176,25 @@ func (d *gatedLog) StoreLogs(logs []*raft.Log) error {
 func TestStatusReportsVoterThatIsBehind(t *testing.T) {
 	t.Parallel()
 	disks := make([]*gatedLog, 3)
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		disks[i] = &gatedLog{}
-		cfg.Disk, cfg.Profile = disks[i], "wan" // a node stops only after twenty seconds
-	})
-	ctx := testContext(t)
-	st, err := c.admin().Status(ctx)
-	must(t, err)
-	leader := slices.IndexFunc(c.nodes, func(n *server.Node) bool { return n.Name() == st.Leader })
+		cfg.Disk, cfg.Profile = disks[i], "wan"
+	}})
+
+	ctx := rig.Context(t)
+	st, err := c.Admin().Status(ctx)
+	rig.Must(t, err)
+	leader := slices.IndexFunc(c.Nodes, func(n *server.Node) bool { return n.Name() == st.Leader })
 	slow := (leader + 1) % 3
 	disks[slow].gate.Lock()
 	defer disks[slow].gate.Unlock()
 	for range server.LagMax + 1 {
-		must(t, c.nodes[leader].Barrier(ctx))
+		rig.Must(t, c.Nodes[leader].Barrier(ctx))
 	}
-	st = c.nodes[leader].LocalStatus(ctx)
+	st = c.Nodes[leader].LocalStatus(ctx)
 	for _, n := range st.Nodes {
 		behind := slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == "behind" })
-		if behind != (n.Name == c.name(slow)) {
+		if behind != (n.Name == c.Name(slow)) {
 			t.Errorf("%s has applied %d entries, and has the faults %v", n.Name, n.AppliedIndex, n.Faults)
 		}
 	}
@@ -203,21 +207,21 @@ func TestStatusReportsVoterThatIsBehind(t *testing.T) {
 // commit, cannot renew, and reports both. It does not take a session for closed.
 func TestReadyzTurnsRedWithoutQuorum(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.HTTPAddr = "127.0.0.1:0" })
-	awaitHealth(t, c.nodes[0], "well", well)
-	ctx, op := testContext(t), c.admin()
-	_, err := c.client().Open(ctx, baton.OpenOptions{ID: "a"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.HTTPAddr = "127.0.0.1:0" }})
+	awaitHealth(t, c.Nodes[0], "well", well)
+	ctx, op := rig.Context(t), c.Admin()
+	_, err := c.Client().Open(ctx, baton.OpenOptions{ID: "a"})
+	rig.Must(t, err)
 	_, err = op.ReadSession(ctx, admin.ReadRequest{ID: "a"})
-	must(t, err)
-	must(t, c.nodes[1].Close())
-	must(t, c.nodes[2].Close())
-	awaitHealth(t, c.nodes[0], "red", func(h healthAnswer) bool {
+	rig.Must(t, err)
+	rig.Must(t, c.Nodes[1].Close())
+	rig.Must(t, c.Nodes[2].Close())
+	awaitHealth(t, c.Nodes[0], "red", func(h healthAnswer) bool {
 		return h.has("no_leader") && h.has("no_lease") && slices.ContainsFunc(h.Reasons, func(f admin.Fault) bool {
-			return strings.Contains(f.Message, c.nodes[1].MgmtAddr()) && strings.Contains(f.Message, c.nodes[2].MgmtAddr())
+			return strings.Contains(f.Message, c.Nodes[1].MgmtAddr()) && strings.Contains(f.Message, c.Nodes[2].MgmtAddr())
 		})
 	})
-	if h := askHealth(t, c.nodes[0], "/livez"); !h.OK {
+	if h := askHealth(t, c.Nodes[0], "/livez"); !h.OK {
 		t.Errorf("starting it again would not help: %+v", h)
 	}
 	var waits sync.WaitGroup // each waits for a quorum
@@ -235,35 +239,35 @@ func TestReadyzTurnsRedWithoutQuorum(t *testing.T) {
 	waits.Go(func() {
 		w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/dashboard/api/status", nil)
 		r.Header.Set("Authorization", "Bearer a token that this node has missed")
-		c.nodes[0].HTTPHandler().ServeHTTP(w, r)
+		c.Nodes[0].HTTPHandler().ServeHTTP(w, r)
 		if w.Code != http.StatusServiceUnavailable {
 			t.Errorf("the dashboard: status %d, %s", w.Code, w.Body)
 		}
 	})
 	waits.Wait()
-	must(t, c.open(1))
-	awaitHealth(t, c.nodes[0], "well again", well)
+	rig.Must(t, c.Open(1))
+	awaitHealth(t, c.Nodes[0], "well again", well)
 }
 
 // TestMetricsAndProfiles: figures in Prometheus' format, profiles on loopback.
 func TestMetricsAndProfiles(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.HTTPAddr, cfg.RedisAddr = "127.0.0.1:0", "127.0.0.1:0" })
-	awaitHealth(t, c.nodes[0], "well", well)
-	_, err := c.admin().SetLimits(testContext(t), admin.LimitsChange{Keys: &admin.KeyQuota{Prefix: "k", Limit: 1 << 20}})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.HTTPAddr, cfg.RedisAddr = "127.0.0.1:0", "127.0.0.1:0" }})
+	awaitHealth(t, c.Nodes[0], "well", well)
+	_, err := c.Admin().SetLimits(rig.Context(t), admin.LimitsChange{Keys: &admin.KeyQuota{Prefix: "k", Limit: 1 << 20}})
+	rig.Must(t, err)
 	get := func(path string) (int, string) {
 		t.Helper()
-		resp, err := http.Get("http://" + c.nodes[0].HTTPAddr() + path)
-		must(t, err)
+		resp, err := http.Get("http://" + c.Nodes[0].HTTPAddr() + path)
+		rig.Must(t, err)
 		defer resp.Body.Close()
 		body, err := io.ReadAll(resp.Body)
-		must(t, err)
+		rig.Must(t, err)
 		return resp.StatusCode, string(body)
 	}
 	var code int
 	var body string
-	eventually(t, "a page that says that the node is ready, and has the limit", func() bool { // it need not stay so
+	rig.Eventually(t, "a page that says that the node is ready, and has the limit", func() bool { // it need not stay so
 		code, body = get("/metrics")
 		return strings.Contains(body, "baton_ready 1\n") && strings.Contains(body, "\nbaton_key_quota_bytes{")
 	})
@@ -277,11 +281,11 @@ func TestMetricsAndProfiles(t *testing.T) {
 		t.Errorf("profiles: %d", code)
 	}
 	for _, path := range []string{"/metrics", "/readyz", "/debug/pprof/heap"} {
-		req, err := http.NewRequest(http.MethodGet, "http://"+c.nodes[0].HTTPAddr()+path, nil)
-		must(t, err)
+		req, err := http.NewRequest(http.MethodGet, "http://"+c.Nodes[0].HTTPAddr()+path, nil)
+		rig.Must(t, err)
 		req.Host, req.Close = "rebound.example", true
 		resp, err := http.DefaultClient.Do(req)
-		must(t, err)
+		rig.Must(t, err)
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusForbidden {
 			t.Errorf("%s under a foreign name: %s", path, resp.Status)
@@ -289,14 +293,14 @@ func TestMetricsAndProfiles(t *testing.T) {
 	}
 	var idle []net.Conn
 	for range server.HTTPConnsMax + 1 {
-		conn, err := net.Dial("tcp", c.nodes[0].HTTPAddr())
-		must(t, err)
+		conn, err := net.Dial("tcp", c.Nodes[0].HTTPAddr())
+		rig.Must(t, err)
 		defer conn.Close()
 		_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		must(t, err)
+		rig.Must(t, err)
 		idle = append(idle, conn)
 	}
-	must(t, idle[0].SetReadDeadline(time.Now().Add(30*time.Second))) // less than a connection may idle
+	rig.Must(t, idle[0].SetReadDeadline(time.Now().Add(30*time.Second))) // less than a connection may idle
 	if _, err := io.Copy(io.Discard, idle[0]); errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Error("the oldest of too many connections stays open")
 	}
@@ -317,14 +321,14 @@ func TestStartingNodeIsNotReady(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	certs := filepath.Join(dir, "pki")
-	must(t, pki.Init(certs))
-	must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
-	addr, mgmt, missing, done := freeAddr(t), freeAddr(t), freeAddr(t), make(chan struct{})
-	ctx, cancel := context.WithCancel(testContext(t))
+	rig.Must(t, pki.Init(certs))
+	rig.Must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
+	addr, mgmt, missing, done := rig.FreeAddr(t), rig.FreeAddr(t), rig.FreeAddr(t), make(chan struct{})
+	ctx, cancel := context.WithCancel(rig.Context(t))
 	go func() {
 		defer close(done)
 		if n, err := server.Open(ctx, server.Config{
-			Name: "n1", Data: filepath.Join(dir, "n1"), PKI: certs, UserAddr: freeAddr(t), MgmtAddr: mgmt,
+			Name: "n1", Data: filepath.Join(dir, "n1"), PKI: certs, UserAddr: rig.FreeAddr(t), MgmtAddr: mgmt,
 			Join: []string{missing}, Expect: 2, Profile: "local", HTTPAddr: addr,
 		}); err == nil {
 			_ = n.Close()
@@ -337,7 +341,7 @@ func TestStartingNodeIsNotReady(t *testing.T) {
 			continue // not bound yet
 		}
 		body, err := io.ReadAll(resp.Body)
-		must(t, err)
+		rig.Must(t, err)
 		_ = resp.Body.Close()
 		if resp.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), `"starting"`) {
 			t.Errorf("%s: %s", resp.Status, body)
@@ -345,13 +349,13 @@ func TestStartingNodeIsNotReady(t *testing.T) {
 		break
 	}
 	a, err := admin.Dial(ctx, admin.Config{Addrs: []string{mgmt, missing}, PKI: certs})
-	must(t, err)
+	rig.Must(t, err)
 	defer a.Close()
-	eventually(t, "status names the missing node", func() bool {
+	rig.Eventually(t, "status names the missing node", func() bool {
 		_, err := a.Status(ctx)
 		return err != nil && strings.Contains(err.Error(), "1 of 2 expected nodes are here; missing: "+missing)
 	})
-	eventually(t, "so does /readyz", func() bool {
+	rig.Eventually(t, "so does /readyz", func() bool {
 		resp, err := http.Get("http://" + addr + "/readyz")
 		if err != nil {
 			return false
@@ -361,9 +365,9 @@ func TestStartingNodeIsNotReady(t *testing.T) {
 		return err == nil && strings.Contains(string(body), "missing: "+missing)
 	})
 	resp, err := http.Get("http://" + addr + "/metrics")
-	must(t, err)
+	rig.Must(t, err)
 	body, err := io.ReadAll(resp.Body)
-	must(t, err)
+	rig.Must(t, err)
 	_ = resp.Body.Close()
 	if !strings.Contains(string(body), "\nbaton_raft_leader 0\n") {
 		t.Error("the alert for a missing leader sees nothing of a node that starts")

@@ -11,6 +11,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // jobSessions is how many sessions the tests of jobs move about.
@@ -29,17 +31,17 @@ type jobWorld struct {
 
 // openJobWorld opens sessions, the ith on the node that on names.
 func openJobWorld(t *testing.T, on func(i int) string) *jobWorld {
-	w := &jobWorld{testCluster: startCluster(t, nil), ctx: testContext(t), known: map[string]int{}}
-	w.a = w.admin()
-	clients := []*baton.Client{w.client(), w.client()}
+	w := &jobWorld{testCluster: startCluster(t, testcluster.Options{}), ctx: rig.Context(t), known: map[string]int{}}
+	w.a = w.Admin()
+	clients := []*baton.Client{w.Client(), w.Client()}
 	for i := range jobSessions {
 		s, err := clients[i%len(clients)].Open(w.ctx, baton.OpenOptions{ID: fmt.Sprintf("s%02d", i), Node: on(i)})
-		must(t, err)
+		rig.Must(t, err)
 		if s.Owner().Name != on(i) { // a slow dial: the session is where the client came first
-			must(t, w.arrive(w.ctx, s.ID(), on(i), true))
+			rig.Must(t, w.arrive(w.ctx, s.ID(), on(i), true))
 		}
 		_, _, err = s.Incr(w.ctx, "n", 1)
-		must(t, err)
+		rig.Must(t, err)
 		w.sessions = append(w.sessions, s)
 	}
 	w.changes()
@@ -52,7 +54,7 @@ func (w *jobWorld) changes() map[string][]admin.OwnerChange {
 	out := map[string][]admin.OwnerChange{}
 	for _, s := range w.sessions {
 		var e admin.Explanation
-		must(w.t, retryUntilFinal(w.ctx, func() (err error) {
+		rig.Must(w.t, retryUntilFinal(w.ctx, func() (err error) {
 			e, err = w.a.Explain(w.ctx, s.ID())
 			return err
 		}))
@@ -104,7 +106,7 @@ func (w *jobWorld) intact(down ...string) {
 func (w *jobWorld) counts() map[string]int {
 	w.t.Helper()
 	st, err := w.a.Status(w.ctx)
-	must(w.t, err)
+	rig.Must(w.t, err)
 	out := map[string]int{}
 	for _, n := range st.Nodes {
 		out[n.Name] = n.Sessions
@@ -134,7 +136,7 @@ func TestNodesDrainedTowardsEachOther(t *testing.T) {
 			return err
 		})
 	}
-	must(t, g.Wait())
+	rig.Must(t, g.Wait())
 	if _, err := w.a.StartDrain(w.ctx, "n3", admin.DrainOptions{}); baton.CodeOf(err).String() != "no_target" {
 		t.Errorf("a drain of the last node: %v", err)
 	}
@@ -159,25 +161,25 @@ func TestDrainCancelledAndStartedAgain(t *testing.T) {
 	// At this rate the drain is far from its end when it is cancelled, through an
 	// election even.
 	first, err := w.a.StartDrain(w.ctx, "n1", admin.DrainOptions{PaceOptions: admin.PaceOptions{Rate: 2}})
-	must(t, err)
-	await(t, "some have moved", func() bool {
+	rig.Must(t, err)
+	rig.Eventually(t, "some have moved", func() bool {
 		j, err := w.a.Job(w.ctx, first.Job)
 		return err == nil && j.Moved >= 3
 	})
-	must(t, retryUntilFinal(w.ctx, func() error { return w.a.Undrain(w.ctx, "n1") }))
+	rig.Must(t, retryUntilFinal(w.ctx, func() error { return w.a.Undrain(w.ctx, "n1") }))
 	one := w.follow(first.Job, "cancelled")
-	await(t, "what was under way has ended", func() bool {
+	rig.Eventually(t, "what was under way has ended", func() bool {
 		st, err := w.a.Status(w.ctx)
 		return err == nil && st.Sessions.Migrating == 0
 	})
 	j, err := w.a.Job(w.ctx, first.Job)
-	must(t, err)
+	rig.Must(t, err)
 	before := w.explained("planned_maintenance", "n2 n3", first.Job)
 	if got := w.counts(); len(before) != int(j.Moved) || got["n1"] != jobSessions-len(before) || one.Remaining == 0 {
 		t.Fatalf("%d moved of %+v; %v", len(before), j, got)
 	}
 	second, err := w.a.StartDrain(w.ctx, "n1", admin.DrainOptions{})
-	must(t, err)
+	rig.Must(t, err)
 	two := w.follow(second.Job, "done")
 	after := w.explained("planned_maintenance", "n2 n3", second.Job)
 	for id := range after {
@@ -196,12 +198,12 @@ func TestRebalanceDoesWhatItsDryRunSays(t *testing.T) {
 	t.Parallel()
 	w := openJobWorld(t, func(i int) string { return []string{"n1", "n1", "n1", "n2"}[i%4] })
 	dry, err := w.a.Rebalance(w.ctx, admin.RebalanceOptions{DryRun: true})
-	must(t, err)
+	rig.Must(t, err)
 	if got := w.counts(); dry.Job != 0 || dry.Planned == 0 || got["n1"] != dry.Before["n1"] || len(w.explained("", "")) > 0 {
 		t.Fatalf("dry run %+v; %v", dry, got)
 	}
 	plan, err := w.a.Rebalance(w.ctx, admin.RebalanceOptions{})
-	must(t, err)
+	rig.Must(t, err)
 	if r := w.follow(plan.Job, "done"); r.Moved != dry.Planned || r.Failed > 0 {
 		t.Errorf("%+v, planned %d", r, dry.Planned)
 	}
@@ -228,14 +230,14 @@ func TestDrainOutlivesItsTarget(t *testing.T) {
 	t.Parallel()
 	w := openJobWorld(t, func(int) string { return "n1" })
 	job, err := w.a.StartDrain(w.ctx, "n1", admin.DrainOptions{PaceOptions: admin.PaceOptions{Rate: 20}})
-	must(t, err)
-	await(t, "some have moved to n2", func() bool { return w.counts()["n2"] >= 2 })
-	must(t, w.nodes[1].Close())
-	w.a = w.admin()
+	rig.Must(t, err)
+	rig.Eventually(t, "some have moved to n2", func() bool { return w.counts()["n2"] >= 2 })
+	rig.Must(t, w.Nodes[1].Close())
+	w.a = w.Admin()
 	if r := w.follow(job.Job, "done"); r.Failed > 0 {
 		t.Errorf("%+v", r)
 	}
-	await(t, "everything is on n3", func() bool { return w.counts()["n3"] == jobSessions })
+	rig.Eventually(t, "everything is on n3", func() bool { return w.counts()["n3"] == jobSessions })
 	for id, changes := range w.changes() {
 		at := ""
 		for _, c := range changes {
@@ -258,19 +260,20 @@ func TestDrainOutlivesItsTarget(t *testing.T) {
 // was cancelled.
 func TestShutdownWithoutItsDrain(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.ConfirmMove = func(context.Context, server.MoveOffer) server.Confirmation { return server.RejectMove("stays") }
-	})
-	ctx, a := testContext(t), c.admin()
-	s, err := c.client().Open(ctx, baton.OpenOptions{})
-	must(t, err)
+	}})
+
+	ctx, a := rig.Context(t), c.Admin()
+	s, err := c.Client().Open(ctx, baton.OpenOptions{})
+	rig.Must(t, err)
 	at := c.ownerIndex(s)
 	stopped := make(chan error, 1)
-	go func() { stopped <- c.nodes[at].Shutdown(ctx) }()
-	eventually(t, "it drains", func() bool {
+	go func() { stopped <- c.Nodes[at].Shutdown(ctx) }()
+	rig.Eventually(t, "it drains", func() bool {
 		jobs, err := a.Jobs(ctx, 1)
 		return err == nil && len(jobs) == 1
 	})
-	must(t, retryUntilFinal(ctx, func() error { return a.Undrain(ctx, c.name(at)) }))
-	must(t, <-stopped)
+	rig.Must(t, retryUntilFinal(ctx, func() error { return a.Undrain(ctx, c.Name(at)) }))
+	rig.Must(t, <-stopped)
 }

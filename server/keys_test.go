@@ -16,15 +16,17 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // adopted waits until all nodes use the generation.
 func adopted(t *testing.T, a *admin.Client, generation uint64) admin.KeyRing {
 	t.Helper()
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	for {
 		ring, err := a.Keys(ctx)
-		must(t, err)
+		rig.Must(t, err)
 		n := 0
 		for _, node := range ring.Nodes {
 			if node.Generation == generation {
@@ -48,21 +50,21 @@ func adopted(t *testing.T, a *admin.Client, generation uint64) admin.KeyRing {
 func (c *testCluster) resumes(ctx context.Context, a *admin.Client, client *baton.Client, s *baton.Session, from, to int) {
 	c.t.Helper()
 	move := func(node int) baton.ClientStats {
-		c.moveTo(ctx, a, s.ID(), c.name(node))
+		c.moveTo(ctx, a, s.ID(), c.Name(node))
 		_, err := s.Get(ctx, "n") // it is answered over the new way, which has been counted then
-		must(c.t, err)
+		rig.Must(c.t, err)
 		return client.Stats()
 	}
 	for {
 		before, st := client.Stats(), move(to)
 		if st.Fallback+st.WarmFull > 0 {
-			c.t.Fatalf("a ticket does not resume at %s: %+v", c.name(to), st)
+			c.t.Fatalf("a ticket does not resume at %s: %+v", c.Name(to), st)
 		}
 		if st.ZeroRTT > before.ZeroRTT {
 			return
 		}
 		move(from) // and again, when that takes a new connection
-		eventually(c.t, "no connection is left on "+c.name(to), func() bool { return c.nodes[to].UserConns().Open == 0 })
+		rig.Eventually(c.t, "no connection is left on "+c.Name(to), func() bool { return c.Nodes[to].UserConns().Open == 0 })
 	}
 }
 
@@ -71,22 +73,22 @@ func (c *testCluster) resumes(ctx context.Context, a *admin.Client, client *bato
 // restart, from log or snapshot, have the same ring; state hashes agree.
 func TestKeysRotateOnALiveCluster(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	a := c.admin()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	a := c.Admin()
 	ring := adopted(t, a, 1) // made with the cluster
 	if len(ring.Generations) != 2 || ring.Generations[1].By == "" || ring.Generations[1].DropsInUS != -1 || ring.Generations[0].DropsInUS < 0 {
 		t.Fatalf("%+v", ring.Generations)
 	}
-	client := c.client(c.user[0])
+	client := c.Client(c.User[0])
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "s", Node: "n1"})
-	must(t, err)
+	rig.Must(t, err)
 	k := startCounter(t, s)
 	k.passes(20)
 	nonce := []byte("one rotation")
 	rotate := func(req admin.KeyRotation) {
 		t.Helper()
-		must(t, retryUntilFinal(ctx, func() (err error) {
+		rig.Must(t, retryUntilFinal(ctx, func() (err error) {
 			ring, err = a.RotateKeys(ctx, req)
 			return err
 		}))
@@ -107,15 +109,15 @@ func TestKeysRotateOnALiveCluster(t *testing.T) {
 	}
 	c.resumes(ctx, a, client, s, 1, 2)
 	// A restarted node takes the cluster's tickets.
-	must(t, c.nodes[0].Close())
-	must(t, c.open(0))
+	rig.Must(t, c.Nodes[0].Close())
+	rig.Must(t, c.Open(0))
 	adopted(t, a, 3)
 	c.resumes(ctx, a, client, s, 2, 0)
 	// The other way round: nodes that took up the keys while they served can open what
 	// the restarted node seals.
-	other := c.client(c.user[0])
+	other := c.Client(c.User[0])
 	so, err := other.Open(ctx, baton.OpenOptions{ID: "other", Node: "n1"})
-	must(t, err)
+	rig.Must(t, err)
 	c.resumes(ctx, a, other, so, 0, 1)
 	k.end()
 	if verdict := c.verify(ctx); !verdict.OK {
@@ -131,13 +133,13 @@ func TestKeysRotateOnALiveCluster(t *testing.T) {
 func TestKeysRotateUnderMoves(t *testing.T) {
 	t.Parallel()
 	app := newBulk(300 << 10)
-	c := startCluster(t, app.mux)
-	ctx := testContext(t)
-	a := c.admin()
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "s"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Mux: app.mux})
+	ctx := rig.Context(t)
+	a := c.Admin()
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s"})
+	rig.Must(t, err)
 	_, err = s.Call(ctx, "hold", nil)
-	must(t, err)
+	rig.Must(t, err)
 	stop, done := make(chan struct{}), make(chan error, 1)
 	go func() {
 		for {
@@ -157,13 +159,13 @@ func TestKeysRotateUnderMoves(t *testing.T) {
 		}
 	}()
 	for range 12 {
-		c.moveTo(ctx, a, "s", c.name(c.other(c.ownerIndex(s))))
+		c.moveTo(ctx, a, "s", c.Name(c.other(c.ownerIndex(s))))
 		app.check(t, s)
 	}
 	close(stop)
-	must(t, <-done)
+	rig.Must(t, <-done)
 	ring, err := a.Keys(ctx)
-	must(t, err)
+	rig.Must(t, err)
 	if n := len(ring.Generations); n > wire.KeyGenerationsMax || ring.Generations[n-1].Generation < 5 {
 		t.Errorf("%d generations: %+v", n, ring.Generations)
 	}
@@ -176,14 +178,14 @@ func TestForeignKeysAreFatal(t *testing.T) {
 	dir := t.TempDir()
 	cfg := server.Config{
 		Name: "n1", Data: filepath.Join(dir, "data"), PKI: filepath.Join(dir, "pki"),
-		UserAddr: "127.0.0.1:0", MgmtAddr: freeAddr(t), Expect: 1, Profile: "local", Mux: server.KV(),
+		UserAddr: "127.0.0.1:0", MgmtAddr: rig.FreeAddr(t), Expect: 1, Profile: "local", Mux: server.KV(),
 	}
 	for _, certs := range []string{"pki", "other"} {
-		must(t, pki.Init(filepath.Join(dir, certs)))
-		must(t, pki.Issue(filepath.Join(dir, certs), "n1", []string{"127.0.0.1"}))
+		rig.Must(t, pki.Init(filepath.Join(dir, certs)))
+		rig.Must(t, pki.Issue(filepath.Join(dir, certs), "n1", []string{"127.0.0.1"}))
 	}
 	open := func() error {
-		ctx, cancel := context.WithTimeout(context.Background(), testTime)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rig.DefaultTimeout))
 		defer cancel()
 		n, err := server.Open(ctx, cfg)
 		if err == nil {
@@ -191,8 +193,8 @@ func TestForeignKeysAreFatal(t *testing.T) {
 		}
 		return err
 	}
-	must(t, open())
-	must(t, open())
+	rig.Must(t, open())
+	rig.Must(t, open())
 	noKeyOnDisk(t, cfg.Data, filepath.Join(cfg.PKI, "cluster.key"))
 	cfg.PKI = filepath.Join(dir, "other")
 	err := open()
@@ -201,15 +203,15 @@ func TestForeignKeysAreFatal(t *testing.T) {
 		t.Fatalf("with another cluster's PKI: %v", err)
 	}
 	cfg.PKI = filepath.Join(dir, "pki")
-	must(t, open())
+	rig.Must(t, open())
 }
 
 // noKeyOnDisk fails if the nodes' secret lies in the data directory.
 func noKeyOnDisk(t *testing.T, data, secretFile string) {
 	t.Helper()
 	secret, err := os.ReadFile(secretFile)
-	must(t, err)
-	must(t, filepath.WalkDir(data, func(path string, d os.DirEntry, err error) error {
+	rig.Must(t, err)
+	rig.Must(t, filepath.WalkDir(data, func(path string, d os.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -226,17 +228,18 @@ func noKeyOnDisk(t *testing.T, data, secretFile string) {
 func TestClusterKeyIsReplaced(t *testing.T) {
 	t.Parallel()
 	var once sync.Once
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
-		once.Do(func() { must(t, errors.Join(pki.Replace(cfg.PKI), pki.Renew(cfg.PKI))) })
-	})
-	adopted(t, c.admin(), 1)
-	must(t, pki.Finish(c.pki))
-	a := c.admin()
-	for i := range c.nodes {
-		must(t, c.nodes[i].Close())
-		must(t, c.open(i))
-		eventually(t, "the nodes hear each other", func() bool {
-			members, err := a.Members(testContext(t))
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
+		once.Do(func() { rig.Must(t, errors.Join(pki.Replace(cfg.PKI), pki.Renew(cfg.PKI))) })
+	}})
+
+	adopted(t, c.Admin(), 1)
+	rig.Must(t, pki.Finish(c.PKI))
+	a := c.Admin()
+	for i := range c.Nodes {
+		rig.Must(t, c.Nodes[i].Close())
+		rig.Must(t, c.Open(i))
+		rig.Eventually(t, "the nodes hear each other", func() bool {
+			members, err := a.Members(rig.Context(t))
 			return err == nil && !slices.ContainsFunc(members, func(m admin.Member) bool { return m.Gossip != "alive" })
 		})
 	}

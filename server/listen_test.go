@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestListeners: listeners of a session whose only client is away get each push once and in
@@ -12,14 +14,14 @@ import (
 // is lost.
 func TestListeners(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	owner := c.client()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	owner := c.Client()
 	s, err := owner.Open(ctx, baton.OpenOptions{})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = s.Put(ctx, "k", []byte("v"))
-	must(t, err)
-	must(t, s.Detach(ctx))
+	rig.Must(t, err)
+	rig.Must(t, s.Detach(ctx))
 
 	const listeners, pushes = 20, 60
 	type heard struct {
@@ -30,12 +32,12 @@ func TestListeners(t *testing.T) {
 	sessions := make([]*baton.Session, listeners)
 	for i := range news {
 		news[i] = make(chan heard, 2*pushes)
-		l, err := c.client().Listen(ctx, s.ID(), s.Secret())
-		must(t, err)
+		l, err := c.Client().Listen(ctx, s.ID(), s.Secret())
+		rig.Must(t, err)
 		l.OnPush(func(p baton.Push) { news[i] <- heard{p.Seq, p.Missed, string(p.Payload)} })
 		l.OnGap(func(baton.Gap) {})
 		v, err := l.Get(ctx, "k")
-		must(t, err)
+		rig.Must(t, err)
 		if string(v.Value) != "v" {
 			t.Errorf("a listener reads %q", v.Value)
 		}
@@ -47,20 +49,20 @@ func TestListeners(t *testing.T) {
 	for n := range pushes {
 		switch n {
 		case pushes / 3:
-			_, err := c.nodes[0].Migrate(ctx, s.ID(), "")
-			must(t, err)
+			_, err := c.Nodes[0].Migrate(ctx, s.ID(), "")
+			rig.Must(t, err)
 		case 2 * pushes / 3:
 			name := sessions[0].Owner().Name
-			for i, node := range c.nodes {
+			for i, node := range c.Nodes {
 				if node.Name() == name {
-					must(t, node.Close())
-					c.nodes[i] = nil
+					rig.Must(t, node.Close())
+					c.Nodes[i] = nil
 				}
 			}
 		}
-		for _, node := range c.nodes {
+		for _, node := range c.Nodes {
 			if node != nil {
-				must(t, node.Push(ctx, s.ID(), fmt.Append(nil, n)))
+				rig.Must(t, node.Push(ctx, s.ID(), fmt.Append(nil, n)))
 				break
 			}
 		}
@@ -77,6 +79,6 @@ func TestListeners(t *testing.T) {
 		if missed != 0 {
 			t.Errorf("listener %d missed %d pushes that the session still had", i, missed)
 		}
-		must(t, sessions[i].Detach(ctx))
+		rig.Must(t, sessions[i].Detach(ctx))
 	}
 }

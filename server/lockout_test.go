@@ -13,6 +13,8 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // machines is a cluster as `baton start --init` makes it: each node has its own disk, with the authority's key.
@@ -25,66 +27,65 @@ type machines struct {
 
 // startMachines starts n1, and nodes of the given names with a token each.
 func startMachines(t *testing.T, names ...string) *machines {
-	m := &machines{testCluster: &testCluster{t: t}, t: t, ctx: testContext(t)}
+	m := &machines{testCluster: &testCluster{testcluster.New(t, testcluster.Options{}), t}, t: t, ctx: rig.Context(t)}
+	m.Edit = func(i int, cfg *server.Config) { *cfg = m.configs[i] }
 	m.add("n1")
-	m.pki = m.configs[0].PKI
-	must(t, pki.InitShared(m.pki, "n1", "127.0.0.1"))
+	m.PKI = m.configs[0].PKI
+	rig.Must(t, pki.InitShared(m.PKI, "n1", "127.0.0.1"))
 	m.configs[0].Expect, m.configs[0].Join = 1, nil
 	m.run(0)
 	for _, name := range names {
 		m.run(m.enrolWith(name, m.joinToken(m.on(0))))
 	}
-	m.awaitVoters(min(3, len(m.nodes)))
+	m.awaitVoters(min(3, len(m.Nodes)))
 	return m
 }
 
 // add prepares a machine with an empty disk, and returns its index.
 func (m *machines) add(name string) int {
+	i := m.Reserve("")
 	disk := m.t.TempDir()
 	cfg := server.Config{
-		Name: name, Data: filepath.Join(disk, "data"), PKI: filepath.Join(disk, "pki"), UserAddr: freeAddr(m.t), MgmtAddr: freeAddr(m.t), Join: slices.Clone(m.mgmt),
-		HTTPAddr: freeAddr(m.t), RedisAddr: "127.0.0.1:0", RedisPassword: "not on the disk", Web: &server.Web{}, Profile: "local", Mux: server.KV(), NoSpreading: true,
+		Name: name, Data: filepath.Join(disk, "data"), PKI: filepath.Join(disk, "pki"), UserAddr: m.User[i], MgmtAddr: m.Mgmt[i], Join: slices.Clone(m.Mgmt[:i]),
+		HTTPAddr: rig.FreeAddr(m.t), RedisAddr: "127.0.0.1:0", RedisPassword: "not on the disk", Web: &server.Web{}, Profile: "local", Mux: server.KV(), NoSpreading: true,
 	}
-	m.configs, m.nodes, m.mgmt, m.user = append(m.configs, cfg), append(m.nodes, nil), append(m.mgmt, cfg.MgmtAddr), append(m.user, cfg.UserAddr)
-	return len(m.nodes) - 1
+	m.configs = append(m.configs, cfg)
+	return i
 }
 
 func (m *machines) enrolWith(name, token string) int {
 	m.t.Helper()
 	i := m.add(name)
-	must(m.t, server.Enrol(m.ctx, server.EnrolConfig{Token: token, Addrs: m.mgmt[:i], Name: name, Host: "127.0.0.1", PKI: m.configs[i].PKI}))
+	rig.Must(m.t, server.Enrol(m.ctx, server.EnrolConfig{Token: token, Addrs: m.Mgmt[:i], Name: name, Host: "127.0.0.1", PKI: m.configs[i].PKI}))
 	return i
 }
 
 func (m *machines) run(i int) {
 	m.t.Helper()
-	n, err := server.Open(m.ctx, m.configs[i])
-	must(m.t, err)
-	m.nodes[i] = n
-	m.t.Cleanup(func() { _ = n.Close() })
+	rig.Must(m.t, m.Open(i))
 }
 
 // on returns the admin client of a command on machine i.
-func (m *machines) on(i int) *admin.Client { return m.adminWith(m.configs[i].PKI, m.mgmt[i]) }
+func (m *machines) on(i int) *admin.Client { return m.adminWith(m.configs[i].PKI, m.Mgmt[i]) }
 
 func (m *machines) joinToken(a *admin.Client) string {
 	m.t.Helper()
 	text, _, err := a.CreateJoinToken(m.ctx, admin.JoinTokenRequest{})
-	must(m.t, err)
+	rig.Must(m.t, err)
 	return text
 }
 
 func (m *machines) apiToken(a *admin.Client, name, role string) string {
 	m.t.Helper()
 	text, _, err := a.CreateAPIToken(m.ctx, admin.APITokenRequest{Name: name, Role: role})
-	must(m.t, err)
+	rig.Must(m.t, err)
 	return text
 }
 
 func (m *machines) awaitVoters(n int) {
 	m.t.Helper()
 	a := m.on(0)
-	until(m.t, "enough voters", func() bool {
+	rig.Eventually(m.t, "enough voters", func() bool {
 		st, _ := a.Status(m.ctx)
 		return len(slices.DeleteFunc(st.Nodes, func(n admin.NodeStatus) bool { return !n.Voter || !n.Reachable })) == n
 	})
@@ -99,11 +100,11 @@ func (m *machines) lockOut(a *admin.Client, req admin.LockOutRequest, want strin
 		var err error
 		plan, err = a.LockOut(m.ctx, req)
 		if code := wire.CodeOf(err); !code.Retryable() && code != wire.Code_QUORUM_AT_RISK { // a slow voter counts as down
-			must(m.t, err)
+			rig.Must(m.t, err)
 		}
 		return err == nil
 	}
-	until(m.t, "a dry run", succeeds)
+	rig.Eventually(m.t, "a dry run", succeeds)
 	var got []string
 	for _, item := range plan.Items {
 		if item.Action != admin.ActionKeep {
@@ -114,12 +115,12 @@ func (m *machines) lockOut(a *admin.Client, req admin.LockOutRequest, want strin
 		m.t.Fatalf("the plan is\n%s, want\n%s", strings.Join(got, ", "), want)
 	}
 	req.DryRun = false
-	until(m.t, "the lock-out at all nodes", func() bool { return succeeds() && slices.Equal(plan.Pending, down) })
+	rig.Eventually(m.t, "the lock-out at all nodes", func() bool { return succeeds() && slices.Equal(plan.Pending, down) })
 }
 
 func (m *machines) copyDir(dir string) string {
 	copied := filepath.Join(m.t.TempDir(), "copy")
-	must(m.t, os.CopyFS(copied, os.DirFS(dir)))
+	rig.Must(m.t, os.CopyFS(copied, os.DirFS(dir)))
 	return copied
 }
 
@@ -133,7 +134,7 @@ func (m *machines) wantRefused(dir, addr string) {
 // openAsUser opens a session with a client that trusts the authority in dir, and gets its open tokens from a.
 func (m *machines) openAsUser(dir string, a *admin.Client, id string) *baton.Session {
 	m.t.Helper()
-	client, err := baton.Dial(m.ctx, baton.ClientConfig{Addrs: m.user[:1], PKI: dir, Credentials: func(ctx context.Context, session string) ([]byte, error) {
+	client, err := baton.Dial(m.ctx, baton.ClientConfig{Addrs: m.User[:1], PKI: dir, Credentials: func(ctx context.Context, session string) ([]byte, error) {
 		for { // as a back end would, it outlasts an election
 			token, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session, Identity: "ada"})
 			if !wire.CodeOf(err).Retryable() || ctx.Err() != nil {
@@ -141,10 +142,10 @@ func (m *machines) openAsUser(dir string, a *admin.Client, id string) *baton.Ses
 			}
 		}
 	}})
-	must(m.t, err)
+	rig.Must(m.t, err)
 	m.t.Cleanup(func() { _ = client.Close() })
 	s, err := client.Open(m.ctx, baton.OpenOptions{ID: id, Node: "n1"})
-	must(m.t, err)
+	rig.Must(m.t, err)
 	return s
 }
 
@@ -156,9 +157,9 @@ func TestLockOutAfterAReplacement(t *testing.T) {
 	t.Parallel()
 	m := startMachines(t, "n2", "n3")
 	op, stolen := m.on(0), m.configs[2].PKI
-	m.closeAll(2)
+	m.Kill(2)
 	token, _, err := op.CreateJoinToken(m.ctx, admin.JoinTokenRequest{Name: "n3"})
-	must(t, err)
+	rig.Must(t, err)
 	second := m.enrolWith("n3", token)
 	m.run(second)
 	m.awaitVoters(3)
@@ -166,31 +167,31 @@ func TestLockOutAfterAReplacement(t *testing.T) {
 	m.configs[spare].NonVoter, m.configs[cell].Cell, m.configs[cell].Expect = true, "b", 1
 	m.run(spare)
 	m.run(cell)
-	until(t, "b1 in the roster", func() bool {
+	rig.Eventually(t, "b1 in the roster", func() bool {
 		keys, _ := op.Keys(m.ctx)
 		return slices.ContainsFunc(keys.Nodes, func(n admin.KeysInUse) bool { return n.Node == "b1" })
 	})
-	m.apiToken(m.adminWith(stolen, m.mgmt[cell]), "through-b", "")
-	m.closeAll(spare, cell)
+	m.apiToken(m.adminWith(stolen, m.Mgmt[cell]), "through-b", "")
+	m.Kill(spare, cell)
 
 	req := admin.LockOutRequest{Names: []string{"n3"}}
 	m.lockOut(op, req, "lock-out machine n3, revoke operator admin@n3, revoke api-token through-b", "b1", "n4")
 	m.run(cell)
-	m.wantRefused(stolen, m.mgmt[cell])
+	m.wantRefused(stolen, m.Mgmt[cell])
 	m.lockOut(m.on(cell), req, "", "n4")
 
-	m.closeAll(second)
+	m.Kill(second)
 	certs, err := pki.Show(m.configs[second].PKI)
-	must(t, err)
+	rig.Must(t, err)
 	req.Names = []string{certs[slices.IndexFunc(certs, func(c pki.CertInfo) bool { return c.Name == "n3" })].ID}
 	m.lockOut(m.on(cell), req, "lock-out machine n3, revoke operator admin@n3", "n4")
 	m.run(spare) // it has missed two lock-outs
 	m.run(m.enrolWith("n3", m.joinToken(op)))
-	for _, i := range []int{0, 1, spare, cell, len(m.nodes) - 1} {
-		m.wantRefused(stolen, m.mgmt[i])
-		m.wantRefused(m.configs[second].PKI, m.mgmt[i])
+	for _, i := range []int{0, 1, spare, cell, len(m.Nodes) - 1} {
+		m.wantRefused(stolen, m.Mgmt[i])
+		m.wantRefused(m.configs[second].PKI, m.Mgmt[i])
 		_, err := m.on(i).Members(m.ctx)
-		must(t, err)
+		rig.Must(t, err)
 	}
 }
 
@@ -209,10 +210,10 @@ func TestLockOutOfTheLeader(t *testing.T) {
 	req.Keep = []string{"n2", "n3"}
 	_, err = m.on(0).LockOut(m.ctx, req)
 	wantCode(t, err, wire.Code_BAD_REQUEST)
-	_, err = m.adminWith(m.configs[1].PKI, m.mgmt[0]).LockOut(m.ctx, req)
+	_, err = m.adminWith(m.configs[1].PKI, m.Mgmt[0]).LockOut(m.ctx, req)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	m.lockOut(m.on(1), req, "lock-out machine n1, revoke operator admin@n1")
-	m.wantRefused(m.pki, m.mgmt[2])
+	m.wantRefused(m.PKI, m.Mgmt[2])
 	m.apiToken(m.on(2), "later", "")
 }
 
@@ -233,9 +234,9 @@ func TestLockOutOfAnotherCellsLeader(t *testing.T) {
 		m.run(i)
 	}
 	m.awaitVoters(4)
-	until(t, "all nodes in the roster", func() bool { keys, _ := op.Keys(m.ctx); return len(keys.Nodes) == 4 })
+	rig.Eventually(t, "all nodes in the roster", func() bool { keys, _ := op.Keys(m.ctx); return len(keys.Nodes) == 4 })
 	m.lockOut(op, admin.LockOutRequest{Names: []string{"b1"}}, "lock-out machine b1, revoke operator admin@b1")
-	m.wantRefused(m.configs[1].PKI, m.mgmt[2])
+	m.wantRefused(m.configs[1].PKI, m.Mgmt[2])
 	m.apiToken(m.on(3), "later", "")
 }
 
@@ -248,23 +249,23 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 	m := startMachines(t)
 	op := m.on(0)
 	m.enrolWith("n2", m.joinToken(op))
-	stolen, formerFiles := m.configs[1].PKI, m.copyDir(m.pki)
-	m.apiToken(m.adminWith(stolen, m.mgmt[0]), "mine", "")
+	stolen, formerFiles := m.configs[1].PKI, m.copyDir(m.PKI)
+	m.apiToken(m.adminWith(stolen, m.Mgmt[0]), "mine", "")
 	save := func() string {
 		var b strings.Builder
 		_, err := op.SaveSnapshot(m.ctx, &b)
-		must(t, err)
+		rig.Must(t, err)
 		return b.String()
 	}
 	req, plan := admin.LockOutRequest{Names: []string{"n2"}}, "lock-out machine n2, revoke api-token mine"
 	before := save()
 	m.lockOut(op, req, plan)
 	after := save()
-	m.closeAll(0)
-	withStolenKeys := server.NewCluster{Data: t.TempDir(), PKI: stolen, Name: "n2", MgmtAddr: m.mgmt[1]}
+	m.Kill(0)
+	withStolenKeys := server.NewCluster{Data: t.TempDir(), PKI: stolen, Name: "n2", MgmtAddr: m.Mgmt[1]}
 	_, err := server.Restore(withStolenKeys, strings.NewReader(after))
 	wantCode(t, err, wire.Code_BAD_REQUEST)
-	for _, c := range []struct{ backup, files, plan string }{{before, m.pki, plan}, {after, formerFiles, ""}, {after, "", ""}} {
+	for _, c := range []struct{ backup, files, plan string }{{before, m.PKI, plan}, {after, formerFiles, ""}, {after, "", ""}} {
 		i := m.add("n1")
 		cfg := &m.configs[i]
 		cfg.Join, cfg.Expect = nil, 1
@@ -272,7 +273,7 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 			cfg.PKI = c.files
 		}
 		_, err := server.Restore(server.NewCluster{Data: cfg.Data, PKI: cfg.PKI, InitPKI: c.files == "", Name: "n1", MgmtAddr: cfg.MgmtAddr}, strings.NewReader(c.backup))
-		must(t, err)
+		rig.Must(t, err)
 		m.run(i)
 		m.wantRefused(stolen, cfg.MgmtAddr)
 		m.lockOut(m.on(i), req, c.plan) // the older backup has brought the token back
@@ -281,7 +282,7 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 
 func TestLockOutNeedsNodesThatManageTheirCertificates(t *testing.T) {
 	t.Parallel()
-	_, err := startCluster(t, nil).admin().LockOut(testContext(t), admin.LockOutRequest{Names: []string{"n3"}})
+	_, err := startCluster(t, testcluster.Options{}).Admin().LockOut(rig.Context(t), admin.LockOutRequest{Names: []string{"n3"}})
 	if wire.CodeOf(err) != wire.Code_BAD_REQUEST || !strings.Contains(err.Error(), "baton pki replace") {
 		t.Errorf("got %v", err)
 	}

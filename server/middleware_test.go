@@ -9,6 +9,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 func TestMiddleware(t *testing.T) {
@@ -29,7 +31,7 @@ func TestMiddleware(t *testing.T) {
 			return reply, errors.Join(err, r.Context().Err())
 		}
 	}
-	c := startCluster(t, func() *server.Mux {
+	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux {
 		mux := server.KV()
 		mux.Use(record, refuse)
 		mux.Handle("count", func(tx *server.Tx, _ []byte) ([]byte, error) {
@@ -40,8 +42,9 @@ func TestMiddleware(t *testing.T) {
 		mux.OnAlarm(func(*server.Tx, string, []byte) error { return nil })
 		mux.HandleStream("empty", func(*server.ServerStream) error { return nil })
 		return mux
-	})
-	ctx := testContext(t)
+	}})
+
+	ctx := rig.Context(t)
 	expect := func(want string) {
 		t.Helper()
 		select {
@@ -53,14 +56,14 @@ func TestMiddleware(t *testing.T) {
 			t.Fatalf("the middleware does not see %q", want)
 		}
 	}
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "s"})
-	must(t, err)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s"})
+	rig.Must(t, err)
 	_, err = s.Call(ctx, "remind", nil)
-	must(t, err)
+	rig.Must(t, err)
 	expect("call remind of s")
 	expect("alarm bell of s")
-	_, err = c.nodes[0].Call(ctx, "s", "count", nil)
-	must(t, err)
+	_, err = c.Nodes[0].Call(ctx, "s", "count", nil)
+	rig.Must(t, err)
 	expect("node_call count of s")
 	if _, err = s.Call(ctx, "count", []byte("refuse")); !errors.Is(err, baton.ErrPermissionDenied) {
 		t.Fatalf("a refused call: %v", err)
@@ -71,8 +74,8 @@ func TestMiddleware(t *testing.T) {
 	}
 	expect("query kv.get of s")
 	st, err := s.OpenStream(ctx, "empty", nil)
-	must(t, err)
+	rig.Must(t, err)
 	_, err = io.ReadAll(st)
-	must(t, err)
+	rig.Must(t, err)
 	expect("stream empty of s")
 }

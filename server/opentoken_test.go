@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestOpenTokenOpensOneSession: a node without Authorize lets in only clients with an open
@@ -19,18 +20,18 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 	defer cancel()
 	dir := t.TempDir()
 	certs := filepath.Join(dir, "pki")
-	fatal(t, pki.Init(certs))
-	fatal(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
+	rig.Must(t, pki.Init(certs))
+	rig.Must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
 	n, err := Open(ctx, Config{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1, Profile: "local"})
-	fatal(t, err)
+	rig.Must(t, err)
 	defer n.Close()
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{n.mgmt.Addr().String()}, PKI: certs})
-	fatal(t, err)
+	rig.Must(t, err)
 	defer operator.Close()
 	create := func(session string) string {
 		t.Helper()
 		token, err := operator.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session})
-		fatal(t, err)
+		rig.Must(t, err)
 		if token.Session != session {
 			t.Fatalf("the token is for session %q", token.Session)
 		}
@@ -38,20 +39,20 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 	}
 	open := func(id, token string) (*baton.Session, error) {
 		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.UserAddr()}, PKI: certs, Credentials: baton.Token(token)})
-		fatal(t, err)
+		rig.Must(t, err)
 		t.Cleanup(func() { _ = c.Close() })
 		return c.Open(ctx, baton.OpenOptions{ID: id})
 	}
 
 	cart := create("cart")
 	s, err := open("cart", cart)
-	fatal(t, err)
+	rig.Must(t, err)
 	closed := create("closed")
 	gone, err := open("closed", closed)
-	fatal(t, err)
-	fatal(t, gone.Close(ctx))
+	rig.Must(t, err)
+	rig.Must(t, gone.Close(ctx))
 	expired, err := n.keys.Ring().SignOpenToken(pki.OpenToken{Session: "late", ExpiresUS: 1})
-	fatal(t, err)
+	rig.Must(t, err)
 	before := n.cluster.Stats().Applied
 	for what, c := range map[string]struct {
 		id, token string
@@ -72,7 +73,7 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 		t.Errorf("the refusals made %d log entries", entries)
 	}
 	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.UserAddr()}, PKI: certs})
-	fatal(t, err)
+	rig.Must(t, err)
 	defer c.Close()
 	if _, err := c.Resume(ctx, s.ID(), s.Secret()); err != nil {
 		t.Errorf("the session cannot be resumed by its secret: %v", err)

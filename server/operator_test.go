@@ -9,26 +9,28 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestOperatorWithoutASecret reads, disconnects and closes sessions of a user who is
 // attached. Reading changes nothing for the user, and each act is on record.
 func TestOperatorWithoutASecret(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	client, op := c.client(), c.admin()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	client, op := c.Client(), c.Admin()
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "a"})
-	must(t, err)
+	rig.Must(t, err)
 	_, err = s.Put(ctx, "colour", []byte("red"))
-	must(t, err)
+	rig.Must(t, err)
 	for _, secret := range [][]byte{nil, s.Secret()} {
 		req := admin.ReadRequest{ID: "a", Key: "colour"}
 		if secret != nil {
 			req.SecretHash = admin.HashSecret(secret)
 		}
 		got, err := op.ReadSession(ctx, req)
-		must(t, err)
+		rig.Must(t, err)
 		if len(got.Keys) != 1 || string(got.Keys[0].Value) != "red" || got.Owner != s.Owner().Name {
 			t.Fatalf("read %+v", got)
 		}
@@ -41,7 +43,7 @@ func TestOperatorWithoutASecret(t *testing.T) {
 	}
 
 	info, err := op.Session(ctx, "a")
-	must(t, err)
+	rig.Must(t, err)
 	one := admin.DisconnectRequest{Session: "a", Client: info.Clients[0]}
 	if out, err := op.Disconnect(ctx, one); err != nil || out.Clients != 1 || out.Revoked {
 		t.Fatalf("disconnected %+v, %v", out, err)
@@ -55,14 +57,14 @@ func TestOperatorWithoutASecret(t *testing.T) {
 		t.Fatalf("disconnecting again: %v", err)
 	}
 	s, err = client.Resume(ctx, "a", s.Secret())
-	must(t, err)
-	must(t, op.CloseSession(ctx, admin.SessionAct{ID: "a", By: "ann"}))
+	rig.Must(t, err)
+	rig.Must(t, op.CloseSession(ctx, admin.SessionAct{ID: "a", By: "ann"}))
 	<-s.Done()
 	if wire.CodeOf(s.Err()) != wire.Code_SESSION_CLOSED {
 		t.Fatalf("the client of a closed session got %v", s.Err())
 	}
 	e, err := op.Explain(ctx, "a")
-	must(t, err)
+	rig.Must(t, err)
 	var acts []string
 	for _, a := range e.Acts {
 		acts = append(acts, fmt.Sprint(a.Act, " by ", a.By))
@@ -77,9 +79,9 @@ func TestOperatorWithoutASecret(t *testing.T) {
 func TestFullClusterMakesRoom(t *testing.T) {
 	t.Parallel()
 	budget := uint64(20_000)
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.ByteBudget = budget })
-	ctx := testContext(t)
-	client, op := c.client(), c.admin()
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.ByteBudget = budget }})
+	ctx := rig.Context(t)
+	client, op := c.Client(), c.Admin()
 	open := func() <-chan error {
 		done := make(chan error, 1)
 		go func() {
@@ -90,26 +92,26 @@ func TestFullClusterMakesRoom(t *testing.T) {
 	}
 	const session = 2300 // at least what one is charged
 	for l, err := op.Limits(ctx); l.ByteBudget.Used+session < budget; l, err = op.Limits(ctx) {
-		must(t, err)
-		must(t, <-open())
+		rig.Must(t, err)
+		rig.Must(t, <-open())
 	}
 	waits := open()
 	for s, err := range op.EachSession(ctx, admin.SessionFilter{Limit: 1}) {
-		must(t, err)
-		must(t, op.CloseSession(ctx, admin.SessionAct{ID: s.ID}))
+		rig.Must(t, err)
+		rig.Must(t, op.CloseSession(ctx, admin.SessionAct{ID: s.ID}))
 	}
-	must(t, <-waits)
+	rig.Must(t, <-waits)
 	waits = open()
 	_, err := op.SetLimits(ctx, admin.LimitsChange{ByteBudget: 10 * budget})
-	must(t, err)
-	must(t, <-waits)
+	rig.Must(t, err)
+	rig.Must(t, <-waits)
 	for _, step := range []struct{ flag, want uint64 }{
 		{budget, 10 * budget},      // the flag is as it was: it does not undo the operator's change
 		{30 * budget, 30 * budget}, // the operator changed the flag
 	} {
-		must(t, c.nodes[0].Close())
+		rig.Must(t, c.Nodes[0].Close())
 		budget = step.flag
-		must(t, c.open(0))
+		rig.Must(t, c.Open(0))
 		if l, err := op.Limits(ctx); err != nil || l.ByteBudget.Limit != step.want {
 			t.Fatalf("restarted with %d: limits %+v, %v; want %d", step.flag, l, err, step.want)
 		}
@@ -119,15 +121,15 @@ func TestFullClusterMakesRoom(t *testing.T) {
 // TestListsAreComplete: a list without a limit has all sessions, also beyond one page.
 func TestListsAreComplete(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
 	const sessions = admin.SessionsPageMax + 1
-	must(t, c.nodes[0].OpenIdle(ctx, sessions))
-	for _, n := range c.nodes {
-		must(t, n.Barrier(ctx))
+	rig.Must(t, c.Nodes[0].OpenIdle(ctx, sessions))
+	for _, n := range c.Nodes {
+		rig.Must(t, n.Barrier(ctx))
 	}
 	for limit, want := range map[int]int{0: sessions, 1_000_000: sessions, sessions - 1: sessions - 1, 7: 7} {
-		if list, err := c.admin().Sessions(ctx, admin.SessionFilter{Limit: limit}); err != nil || len(list) != want {
+		if list, err := c.Admin().Sessions(ctx, admin.SessionFilter{Limit: limit}); err != nil || len(list) != want {
 			t.Errorf("limit %d: %d sessions, want %d; error %v", limit, len(list), want, err)
 		}
 	}

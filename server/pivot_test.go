@@ -16,6 +16,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // liveNode is an application that holds a list in memory for each session.
@@ -58,37 +60,38 @@ func TestLiveStateMovesWithItsSession(t *testing.T) {
 	t.Parallel()
 	var apps []*liveNode
 	var mu sync.Mutex
-	c := startCluster(t, func() *server.Mux {
+	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux {
 		l := &liveNode{live: map[string][]byte{}}
 		mu.Lock()
 		defer mu.Unlock()
 		apps = append(apps, l)
 		return l.mux()
-	})
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "live"})
-	must(t, err)
+	}})
+
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "live"})
+	rig.Must(t, err)
 	var want string
 	gaps := make(chan bool, 16)
 	s.OnMove(func(m baton.Move) { gaps <- m.Gap })
-	listener, err := c.client().Listen(ctx, "live", s.Secret())
-	must(t, err)
+	listener, err := c.Client().Listen(ctx, "live", s.Secret())
+	rig.Must(t, err)
 	listener.OnMove(nil) // it follows the session without a function, too
 	for i := range 4 {
 		want += strconv.Itoa(i)
 		r, err := s.Call(ctx, "append", []byte(strconv.Itoa(i)))
-		must(t, err)
+		rig.Must(t, err)
 		if string(r.Payload) != want {
 			t.Fatalf("live state %q after %d moves, want %q", r.Payload, i, want)
 		}
-		must(t, c.migrate(ctx, "live", c.name(c.other(c.ownerIndex(s)))))
+		rig.Must(t, c.migrate(ctx, "live", c.Name(c.other(c.ownerIndex(s)))))
 		if <-gaps {
 			t.Fatal("a planned move reported a gap")
 		}
 	}
-	must(t, c.nodes[c.ownerIndex(s)].Close())
+	rig.Must(t, c.Nodes[c.ownerIndex(s)].Close())
 	r, err := s.Call(ctx, "append", []byte("x"))
-	must(t, err)
+	rig.Must(t, err)
 	if string(r.Payload) != "x" {
 		t.Fatalf("live state %q outlived its node", r.Payload)
 	}
@@ -117,7 +120,7 @@ func (c *testCluster) migrate(ctx context.Context, session, to string) error {
 // arrive is migrate; again: the session may be there, or on its way, already.
 func (c *testCluster) arrive(ctx context.Context, session, to string, again bool) error {
 	for ; ; again = true {
-		info, err := c.nodes[0].Migrate(ctx, session, to)
+		info, err := c.Nodes[0].Migrate(ctx, session, to)
 		switch code := wire.CodeOf(err); {
 		case ctx.Err() == nil && (code == wire.Code_UNAVAILABLE || again && unsettled(code)):
 			time.Sleep(5 * time.Millisecond)
@@ -142,7 +145,7 @@ func unsettled(code wire.Code) bool {
 func pivots(t *testing.T) int {
 	if v := os.Getenv("BATON_PIVOTS"); v != "" {
 		n, err := strconv.Atoi(v)
-		must(t, err)
+		rig.Must(t, err)
 		return n
 	}
 	if testing.Short() {
@@ -158,24 +161,24 @@ func TestPivotsBackAndForth(t *testing.T) { // not parallel: it counts goroutine
 	if testing.Short() {
 		t.Skip("takes long: make soak")
 	}
-	c := startCluster(t, nil)
+	c := startCluster(t, testcluster.Options{})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "ball"})
-	must(t, err)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "ball"})
+	rig.Must(t, err)
 	watch := &epochWatch{}
 	s.OnMove(watch.moved)
 	names := []string{"n2", "n3"}
 	if s.Owner().Name == names[0] {
 		names[0], names[1] = names[1], names[0]
 	}
-	turn := func(i int) { must(t, c.migrate(ctx, "ball", names[i%2])) }
+	turn := func(i int) { rig.Must(t, c.migrate(ctx, "ball", names[i%2])) }
 	for i := range 10 { // connections to all nodes stand, pools are filled
 		turn(i)
 	}
 	for range 600 { // and the caches of raft's log, which hold 512 entries
 		_, _, err := s.Incr(ctx, "n", 0)
-		must(t, err)
+		rig.Must(t, err)
 	}
 	before := goroutines()
 
@@ -194,10 +197,10 @@ func TestPivotsBackAndForth(t *testing.T) { // not parallel: it counts goroutine
 	}
 	close(stop)
 	for range total {
-		must(t, <-lanes)
+		rig.Must(t, <-lanes)
 	}
 	v, err := s.Get(ctx, "n")
-	must(t, err)
+	rig.Must(t, err)
 	if want := total[0] + total[1]; string(v.Value) != strconv.Itoa(want) {
 		t.Fatalf("the counter is at %s after %d acknowledged increments", v.Value, want)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestSurvivorsCanBeCompared: a server that was cut off while it led may have the longest log,
@@ -21,16 +22,16 @@ import (
 func TestSurvivorsCanBeCompared(t *testing.T) {
 	t.Parallel()
 	c := server.NewCluster{Data: t.TempDir(), PKI: filepath.Join(t.TempDir(), "pki"), Name: "n1", MgmtAddr: "127.0.0.1:7401"}
-	must(t, pki.Init(c.PKI))
-	must(t, pki.Issue(c.PKI, c.Name, []string{"127.0.0.1"}))
+	rig.Must(t, pki.Init(c.PKI))
+	rig.Must(t, pki.Issue(c.PKI, c.Name, []string{"127.0.0.1"}))
 	was, err := server.Restore(c, emptyBackup(t))
-	must(t, err)
+	rig.Must(t, err)
 	log, _, _, closer, err := raftlog.WALDisk{}.Open(c.Data)
-	must(t, err)
-	must(t, log.StoreLog(&raft.Log{Index: was.Index + 1, Term: 3, Type: raft.LogNoop}))
-	must(t, closer.Close())
+	rig.Must(t, err)
+	rig.Must(t, log.StoreLog(&raft.Log{Index: was.Index + 1, Term: 3, Type: raft.LogNoop}))
+	rig.Must(t, closer.Close())
 	found, err := server.Recover(c, true)
-	must(t, err)
+	rig.Must(t, err)
 	if want := (server.LogEnd{Term: 3, Index: was.Index + 1}); found.Log != want {
 		t.Errorf("the log ends at %+v, want %+v", found.Log, want)
 	}
@@ -41,6 +42,6 @@ func emptyBackup(t *testing.T) *bytes.Buffer {
 	s, file := store.New(), &bytes.Buffer{}
 	init := &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), FeatureLevel: wire.FeatureLevel}
 	s.Apply(1, &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: init}}}})
-	must(t, fsm.WriteSnapshot(file, s.Snapshot()))
+	rig.Must(t, fsm.WriteSnapshot(file, s.Snapshot()))
 	return file
 }

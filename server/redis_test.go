@@ -20,6 +20,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // redisClient speaks as much of the protocol as these tests need.
@@ -32,9 +34,9 @@ type redisClient struct {
 func dialRedis(t *testing.T, addr string) *redisClient {
 	t.Helper()
 	c, err := net.Dial("tcp", addr)
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = c.Close() })
-	_ = c.SetDeadline(time.Now().Add(testTime))
+	_ = c.SetDeadline(time.Now().Add(time.Duration(rig.DefaultTimeout)))
 	return &redisClient{t, c, bufio.NewReader(c)}
 }
 
@@ -42,12 +44,12 @@ func dialRedis(t *testing.T, addr string) *redisClient {
 func (c *redisClient) do(command string) string {
 	c.t.Helper()
 	_, err := io.WriteString(c, command+"\r\n")
-	must(c.t, err)
+	rig.Must(c.t, err)
 	line, err := c.r.ReadString('\n')
-	must(c.t, err)
+	rig.Must(c.t, err)
 	if line[0] == '$' && line[1] != '-' {
 		line, err = c.r.ReadString('\n')
-		must(c.t, err)
+		rig.Must(c.t, err)
 	}
 	return strings.TrimSpace(line)
 }
@@ -56,9 +58,9 @@ func (c *redisClient) do(command string) string {
 // that stops in an orderly way sends its clients to another.
 func TestRedisOnAnyNode(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.RedisAddr = "127.0.0.1:0" })
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr = "127.0.0.1:0" }})
 	var clients []*redisClient
-	for _, n := range c.nodes {
+	for _, n := range c.Nodes {
 		clients = append(clients, dialRedis(t, n.RedisAddr()))
 	}
 	count := 0
@@ -82,35 +84,35 @@ func TestRedisOnAnyNode(t *testing.T) {
 	all()
 
 	// One that asked for it hears of an orderly stop, and where to go.
-	told := dialRedis(t, c.nodes[0].RedisAddr())
+	told := dialRedis(t, c.Nodes[0].RedisAddr())
 	_, err := io.WriteString(told, "HELLO 3\r\nCLIENT MAINT_NOTIFICATIONS ON\r\n")
-	must(t, err)
+	rig.Must(t, err)
 	until := func(prefix string) {
 		for line := ""; !strings.HasPrefix(line, prefix); {
 			line, err = told.r.ReadString('\n')
-			must(t, err)
+			rig.Must(t, err)
 		}
 	}
 	until("+OK") // to the second command
 	stopped := make(chan error, 1)
-	go func() { stopped <- c.nodes[0].Shutdown(context.Background()) }()
+	go func() { stopped <- c.Nodes[0].Shutdown(context.Background()) }()
 	until("MOVING")
 	text := ""
 	for range 4 { // number, seconds, length, address
 		text, err = told.r.ReadString('\n')
-		must(t, err)
+		rig.Must(t, err)
 	}
-	if to := strings.TrimSpace(text); to != c.nodes[1].RedisAddr() && to != c.nodes[2].RedisAddr() {
+	if to := strings.TrimSpace(text); to != c.Nodes[1].RedisAddr() && to != c.Nodes[2].RedisAddr() {
 		t.Fatalf("sent to %q", to)
 	}
 	clients = clients[1:]
 	all() // while it stops
-	must(t, <-stopped)
+	rig.Must(t, <-stopped)
 	all()
-	must(t, c.open(0))
-	clients = append(clients, dialRedis(t, c.nodes[0].RedisAddr()))
+	rig.Must(t, c.Open(0))
+	clients = append(clients, dialRedis(t, c.Nodes[0].RedisAddr()))
 	all()
-	must(t, c.nodes[1].Close()) // as after a crash
+	rig.Must(t, c.Nodes[1].Close()) // as after a crash
 	clients = clients[1:]
 	all()
 }
@@ -121,7 +123,7 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 	t.Parallel()
 	running, end := make(chan struct{}), make(chan struct{})
 	disks := make([]*gatedLog, 3)
-	c := startClusterWith(t, func(i int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) {
 		disks[i] = &gatedLog{}
 		cfg.Disk = disks[i]
 		cfg.RedisAddr = "127.0.0.1:0"
@@ -130,12 +132,13 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 			<-end
 			return nil, nil
 		})
-	})
-	ctx := testContext(t)
-	st, err := c.admin().Status(ctx)
-	must(t, err)
-	follower := slices.IndexFunc(c.nodes, func(n *server.Node) bool { return n.Name() != st.Leader })
-	n := c.nodes[follower]
+	}})
+
+	ctx := rig.Context(t)
+	st, err := c.Admin().Status(ctx)
+	rig.Must(t, err)
+	follower := slices.IndexFunc(c.Nodes, func(n *server.Node) bool { return n.Name() != st.Leader })
+	n := c.Nodes[follower]
 	client := dialRedis(t, n.RedisAddr())
 	if got := client.do("SET k v"); got != "+OK" {
 		t.Fatal(got)
@@ -143,8 +146,8 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 	disks[follower].gate.Lock()
 	catchUp := sync.OnceFunc(disks[follower].gate.Unlock)
 	defer catchUp()
-	s, err := c.clientWith("", c.user[follower]).Open(ctx, baton.OpenOptions{ID: "dora", Node: n.Name()})
-	must(t, err)
+	s, err := c.clientWith("", c.User[follower]).Open(ctx, baton.OpenOptions{ID: "dora", Node: n.Name()})
+	rig.Must(t, err)
 	called := make(chan error, 1)
 	go func() {
 		_, err := s.Call(ctx, "wait", nil)
@@ -159,14 +162,14 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 	}
 	catchUp()
 	for _, client := range []*redisClient{client, dialRedis(t, n.RedisAddr())} {
-		_ = client.SetReadDeadline(time.Now().Add(testTime))
+		_ = client.SetReadDeadline(time.Now().Add(time.Duration(rig.DefaultTimeout)))
 		if got := client.do("GET k"); got != "v" {
 			t.Errorf("GET answers %s", got)
 		}
 	}
 	close(end)
-	must(t, <-called)
-	must(t, <-stopped)
+	rig.Must(t, <-called)
+	rig.Must(t, <-stopped)
 	if _, err := client.r.Peek(1); err == nil {
 		t.Error("the node has stopped, but not the connection")
 	}
@@ -175,19 +178,19 @@ func TestRedisPortServesWhileSessionsMove(t *testing.T) {
 // Socket.IO waits for as many answers as PUBSUB NUMSUB counts servers, at all nodes that live.
 func TestSubscribersOfAllNodesCount(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.RedisAddr = "127.0.0.1:0" })
-	for _, n := range c.nodes {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr = "127.0.0.1:0" }})
+	for _, n := range c.Nodes {
 		if got := dialRedis(t, n.RedisAddr()).do("SUBSCRIBE news"); got != "*3" {
 			t.Fatal(got)
 		}
 	}
-	dialRedis(t, c.nodes[2].RedisAddr()).do("SUBSCRIBE more")
-	asks := dialRedis(t, c.nodes[0].RedisAddr())
+	dialRedis(t, c.Nodes[2].RedisAddr()).do("SUBSCRIBE more")
+	asks := dialRedis(t, c.Nodes[0].RedisAddr())
 	read := func(want ...string) {
 		t.Helper()
 		for _, want := range want {
 			line, err := asks.r.ReadString('\n')
-			must(t, err)
+			rig.Must(t, err)
 			if got := strings.TrimSpace(line); got != want {
 				t.Fatalf("got %s, want %s", got, want)
 			}
@@ -198,7 +201,7 @@ func TestSubscribersOfAllNodesCount(t *testing.T) {
 	for _, want := range []string{":3", ":2"} {
 		asks.do("PUBSUB NUMSUB news")
 		read("$4", "news", want)
-		must(t, c.nodes[2].Close())
+		rig.Must(t, c.Nodes[2].Close())
 	}
 	asks.do("PUBSUB CHANNELS")
 	read("$4", "news")
@@ -208,10 +211,10 @@ func TestSubscribersOfAllNodesCount(t *testing.T) {
 // quota of their prefix, before it is used up.
 func TestRedisKeysCount(t *testing.T) {
 	t.Parallel()
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.RedisAddr, cfg.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0" })
-	ctx, op := testContext(t), c.admin()
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr, cfg.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0" }})
+	ctx, op := rig.Context(t), c.Admin()
 	const size = 50_000
-	client := dialRedis(t, c.nodes[0].RedisAddr())
+	client := dialRedis(t, c.Nodes[0].RedisAddr())
 	if got := client.do("SET k " + strings.Repeat("x", size)); got != "+OK" {
 		t.Fatal(got)
 	}
@@ -222,16 +225,16 @@ func TestRedisKeysCount(t *testing.T) {
 	if got := client.do("SET k2 " + strings.Repeat("x", size)); !strings.HasPrefix(got, "-OOM") {
 		t.Errorf("a key beyond the quota of its prefix: %s", got)
 	}
-	eventually(t, "status counts the key", func() bool {
+	rig.Eventually(t, "status counts the key", func() bool {
 		st, err := op.Status(ctx)
 		return err == nil && st.Keys == 1 && st.ByteBudget.Used >= size
 	})
-	eventually(t, "so do the metrics", func() bool {
-		resp, err := http.Get("http://" + c.nodes[0].HTTPAddr() + "/metrics")
-		must(t, err)
+	rig.Eventually(t, "so do the metrics", func() bool {
+		resp, err := http.Get("http://" + c.Nodes[0].HTTPAddr() + "/metrics")
+		rig.Must(t, err)
 		defer resp.Body.Close()
 		page, err := io.ReadAll(resp.Body)
-		must(t, err)
+		rig.Must(t, err)
 		_, after, _ := strings.Cut(string(page), "baton_byte_budget_bytes{what=\"used\"} ")
 		line, _, _ := strings.Cut(after, "\n")
 		used, err := strconv.ParseFloat(line, 64)
@@ -244,7 +247,7 @@ func TestRedisKeysCount(t *testing.T) {
 func TestRedisUserIsRemoved(t *testing.T) {
 	t.Parallel()
 	var removed atomic.Bool
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.RedisAddr = "127.0.0.1:0"
 		cfg.RedisLogin = func(context.Context, string, string) (string, error) {
 			if removed.Load() {
@@ -252,8 +255,9 @@ func TestRedisUserIsRemoved(t *testing.T) {
 			}
 			return "shop:", nil
 		}
-	})
-	client := dialRedis(t, c.nodes[0].RedisAddr())
+	}})
+
+	client := dialRedis(t, c.Nodes[0].RedisAddr())
 	if got := client.do("AUTH shop pw") + client.do("SET shop:k v"); got != "+OK+OK" {
 		t.Fatal(got)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func newClusterIn(data string) server.NewCluster {
@@ -21,7 +22,7 @@ func newClusterIn(data string) server.NewCluster {
 // copyDir returns what a kill would leave of a directory.
 func copyDir(t *testing.T, dir string) string {
 	to := filepath.Join(t.TempDir(), "copy")
-	must(t, os.CopyFS(to, os.DirFS(dir)))
+	rig.Must(t, os.CopyFS(to, os.DirFS(dir)))
 	return to
 }
 
@@ -47,7 +48,7 @@ func (c atLastStep) Err() error {
 // TestKilledRestore: a restore is killed while it reads the backup, and after it has written all of its files.
 func TestKilledRestore(t *testing.T) {
 	t.Parallel()
-	ctx, c := testContext(t), newClusterIn(filepath.Join(t.TempDir(), "n1"))
+	ctx, c := rig.Context(t), newClusterIn(filepath.Join(t.TempDir(), "n1"))
 	var remains []string
 	kill := func() { remains = append(remains, copyDir(t, c.Data)) }
 	_, err := server.RestoreContext(atLastStep{ctx, kill}, c, io.MultiReader(emptyBackup(t), atEnd(kill)))
@@ -55,9 +56,9 @@ func TestKilledRestore(t *testing.T) {
 		t.Fatalf("an interrupted restore returned %v after %d steps; its directory: %v", err, len(remains), statErr)
 	}
 	certs := t.TempDir()
-	must(t, pki.InitShared(certs, "n1", "127.0.0.1"))
+	rig.Must(t, pki.InitShared(certs, "n1", "127.0.0.1"))
 	for _, dir := range remains {
-		cfg := server.Config{Name: "n1", Data: dir, PKI: certs, UserAddr: freeAddr(t), MgmtAddr: freeAddr(t), Expect: 1, Profile: "local", Mux: server.KV()}
+		cfg := server.Config{Name: "n1", Data: dir, PKI: certs, UserAddr: rig.FreeAddr(t), MgmtAddr: rig.FreeAddr(t), Expect: 1, Profile: "local", Mux: server.KV()}
 		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
 		n, err := server.Open(ctx, cfg)
 		if err == nil {
@@ -68,18 +69,18 @@ func TestKilledRestore(t *testing.T) {
 		wantCode(t, err, wire.Code_INTERNAL)
 
 		own := filepath.Join(dir, "sessions.snap")
-		must(t, os.WriteFile(own, nil, 0o600))
+		rig.Must(t, os.WriteFile(own, nil, 0o600))
 		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
 		wantCode(t, err, wire.Code_BAD_REQUEST)
-		must(t, os.Remove(own)) // the restore has left it alone
+		rig.Must(t, os.Remove(own)) // the restore has left it alone
 
 		_, err = server.Restore(newClusterIn(dir), io.LimitReader(emptyBackup(t), 20))
 		wantCode(t, err, wire.Code_SNAPSHOT_BAD)
 		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
 
 		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
-		must(t, err)
-		must(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}))
+		rig.Must(t, err)
+		rig.Must(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}))
 		_, err = server.Restore(newClusterIn(dir), emptyBackup(t))
 		wantCode(t, err, wire.Code_BAD_REQUEST)
 	}

@@ -9,8 +9,10 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // counter calls Incr without a break and knows what the sum has to be.
@@ -23,13 +25,13 @@ type counter struct {
 }
 
 func startCounter(t *testing.T, s *baton.Session) *counter {
-	ctx, stop := context.WithCancel(testContext(t))
+	ctx, stop := context.WithCancel(rig.Context(t))
 	k := &counter{t: t, s: s, stop: stop, done: make(chan error, 1)}
 	go func() {
 		for ctx.Err() == nil {
 			// The call has a context of its own: one that was given up leaves open
 			// whether it counted.
-			call, cancel := context.WithTimeout(context.Background(), testTime)
+			call, cancel := context.WithTimeout(context.Background(), time.Duration(rig.DefaultTimeout))
 			sum, _, err := s.Incr(call, "n", 1)
 			cancel()
 			if want := k.n.Load() + 1; err == nil && sum != want {
@@ -50,7 +52,7 @@ func startCounter(t *testing.T, s *baton.Session) *counter {
 func (k *counter) passes(more int64) {
 	k.t.Helper()
 	until := k.n.Load() + more
-	deadline := time.After(testTime)
+	deadline := time.After(time.Duration(rig.DefaultTimeout))
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
 	for k.n.Load() < until {
@@ -68,9 +70,9 @@ func (k *counter) passes(more int64) {
 func (k *counter) end() {
 	k.t.Helper()
 	k.stop()
-	must(k.t, <-k.done)
-	v, err := k.s.Get(testContext(k.t), "n")
-	must(k.t, err)
+	rig.Must(k.t, <-k.done)
+	v, err := k.s.Get(rig.Context(k.t), "n")
+	rig.Must(k.t, err)
 	if string(v.Value) != fmt.Sprint(k.n.Load()) {
 		k.t.Fatalf("the sum on record is %s after %d increments", v.Value, k.n.Load())
 	}
@@ -101,15 +103,15 @@ func (c *testCluster) moveTo(ctx context.Context, a *admin.Client, id, node stri
 func TestClientChangesItsAddressInMidMove(t *testing.T) {
 	t.Parallel()
 	needLoopbackRange(t)
-	c := startCluster(t, nil)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
 	box := &nat{}
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, Network: box})
-	must(t, err)
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, Network: box})
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "roamer", Node: "n1"})
-	must(t, err)
-	operator := c.admin()
+	rig.Must(t, err)
+	operator := c.Admin()
 	k := startCounter(t, s)
 	k.passes(20)
 
@@ -117,12 +119,12 @@ func TestClientChangesItsAddressInMidMove(t *testing.T) {
 	// if the machine is so busy that the client stays behind a relay.
 	first := true
 	box.onSend(func(to string) (string, bool) {
-		now := first && to != c.user[0]
+		now := first && to != c.User[0]
 		first = first && !now
 		return "127.0.0.1", now
 	})
 	for target := 1; box.changes() == 0; target = 3 - target {
-		c.moveTo(ctx, operator, "roamer", c.name(target))
+		c.moveTo(ctx, operator, "roamer", c.Name(target))
 		k.passes(20)
 	}
 	hosts := []string{"127.0.0.1", "127.0.0.2"}
@@ -132,7 +134,7 @@ func TestClientChangesItsAddressInMidMove(t *testing.T) {
 			sent++
 			return hosts[round%2], sent == after
 		})
-		c.moveTo(ctx, operator, "roamer", c.name((round+2)%3))
+		c.moveTo(ctx, operator, "roamer", c.Name((round+2)%3))
 		k.passes(20)
 		if box.changes() == before {
 			t.Fatalf("round %d: the address did not change", round)
@@ -151,15 +153,15 @@ func TestClientBehindOneAddressKeepsItsConnection(t *testing.T) {
 	for i := range cables {
 		cables[i] = &cable{}
 	}
-	c := startClusterOn(t, nil, func(i int) env.Network { return cables[i] })
-	ctx := testContext(t)
-	box := &nat{only: c.user[0]}
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, Network: box, RelayOnly: true})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) { cfg.Network = cables[i] }})
+	ctx := rig.Context(t)
+	box := &nat{only: c.User[0]}
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, Network: box, RelayOnly: true})
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "caged"})
-	must(t, err)
-	operator := c.admin()
+	rig.Must(t, err)
+	operator := c.Admin()
 	k := startCounter(t, s)
 	k.passes(20)
 	one := func(when string) {
@@ -175,9 +177,9 @@ func TestClientBehindOneAddressKeepsItsConnection(t *testing.T) {
 	c.moveTo(ctx, operator, "caged", "n3")
 	one("after a planned move between others")
 	_, err = operator.Drain(ctx, "n3", admin.DrainOptions{}, nil)
-	must(t, err)
+	rig.Must(t, err)
 	one("after a drain")
-	must(t, operator.Undrain(ctx, "n3"))
+	rig.Must(t, operator.Undrain(ctx, "n3"))
 	c.moveTo(ctx, operator, "caged", "n3")
 	one("before the crash")
 	epoch := s.Epoch()
@@ -195,11 +197,11 @@ func TestClientBehindOneAddressKeepsItsConnection(t *testing.T) {
 // it is served directly again.
 func TestRelayedRouteGoesBackToDirect(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	box := &nat{only: c.user[0]}
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	box := &nat{only: c.User[0]}
 	var relayed, direct atomic.Int64
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, Network: box, OnAttempt: func(a baton.Attempt) {
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, Network: box, OnAttempt: func(a baton.Attempt) {
 		switch {
 		case a.Err == nil && a.Relay:
 			relayed.Add(1)
@@ -207,11 +209,11 @@ func TestRelayedRouteGoesBackToDirect(t *testing.T) {
 			direct.Add(1)
 		}
 	}})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "half-way", Node: "n1"})
-	must(t, err)
-	operator := c.admin()
+	rig.Must(t, err)
+	operator := c.Admin()
 	k := startCounter(t, s)
 	k.passes(20)
 	c.moveTo(ctx, operator, "half-way", "n2") // out of reach: the move is relayed
@@ -236,18 +238,18 @@ func TestRelayedRouteGoesBackToDirect(t *testing.T) {
 func TestSmallMTU(t *testing.T) {
 	t.Parallel()
 	const payloadMax = 1280 - 40 - 8
-	c := startCluster(t, nil)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
 	for _, smallFrom := range []int{0, 100} {
 		box := &nat{}
 		if smallFrom == 0 {
 			box.payloadMax.Store(payloadMax)
 		}
-		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, Network: box})
-		must(t, err)
+		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, Network: box})
+		rig.Must(t, err)
 		defer client.Close()
 		s, err := client.Open(ctx, baton.OpenOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		pushed := make(chan struct{}, 1)
 		s.OnPush(func(baton.Push) { pushed <- struct{}{} })
 		for i := range smallFrom + 3 {
@@ -255,7 +257,7 @@ func TestSmallMTU(t *testing.T) {
 				box.payloadMax.Store(payloadMax)
 			}
 			_, err := s.Push(ctx, make([]byte, 10_000))
-			must(t, err)
+			rig.Must(t, err)
 			select {
 			case <-pushed:
 			case <-ctx.Done():

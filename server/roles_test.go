@@ -22,45 +22,43 @@ import (
 	publicpki "github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // newOperator returns the directory of a new credential.
 func (c *testCluster) newOperator(maker *admin.Client, name string, role pki.Role) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	_, err := maker.CreateOperator(testContext(c.t), admin.OperatorRequest{Name: name, Role: publicpki.Role(role), Out: dir})
-	must(c.t, err)
+	_, err := maker.CreateOperator(rig.Context(c.t), admin.OperatorRequest{Name: name, Role: publicpki.Role(role), Out: dir})
+	rig.Must(c.t, err)
 	return dir
 }
 
 // adminWith returns a client of one node, with the credential in dir.
 func (c *testCluster) adminWith(dir, addr string) *admin.Client {
 	c.t.Helper()
-	a, err := admin.Dial(testContext(c.t), admin.Config{Addrs: []string{addr}, PKI: dir})
-	must(c.t, err)
+	a, err := admin.Dial(rig.Context(c.t), admin.Config{Addrs: []string{addr}, PKI: dir})
+	rig.Must(c.t, err)
 	c.t.Cleanup(func() { _ = a.Close() })
 	return a
 }
 
 // startSingleNode starts a cluster of one node, whose state never lags.
-func startSingleNode(t *testing.T, cfg server.Config) *testCluster {
-	cfg.Data, cfg.Authorize = t.TempDir(), server.Anyone
-	n, err := server.Open(testContext(t), cfg)
-	must(t, err)
-	t.Cleanup(func() { _ = n.Close() })
-	return &testCluster{t: t, pki: filepath.Join(cfg.Data, "pki"), mgmt: []string{n.MgmtAddr()}, user: []string{n.UserAddr()}}
+func startSingleNode(t *testing.T, edit func(int, *server.Config)) *testCluster {
+	return startCluster(t, testcluster.Options{Size: 1, Edit: edit})
 }
 
 func TestOperatorsEnd(t *testing.T) {
 	t.Parallel()
-	ctx, clock := testContext(t), &laterClock{}
-	c := startSingleNode(t, server.Config{Clock: clock})
-	builtIn := c.admin()
-	ann, bob := c.adminWith(c.newOperator(builtIn, "ann", pki.RoleAdmin), c.mgmt[0]), c.adminWith(c.newOperator(builtIn, "bob", pki.RoleReadOnly), c.mgmt[0])
+	ctx, clock := rig.Context(t), &laterClock{}
+	c := startSingleNode(t, func(_ int, cfg *server.Config) { cfg.Clock = clock })
+	builtIn := c.Admin()
+	ann, bob := c.adminWith(c.newOperator(builtIn, "ann", pki.RoleAdmin), c.Mgmt[0]), c.adminWith(c.newOperator(builtIn, "bob", pki.RoleReadOnly), c.Mgmt[0])
 	ends := func(a *admin.Client, end func()) {
 		t.Helper()
 		_, err := a.Members(ctx) // its connection stays open
-		must(t, err)
+		rig.Must(t, err)
 		end()
 		_, err = a.Members(ctx)
 		wantCode(t, err, wire.Code_NOT_AUTHORISED)
@@ -69,33 +67,34 @@ func TestOperatorsEnd(t *testing.T) {
 	for _, name := range []string{"ann", "admin", "nobody", strings.Repeat("0", 2*wire.IDBytes)} {
 		wantCode(t, revoke(name), wire.Code_BAD_REQUEST)
 	}
-	certs, err := pki.Show(c.pki)
-	must(t, err)
-	ends(bob, func() { must(t, revoke("bob")) })
+	certs, err := pki.Show(c.PKI)
+	rig.Must(t, err)
+	ends(bob, func() { rig.Must(t, revoke("bob")) })
 	ends(builtIn, func() {
 		_, err := ann.RevokeUnknownOperator(ctx, certs[0].ID)
-		must(t, err)
+		rig.Must(t, err)
 	})
 	ends(ann, func() { clock.ahead.Store(int64(admin.OperatorLife + time.Minute)) })
 
 	dir := t.TempDir()
-	unrecorded, err := pki.NewOperator(c.pki, dir, "ann", pki.RoleAdmin, pki.OperatorLifeMax)
-	must(t, err)
-	must(t, unrecorded.Save())
-	_, err = c.adminWith(dir, c.mgmt[0]).Members(ctx)
+	unrecorded, err := pki.NewOperator(c.PKI, dir, "ann", pki.RoleAdmin, pki.OperatorLifeMax)
+	rig.Must(t, err)
+	rig.Must(t, unrecorded.Save())
+	_, err = c.adminWith(dir, c.Mgmt[0]).Members(ctx)
 	wantCode(t, err, wire.Code_NOT_AUTHORISED)
 }
 
 func TestAuditLog(t *testing.T) {
 	t.Parallel()
 	file, err := os.Create(filepath.Join(t.TempDir(), "audit"))
-	must(t, err)
+	rig.Must(t, err)
 	defer file.Close()
-	ctx, c := testContext(t), startSingleNode(t, server.Config{Audit: slog.New(slog.NewJSONHandler(file, nil))})
-	op := c.admin()
-	job := c.adminWith(c.newOperator(op, "nightly", pki.RoleBackup), c.mgmt[0])
-	_, err = c.client().Open(ctx, baton.OpenOptions{ID: "cart"})
-	must(t, err)
+	c := startSingleNode(t, func(_ int, cfg *server.Config) { cfg.Audit = slog.New(slog.NewJSONHandler(file, nil)) })
+	ctx := rig.Context(t)
+	op := c.Admin()
+	job := c.adminWith(c.newOperator(op, "nightly", pki.RoleBackup), c.Mgmt[0])
+	_, err = c.Client().Open(ctx, baton.OpenOptions{ID: "cart"})
+	rig.Must(t, err)
 	secret := randomBytes(wire.SecretBytes)
 	_, _ = job.Status(ctx)
 	_, _ = job.ReadSession(ctx, admin.ReadRequest{ID: "cart"})
@@ -114,7 +113,7 @@ nightly backup /v1/backup map[] started
 nightly backup /v1/backup map[] ok
 `
 	var text, got string
-	until(t, "the record that follows the last byte of the backup", func() bool {
+	rig.Eventually(t, "the record that follows the last byte of the backup", func() bool {
 		data, _ := os.ReadFile(file.Name())
 		text = string(data)
 		return strings.Count(text, "/v1/backup") == 2 && strings.HasSuffix(text, "\n")
@@ -125,7 +124,7 @@ nightly backup /v1/backup map[] ok
 			Operator, Role, Credential, From, Method, Outcome string
 			Request                                           map[string]any
 		}
-		must(t, json.Unmarshal([]byte(line), &r))
+		rig.Must(t, json.Unmarshal([]byte(line), &r))
 		if r.Time.IsZero() || len(r.Credential) != 32 || !strings.HasPrefix(r.From, "127.0.0.1:") || strings.Contains(line, base64.StdEncoding.EncodeToString(secret)) {
 			t.Errorf("record %s", line)
 		}
@@ -138,26 +137,27 @@ nightly backup /v1/backup map[] ok
 
 func TestRevocationReachesARequestWhoseBodyIsLate(t *testing.T) {
 	t.Parallel()
-	ctx, c := testContext(t), startSingleNode(t, server.Config{})
-	op := c.admin()
+	c := startSingleNode(t, nil)
+	ctx := rig.Context(t)
+	op := c.Admin()
 	id, err := pki.LoadAdmin(c.newOperator(op, "mallory", pki.RoleAdmin))
-	must(t, err)
-	conn, err := tls.Dial("tcp", c.mgmt[0], id.PeerClient(rpcnet.ALPNAdmin))
-	must(t, err)
+	rig.Must(t, err)
+	conn, err := tls.Dial("tcp", c.Mgmt[0], id.PeerClient(rpcnet.ALPNAdmin))
+	rig.Must(t, err)
 	defer conn.Close()
 	responses := bufio.NewReader(conn)
 	send := func(text string) int {
 		_, err := io.WriteString(conn, text)
-		must(t, err)
+		rig.Must(t, err)
 		resp, err := http.ReadResponse(responses, nil)
-		must(t, err)
+		rig.Must(t, err)
 		return resp.StatusCode
 	}
 	if status := send("POST /v1/backup HTTP/1.1\r\nHost: node\r\nContent-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"); status != http.StatusContinue {
 		t.Fatalf("the request was not admitted: status %d", status)
 	}
 	_, err = op.RevokeOperator(ctx, "mallory")
-	must(t, err)
+	rig.Must(t, err)
 	if send("{}") == http.StatusOK {
 		t.Error("a revoked operator got a backup")
 	}

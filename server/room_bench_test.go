@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 const (
@@ -37,17 +39,17 @@ func benchmarkRoom(b *testing.B, laggards bool) {
 	if b.N == 1 {
 		return // go test tries that first
 	}
-	c := startCluster(b, nil)
-	ctx := testContext(b)
-	s, err := c.client().Open(ctx, baton.OpenOptions{Shared: true})
-	must(b, err)
+	c := startCluster(b, testcluster.Options{})
+	ctx := rig.Context(b)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{Shared: true})
+	rig.Must(b, err)
 	var mu sync.Mutex
 	var late []time.Duration
 	var got sync.WaitGroup
 	got.Add(roomFast * b.N)
 	member := func() *baton.Session {
-		m, err := c.client().Resume(ctx, s.ID(), s.Secret())
-		must(b, err)
+		m, err := c.Client().Resume(ctx, s.ID(), s.Secret())
+		rig.Must(b, err)
 		return m
 	}
 	join := func(m *baton.Session, each func(baton.Push)) {
@@ -106,17 +108,17 @@ func benchmarkRoom(b *testing.B, laggards bool) {
 // stopMember attaches a member that is a process of its own, and stops it.
 func stopMember(b *testing.B, c *testCluster, s *baton.Session) {
 	cmd := exec.Command(os.Args[0], "-test.run", "^TestRoomMember$")
-	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s,%s,%s,%x", envRoomMate, c.pki, c.user[0], s.ID(), s.Secret()))
+	cmd.Env = append(os.Environ(), fmt.Sprintf("%s=%s,%s,%s,%x", envRoomMate, c.PKI, c.User[0], s.ID(), s.Secret()))
 	out, err := cmd.StdoutPipe()
-	must(b, err)
-	must(b, cmd.Start())
+	rig.Must(b, err)
+	rig.Must(b, cmd.Start())
 	b.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
 	_, err = out.Read(make([]byte, 1)) // it is attached
-	must(b, err)
-	must(b, cmd.Process.Signal(syscall.SIGSTOP))
+	rig.Must(b, err)
+	rig.Must(b, cmd.Process.Signal(syscall.SIGSTOP))
 }
 
 // TestRoomMember is the member that BenchmarkRoom stops.
@@ -126,13 +128,13 @@ func TestRoomMember(t *testing.T) {
 		t.Skip("BenchmarkRoom runs it")
 	}
 	args := strings.Split(os.Getenv(envRoomMate), ",")
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: args[1:2], PKI: args[0]})
-	must(t, err)
+	rig.Must(t, err)
 	secret, err := hex.DecodeString(args[3])
-	must(t, err)
+	rig.Must(t, err)
 	s, err := client.Resume(ctx, args[2], secret)
-	must(t, err)
+	rig.Must(t, err)
 	s.OnPush(nil)
 	fmt.Println("attached")
 	<-ctx.Done()

@@ -10,27 +10,29 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestWipedNodeTakesItsPlaceAgain: a node without its data joins as a new server in
 // the place of the former one, of which nothing stays on record.
 func TestWipedNodeTakesItsPlaceAgain(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "erin"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "erin"})
+	rig.Must(t, err)
 	_, err = s.Put(ctx, "k", []byte("v"))
-	must(t, err)
+	rig.Must(t, err)
 	gone := c.ownerIndex(s)
-	former := c.nodes[gone].ID()
-	must(t, c.nodes[gone].Close())
-	must(t, os.RemoveAll(filepath.Join(c.dir, c.name(gone))))
-	must(t, c.open(gone))
-	if c.nodes[gone].ID() == former {
+	former := c.Nodes[gone].ID()
+	rig.Must(t, c.Nodes[gone].Close())
+	rig.Must(t, os.RemoveAll(filepath.Join(c.Dir, c.Name(gone))))
+	rig.Must(t, c.Open(gone))
+	if c.Nodes[gone].ID() == former {
 		t.Fatal("its id is used again")
 	}
-	for operator := c.admin(); ; {
+	for operator := c.Admin(); ; {
 		st, err := operator.Status(ctx)
 		voters := 0
 		for _, n := range st.Nodes {
@@ -47,7 +49,7 @@ func TestWipedNodeTakesItsPlaceAgain(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	v, err := s.Get(ctx, "k")
-	must(t, err)
+	rig.Must(t, err)
 	if string(v.Value) != "v" {
 		t.Fatalf("read %q", v.Value)
 	}
@@ -61,16 +63,16 @@ func TestWipedNodeTakesItsPlaceAgain(t *testing.T) {
 // is still on record of it does not make the cluster look ill, nor pass for the new node.
 func TestReplacedNodeIsNoFault(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{Node: "n1"})
-	must(t, err)
-	must(t, c.nodes[2].Shutdown(ctx))
-	must(t, os.RemoveAll(filepath.Join(c.dir, c.name(2))))
-	must(t, c.open(2))
-	for operator := c.admin(); ; time.Sleep(20 * time.Millisecond) {
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{Node: "n1"})
+	rig.Must(t, err)
+	rig.Must(t, c.Nodes[2].Shutdown(ctx))
+	rig.Must(t, os.RemoveAll(filepath.Join(c.Dir, c.Name(2))))
+	rig.Must(t, c.Open(2))
+	for operator := c.Admin(); ; time.Sleep(20 * time.Millisecond) {
 		st, err := operator.Status(ctx)
-		must(t, err)
+		rig.Must(t, err)
 		voters := 0
 		for _, n := range st.Nodes {
 			if n.Voter {
@@ -90,14 +92,14 @@ func TestReplacedNodeIsNoFault(t *testing.T) {
 // TestRefusedLeave: a node that may not leave goes on as before, with new sessions.
 func TestRefusedLeave(t *testing.T) {
 	t.Parallel()
-	c, ctx := startCluster(t, nil), testContext(t)
-	must(t, c.nodes[2].Close())
-	if err := c.nodes[1].Leave(ctx); wire.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
+	c, ctx := startCluster(t, testcluster.Options{}), rig.Context(t)
+	rig.Must(t, c.Nodes[2].Close())
+	if err := c.Nodes[1].Leave(ctx); wire.CodeOf(err) != wire.Code_QUORUM_AT_RISK {
 		t.Fatalf("one of the last two leaves: %v", err)
 	}
-	for operator := c.admin(); ; time.Sleep(20 * time.Millisecond) {
+	for operator := c.Admin(); ; time.Sleep(20 * time.Millisecond) {
 		st, err := operator.Status(ctx)
-		must(t, err)
+		rig.Must(t, err)
 		i := slices.IndexFunc(st.Nodes, func(n admin.NodeStatus) bool { return n.Name == "n2" })
 		if i >= 0 && st.Nodes[i].State == "active" {
 			return

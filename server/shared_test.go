@@ -11,20 +11,22 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestLaterClientDisplaces: the earlier client is notified, and its later requests do
 // not let it in again.
 func TestLaterClientDisplaces(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	first, err := c.client().Open(ctx, baton.OpenOptions{ID: "seat"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	first, err := c.Client().Open(ctx, baton.OpenOptions{ID: "seat"})
+	rig.Must(t, err)
 	_, _, err = first.Incr(ctx, "n", 1)
-	must(t, err)
-	second, err := c.client().Resume(ctx, "seat", first.Secret())
-	must(t, err)
+	rig.Must(t, err)
+	second, err := c.Client().Resume(ctx, "seat", first.Secret())
+	rig.Must(t, err)
 	<-first.Done()
 	displaced := func(err error) {
 		t.Helper()
@@ -39,7 +41,7 @@ func TestLaterClientDisplaces(t *testing.T) {
 	_, err = first.Get(ctx, "n")
 	displaced(err)
 	n, _, err := second.Incr(ctx, "n", 1)
-	must(t, err)
+	rig.Must(t, err)
 	if n != 2 {
 		t.Fatalf("n = %d", n)
 	}
@@ -76,15 +78,15 @@ func join(t *testing.T, c *testCluster, s *baton.Session) *guest {
 // detached when the last of them has left.
 func TestSharedSession(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
 	const guests = 4
-	opened, err := c.client().Open(ctx, baton.OpenOptions{ID: "party", Shared: true})
-	must(t, err)
+	opened, err := c.Client().Open(ctx, baton.OpenOptions{ID: "party", Shared: true})
+	rig.Must(t, err)
 	all := []*guest{join(t, c, opened)}
 	for range guests - 1 {
-		s, err := c.client().Resume(ctx, "party", opened.Secret())
-		must(t, err)
+		s, err := c.Client().Resume(ctx, "party", opened.Secret())
+		rig.Must(t, err)
 		all = append(all, join(t, c, s))
 	}
 	lap := func(calls int, during func()) {
@@ -116,23 +118,23 @@ func TestSharedSession(t *testing.T) {
 	lap(20, func() {})
 	for i := range guests {
 		_, err := all[i].s.Push(ctx, []byte(fmt.Sprint("push ", i)))
-		must(t, err)
+		rig.Must(t, err)
 	}
 	lap(20, func() {
 		for range 2 {
-			must(t, c.migrate(ctx, "party", c.name(c.other(c.ownerIndex(all[0].s)))))
+			rig.Must(t, c.migrate(ctx, "party", c.Name(c.other(c.ownerIndex(all[0].s)))))
 		}
 	})
 	owner := c.ownerIndex(all[0].s)
-	lap(20, func() { must(t, c.nodes[owner].Close()) })
-	must(t, c.open(owner))
+	lap(20, func() { rig.Must(t, c.Nodes[owner].Close()) })
+	rig.Must(t, c.Open(owner))
 
 	sum := 0
 	for _, g := range all {
 		sum += g.acked
 	}
 	v, err := all[1].s.Get(ctx, "n")
-	must(t, err)
+	rig.Must(t, err)
 	if string(v.Value) != strconv.Itoa(sum) {
 		t.Fatalf("the counter is at %s after %d acknowledged increments", v.Value, sum)
 	}
@@ -161,11 +163,11 @@ func sees(ctx context.Context, all []*guest, n int64) error {
 
 func leaveOneByOne(ctx context.Context, t *testing.T, c *testCluster, all []*guest) {
 	t.Helper()
-	operator := c.admin()
+	operator := c.Admin()
 	for i, g := range all {
-		must(t, g.s.Detach(ctx))
+		rig.Must(t, g.s.Detach(ctx))
 		var info admin.SessionInfo
-		must(t, retryUntilFinal(ctx, func() (err error) {
+		rig.Must(t, retryUntilFinal(ctx, func() (err error) {
 			info, err = operator.Session(ctx, "party")
 			return err
 		}))
@@ -179,22 +181,22 @@ func leaveOneByOne(ctx context.Context, t *testing.T, c *testCluster, all []*gue
 // than the session can hold. They make room when others ask on.
 func TestIdleClientsOfASharedSession(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	client := c.client()
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	client := c.Client()
 	s, err := client.Open(ctx, baton.OpenOptions{ID: "hall", Shared: true})
-	must(t, err)
+	rig.Must(t, err)
 	const guests, calls = 40, 2
 	for range guests {
 		g, err := client.Resume(ctx, "hall", s.Secret())
-		must(t, err)
+		rig.Must(t, err)
 		for range calls {
 			_, _, err := g.Incr(ctx, "n", 1)
-			must(t, err)
+			rig.Must(t, err)
 		}
 	}
 	n, _, err := s.Incr(ctx, "n", 1)
-	must(t, err)
+	rig.Must(t, err)
 	if n != guests*calls+1 {
 		t.Fatalf("n = %d", n)
 	}

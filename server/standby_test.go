@@ -4,10 +4,11 @@ import (
 	"fmt"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // conns is how many connections a client has made.
@@ -20,9 +21,9 @@ func conns(c *baton.Client) uint64 {
 // clients' sessions.
 func (c *testCluster) stand(want int) {
 	c.t.Helper()
-	eventually(c.t, fmt.Sprintf("%d sessions stand by", want), func() bool {
+	rig.Eventually(c.t, fmt.Sprintf("%d sessions stand by", want), func() bool {
 		n := 0
-		for _, node := range c.nodes {
+		for _, node := range c.Nodes {
 			n += node.Standbys()
 		}
 		return n == want
@@ -34,21 +35,21 @@ func (c *testCluster) stand(want int) {
 func TestStandbyIsSpokenTo(t *testing.T) {
 	t.Parallel()
 	cables := []*cable{{}, {}, {}}
-	c := startClusterOn(t, nil, func(i int) env.Network { return cables[i] })
-	ctx := testContext(t)
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user, PKI: c.pki})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) { cfg.Network = cables[i] }})
+	ctx := rig.Context(t)
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI})
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	const sessions = 40
 	all := make([]*baton.Session, sessions)
 	for i := range all {
-		all[i], err = client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("s", i), Node: c.name(0)})
-		must(t, err)
+		all[i], err = client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("s", i), Node: c.Name(0)})
+		rig.Must(t, err)
 		_, _, err = all[i].Incr(ctx, "n", 1)
-		must(t, err)
+		rig.Must(t, err)
 	}
 	listener, err := client.Listen(ctx, all[0].ID(), all[0].Secret())
-	must(t, err)
+	rig.Must(t, err)
 	moved := make(chan baton.Move, 1)
 	listener.OnMove(func(m baton.Move) { moved <- m })
 	c.stand(sessions + 1)
@@ -58,7 +59,7 @@ func TestStandbyIsSpokenTo(t *testing.T) {
 	for _, s := range all {
 		wg.Go(func() {
 			sum, r, err := s.Incr(ctx, "n", 1)
-			if err != nil || sum != 2 || r.Node == c.name(0) {
+			if err != nil || sum != 2 || r.Node == c.Name(0) {
 				t.Errorf("%s: %d from %s, %v", s.ID(), sum, r.Node, err)
 			}
 		})
@@ -76,17 +77,17 @@ func TestStandbyIsSpokenTo(t *testing.T) {
 func TestSuccessorIsAskedAfterACrash(t *testing.T) {
 	t.Parallel()
 	cables := []*cable{{}, {}, {}}
-	c := startClusterOn(t, nil, func(i int) env.Network { return cables[i] })
-	ctx := testContext(t)
-	client := c.client(c.user[0]) // it knows the others from the cluster only
-	s, err := client.Open(ctx, baton.OpenOptions{ID: "alone", Node: c.name(0)})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(i int, cfg *server.Config) { cfg.Network = cables[i] }})
+	ctx := rig.Context(t)
+	client := c.Client(c.User[0]) // it knows the others from the cluster only
+	s, err := client.Open(ctx, baton.OpenOptions{ID: "alone", Node: c.Name(0)})
+	rig.Must(t, err)
 	k := startCounter(t, s)
 	k.passes(10)
 	cables[0].cut()
 	k.passes(10)
 	k.end()
-	if s.Owner().Name == c.name(0) {
+	if s.Owner().Name == c.Name(0) {
 		t.Error("the owner is the stopped node")
 	}
 }
@@ -94,48 +95,33 @@ func TestSuccessorIsAskedAfterACrash(t *testing.T) {
 // A standby is a hint: if its node is cut off and learns nothing, no harm is done.
 func TestStandbyNodeDiesWithTheOwner(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user, PKI: c.pki})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI})
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
-	s, err := client.Open(ctx, baton.OpenOptions{ID: "s", Node: c.name(0)})
-	must(t, err)
+	s, err := client.Open(ctx, baton.OpenOptions{ID: "s", Node: c.Name(0)})
+	rig.Must(t, err)
 	_, _, err = s.Incr(ctx, "n", 1)
-	must(t, err)
+	rig.Must(t, err)
 	c.stand(1)
 	second := 0
-	for i, node := range c.nodes {
+	for i, node := range c.Nodes {
 		if node.Standbys() == 1 {
 			second = i
 		}
 	}
 	// The standby's node fails first, and the client finds another one. Then both come
 	// back, which restores the quorum, and the owner fails.
-	must(t, c.nodes[second].Close())
+	rig.Must(t, c.Nodes[second].Close())
 	_, _, err = s.Incr(ctx, "n", 1)
-	must(t, err)
-	must(t, c.open(second))
-	must(t, c.nodes[0].Close())
+	rig.Must(t, err)
+	rig.Must(t, c.Open(second))
+	rig.Must(t, c.Nodes[0].Close())
 	sum, _, err := s.Incr(ctx, "n", 1)
-	must(t, err)
+	rig.Must(t, err)
 	if sum != 3 {
 		t.Errorf("the sum is %d after 3 increments", sum)
 	}
-	must(t, c.open(0))
-}
-
-// eventually polls for what another goroutine brings about.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(testTime)
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("never: %s", what)
-		}
-	}
+	rig.Must(t, c.Open(0))
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // streamMux has byte streams of all kinds:
@@ -194,7 +195,7 @@ func (m *mover) halt(t *testing.T) int {
 	m.halted = true
 	t.Helper()
 	close(m.stop)
-	must(t, <-m.done)
+	rig.Must(t, <-m.done)
 	return int(m.n.Load())
 }
 
@@ -212,7 +213,7 @@ func startAll(t *testing.T, ctx context.Context, s *baton.Session, size int) (wa
 	errs := make(chan error, 3)
 	for method, run := range map[string]func(*baton.Stream, int) error{"upload": runUpload, "download": runDownload, "mirror": runEcho} {
 		st, err := s.OpenStream(ctx, method, binary.BigEndian.AppendUint64(nil, uint64(size)))
-		must(t, err)
+		rig.Must(t, err)
 		go func() {
 			defer st.Close()
 			errs <- run(st, size)

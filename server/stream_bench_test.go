@@ -8,12 +8,14 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // BenchmarkStream is the throughput of one byte stream over loopback, and what a
 // call beside it costs.
 func BenchmarkStream(b *testing.B) {
-	c := startCluster(b, func() *server.Mux {
+	c := startCluster(b, testcluster.Options{Mux: func() *server.Mux {
 		m := server.KV()
 		m.HandleStream("sink", func(st *server.ServerStream) error {
 			_, err := io.Copy(io.Discard, st)
@@ -29,42 +31,43 @@ func BenchmarkStream(b *testing.B) {
 			return nil
 		})
 		return m
-	})
+	}})
+
 	ctx := context.Background()
-	s, err := c.client().Open(ctx, baton.OpenOptions{})
-	must(b, err)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{})
+	rig.Must(b, err)
 	const size = 1 << 20
 	b.Run("up", func(b *testing.B) {
 		b.SetBytes(size)
 		st, err := s.OpenStream(ctx, "sink", nil)
-		must(b, err)
+		rig.Must(b, err)
 		buf := make([]byte, size)
 		for b.Loop() {
 			_, err := st.Write(buf)
-			must(b, err)
+			rig.Must(b, err)
 		}
-		must(b, st.CloseWrite())
+		rig.Must(b, st.CloseWrite())
 		_, err = io.Copy(io.Discard, st)
-		must(b, err)
+		rig.Must(b, err)
 	})
 	b.Run("down", func(b *testing.B) {
 		b.SetBytes(size)
 		st, err := s.OpenStream(ctx, "source", binary.BigEndian.AppendUint64(nil, 1<<62))
-		must(b, err)
+		rig.Must(b, err)
 		buf := make([]byte, size)
 		for b.Loop() {
 			_, err := io.ReadFull(st, buf)
-			must(b, err)
+			rig.Must(b, err)
 		}
-		must(b, st.Close())
+		rig.Must(b, st.Close())
 	})
 	b.Run("open", func(b *testing.B) {
 		for b.Loop() {
 			st, err := s.OpenStream(ctx, "sink", nil)
-			must(b, err)
-			must(b, st.CloseWrite())
+			rig.Must(b, err)
+			rig.Must(b, st.CloseWrite())
 			_, err = io.Copy(io.Discard, st)
-			must(b, err)
+			rig.Must(b, err)
 		}
 	})
 }

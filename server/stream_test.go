@@ -16,23 +16,25 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // TestStreamsFollowTheirSession: byte streams both ways go on while their session
 // is moved without a break, and leave nothing behind.
 func TestStreamsFollowTheirSession(t *testing.T) { // not parallel: it counts goroutines
 	const size = 1 << 20 // some windows; the moves are what there are to be many of
-	c := startCluster(t, streamMux)
+	c := startCluster(t, testcluster.Options{Mux: streamMux})
 	for _, relay := range []bool{false, true} {
 		t.Run(fmt.Sprintf("relayed=%v", relay), func(t *testing.T) {
-			ctx := testContext(t)
-			cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, RelayOnly: relay})
-			must(t, err)
+			ctx := rig.Context(t)
+			cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, RelayOnly: relay})
+			rig.Must(t, err)
 			defer cl.Close()
 			s, err := cl.Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("bulk-%v", relay)})
-			must(t, err)
+			rig.Must(t, err)
 			for _, node := range []string{"n2", "n3"} { // connections to both stand
-				must(t, c.arrive(ctx, s.ID(), node, true))
+				rig.Must(t, c.arrive(ctx, s.ID(), node, true))
 			}
 			transferAll(t, ctx, s, size) // pools are filled
 			before := goroutines()
@@ -42,19 +44,19 @@ func TestStreamsFollowTheirSession(t *testing.T) { // not parallel: it counts go
 			}
 			t.Logf("%d moves", m.halt(t))
 			settled(t, before)
-			must(t, s.Close(ctx))
+			rig.Must(t, s.Close(ctx))
 		})
 	}
 }
 
 func TestStreamingCallsFollowTheirSession(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, streamMux)
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "words"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Mux: streamMux})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "words"})
+	rig.Must(t, err)
 	st, err := s.OpenStream(ctx, "words", nil)
-	must(t, err)
+	rig.Must(t, err)
 	m := c.keepMoving(ctx, s, "n1", "n2", "n3")
 	const count = 3000
 	sent := make(chan error, 1)
@@ -69,7 +71,7 @@ func TestStreamingCallsFollowTheirSession(t *testing.T) {
 	}()
 	for i := range count {
 		got, err := st.RecvMessage()
-		must(t, err)
+		rig.Must(t, err)
 		if i == count/2 {
 			m.waitFor(ctx, 5)
 		}
@@ -77,7 +79,7 @@ func TestStreamingCallsFollowTheirSession(t *testing.T) {
 			t.Fatalf("answer %q, want %q", got, want)
 		}
 	}
-	must(t, <-sent)
+	rig.Must(t, <-sent)
 	if _, err := st.RecvMessage(); err != io.EOF {
 		t.Fatalf("the end is %v", err)
 	}
@@ -87,19 +89,19 @@ func TestStreamingCallsFollowTheirSession(t *testing.T) {
 // TestStreamsThatEnd, each with a typed error that says why.
 func TestStreamsThatEnd(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, streamMux)
-	ctx := testContext(t)
-	cl := c.client()
+	c := startCluster(t, testcluster.Options{Mux: streamMux})
+	ctx := rig.Context(t)
+	cl := c.Client()
 	open := func(id string) *baton.Session {
 		s, err := cl.Open(ctx, baton.OpenOptions{ID: id})
-		must(t, err)
+		rig.Must(t, err)
 		return s
 	}
 	stream := func(s *baton.Session, method string) *baton.Stream {
 		st, err := s.OpenStream(ctx, method, nil)
-		must(t, err)
+		rig.Must(t, err)
 		_, err = st.Write([]byte("x"))
-		must(t, err)
+		rig.Must(t, err)
 		return st
 	}
 	ends := func(st *baton.Stream, code wire.Code) {
@@ -117,7 +119,7 @@ func TestStreamsThatEnd(t *testing.T) {
 		t.Errorf("opening with a long argument: %v", err)
 	}
 	st, err := s.OpenStream(ctx, "fail", nil)
-	must(t, err)
+	rig.Must(t, err)
 	rest, err := io.ReadAll(st)
 	if string(rest) != "so far" || wire.CodeOf(err) != wire.Code_HANDLER_ERROR {
 		t.Errorf("a handler's error: %q, %v", rest, err)
@@ -128,63 +130,63 @@ func TestStreamsThatEnd(t *testing.T) {
 
 	short, cancel := context.WithCancel(ctx)
 	st, err = s.OpenStream(short, "mirror", nil)
-	must(t, err)
+	rig.Must(t, err)
 	cancel()
 	if _, err := st.Read(make([]byte, 1)); !errors.Is(err, context.Canceled) || wire.CodeOf(err) != wire.Code_DEADLINE_EXCEEDED {
 		t.Errorf("a stream whose context has ended: %v", err)
 	}
 
 	fragile, lasting := stream(s, "fragile"), stream(s, "mirror")
-	must(t, c.migrate(ctx, "ends", c.name(c.other(c.ownerIndex(s)))))
+	rig.Must(t, c.migrate(ctx, "ends", c.Name(c.other(c.ownerIndex(s)))))
 	ends(fragile, wire.Code_STREAM_MOVED)
-	must(t, lasting.CloseWrite())
+	rig.Must(t, lasting.CloseWrite())
 	ends(lasting, wire.Code_OK)
 
 	st = stream(s, "mirror")
-	other, err := c.client().Resume(ctx, "ends", s.Secret())
-	must(t, err)
+	other, err := c.Client().Resume(ctx, "ends", s.Secret())
+	rig.Must(t, err)
 	ends(st, wire.Code_DISPLACED)
 	st = stream(other, "mirror")
-	must(t, other.Detach(ctx))
+	rig.Must(t, other.Detach(ctx))
 	ends(st, wire.Code_NOT_ATTACHED)
 	s = open("closed")
 	st = stream(s, "mirror")
-	must(t, s.Close(ctx))
+	rig.Must(t, s.Close(ctx))
 	ends(st, wire.Code_SESSION_CLOSED)
 
 	s = open("crashed")
 	st = stream(s, "mirror")
-	must(t, c.nodes[c.ownerIndex(s)].Close())
+	rig.Must(t, c.Nodes[c.ownerIndex(s)].Close())
 	ends(st, wire.Code_STREAM_LOST)
-	must(t, stream(s, "mirror").Close()) // another one can be opened
+	rig.Must(t, stream(s, "mirror").Close()) // another one can be opened
 }
 
 func TestStreamsAreBounded(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, streamMux)
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "many"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Mux: streamMux})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "many"})
+	rig.Must(t, err)
 	var all []*baton.Stream
 	for range wire.StreamsPerSessionMax {
 		st, err := s.OpenStream(ctx, "mirror", nil)
-		must(t, err)
+		rig.Must(t, err)
 		all = append(all, st)
 	}
 	if _, err := s.OpenStream(ctx, "mirror", nil); wire.CodeOf(err) != wire.Code_TOO_MANY {
 		t.Fatalf("one stream too many: %v", err)
 	}
-	must(t, c.migrate(ctx, "many", c.name(c.other(c.ownerIndex(s)))))
+	rig.Must(t, c.migrate(ctx, "many", c.Name(c.other(c.ownerIndex(s)))))
 	for _, st := range all {
-		must(t, st.CloseWrite())
+		rig.Must(t, st.CloseWrite())
 		if _, err := io.ReadAll(st); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for deadline := time.Now().Add(testTime); ; { // the owner hears of their ends
+	for deadline := time.Now().Add(time.Duration(rig.DefaultTimeout)); ; { // the owner hears of their ends
 		st, err := s.OpenStream(ctx, "mirror", nil)
 		if err == nil {
-			must(t, st.Close())
+			rig.Must(t, st.Close())
 			return
 		}
 		if wire.CodeOf(err) != wire.Code_TOO_MANY || time.Now().After(deadline) {
@@ -197,10 +199,10 @@ func TestStreamsAreBounded(t *testing.T) {
 // are free once their client knows, however soon the session moves on.
 func TestStreamsThatCannotMoveLeaveTheirPlaces(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, streamMux)
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "fragile"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Mux: streamMux})
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "fragile"})
+	rig.Must(t, err)
 	m := c.keepMoving(ctx, s, "n1", "n2", "n3")
 	for range 3 * wire.StreamsPerSessionMax {
 		st, err := s.OpenStream(ctx, "fragile", nil)
@@ -210,7 +212,7 @@ func TestStreamsThatCannotMoveLeaveTheirPlaces(t *testing.T) {
 			}
 			st, err = s.OpenStream(ctx, "fragile", nil) // its owner is to hear of the end of the others still
 		}
-		must(t, err)
+		rig.Must(t, err)
 		if _, err := io.ReadAll(st); wire.CodeOf(err) != wire.Code_STREAM_MOVED {
 			t.Errorf("the stream ended with %v", err)
 		}
@@ -267,14 +269,15 @@ func ledger(st *server.ServerStream) error {
 // crash of its owner.
 func TestStreamsCommitOnce(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, func() *server.Mux {
+	c := startCluster(t, testcluster.Options{Mux: func() *server.Mux {
 		m := server.KV()
 		m.HandleStream("ledger", ledger, server.Resumable())
 		return m
-	})
-	ctx := testContext(t)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "ledger"})
-	must(t, err)
+	}})
+
+	ctx := rig.Context(t)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "ledger"})
+	rig.Must(t, err)
 	const count = 400
 	crashed := make(chan struct{})
 	var once sync.Once
@@ -306,7 +309,7 @@ func TestStreamsCommitOnce(t *testing.T) {
 				m.waitFor(ctx, 3)
 			}
 			if n == count/2 && m.halt(t) >= 3 {
-				must(t, c.nodes[c.ownerIndex(s)].Close())
+				rig.Must(t, c.Nodes[c.ownerIndex(s)].Close())
 				<-crashed
 			}
 		}
@@ -319,9 +322,9 @@ func TestStreamsCommitOnce(t *testing.T) {
 	if err := pass(); wire.CodeOf(err) != wire.Code_STREAM_LOST {
 		t.Fatalf("after the crash: %v", err)
 	}
-	must(t, pass())
+	rig.Must(t, pass())
 	v, err := s.Get(ctx, "sum")
-	must(t, err)
+	rig.Must(t, err)
 	if want := strconv.Itoa(count * (count + 1) / 2); string(v.Value) != want {
 		t.Fatalf("the sum is %s, want %s", v.Value, want)
 	}
@@ -366,12 +369,12 @@ func TestStreamsOutliveTheNetwork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long: make soak")
 	}
-	c := startCluster(t, streamMux)
-	ctx := testContext(t)
+	c := startCluster(t, testcluster.Options{Mux: streamMux})
+	ctx := rig.Context(t)
 	for _, relay := range []bool{false, true} {
 		gap := &gapNet{}
 		lost := make(chan struct{}, 1)
-		cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, RelayOnly: relay, Network: gap, OnAttempt: func(a baton.Attempt) {
+		cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, RelayOnly: relay, Network: gap, OnAttempt: func(a baton.Attempt) {
 			if a.Err != nil && gap.off.Load() {
 				select {
 				case lost <- struct{}{}:
@@ -379,10 +382,10 @@ func TestStreamsOutliveTheNetwork(t *testing.T) {
 				}
 			}
 		}})
-		must(t, err)
+		rig.Must(t, err)
 		s, err := cl.Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("cut-%v", relay), Node: "n1"})
-		must(t, err)
-		must(t, c.migrate(ctx, s.ID(), "n2")) // so that a relay is one
+		rig.Must(t, err)
+		rig.Must(t, c.migrate(ctx, s.ID(), "n2")) // so that a relay is one
 		owner := c.lastChange(s.ID())
 		wait := startAll(t, ctx, s, streamBytes/2)
 		gap.off.Store(true)
@@ -392,7 +395,7 @@ func TestStreamsOutliveTheNetwork(t *testing.T) {
 		if now := c.lastChange(s.ID()); now.Epoch != owner.Epoch {
 			t.Errorf("the session has another owner, nothing was shown: %+v, then %+v", owner, now)
 		}
-		must(t, s.Close(ctx))
-		must(t, cl.Close())
+		rig.Must(t, s.Close(ctx))
+		rig.Must(t, cl.Close())
 	}
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/measure/tracing"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // spanPaths returns the ended spans of a trace, each as the names from the root, sorted. An error adds "!".
@@ -42,7 +44,7 @@ func spanPaths(spans []sdktrace.ReadOnlySpan, id trace.TraceID) (paths []string)
 // TestTraces follows requests through handler, commit, task and message.
 func TestTraces(t *testing.T) {
 	t.Parallel()
-	ctx, spans := testContext(t), tracetest.NewSpanRecorder()
+	ctx, spans := rig.Context(t), tracetest.NewSpanRecorder()
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
 	tracer, mux := provider.Tracer("test"), server.KV()
 	work := server.Task(mux, "work", func(t *server.TaskCtx, _ int) (int, error) {
@@ -59,26 +61,26 @@ func TestTraces(t *testing.T) {
 		return nil, work.Start(tx, 0)
 	})
 	mux.Handle("note", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
-	c := startClusterWith(t, func(_ int, cfg *server.Config) { cfg.Mux, cfg.TracerProvider, cfg.Web = mux, provider, &server.Web{} })
-	_, _, err := c.nodes[0].OpenSession(ctx, server.SessionOptions{ID: "other"})
-	must(t, err)
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "cart"})
-	must(t, err)
-	token, _, err := c.admin().CreateAPIToken(ctx, admin.APITokenRequest{Name: "test"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Mux, cfg.TracerProvider, cfg.Web = mux, provider, &server.Web{} }})
+	_, _, err := c.Nodes[0].OpenSession(ctx, server.SessionOptions{ID: "other"})
+	rig.Must(t, err)
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "cart"})
+	rig.Must(t, err)
+	token, _, err := c.Admin().CreateAPIToken(ctx, admin.APITokenRequest{Name: "test"})
+	rig.Must(t, err)
 
 	traced, root := tracer.Start(ctx, "client")
 	_, err = s.Call(traced, "order", nil)
-	must(t, err)
-	_, err = c.nodes[1].Query(traced, "cart", "echo", nil)
-	must(t, err)
-	req, err := http.NewRequestWithContext(ctx, "POST", "http://"+c.user[2]+"/v1/sessions/cart/calls/missing", nil)
-	must(t, err)
+	rig.Must(t, err)
+	_, err = c.Nodes[1].Query(traced, "cart", "echo", nil)
+	rig.Must(t, err)
+	req, err := http.NewRequestWithContext(ctx, "POST", "http://"+c.User[2]+"/v1/sessions/cart/calls/missing", nil)
+	rig.Must(t, err)
 	req.Header.Set("Authorization", "Bearer "+token)
 	req.Header.Set(tracing.Header, tracing.FromContext(traced))
 	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
-	must(t, resp.Body.Close())
+	rig.Must(t, err)
+	rig.Must(t, resp.Body.Close())
 	root.End()
 
 	want := strings.Split(`client
@@ -99,7 +101,7 @@ client/call order/handler/task_result work/commit
 client/call order/handler/task_result work/handler
 client/query echo`, "\n")
 	var got []string
-	until(t, "all spans", func() bool {
+	rig.Eventually(t, "all spans", func() bool {
 		got = spanPaths(spans.Ended(), root.SpanContext().TraceID())
 		return len(got) >= len(want)
 	})

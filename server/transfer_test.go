@@ -16,6 +16,8 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // bulk is an application with much live state.
@@ -72,8 +74,8 @@ func (b *bulk) mux() *server.Mux {
 // check fails unless the session's owner has its live state, whole.
 func (b *bulk) check(t *testing.T, s *baton.Session) {
 	t.Helper()
-	r, err := s.Call(testContext(t), "held", nil)
-	must(t, err)
+	r, err := s.Call(rig.Context(t), "held", nil)
+	rig.Must(t, err)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if string(r.Payload) != "yes" || b.lost != 0 {
@@ -145,10 +147,10 @@ func (c *scissorsConn) Write(b []byte) (int, error) {
 // ended waits until no migration of the session is under way.
 func ended(t *testing.T, a *admin.Client, id string) admin.SessionInfo {
 	t.Helper()
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	for {
 		var info admin.SessionInfo
-		must(t, retryUntilFinal(ctx, func() (err error) {
+		rig.Must(t, retryUntilFinal(ctx, func() (err error) {
 			info, err = a.Session(ctx, id)
 			return err
 		}))
@@ -167,27 +169,27 @@ func ended(t *testing.T, a *admin.Client, id string) admin.SessionInfo {
 // from, directly and through a relay, and nothing secret.
 func TestMigrationTellsOfItsConnections(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nil)
-	ctx := testContext(t)
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.user[:1], PKI: c.pki, RelayOnly: true})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{})
+	ctx := rig.Context(t)
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, RelayOnly: true})
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
-	operator := c.admin()
+	operator := c.Admin()
 	steps := []struct{ to, identity string }{{"n2", ""}, {"n3", "node n1"}}
 	// The record of a move is lost with its leader: if that changes, another session is
 	// moved.
 	for i, told := 0, 0; told < len(steps); i++ {
 		s, err := client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint("s", i), Node: "n1"})
-		must(t, err)
+		rig.Must(t, err)
 		for told = 0; told < len(steps); told++ {
 			step := steps[told]
 			_, _, err = s.Incr(ctx, "n", 1)
-			must(t, err)
+			rig.Must(t, err)
 			info, err := operator.Migrate(ctx, admin.MigrateRequest{Session: s.ID(), To: step.to})
 			if wire.CodeOf(err) == wire.Code_UNAVAILABLE {
 				break
 			}
-			must(t, err)
+			rig.Must(t, err)
 			if len(info.Connections) != 1 {
 				t.Fatalf("%+v", info)
 			}
@@ -209,23 +211,23 @@ func TestTransferCutAtAnyByte(t *testing.T) {
 	for i := range nets {
 		nets[i] = &scissors{}
 	}
-	c := startClusterOn(t, app.mux, func(i int) env.Network { return nets[i] })
-	ctx := testContext(t)
-	a := c.admin()
-	s, err := c.client().Open(ctx, baton.OpenOptions{ID: "s"})
-	must(t, err)
+	c := startCluster(t, testcluster.Options{Mux: app.mux, Edit: func(i int, cfg *server.Config) { cfg.Network = nets[i] }})
+	ctx := rig.Context(t)
+	a := c.Admin()
+	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "s"})
+	rig.Must(t, err)
 	_, err = s.Call(ctx, "hold", nil)
-	must(t, err)
+	rig.Must(t, err)
 	k := startCounter(t, s)
 	cuts, moved := 0, 0
 	for at := 2_000; at < size; at += 61_003 {
 		from := c.ownerIndex(s)
 		nets[from].arm(at)
-		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: "s", To: c.name(c.other(from))})
+		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: "s", To: c.Name(c.other(from))})
 		cuts += nets[from].cut()
 		// The operator's own call may have been on the connection that was cut.
 		info := ended(t, a, "s")
-		if info.Owner == c.name(c.other(from)) {
+		if info.Owner == c.Name(c.other(from)) {
 			moved++
 		} else {
 			t.Logf("cut at byte %d: %v", at, err)

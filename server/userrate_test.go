@@ -8,6 +8,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 // delayedUsers is a log that reports the warnings about users who are over the rate limit.
@@ -24,8 +26,8 @@ func (d delayedUsers) Write(line []byte) (int, error) {
 func TestUserRate(t *testing.T) {
 	t.Parallel()
 	delayed := make(delayedUsers, 16)
-	c := startClusterWith(t, func(_ int, cfg *server.Config) {
-		cfg.UserRate = 1 // so a user has one burst of 1 MiB
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
+		cfg.UserRate = 1
 		cfg.Log = slog.New(slog.NewTextHandler(delayed, nil))
 		cfg.Authorize = func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
 			if string(r.Credentials) == "backend" {
@@ -33,18 +35,19 @@ func TestUserRate(t *testing.T) {
 			}
 			return byName(ctx, r)
 		}
-	})
-	ctx, large := testContext(t), make([]byte, 600<<10)
+	}})
+
+	ctx, large := rig.Context(t), make([]byte, 600<<10)
 	open := func(user string) *baton.Session {
-		s, err := c.clientWith(user, c.user...).Open(ctx, baton.OpenOptions{Node: "n1"})
-		must(t, err)
+		s, err := c.clientWith(user, c.User...).Open(ctx, baton.OpenOptions{Node: "n1"})
+		rig.Must(t, err)
 		return s
 	}
 	put := func(s *baton.Session) error {
 		_, err := s.Put(ctx, "k", large)
 		return err
 	}
-	resumer := c.clientWith("resumer", c.user...)
+	resumer := c.clientWith("resumer", c.User...)
 	for user, exceed := range map[string]func(first, second *baton.Session){
 		"writer": func(_, second *baton.Session) { _ = put(second) },
 		"reader": func(first, _ *baton.Session) {
@@ -59,9 +62,9 @@ func TestUserRate(t *testing.T) {
 		},
 	} {
 		first, second := open(user), open(user)
-		must(t, put(first))
-		_, err := c.admin().Session(ctx, first.ID()) // it waits until the first node has applied the write
-		must(t, err)
+		rig.Must(t, put(first))
+		_, err := c.Admin().Session(ctx, first.ID()) // it waits until the first node has applied the write
+		rig.Must(t, err)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
@@ -76,9 +79,9 @@ func TestUserRate(t *testing.T) {
 			t.Fatalf("the %s was not delayed", user)
 		}
 	}
-	must(t, put(open("ada")))
+	rig.Must(t, put(open("ada")))
 	for _, exempt := range []*baton.Session{open("backend"), open("")} {
-		must(t, put(exempt))
-		must(t, put(exempt))
+		rig.Must(t, put(exempt))
+		rig.Must(t, put(exempt))
 	}
 }

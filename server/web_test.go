@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // listenNotice is the system's network. It says when the address is listened on.
@@ -34,13 +35,13 @@ func TestStartingNodeRefusesPages(t *testing.T) {
 		t.Skip("only Linux takes a listening port back")
 	}
 	t.Parallel()
-	dir, user := t.TempDir(), freeAddr(t)
+	dir, user := t.TempDir(), rig.FreeAddr(t)
 	certs := filepath.Join(dir, "pki")
-	must(t, pki.Init(certs))
-	must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
+	rig.Must(t, pki.Init(certs))
+	rig.Must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
 	network := listenNotice{addr: user, listen: make(chan struct{})}
-	mgmt, absent := freeAddr(t), freeAddr(t)
-	ctx, stop := context.WithCancel(testContext(t))
+	mgmt, absent := rig.FreeAddr(t), rig.FreeAddr(t)
+	ctx, stop := context.WithCancel(rig.Context(t))
 	ended := make(chan error, 1)
 	go func() {
 		_, err := server.Open(ctx, server.Config{
@@ -54,7 +55,7 @@ func TestStartingNodeRefusesPages(t *testing.T) {
 	case err := <-ended:
 		t.Fatal(err)
 	}
-	until(t, "a refusal", func() bool {
+	rig.Eventually(t, "a refusal", func() bool {
 		c, err := net.Dial("tcp", user)
 		if err == nil {
 			_ = c.Close()

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -29,6 +30,9 @@ func TestRandomCells(t *testing.T) {
 	seeds := []uint64{1, 2, 3, 4, 5, 6}
 	for i := 0; i < 40 && !testing.Short(); i++ {
 		seeds = append(seeds, rand.Uint64())
+	}
+	if rig.Quick() {
+		seeds = seeds[:1]
 	}
 	if seed, err := strconv.ParseUint(os.Getenv("BATON_CELLS_SEED"), 10, 64); err == nil {
 		seeds = []uint64{seed}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestLateCopiesStayOutOfTheLog sends the leader batches that a later round or a later term has overtaken.
@@ -42,7 +43,7 @@ func TestRoundWaitsForTheRoundBefore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s senders
 		finishFirst, err := s.admit(t.Context(), 7, 0)
-		must(t, err)
+		rig.Must(t, err)
 		outcomes := map[uint64]chan error{1: make(chan error, 1), 2: make(chan error, 1)}
 		for round := uint64(1); round <= 2; round++ {
 			go func() {
@@ -58,7 +59,7 @@ func TestRoundWaitsForTheRoundBefore(t *testing.T) {
 		if err := <-outcomes[1]; wire.CodeOf(err) != wire.Code_RETRY {
 			t.Errorf("the overtaken round: %v", err)
 		}
-		must(t, <-outcomes[2])
+		rig.Must(t, <-outcomes[2])
 	})
 }
 
@@ -75,7 +76,7 @@ func TestRoundRisesBeforeARetry(t *testing.T) {
 		}
 		l.prop.setRoute(0, "leader")
 		_, err := AwaitResults(t.Context(), func(done func([]*wire.Result, error)) { l.prop.propose([]*wire.Command{toyCommand("a")}, done, 0) })
-		must(t, err)
+		rig.Must(t, err)
 		l.prop.wait()
 		if !slices.Equal(rounds, []uint64{0, 1, 2}) {
 			t.Errorf("the copies had the rounds %v", rounds)
@@ -86,9 +87,9 @@ func TestRoundRisesBeforeARetry(t *testing.T) {
 func TestDependentCommandsShareAnEntry(t *testing.T) {
 	large := strings.Repeat("x", wire.EntryBytesMax*2/3)
 	g, err := newProposal(&toy{}, []*wire.Command{toyCommand(large), toyCommand("+" + large), toyCommand(large)}, nil)
-	must(t, err)
+	rig.Must(t, err)
 	var q queue
-	must(t, q.add(g))
+	rig.Must(t, q.add(g))
 	if b := q.takeBatch(); b.commands != 2 {
 		t.Errorf("the first entry has %d commands, want 2", b.commands)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // Every server can propose, also after a leadership transfer and after the loss of the
@@ -22,14 +23,14 @@ func TestReplicatesToyMachine(t *testing.T) {
 			s.add(t, name+s.cfg.ID)
 		}
 		for _, s := range servers {
-			must(t, s.Barrier(testCtx(t)))
+			rig.Must(t, s.Barrier(testCtx(t)))
 			if got := s.toy.list(); !slices.Equal(got, want) {
 				t.Fatalf("%s: server %s has %q, want %q", name, s.cfg.ID, got, want)
 			}
 		}
 	}
 	round("first", servers)
-	eventually(t, "a leadership transfer", func() bool {
+	rig.Eventually(t, "a leadership transfer", func() bool {
 		leader, _ := leaderOf(t, servers)
 		return leader.TransferLeadership(testCtx(t)) == nil
 	})
@@ -49,8 +50,8 @@ func TestNewServerGetsMissingVote(t *testing.T) {
 	first, second := servers[0], servers[1]
 	first.add(t, "early")
 	voters := first.Voters()
-	must(t, voters.WithChangeLock(func() error { return voters.AddOrRelocateServer(testCtx(t), second.cfg.ID, second.cfg.Advertise) }))
-	eventually(t, "two voters", func() bool { return len(second.VoterConfigs().Applied.Voters) == 2 })
+	rig.Must(t, voters.WithChangeLock(func() error { return voters.AddOrRelocateServer(testCtx(t), second.cfg.ID, second.cfg.Advertise) }))
+	rig.Eventually(t, "two voters", func() bool { return len(second.VoterConfigs().Applied.Voters) == 2 })
 	if got := second.toy.list(); !slices.Equal(got, []string{"early"}) {
 		t.Errorf("the new server has %q", got)
 	}
@@ -83,7 +84,7 @@ func TestReadLeaseEnds(t *testing.T) {
 	if !leader.CheckAndRenewLease(term) {
 		t.Error("the lease has ended early")
 	}
-	eventually(t, "the end of the renewal", func() bool { return !term.lease.renewed.Load() })
+	rig.Eventually(t, "the end of the renewal", func() bool { return !term.lease.renewed.Load() })
 	clock.boot.Add(int64(leaderLeaseTime / 4))
 	if leader.CheckAndRenewLease(term) {
 		t.Error("the lease holds after its time")

@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -37,12 +38,12 @@ type toyServer struct {
 func newToyGroup(t *testing.T, n, voters int, edit func(*Config)) []*toyServer {
 	t.Helper()
 	dir := t.TempDir()
-	must(t, pki.Init(dir))
-	must(t, pki.Issue(dir, "node", []string{"127.0.0.1"}))
+	rig.Must(t, pki.Init(dir))
+	rig.Must(t, pki.Issue(dir, "node", []string{"127.0.0.1"}))
 	identity, err := pki.Load(dir, "node")
-	must(t, err)
+	rig.Must(t, err)
 	timings, err := ProfileLocal.Timings()
-	must(t, err)
+	rig.Must(t, err)
 	timings.Pilot = 10 * time.Millisecond
 
 	var servers []*toyServer
@@ -52,7 +53,7 @@ func newToyGroup(t *testing.T, n, voters int, edit func(*Config)) []*toyServer {
 		mgmt, err := peer.ListenMgmt(peer.MgmtConfig{
 			Network: env.OSNetwork{}, Clock: env.OSClock{}, Addr: "127.0.0.1:0", TLS: identity.PeerServer(rpcnet.ALPNRaft, rpcnet.ALPNPeer),
 		})
-		must(t, err)
+		rig.Must(t, err)
 		id, addr, services := fmt.Sprintf("%016x", i+1), mgmt.Addr().String(), peer.NewServices()
 		dialer := &tls.Dialer{Config: identity.PeerClient(rpcnet.ALPNRaft)}
 		cfg := Config{
@@ -82,13 +83,13 @@ func newToyGroup(t *testing.T, n, voters int, edit func(*Config)) []*toyServer {
 	for _, s := range servers {
 		s.start(t)
 	}
-	must(t, servers[0].Raft().BootstrapCluster(config).Error())
+	rig.Must(t, servers[0].Raft().BootstrapCluster(config).Error())
 	return servers
 }
 
 func (s *toyServer) start(t *testing.T) {
 	t.Helper()
-	must(t, s.Open())
+	rig.Must(t, s.Open())
 	s.mgmt.Handle(rpcnet.ALPNRaft, s.Transport().Handle)
 	s.mgmt.Handle(rpcnet.ALPNPeer, s.cfg.Peers.Serve)
 	var serving sync.WaitGroup
@@ -108,14 +109,14 @@ func (s *toyServer) start(t *testing.T) {
 func (s *toyServer) add(t *testing.T, word string) {
 	t.Helper()
 	_, err := s.ProposeWait(testCtx(t), toyCommand(word))
-	must(t, err)
+	rig.Must(t, err)
 }
 
 // leaderOf waits for a leader, and returns it and the other servers.
 func leaderOf(t *testing.T, servers []*toyServer) (*toyServer, []*toyServer) {
 	t.Helper()
 	var i int
-	eventually(t, "a leader", func() bool {
+	rig.Eventually(t, "a leader", func() bool {
 		i = slices.IndexFunc(servers, (*toyServer).IsLeader)
 		return i >= 0
 	})
@@ -126,23 +127,6 @@ func testCtx(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	t.Cleanup(cancel)
 	return ctx
-}
-
-// eventually polls until fn returns true.
-func eventually(t testing.TB, what string, fn func() bool) {
-	t.Helper()
-	for ctx := testCtx(t); !fn(); {
-		if env.Sleep(ctx, env.OSClock{}, 5*time.Millisecond) != nil {
-			t.Fatalf("timeout waiting for %s", what)
-		}
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // steady sets timeouts that outlast this process's pauses, so that the leader does not change.

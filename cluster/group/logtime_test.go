@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // setClock is a clock that a test sets.
@@ -61,7 +62,7 @@ func TestResultsBringLogTime(t *testing.T) {
 	follower.logTime.term, follower.logTime.offset = 0, follower.logTime.offset+time.Hour // of an earlier leader
 	follower.logTime.mu.Unlock()
 	_, err := follower.forwardBatch(testCtx(t), leader.cfg.Advertise, &batch{units: []*unit{{g: &proposal{cmds: []*wire.Command{toyCommand("")}}, to: 1}}})
-	must(t, err)
+	rig.Must(t, err)
 	follower.logTime.mu.Lock()
 	term := follower.logTime.term // the estimate alone would not show it: logTimeAhead caps its error
 	follower.logTime.mu.Unlock()

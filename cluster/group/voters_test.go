@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func configEntry(index uint64, voters ...string) *raft.Log {
@@ -31,7 +32,7 @@ func TestVotersFollowTheLog(t *testing.T) {
 		voters := &loggedVoters{}
 		guard := &raftlog.Guard{Clock: env.OSClock{}, Limit: 1 << 40, Fail: func(err error) { t.Error(err) }}
 		l, err := raftlog.NewLog(store, guard, new(raftlog.Boundary), func() bool { return false }, voters)
-		must(t, err)
+		rig.Must(t, err)
 		return followed{l, voters}
 	}
 	base := VoterConfig{Index: 1, Voters: []string{"a", "b", "c"}}

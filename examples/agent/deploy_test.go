@@ -14,6 +14,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The tests in this file run three processes of this program, each answering a third of the chats.
@@ -37,7 +38,7 @@ func TestMain(m *testing.M) {
 func TestRollingDeploy(t *testing.T) {
 	r := startAnswers(t)
 	for _, n := range r.nodes.Nodes {
-		must(t, n.Process.Terminate(2*time.Minute))
+		rig.Must(t, n.Process.Terminate(2*time.Minute))
 		r.restart(n)
 	}
 	moved := 0
@@ -65,13 +66,6 @@ func TestKill(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // answers is a cluster in which all chats are being answered.
 type answers struct {
 	t       *testing.T
@@ -88,7 +82,7 @@ func startAnswers(t *testing.T) *answers {
 		t.Skip("takes long: make soak")
 	}
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("AGENT_ANSWER_TIME"), "6s"))
-	must(t, err)
+	rig.Must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*length+2*time.Minute)
 	r := &answers{t: t, ctx: ctx, service: &standIn{tokens: answerTokens, every: length / answerTokens}}
 	model := httptest.NewServer(r.service)
@@ -96,16 +90,16 @@ func startAnswers(t *testing.T) *answers {
 	t.Setenv("OPENAI_BASE_URL", model.URL)
 	t.Setenv(runAsAgent, "1")
 	r.nodes, err = localcluster.New("", t.TempDir(), 0)
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(r.nodes.Close)
 	t.Cleanup(func() { cancel(); r.done.Wait() })
-	must(t, r.nodes.Run(ctx))
+	rig.Must(t, r.nodes.Run(ctx))
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: r.nodes.UserAddrs(0), PKI: r.nodes.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	for i := range chats {
 		s, err := client.Open(ctx, baton.OpenOptions{Node: r.nodes.Nodes[i%localcluster.Size].Name})
-		must(t, err)
+		rig.Must(t, err)
 		c := &chatClient{t: t, session: s, underWay: make(chan struct{})}
 		s.OnPush(c.handlePush)
 		r.clients = append(r.clients, c)
@@ -124,8 +118,8 @@ func startAnswers(t *testing.T) *answers {
 }
 
 func (r *answers) restart(n *localcluster.Node) {
-	must(r.t, r.nodes.StartNode(n))
-	must(r.t, r.nodes.WaitHealthy(r.ctx, time.Minute))
+	rig.Must(r.t, r.nodes.StartNode(n))
+	rig.Must(r.t, r.nodes.WaitHealthy(r.ctx, time.Minute))
 }
 
 // awaitAnswers checks that each client has received the whole answer, and each chat has it once.
@@ -133,7 +127,7 @@ func (r *answers) awaitAnswers() []*chatClient {
 	r.done.Wait()
 	for _, c := range r.clients {
 		s, err := Look.Query(r.ctx, c.session, none{})
-		must(r.t, err)
+		rig.Must(r.t, err)
 		c.mu.Lock()
 		want(r.t, "tokens", c.tokens, count(answerTokens))
 		want(r.t, "changes", c.changes, []Status{Answering, Idle})

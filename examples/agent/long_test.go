@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 var logBytesMetric = regexp.MustCompile(`(?m)^baton_log_bytes_total (\S+)`)
@@ -26,14 +27,14 @@ type logMeter struct {
 
 func (m logMeter) read(t *testing.T, ctx context.Context) float64 {
 	_, err := m.node.Limits(ctx) // returns when the node has all committed entries
-	must(t, err)
+	rig.Must(t, err)
 	resp, err := http.Get(m.url)
-	must(t, err)
+	rig.Must(t, err)
 	defer resp.Body.Close()
 	text, err := io.ReadAll(resp.Body)
-	must(t, err)
+	rig.Must(t, err)
 	n, err := strconv.ParseFloat(string(logBytesMetric.FindSubmatch(text)[1]), 64)
-	must(t, err)
+	rig.Must(t, err)
 	return n
 }
 
@@ -50,21 +51,21 @@ func TestLongChat(t *testing.T) {
 	t.Setenv("OPENAI_BASE_URL", model.URL)
 	t.Setenv(runAsAgent, "1")
 	nodes, err := localcluster.New("", t.TempDir(), 0)
-	must(t, err)
+	rig.Must(t, err)
 	defer nodes.Close()
 	ports, err := localcluster.FindPorts(0)
-	must(t, err)
+	rig.Must(t, err)
 	metrics := localcluster.HostPort(ports[0].Mgmt)
 	nodes.Nodes[0].Args = append(nodes.Nodes[0].Args, "--http", metrics)
-	must(t, nodes.Run(ctx))
+	rig.Must(t, nodes.Run(ctx))
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: nodes.MgmtAddrs()[:1], PKI: nodes.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	defer operator.Close()
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: nodes.UserAddrs(0), PKI: nodes.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	defer client.Close()
 	s, err := client.Open(ctx, baton.OpenOptions{})
-	must(t, err)
+	rig.Must(t, err)
 	idle := make(chan struct{}, 1)
 	s.OnPush(func(p baton.Push) {
 		if now, ok, _ := Changed.Decode(p); ok && now == Idle {
@@ -79,7 +80,7 @@ func TestLongChat(t *testing.T) {
 			cost[turn] = -meter.read(t, ctx)
 		}
 		_, err := Ask.Call(ctx, s, strings.Repeat("why? ", 2000))
-		must(t, err)
+		rig.Must(t, err)
 		select {
 		case <-idle:
 		case <-ctx.Done():
@@ -94,9 +95,9 @@ func TestLongChat(t *testing.T) {
 		t.Error("the log does not grow by the same amount in each turn")
 	}
 	first, err := Earlier.Query(ctx, s, 3)
-	must(t, err)
+	rig.Must(t, err)
 	end, err := Look.Query(ctx, s, none{})
-	must(t, err)
+	rig.Must(t, err)
 	want(t, "messages", end.Last, int64(2*turns))
 	want(t, "the last answer", end.Messages[len(end.Messages)-1].Content, first[1].Content)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // writeMany makes n numbered writes from a few goroutines and calls at, with the
@@ -189,7 +190,7 @@ func TestSilentOwnerWakesUp(t *testing.T) {
 		answered <- err
 	}()
 	// While b is silent a can only redirect to it, or fail to relay.
-	eventually(t, "a relay to it is tried", func() bool { return cl.nodes[0].relays.Load() > 0 })
+	rig.ShortTimeout.Eventually(t, "a relay to it is tried", func() bool { return cl.nodes[0].relays.Load() > 0 })
 	select {
 	case err := <-answered:
 		t.Fatalf("answered by a silent owner: %v", err)
@@ -296,7 +297,7 @@ func TestMigrationsUnderLoad(t *testing.T) {
 	if err := s.Detach(context.Background()); err != nil {
 		t.Error(err)
 	}
-	eventually(t, "a move is reported", func() bool {
+	rig.ShortTimeout.Eventually(t, "a move is reported", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return len(moves) > 0
@@ -407,7 +408,7 @@ func TestCallEndsWithItsContext(t *testing.T) {
 // waitSent waits until a request of s is out.
 func (s *Session) waitSent(t *testing.T) {
 	t.Helper()
-	eventually(t, "a request is sent", func() bool {
+	rig.ShortTimeout.Eventually(t, "a request is sent", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return len(s.machine.calls.order) > 0 && s.machine.calls.order[0].attempt > 0

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // heldClock stands still until it is let go.
@@ -53,7 +54,7 @@ func TestHandshakesPerSecondAreBounded(t *testing.T) {
 			}
 		})
 	}
-	eventually(t, "a client is turned away", func() bool { return cl.nodes[0].srv.Stats().Refused > 0 })
+	rig.ShortTimeout.Eventually(t, "a client is turned away", func() bool { return cl.nodes[0].srv.Stats().Refused > 0 })
 	clock.goes.Store(true)
 }
 
@@ -127,13 +128,13 @@ func TestConnectionsAndTheirSessions(t *testing.T) {
 		t.Errorf("%+v", st)
 	}
 	_ = open[1].Detach(context.Background())
-	eventually(t, "a session that left is off its connection", func() bool {
+	rig.ShortTimeout.Eventually(t, "a session that left is off its connection", func() bool {
 		return slices.Equal(sessionsOn(srv.ConnList()), []string{"s0", "s2"})
 	})
 	if err := c.Close(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the connection ends with its client", func() bool {
+	rig.ShortTimeout.Eventually(t, "the connection ends with its client", func() bool {
 		st := srv.Stats()
 		return st.Open == 0 && st.Sessions == 0
 	})

@@ -478,21 +478,6 @@ func openFake(t testing.TB, c *Client, node string) *Session {
 	return s
 }
 
-// eventually polls for what another goroutine brings about.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(20 * time.Second)
-	tick := time.NewTicker(2 * ms)
-	defer tick.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
 func wantCode(t testing.TB, err error, want wire.Code) {
 	t.Helper()
 	if wire.CodeOf(err) != want {

@@ -12,13 +12,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // awaitTicket waits until the client has a ticket of the node it is connected
 // to. The nodes send them after the handshake.
 func awaitTicket(t *testing.T, cache tls.ClientSessionCache) {
 	t.Helper()
-	eventually(t, "a session ticket came", func() bool {
+	rig.ShortTimeout.Eventually(t, "a session ticket came", func() bool {
 		_, ok := cache.Get(pki.ServerName)
 		return ok
 	})
@@ -39,7 +40,7 @@ func TestTicketOfOneNodeResumesAtAnother(t *testing.T) {
 		t.Errorf("the client counts %+v, want %+v", got, want)
 	}
 	for _, n := range cl.nodes[1:] {
-		eventually(t, "node "+n.name+" counts a connection", func() bool { return handshakes(n.srv.Stats()) > 0 })
+		rig.ShortTimeout.Eventually(t, "node "+n.name+" counts a connection", func() bool { return handshakes(n.srv.Stats()) > 0 })
 		if got := n.srv.Stats(); got.ZeroRTT != 1 || got.Full != 0 || got.AddrVerified != 1 {
 			t.Errorf("node %s counts %+v; want one connection, by 0-RTT and with an address token", n.name, got)
 		}
@@ -90,7 +91,7 @@ func testFallbackIsCounted(t *testing.T, slow bool) {
 	if got, want := c.Stats(), (rpcnet.PoolStats{Fallback: 1, Full: 1}); got != want {
 		t.Errorf("the client counts %+v, want %+v", got, want)
 	}
-	eventually(t, "the node counts a connection", func() bool { return handshakes(cl.nodes[1].srv.Stats()) > 0 })
+	rig.ShortTimeout.Eventually(t, "the node counts a connection", func() bool { return handshakes(cl.nodes[1].srv.Stats()) > 0 })
 	if got := cl.nodes[1].srv.Stats(); got.ZeroRTT != 0 || got.Resumed != 1 {
 		t.Errorf("the node counts %+v", got)
 	}
@@ -188,7 +189,7 @@ func TestReplayedAttachIsNoAttach(t *testing.T) {
 		t.Errorf("the node counts a connection: %+v", got)
 	}
 	// These are as of now, and the connection's end may not have been dealt with.
-	eventually(t, "nothing is left of the connection", func() bool {
+	rig.ShortTimeout.Eventually(t, "nothing is left of the connection", func() bool {
 		got := target.srv.Stats()
 		return got.Open == 0 && got.Sessions == 0
 	})

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // fullDisk refuses every write.
@@ -78,7 +79,7 @@ func TestBackupYieldsToErasure(t *testing.T) {
 		o := &Operator{cfg: Config{State: state, Local: Local{Status: status}, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}}
 		o.cells = cellDirectory{&o.cfg}
 		content, _, err := o.OpenBackup()
-		must(t, err)
+		rig.Must(t, err)
 		defer content.Close()
 		time.Sleep(wire.EraseWithinDefault)
 		swept.Store(1)
@@ -120,7 +121,7 @@ func TestBackupYieldsToLowDisk(t *testing.T) {
 		o := &Operator{cfg: Config{State: state, Local: Local{Status: status}, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}}
 		o.cells = cellDirectory{&o.cfg}
 		content, _, err := o.OpenBackup()
-		must(t, err)
+		rig.Must(t, err)
 		defer content.Close()
 		time.Sleep(time.Hour)
 		if state.closed.Load() {

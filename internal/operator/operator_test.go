@@ -27,6 +27,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // testLog is a replicated log without replication: all Operators of a test share its store.
@@ -98,7 +99,7 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 	for _, id := range []string{"n1", "n2"} {
 		identity, quiet := pkitest.Node(t, id), slog.New(slog.DiscardHandler)
 		mgmt, err := peer.ListenMgmt(peer.MgmtConfig{Addr: "127.0.0.1:0", TLS: identity.MgmtServer(rpcnet.ALPNPeer, rpcnet.ALPNAdmin)})
-		must(t, err)
+		rig.Must(t, err)
 		log.addrs[id] = mgmt.Addr().String()
 		log.apply(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
 			Id: id, Name: id, Nonce: []byte(id), Endpoint: &wire.Endpoint{Host: "127.0.0.1", UserPort: 1, MgmtPort: uint32(mgmt.Addr().(*net.TCPAddr).Port)},
@@ -127,16 +128,9 @@ func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admi
 		})
 	}
 	client, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{log.addrs["n2"]}, PKI: pkitest.Dir()})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = client.Close() })
 	return log, client
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func wantCode(t *testing.T, err error, want wire.Code) {
@@ -152,7 +146,7 @@ func TestDrainIsForwarded(t *testing.T) {
 	t.Parallel()
 	log, client := startOperators(t, nil)
 	job, err := client.StartDrain(t.Context(), "n2", admin.DrainOptions{By: "ann"})
-	must(t, err)
+	rig.Must(t, err)
 	if job.Kind != "drain" || job.Node != "n2" || job.By != "admin (ann)" {
 		t.Errorf("started %+v", job)
 	}
@@ -180,14 +174,14 @@ func TestNoLeader(t *testing.T) {
 	_, err := client.Jobs(t.Context(), 0)
 	wantCode(t, err, wire.Code_UNAVAILABLE)
 	_, err = client.Limits(t.Context()) // it needs no leader
-	must(t, err)
+	rig.Must(t, err)
 }
 
 func TestStatusHasAllNodes(t *testing.T) {
 	t.Parallel()
 	_, client := startOperators(t, nil)
 	st, err := client.Status(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	if !st.Healthy || st.Leader != "n1" || len(st.Nodes) != 2 || st.Nodes[0].LeaseLeftUS != 7 || st.Nodes[1].LeaseLeftUS != 7 {
 		t.Errorf("%+v", st)
 	}
@@ -203,7 +197,7 @@ func TestEveryMethodIsServed(t *testing.T) {
 		Debug: func(context.Context, struct{}) (admin.Debug, error) { return admin.Debug{}, nil },
 	}})
 	source, err := os.ReadFile("../../admin/methods.go")
-	must(t, err)
+	rig.Must(t, err)
 	declared := regexp.MustCompile(`Path: "(.*?)"`).FindAllStringSubmatch(string(source), -1)
 	if len(declared) != len(o.routes) {
 		t.Errorf("%d methods are declared, %d have a route", len(declared), len(o.routes))

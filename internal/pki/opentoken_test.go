@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestOpenTokens: every node of a cluster reads what one has signed, also after a rotation,
@@ -14,14 +15,14 @@ func TestOpenTokens(t *testing.T) {
 	_, n1, n2 := twoNodes(t)
 	rows := keyRows(t, n1, 2)
 	text, err := mustRing(t, n1, rows[:2]).SignOpenToken(OpenToken{Session: "cart-7", ExpiresUS: 9})
-	must(t, err)
+	rig.Must(t, err)
 	got, err := mustRing(t, n2, rows).ReadOpenToken(text)
 	if err != nil || got.Session != "cart-7" || got.ExpiresUS != 9 || len(got.Nonce) != wire.IDBytes || !IsOpenToken([]byte(text)) {
 		t.Fatalf("another node reads %+v: %v", got, err)
 	}
 	body, sum, _ := strings.Cut(strings.TrimPrefix(text, openTokenPrefix), ".")
 	plain, err := base64.RawURLEncoding.DecodeString(body)
-	must(t, err)
+	rig.Must(t, err)
 	other := base64.RawURLEncoding.EncodeToString([]byte(strings.Replace(string(plain), "cart-7", "cart-8", 1)))
 	forged := []string{"", openTokenPrefix, openTokenPrefix + body, openTokenPrefix + body + ".", openTokenPrefix + other + "." + sum, text[:len(text)-2], text + "AA"}
 	for _, f := range forged {

@@ -11,23 +11,17 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // newCluster makes a cluster's files with nodes n1 and n2.
 func newCluster(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
-	must(t, Init(dir))
-	must(t, Issue(dir, "n1", []string{"127.0.0.1", "n1.example.com"}))
-	must(t, Issue(dir, "n2", nil))
+	rig.Must(t, Init(dir))
+	rig.Must(t, Issue(dir, "n1", []string{"127.0.0.1", "n1.example.com"}))
+	rig.Must(t, Issue(dir, "n2", nil))
 	return dir
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func wantKind(t *testing.T, err error, want Kind) {
@@ -44,27 +38,27 @@ func wantKind(t *testing.T, err error, want Kind) {
 func copyFile(t *testing.T, from, to string) {
 	t.Helper()
 	data, err := os.ReadFile(from)
-	must(t, err)
-	must(t, os.WriteFile(to, data, 0o600))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(to, data, 0o600))
 }
 
 func TestInitMakesKeysPrivateAndKeepsWhatIsThere(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "dir")
-	must(t, Init(dir))
-	must(t, Issue(dir, "n1", nil))
+	rig.Must(t, Init(dir))
+	rig.Must(t, Issue(dir, "n1", nil))
 	for _, name := range []string{"ca.key", "cluster.key", "admin.key", "n1.key"} {
 		info, err := os.Stat(filepath.Join(dir, name))
-		must(t, err)
+		rig.Must(t, err)
 		if info.Mode().Perm() != 0o600 {
 			t.Errorf("%s has mode %v, want 0600", name, info.Mode())
 		}
 	}
 	before, err := os.ReadFile(filepath.Join(dir, "ca.key"))
-	must(t, err)
+	rig.Must(t, err)
 	wantKind(t, Init(dir), Exists)
 	wantKind(t, Issue(dir, "n1", nil), Exists)
 	after, err := os.ReadFile(filepath.Join(dir, "ca.key"))
-	must(t, err)
+	rig.Must(t, err)
 	if !bytes.Equal(before, after) {
 		t.Fatal("a second Init changed the authority's key")
 	}
@@ -73,10 +67,10 @@ func TestInitMakesKeysPrivateAndKeepsWhatIsThere(t *testing.T) {
 // A refused Init must not leave half a cluster behind.
 func TestInitMakesAllOrNothing(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, "admin.key"), []byte("mine"), 0o600))
+	rig.Must(t, os.WriteFile(filepath.Join(dir, "admin.key"), []byte("mine"), 0o600))
 	wantKind(t, Init(dir), Exists)
 	entries, err := os.ReadDir(dir)
-	must(t, err)
+	rig.Must(t, err)
 	if len(entries) != 1 {
 		t.Fatalf("%d files after a refusal, want only the one that was there", len(entries))
 	}
@@ -85,11 +79,11 @@ func TestInitMakesAllOrNothing(t *testing.T) {
 func TestLoad(t *testing.T) {
 	dir := newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	n2, err := Load(dir, "n2")
-	must(t, err)
+	rig.Must(t, err)
 	admin, err := LoadAdmin(dir)
-	must(t, err)
+	rig.Must(t, err)
 	if n1.name != "n1" || n1.role != RoleNode || admin.role != RoleAdmin {
 		t.Errorf("%q %q %q", n1.name, n1.role, admin.role)
 	}
@@ -107,7 +101,7 @@ func TestLoad(t *testing.T) {
 		t.Error("an operator has no cluster secret, but got a key")
 	}
 	secret, err := os.ReadFile(filepath.Join(dir, "cluster.key"))
-	must(t, err)
+	rig.Must(t, err)
 	if strings.Contains(n1.current.Load().trusts[0].Subject.SerialNumber, string(secret[:16])) {
 		t.Error("the authority's certificate reveals the secret")
 	}
@@ -126,7 +120,7 @@ func TestNames(t *testing.T) {
 	for _, host := range []string{"", "a:1", "http://x", "-a", "a..b", "a_b", "a b"} {
 		wantKind(t, Issue(dir, "fresh", []string{host}), Invalid)
 	}
-	must(t, Issue(dir, strings.Repeat("a", 63), []string{"::1", "10.0.0.1", "baton", "x-1.y"}))
+	rig.Must(t, Issue(dir, strings.Repeat("a", 63), []string{"::1", "10.0.0.1", "baton", "x-1.y"}))
 }
 
 // Each way in which files can be wrong has its own kind.
@@ -137,11 +131,11 @@ func TestLoadFaults(t *testing.T) {
 		damage func(t *testing.T, dir string)
 		want   Kind
 	}{
-		{"no ca", func(t *testing.T, dir string) { must(t, os.Remove(dir+"/ca.crt")) }, Missing},
-		{"no cert", func(t *testing.T, dir string) { must(t, os.Remove(dir+"/n1.crt")) }, Missing},
-		{"no key", func(t *testing.T, dir string) { must(t, os.Remove(dir+"/n1.key")) }, Missing},
-		{"no secret", func(t *testing.T, dir string) { must(t, os.Remove(dir+"/cluster.key")) }, Missing},
-		{"no ca key is fine", func(t *testing.T, dir string) { must(t, os.Remove(dir+"/ca.key")) }, 0},
+		{"no ca", func(t *testing.T, dir string) { rig.Must(t, os.Remove(dir+"/ca.crt")) }, Missing},
+		{"no cert", func(t *testing.T, dir string) { rig.Must(t, os.Remove(dir+"/n1.crt")) }, Missing},
+		{"no key", func(t *testing.T, dir string) { rig.Must(t, os.Remove(dir+"/n1.key")) }, Missing},
+		{"no secret", func(t *testing.T, dir string) { rig.Must(t, os.Remove(dir+"/cluster.key")) }, Missing},
+		{"no ca key is fine", func(t *testing.T, dir string) { rig.Must(t, os.Remove(dir+"/ca.key")) }, 0},
 		{"other ca", func(t *testing.T, dir string) { copyFile(t, other+"/ca.crt", dir+"/ca.crt") }, Foreign},
 		{"other cluster's node", func(t *testing.T, dir string) {
 			copyFile(t, other+"/n1.crt", dir+"/n1.crt")
@@ -158,11 +152,11 @@ func TestLoadFaults(t *testing.T) {
 		{"leaf as ca", func(t *testing.T, dir string) { copyFile(t, dir+"/n1.crt", dir+"/ca.crt") }, Foreign},
 		{"other node's key", func(t *testing.T, dir string) { copyFile(t, dir+"/n2.key", dir+"/n1.key") }, Mismatched},
 		{"other cluster's secret", func(t *testing.T, dir string) { copyFile(t, other+"/cluster.key", dir+"/cluster.key") }, Mismatched},
-		{"garbage cert", func(t *testing.T, dir string) { must(t, os.WriteFile(dir+"/n1.crt", []byte("x"), 0o600)) }, Unreadable},
-		{"garbage key", func(t *testing.T, dir string) { must(t, os.WriteFile(dir+"/n1.key", nil, 0o600)) }, Unreadable},
-		{"garbage secret", func(t *testing.T, dir string) { must(t, os.WriteFile(dir+"/cluster.key", []byte("zz"), 0o600)) }, Unreadable},
+		{"garbage cert", func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/n1.crt", []byte("x"), 0o600)) }, Unreadable},
+		{"garbage key", func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/n1.key", nil, 0o600)) }, Unreadable},
+		{"garbage secret", func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/cluster.key", []byte("zz"), 0o600)) }, Unreadable},
 		{"huge cert", func(t *testing.T, dir string) {
-			must(t, os.WriteFile(dir+"/n1.crt", make([]byte, fileBytesMax+1), 0o600))
+			rig.Must(t, os.WriteFile(dir+"/n1.crt", make([]byte, fileBytesMax+1), 0o600))
 		}, Unreadable},
 	}
 	for _, tt := range tests {
@@ -171,7 +165,7 @@ func TestLoadFaults(t *testing.T) {
 			tt.damage(t, dir)
 			_, err := Load(dir, "n1")
 			if tt.want == 0 {
-				must(t, err)
+				rig.Must(t, err)
 				return
 			}
 			wantKind(t, err, tt.want)
@@ -182,8 +176,8 @@ func TestLoadFaults(t *testing.T) {
 func TestExpiry(t *testing.T) {
 	dir := t.TempDir()
 	made := time.Now()
-	must(t, initAt(dir, made))
-	must(t, issueAt(dir, "n1", nil, made))
+	rig.Must(t, initAt(dir, made))
+	rig.Must(t, issueAt(dir, "n1", nil, made))
 	for _, tt := range []struct {
 		name string
 		at   time.Time
@@ -199,32 +193,32 @@ func TestExpiry(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			_, err := loadAt(dir, "n1", tt.at)
 			if tt.want == 0 {
-				must(t, err)
+				rig.Must(t, err)
 				return
 			}
 			wantKind(t, err, tt.want)
 		})
 	}
 	// A certificate never outlives its authority.
-	must(t, issueAt(dir, "late", nil, made.Add(caLife-24*time.Hour)))
+	rig.Must(t, issueAt(dir, "late", nil, made.Add(caLife-24*time.Hour)))
 	_, err := loadAt(dir, "late", made.Add(caLife-time.Hour))
-	must(t, err)
+	rig.Must(t, err)
 }
 
 func TestIssueNeedsTheAuthoritysOwnKey(t *testing.T) {
 	dir, other := newCluster(t), newCluster(t)
 	copyFile(t, other+"/ca.key", dir+"/ca.key")
 	wantKind(t, Issue(dir, "n3", nil), Mismatched)
-	must(t, os.Remove(dir+"/ca.key"))
+	rig.Must(t, os.Remove(dir+"/ca.key"))
 	wantKind(t, Issue(dir, "n3", nil), Missing)
 }
 
 func TestShow(t *testing.T) {
 	dir, other := newCluster(t), newCluster(t)
 	copyFile(t, other+"/n2.crt", dir+"/n2.crt")
-	must(t, os.WriteFile(dir+"/junk.crt", []byte("junk"), 0o600))
+	rig.Must(t, os.WriteFile(dir+"/junk.crt", []byte("junk"), 0o600))
 	infos, err := Show(dir)
-	must(t, err)
+	rig.Must(t, err)
 	got := map[string]CertInfo{}
 	for _, i := range infos {
 		got[i.Name] = i
@@ -263,10 +257,10 @@ func TestErrorUnwraps(t *testing.T) {
 // Whatever lies in the files, reading them ends in an error or a value.
 func FuzzParseFiles(f *testing.F) {
 	dir := f.TempDir()
-	must(f, Init(dir))
+	rig.Must(f, Init(dir))
 	for _, name := range []string{"ca.crt", "ca.key", "cluster.key"} {
 		data, err := os.ReadFile(filepath.Join(dir, name))
-		must(f, err)
+		rig.Must(f, err)
 		f.Add(data)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

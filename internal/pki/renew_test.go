@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func certIn(t *testing.T, dir, name string) CertInfo {
 	t.Helper()
 	infos, err := Show(dir)
-	must(t, err)
+	rig.Must(t, err)
 	for _, i := range infos {
 		if i.Name == name {
 			return i
@@ -28,13 +30,13 @@ func certIn(t *testing.T, dir, name string) CertInfo {
 func TestRenew(t *testing.T) {
 	dir, other := newCluster(t), newCluster(t)
 	made := time.Now()
-	must(t, os.Remove(dir+"/n2.key")) // it is on the node's host
+	rig.Must(t, os.Remove(dir+"/n2.key")) // it is on the node's host
 	copyFile(t, other+"/n2.crt", dir+"/stranger.crt")
 	key, err := os.ReadFile(dir + "/n1.key")
-	must(t, err)
+	rig.Must(t, err)
 
 	later := made.Add(leafLife - time.Hour)
-	must(t, renewAt(dir, nil, later))
+	rig.Must(t, renewAt(dir, nil, later))
 	for _, name := range []string{"n1", "n2", "admin"} {
 		i := certIn(t, dir, name)
 		if want := later.Add(leafLife); i.NotAfter.Sub(want).Abs() > time.Minute {
@@ -49,14 +51,14 @@ func TestRenew(t *testing.T) {
 	}
 	for _, name := range []string{"n1", "admin"} { // past the end of the former certificates
 		_, err := loadLeaf(dir, map[string]Role{"n1": RoleNode, "admin": RoleAdmin}[name], name, made.Add(leafLife+time.Hour))
-		must(t, err)
+		rig.Must(t, err)
 	}
 	if same, _ := os.ReadFile(other + "/n2.crt"); !bytes.Equal(same, must1(os.ReadFile(dir+"/stranger.crt"))) {
 		t.Error("a stranger's certificate was touched")
 	}
 	wantKind(t, Renew(dir, "n9"), Missing)
 	wantKind(t, Renew(dir, "stranger"), Foreign)
-	must(t, os.Remove(dir+"/ca.key"))
+	rig.Must(t, os.Remove(dir+"/ca.key"))
 	wantKind(t, Renew(dir), Missing)
 	if left, _ := filepath.Glob(dir + "/*.new"); len(left) > 0 {
 		t.Errorf("left behind: %v", left)
@@ -75,13 +77,13 @@ func must1[T any](v T, err error) T {
 func TestRefresh(t *testing.T) {
 	dir := newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	n2, err := Load(dir, "n2")
-	must(t, err)
+	rig.Must(t, err)
 	ring, err := n1.OpenRing(nil, nil)
-	must(t, err)
+	rig.Must(t, err)
 	user, err := LoadClient(dir)
-	must(t, err)
+	rig.Must(t, err)
 	const peer = "baton-peer/1"
 	server, client, users := n1.PeerServer(peer), n2.PeerClient(peer), n1.UserServer(ring, alpnUser, alpnRelay).Config()
 	seen := func(server, client *tls.Config) (theServers, theClients string) {
@@ -90,8 +92,8 @@ func TestRefresh(t *testing.T) {
 		client = client.Clone()
 		client.VerifyPeerCertificate = func(raw [][]byte, _ [][]*x509.Certificate) error { shown = raw[0]; return nil }
 		cs, serverErr, clientErr := shake(t, server, client)
-		must(t, serverErr)
-		must(t, clientErr)
+		rig.Must(t, serverErr)
+		rig.Must(t, clientErr)
 		if len(cs.PeerCertificates) > 0 {
 			theClients = string(cs.PeerCertificates[0].Raw)
 		}
@@ -103,7 +105,7 @@ func TestRefresh(t *testing.T) {
 		t.Fatalf("nothing was renewed: %v, %v", changed, err)
 	}
 
-	must(t, Renew(dir))
+	rig.Must(t, Renew(dir))
 	for _, id := range []*Identity{n1, n2} {
 		if changed, err := id.Refresh(); !changed || err != nil {
 			t.Fatalf("renewed: %v, %v", changed, err)
@@ -122,17 +124,17 @@ func TestRefresh(t *testing.T) {
 func TestRefreshKeepsWhatWorks(t *testing.T) {
 	dir, other := newCluster(t), newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	in := n1.current.Load()
 	for name, spoil := range map[string]func(){
 		"another cluster's": func() { copyFile(t, other+"/n1.crt", dir+"/n1.crt") },
-		"half a copy":       func() { must(t, os.WriteFile(dir+"/n1.crt", []byte("-----BEGIN"), 0o644)) },
+		"half a copy":       func() { rig.Must(t, os.WriteFile(dir+"/n1.crt", []byte("-----BEGIN"), 0o644)) },
 		"another cluster's, whole": func() {
 			for _, f := range []string{"ca.crt", "cluster.key", "n1.crt", "n1.key"} {
 				copyFile(t, other+"/"+f, dir+"/"+f)
 			}
 		},
-		"none": func() { must(t, os.Remove(dir+"/n1.crt")) },
+		"none": func() { rig.Must(t, os.Remove(dir+"/n1.crt")) },
 	} {
 		spoil()
 		if changed, err := n1.Refresh(); changed || KindOf(err) == 0 {

@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestReplace goes through the replacement of an authority as an operator does, with a stolen
@@ -25,7 +27,7 @@ func TestReplace(t *testing.T) {
 	n2, thief := start("n2"), start("n2")
 	stolen := must1(LoadAdmin(dir))
 
-	must(t, Replace(dir))
+	rig.Must(t, Replace(dir))
 	wantKind(t, Replace(dir), Exists)
 	wantKind(t, Finish(dir), Mismatched) // all certificates are of the former authority
 	if CanSign(dir) {
@@ -35,22 +37,22 @@ func TestReplace(t *testing.T) {
 	connect("n1 was restarted", true, n1, n2)
 	n2 = start("n2")
 
-	must(t, os.Remove(dir+"/n2.crt"))
-	must(t, os.Remove(dir+"/n2.key"))
-	must(t, Issue(dir, "n2", nil))
+	rig.Must(t, os.Remove(dir+"/n2.crt"))
+	rig.Must(t, os.Remove(dir+"/n2.key"))
+	rig.Must(t, Issue(dir, "n2", nil))
 	wantKind(t, Issue(dir, "admin", nil), Exists)
-	must(t, os.Remove(dir+"/admin.crt"))
-	must(t, os.Remove(dir+"/admin.key"))
-	must(t, Issue(dir, "admin", nil))
-	must(t, Renew(dir))
+	rig.Must(t, os.Remove(dir+"/admin.crt"))
+	rig.Must(t, os.Remove(dir+"/admin.key"))
+	rig.Must(t, Issue(dir, "admin", nil))
+	rig.Must(t, Renew(dir))
 	if changed, err := n1.Refresh(); !changed || err != nil {
 		t.Fatalf("the certificate was not taken up: %v, %v", changed, err)
 	}
 	connect("n1 has a certificate of the new authority", true, n1, n2)
 	client, err := LoadClient(dir)
-	must(t, err)
+	rig.Must(t, err)
 
-	must(t, Finish(dir))
+	rig.Must(t, Finish(dir))
 	n1, n2 = start("n1"), start("n2")
 	connect("the former authority is dropped", true, n1, n2)
 	connect("a stolen key", false, n1, thief)
@@ -60,7 +62,7 @@ func TestReplace(t *testing.T) {
 		}
 	}
 	ring, err := n1.OpenRing(nil, nil)
-	must(t, err)
+	rig.Must(t, err)
 	if _, serverErr, clientErr := shake(t, n1.UserServer(ring, alpnUser).Config(), client); serverErr != nil || clientErr != nil {
 		t.Errorf("a client that was started with both authorities: %v, %v", serverErr, clientErr)
 	}
@@ -75,14 +77,14 @@ func TestReplaceInterrupted(t *testing.T) {
 	dir := newCluster(t)
 	n1 := must1(Load(dir, "n1"))
 	key := must1(os.ReadFile(dir + "/ca.key"))
-	must(t, Replace(dir))
-	must(t, os.WriteFile(dir+"/ca.key", key, 0o600))
-	must(t, Renew(dir))
+	rig.Must(t, Replace(dir))
+	rig.Must(t, os.WriteFile(dir+"/ca.key", key, 0o600))
+	rig.Must(t, Renew(dir))
 	if changed, err := n1.Refresh(); !changed || err != nil {
 		t.Errorf("a certificate of the former authority: %v, %v", changed, err)
 	}
-	must(t, Finish(dir))
-	must(t, Replace(dir))
+	rig.Must(t, Finish(dir))
+	rig.Must(t, Replace(dir))
 }
 
 // TestFinishOnANode: a node that issues certificates for join tokens still has the former key. To
@@ -90,9 +92,9 @@ func TestReplaceInterrupted(t *testing.T) {
 func TestFinishOnANode(t *testing.T) {
 	dir := newCluster(t)
 	key := must1(os.ReadFile(dir + "/ca.key"))
-	must(t, Replace(dir))
-	must(t, Renew(dir))
-	must(t, os.WriteFile(dir+"/ca.key", key, 0o600))
+	rig.Must(t, Replace(dir))
+	rig.Must(t, Renew(dir))
+	rig.Must(t, os.WriteFile(dir+"/ca.key", key, 0o600))
 	err := Finish(dir)
 	wantKind(t, err, Mismatched)
 	if !strings.Contains(err.Error(), "finish where `baton pki replace` was run") {

@@ -5,19 +5,20 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // FuzzOpenRing: whatever the state says that a key is, it is opened or refused, and
 // only what was wrapped opens.
 func FuzzOpenRing(f *testing.F) {
 	dir := f.TempDir()
-	must(f, Init(dir))
-	must(f, Issue(dir, "n1", []string{"127.0.0.1"}))
+	rig.Must(f, Init(dir))
+	rig.Must(f, Issue(dir, "n1", []string{"127.0.0.1"}))
 	id, err := Load(dir, "n1")
-	must(f, err)
+	rig.Must(f, err)
 	cluster := bytes.Repeat([]byte{1}, wire.IDBytes)
 	aead, err := newWrapCipher(id.ClusterKey(purposeWrap))
-	must(f, err)
+	rig.Must(f, err)
 	// One that is the same in each process: the secret is not.
 	f.Add(uint64(1), []byte{}, cluster)
 	f.Add(uint64(0), []byte{}, []byte{})

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 var ringCluster = []byte("cluster")
@@ -18,7 +19,7 @@ func keyRows(t *testing.T, id *Identity, n uint64) (rows []*wire.KeyGeneration) 
 	rows = []*wire.KeyGeneration{{Kinds: wire.KeyKindsAll}}
 	for g := uint64(1); g <= n; g++ {
 		root, err := id.NewRoot(ringCluster, g, rand.Reader)
-		must(t, err)
+		rig.Must(t, err)
 		rows = append(rows, &wire.KeyGeneration{Generation: g, Root: root, Kinds: wire.KeyKindsAll})
 	}
 	return rows
@@ -27,7 +28,7 @@ func keyRows(t *testing.T, id *Identity, n uint64) (rows []*wire.KeyGeneration) 
 func mustRing(t *testing.T, id *Identity, rows []*wire.KeyGeneration) *Ring {
 	t.Helper()
 	r, err := id.OpenRing(ringCluster, rows)
-	must(t, err)
+	rig.Must(t, err)
 	return r
 }
 
@@ -35,9 +36,9 @@ func twoNodes(t *testing.T) (dir string, n1, n2 *Identity) {
 	t.Helper()
 	dir = newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	n2, err = Load(dir, "n2")
-	must(t, err)
+	rig.Must(t, err)
 	return dir, n1, n2
 }
 
@@ -102,7 +103,7 @@ func TestRingKinds(t *testing.T) {
 func TestRingWrapping(t *testing.T) {
 	dir, n1, _ := twoNodes(t)
 	foreign, err := Load(newCluster(t), "n1")
-	must(t, err)
+	rig.Must(t, err)
 	rows := keyRows(t, n1, 1)
 	refused := func(what string, id *Identity, cluster []byte, rows []*wire.KeyGeneration) {
 		t.Helper()
@@ -121,7 +122,7 @@ func TestRingWrapping(t *testing.T) {
 		refused("cut off", n1, ringCluster, []*wire.KeyGeneration{{Generation: 1, Root: rows[1].Root[:i], Kinds: 7}})
 	}
 	admin, err := LoadAdmin(dir)
-	must(t, err)
+	rig.Must(t, err)
 	if _, err := admin.NewRoot(ringCluster, 1, rand.Reader); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
 		t.Errorf("an operator makes keys: %v", err)
 	}
@@ -137,7 +138,7 @@ func TestRingWrapping(t *testing.T) {
 func TestResetKey(t *testing.T) {
 	_, n1, n2 := twoNodes(t)
 	foreign, err := Load(newCluster(t), "n1")
-	must(t, err)
+	rig.Must(t, err)
 	if n1.ResetKey("id-1") != n2.ResetKey("id-1") || n1.ResetKey("id-1") == n1.ResetKey("id-2") || n1.ResetKey("id-1") == foreign.ResetKey("id-1") {
 		t.Error("a reset key does not depend on the cluster and the node's id alone")
 	}
@@ -152,13 +153,13 @@ func TestTicketsAcrossRotations(t *testing.T) {
 		a := n1.UserServer(mustRing(t, n1, rows[:2]), alpn...)
 		b := n2.UserServer(mustRing(t, n2, rows[:2]), alpn...)
 		client, err := LoadClient(dir)
-		must(t, err)
+		rig.Must(t, err)
 		client.ClientSessionCache = tls.NewLRUClientSessionCache(8)
 		resumes := func(u *UserTLS) bool {
 			t.Helper()
 			cs, serverErr, clientErr := shake(t, u.Config(), client)
-			must(t, serverErr)
-			must(t, clientErr)
+			rig.Must(t, serverErr)
+			rig.Must(t, clientErr)
 			return cs.DidResume
 		}
 		if resumes(a) {

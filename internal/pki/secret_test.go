@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestReplaceClusterKey: at each step of a replacement, nodes that were restarted and nodes that
@@ -26,7 +27,7 @@ func TestReplaceClusterKey(t *testing.T) {
 	}
 	thief := start()
 	former := start()
-	must(t, Replace(dir))
+	rig.Must(t, Replace(dir))
 	both := start()
 	hear("one node was restarted", true, former, both)
 	for _, pair := range [][2]*Identity{{former, both}, {both, former}} {
@@ -37,7 +38,7 @@ func TestReplaceClusterKey(t *testing.T) {
 	}
 	listener := both.SignPass("s", nil, nil)
 
-	must(t, Renew(dir))
+	rig.Must(t, Renew(dir))
 	other := start()
 	hear("one node has its new certificate", true, other, both)
 	if changed, err := both.Refresh(); !changed || err != nil {
@@ -45,7 +46,7 @@ func TestReplaceClusterKey(t *testing.T) {
 	}
 	rows := keyRows(t, both, 1)
 
-	must(t, Finish(dir))
+	rig.Must(t, Finish(dir))
 	last := start()
 	hear("one node was restarted after the end", true, both, last)
 	hear("the end", false, last, thief)
@@ -56,7 +57,7 @@ func TestReplaceClusterKey(t *testing.T) {
 		t.Error("a ring under the former key needs a new generation at the end, not before")
 	}
 	root, err := last.NewRoot(ringCluster, 2, rand.Reader)
-	must(t, err)
+	rig.Must(t, err)
 	rows = append(rows, &wire.KeyGeneration{Generation: 2, Root: root, Kinds: wire.KeyKindsAll})
 	if mustRing(t, last, rows).Former() || mustRing(t, both, rows).Former() {
 		t.Error("the new generation is under the former key")
@@ -67,7 +68,7 @@ func TestReplaceClusterKey(t *testing.T) {
 	if !bytes.Equal(last.FirstKey("gossip"), thief.ClusterKey("gossip")) {
 		t.Error("the nodes do not find each other by their first key")
 	}
-	must(t, Replace(dir)) // and once more
+	rig.Must(t, Replace(dir)) // and once more
 	hear("the second replacement", true, last, start())
 }
 
@@ -78,20 +79,20 @@ func TestClusterKeyHalfCopied(t *testing.T) {
 	for _, f := range []string{"ca.crt", "cluster.key", "ca.key"} {
 		old[f] = must1(os.ReadFile(dir + "/" + f))
 	}
-	must(t, Replace(dir))
+	rig.Must(t, Replace(dir))
 	secrets := must1(os.ReadFile(dir + "/cluster.key"))
-	must(t, os.WriteFile(dir+"/cluster.key", old["cluster.key"], 0o600))
+	rig.Must(t, os.WriteFile(dir+"/cluster.key", old["cluster.key"], 0o600))
 	_, err := Load(dir, "n1")
 	wantKind(t, err, Mismatched)
 
 	// This is also what is left if Replace is interrupted.
-	must(t, os.WriteFile(dir+"/cluster.key", secrets, 0o600))
-	must(t, os.WriteFile(dir+"/ca.crt", old["ca.crt"], 0o600))
-	must(t, os.WriteFile(dir+"/ca.key", old["ca.key"], 0o600))
+	rig.Must(t, os.WriteFile(dir+"/cluster.key", secrets, 0o600))
+	rig.Must(t, os.WriteFile(dir+"/ca.crt", old["ca.crt"], 0o600))
+	rig.Must(t, os.WriteFile(dir+"/ca.key", old["ca.key"], 0o600))
 	if keys := must1(Load(dir, "n1")).ClusterKeys("gossip"); len(keys) != 1 {
 		t.Errorf("%d keys are in force without an authority", len(keys)-1)
 	}
-	must(t, Replace(dir))
+	rig.Must(t, Replace(dir))
 	if keys := must1(Load(dir, "n1")).ClusterKeys("gossip"); len(keys) != 2 {
 		t.Errorf("%d keys are in force", len(keys))
 	}

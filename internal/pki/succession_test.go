@@ -8,16 +8,17 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // sharedNodes returns three nodes with a directory each.
 func sharedNodes(t *testing.T) (n1, n2, n3 *Identity) {
 	first := t.TempDir()
-	must(t, InitShared(first, "n1", "n1.example.com"))
+	rig.Must(t, InitShared(first, "n1", "n1.example.com"))
 	other := func(name string) *Identity {
 		dir := t.TempDir()
-		must(t, IssueInto(first, dir, name, nil))
-		must(t, saveSharedKey(dir, must1(SharedKey(first))))
+		rig.Must(t, IssueInto(first, dir, name, nil))
+		rig.Must(t, saveSharedKey(dir, must1(SharedKey(first))))
 		return must1(Load(dir, name))
 	}
 	return must1(Load(first, "n1")), other("n2"), other("n3")
@@ -31,7 +32,7 @@ func succeed(t *testing.T, kept ...*Identity) *wire.Succession {
 		list = append(list, &wire.Credential{Id: h.ID, Role: string(h.Role), PublicKey: h.PublicKey})
 	}
 	s, _, err := kept[0].Succeed(list, nil, 1)
-	must(t, err)
+	rig.Must(t, err)
 	must1(kept[0].Install(s))
 	return s
 }
@@ -40,7 +41,7 @@ func TestSuccessionKeepsOnlyKnownKeys(t *testing.T) {
 	n1, n2, n3 := sharedNodes(t)
 	server, client := n1.MgmtServer("p"), n1.PeerClient("p")
 	s := succeed(t, n1, n2)
-	must(t, Issue(n3.dir, "n2", nil))
+	rig.Must(t, Issue(n3.dir, "n2", nil))
 	forged := must1(Load(n3.dir, "n2"))
 	for id, want := range map[*Identity]bool{n2: true, n3: false, forged: false} {
 		check := func() {
@@ -69,12 +70,12 @@ func TestSuccessionKeepsOnlyKnownKeys(t *testing.T) {
 func TestInstallContinuesAfterACrash(t *testing.T) {
 	n1, _, _ := sharedNodes(t)
 	crashed := t.TempDir()
-	must(t, os.CopyFS(crashed, os.DirFS(n1.dir)))
+	rig.Must(t, os.CopyFS(crashed, os.DirFS(n1.dir)))
 	succeed(t, n1)
 	for _, written := range []string{successionFile, clusterKeyFile, "ca.key", "n1.crt", "admin.crt", "admin.key", "ca.crt"} {
 		copyFile(t, filepath.Join(n1.dir, written), filepath.Join(crashed, written))
 		dir := t.TempDir()
-		must(t, os.CopyFS(dir, os.DirFS(crashed)))
+		rig.Must(t, os.CopyFS(dir, os.DirFS(crashed)))
 		if must1(Load(dir, "n1")).Authority() != n1.Authority() || must1(LoadAdmin(dir)).Authority() != n1.Authority() || !CanSign(dir) {
 			t.Errorf("after %s the node has another authority", written)
 		}
@@ -85,21 +86,21 @@ func TestFirstClientOutlastsAllLockOuts(t *testing.T) {
 	n1, _, _ := sharedNodes(t)
 	first := must1(LoadClient(n1.dir))
 	for range lockOutsMax {
-		must(t, n1.CheckInstall())
+		rig.Must(t, n1.CheckInstall())
 		succeed(t, n1)
 	}
 	wantKind(t, n1.CheckInstall(), Invalid)
 	listener := must1(quic.ListenAddr("127.0.0.1:0", n1.UserServer(mustRing(t, n1, nil), alpnUser).Config(), nil))
 	defer listener.Close()
-	must(t, must1(quic.DialAddr(t.Context(), listener.Addr().String(), first, nil)).CloseWithError(0, ""))
+	rig.Must(t, must1(quic.DialAddr(t.Context(), listener.Addr().String(), first, nil)).CloseWithError(0, ""))
 	_, serverErr, clientErr := shake(t, n1.PeerServer("p"), n1.PeerClient("p"))
-	must(t, serverErr)
-	must(t, clientErr)
+	rig.Must(t, serverErr)
+	rig.Must(t, clientErr)
 
-	must(t, Replace(n1.dir))
-	must(t, Renew(n1.dir))
-	must(t, Finish(n1.dir))
-	must(t, must1(Load(n1.dir, "n1")).CheckInstall())
+	rig.Must(t, Replace(n1.dir))
+	rig.Must(t, Renew(n1.dir))
+	rig.Must(t, Finish(n1.dir))
+	rig.Must(t, must1(Load(n1.dir, "n1")).CheckInstall())
 }
 
 // The new secret signs the pass of a client that was admitted a moment before the lock-out.

@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"net"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // shake runs one handshake over loopback and returns each side's error after a
@@ -11,7 +13,7 @@ import (
 func shake(t *testing.T, server, client *tls.Config) (cs tls.ConnectionState, serverErr, clientErr error) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	rig.Must(t, err)
 	defer ln.Close()
 	done := make(chan struct{})
 	go func() {
@@ -29,7 +31,7 @@ func shake(t *testing.T, server, client *tls.Config) (cs tls.ConnectionState, se
 		}
 	}()
 	raw, err := net.Dial("tcp", ln.Addr().String())
-	must(t, err)
+	rig.Must(t, err)
 	c := tls.Client(raw, client)
 	if clientErr = c.Handshake(); clientErr == nil {
 		_, clientErr = c.Read(make([]byte, 1))
@@ -42,22 +44,22 @@ func shake(t *testing.T, server, client *tls.Config) (cs tls.ConnectionState, se
 func TestHandshakes(t *testing.T) {
 	dir, otherDir := newCluster(t), newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	n2, err := Load(dir, "n2")
-	must(t, err)
+	rig.Must(t, err)
 	admin, err := LoadAdmin(dir)
-	must(t, err)
+	rig.Must(t, err)
 	foreign, err := Load(otherDir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	client, err := LoadClient(dir)
-	must(t, err)
+	rig.Must(t, err)
 	foreignClient, err := LoadClient(otherDir)
-	must(t, err)
+	rig.Must(t, err)
 
 	const peer = "baton-peer/1"
 	mgmt := n1.PeerServer(peer, alpnAdmin)
 	ring, err := n1.OpenRing(nil, nil)
-	must(t, err)
+	rig.Must(t, err)
 	user := n1.UserServer(ring, alpnUser, alpnRelay).Config()
 	with := func(c *tls.Config, edit func(*tls.Config)) *tls.Config {
 		c = c.Clone()
@@ -116,13 +118,13 @@ func TestHandshakes(t *testing.T) {
 func TestRoleOfNeedsVerification(t *testing.T) {
 	dir := newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	server := n1.PeerServer("p")
 	server.ClientAuth = tls.RequireAnyClientCert
 	server.ClientCAs = nil // else the client would see that its own will not do
 	server.VerifyConnection = nil
 	foreign, err := Load(newCluster(t), "n1")
-	must(t, err)
+	rig.Must(t, err)
 	client := foreign.PeerClient("p")
 	client.InsecureSkipVerify = true
 	client.VerifyConnection = nil

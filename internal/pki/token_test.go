@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func wantCode(t *testing.T, err error, want wire.Code) {
@@ -22,7 +23,7 @@ func wantCode(t *testing.T, err error, want wire.Code) {
 func newToken(t testing.TB, dir string) JoinToken {
 	t.Helper()
 	admin, err := LoadAdmin(dir)
-	must(t, err)
+	rig.Must(t, err)
 	token := admin.NewJoinToken()
 	copy(token.Cluster[:], "cluster's own id")
 	return token
@@ -32,7 +33,7 @@ func TestJoinTokenText(t *testing.T) {
 	token := newToken(t, newCluster(t))
 	text := token.Text()
 	again, err := ParseJoinToken("  " + text + "\n")
-	must(t, err)
+	rig.Must(t, err)
 	if again != token || again.Text() != text {
 		t.Fatalf("%v came back as %v", token.bytes(), again.bytes())
 	}
@@ -65,13 +66,13 @@ func FuzzParseJoinToken(f *testing.F) {
 func TestEnrolHandshakes(t *testing.T) {
 	dir, otherDir := newCluster(t), newCluster(t)
 	n1, err := Load(dir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	n2, err := Load(dir, "n2")
-	must(t, err)
+	rig.Must(t, err)
 	admin, err := LoadAdmin(dir)
-	must(t, err)
+	rig.Must(t, err)
 	foreign, err := Load(otherDir, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	token := newToken(t, dir)
 	const peer = "baton-peer/1"
 	offers := func(protos ...string) *tls.Config {
@@ -82,9 +83,9 @@ func TestEnrolHandshakes(t *testing.T) {
 	// One who brings the authority's certificate along, as anybody can.
 	forged := foreign.MgmtServer(peer)
 	enrol, err := forged.GetConfigForClient(&tls.ClientHelloInfo{SupportedProtos: []string{alpnEnrol}})
-	must(t, err)
+	rig.Must(t, err)
 	shown, err := enrol.GetCertificate(nil)
-	must(t, err)
+	rig.Must(t, err)
 	shown.Certificate = append(shown.Certificate, n1.current.Load().trusts[0].Raw)
 	enrol.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return shown, nil }
 	for _, tt := range []struct {
@@ -123,7 +124,7 @@ func TestEnrolHandshakes(t *testing.T) {
 func enrolled(t *testing.T, cluster, dir, name string) error {
 	t.Helper()
 	n1, err := Load(cluster, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	token := newToken(t, cluster)
 	server := n1.MgmtServer("p")
 	client := token.EnrolClient()
@@ -133,28 +134,28 @@ func enrolled(t *testing.T, cluster, dir, name string) error {
 		t.Fatal(err)
 	}
 	request, err := Request(dir, name)
-	must(t, err)
+	rig.Must(t, err)
 	cert, err := Sign(cluster, name, "127.0.0.1", request)
-	must(t, err)
+	rig.Must(t, err)
 	return token.Enrol(dir, name, cs, &wire.EnrolResp{Certificate: cert, ClusterKey: n1.Secret()})
 }
 
 func TestEnrolMakesANode(t *testing.T) {
 	cluster, dir := newCluster(t), filepath.Join(t.TempDir(), "new")
 	first, err := Request(dir, "n4")
-	must(t, err)
-	must(t, enrolled(t, cluster, dir, "n4"))
+	rig.Must(t, err)
+	rig.Must(t, enrolled(t, cluster, dir, "n4"))
 	again, err := Request(dir, "n4")
-	must(t, err)
+	rig.Must(t, err)
 	a, err := RequestKey(first)
-	must(t, err)
+	rig.Must(t, err)
 	if b, err := RequestKey(again); err != nil || !bytes.Equal(a, b) {
 		t.Errorf("an attempt that is repeated has another key: %v", err)
 	}
 	n4, err := Load(dir, "n4")
-	must(t, err)
+	rig.Must(t, err)
 	n1, err := Load(cluster, "n1")
-	must(t, err)
+	rig.Must(t, err)
 	if cs, _, err := shake(t, n1.MgmtServer("p"), n4.PeerClient("p")); err != nil {
 		t.Error(err)
 	} else if role, name := RoleOf(cs); role != RoleNode || name != "n4" {
@@ -171,20 +172,20 @@ func TestEnrolMakesANode(t *testing.T) {
 		}
 	}
 	// The authority's directory has what Renew needs, and the node can use the renewed certificate.
-	must(t, Renew(cluster))
+	rig.Must(t, Renew(cluster))
 	copyFile(t, cluster+"/n4.crt", dir+"/n4.crt")
 	if renewed, err := n4.Refresh(); !renewed || err != nil {
 		t.Errorf("the certificate of a node that joined was not renewed: %v", err)
 	}
 	// A second node in the same directory, and one of another cluster.
-	must(t, enrolled(t, cluster, dir, "n5"))
+	rig.Must(t, enrolled(t, cluster, dir, "n5"))
 	wantKind(t, enrolled(t, newCluster(t), dir, "n6"), Exists)
 }
 
 func TestSignRefuses(t *testing.T) {
 	cluster, dir := newCluster(t), t.TempDir()
 	request, err := Request(dir, "n4")
-	must(t, err)
+	rig.Must(t, err)
 	for _, tt := range []struct{ name, host string }{{"admin", ""}, {"../n4", ""}, {"", ""}, {"n4", "a b"}, {"n4", "http://x"}} {
 		_, err := Sign(cluster, tt.name, tt.host, request)
 		wantKind(t, err, Invalid)

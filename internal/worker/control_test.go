@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // fence ends the worker's incarnation in the log.
@@ -193,7 +194,7 @@ func TestDetachServesNothing(t *testing.T) {
 		c.silent()
 		again.Apply().Answer()
 		c.bye(wire.Code_OK)
-		eventually(t, "the session is forgotten", func() bool { return w.workers["a"].Sessions() == 0 })
+		rig.ShortTimeout.Eventually(t, "the session is forgotten", func() bool { return w.workers["a"].Sessions() == 0 })
 		if row := w.row("s"); len(row.GetAttachments()) != 0 || row.GetExpiresUs() == 0 {
 			t.Fatalf("%v", row)
 		}
@@ -239,7 +240,7 @@ func TestCloseEndsTheSession(t *testing.T) {
 	}
 	c.attach("a", false)
 	c.bye(wire.Code_SESSION_CLOSED)
-	eventually(t, "the session is forgotten", func() bool { return w.workers["a"].Sessions() == 0 })
+	rig.ShortTimeout.Eventually(t, "the session is forgotten", func() bool { return w.workers["a"].Sessions() == 0 })
 }
 
 // TestFencedIncarnationDropsAllAndRefuses: a fenced worker refuses clients until it has
@@ -284,7 +285,7 @@ func TestAttachOfAnOverIncarnationActivatesNothing(t *testing.T) {
 	a.SetIncarnation(w.register("a", n).GetEpoch())
 	p.Answer()
 	c.bye(wire.Code_RETRY)
-	eventually(t, "nothing is held", func() bool { return a.Sessions() == 0 })
+	rig.ShortTimeout.Eventually(t, "nothing is held", func() bool { return a.Sessions() == 0 })
 }
 
 // TestAssignedElsewhere: the log gave the session away; the old owner finds out
@@ -313,7 +314,7 @@ func TestExpiredSessionIsDropped(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
 	c.hangUp()
-	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+	rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 	w.expire("s")
 	c.attach("a", false)
 	c.bye(wire.Code_SESSION_EXPIRED)
@@ -334,7 +335,7 @@ func TestStallSendsClientsElsewhere(t *testing.T) {
 		c.bye(wire.Code_UNAVAILABLE)
 		g.Lift()
 		p.Apply().Answer()
-		eventually(t, "the stall is over", func() bool { return !a.Stalled() })
+		rig.ShortTimeout.Eventually(t, "the stall is over", func() bool { return !a.Stalled() })
 		c.attach("a", false)
 		if last := c.attached().GetLast(); last != 1 {
 			t.Fatalf("last = %d", last)
@@ -357,7 +358,7 @@ func TestStallEndsWhenNothingIsUnderWay(t *testing.T) {
 		c.bye(wire.Code_UNAVAILABLE)
 		g.Lift()
 		p.Fail(wire.Code_OVERLOADED)
-		eventually(t, "the stall is over", func() bool { return !a.Stalled() })
+		rig.ShortTimeout.Eventually(t, "the stall is over", func() bool { return !a.Stalled() })
 	})
 }
 

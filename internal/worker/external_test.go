@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // externalWorld has the session "s" at the worker "a", and counts the runs of its methods.
@@ -128,7 +129,7 @@ func TestSameKeyThroughTwoNodesInOneBatch(t *testing.T) {
 	var done []<-chan *wire.CallResp
 	for _, from := range []string{"b", "c"} {
 		done = append(done, x.send(from, x.keyed("k", "")))
-		eventually(t, "the call is queued", func() bool {
+		rig.ShortTimeout.Eventually(t, "the call is queued", func() bool {
 			s := x.workers["a"].findSession("s")
 			s.mu.Lock()
 			defer s.mu.Unlock()

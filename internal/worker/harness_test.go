@@ -24,6 +24,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(bothSizes{m}) }
@@ -611,7 +612,7 @@ func (c *client) silent() {
 func (w *world) idle(worker, session string) {
 	w.t.Helper()
 	w.log.Flush()
-	eventually(w.t, "the session rests", func() bool {
+	rig.ShortTimeout.Eventually(w.t, "the session rests", func() bool {
 		s := w.workers[worker].findSession(session)
 		if s == nil {
 			return true
@@ -626,18 +627,9 @@ func (w *world) idle(worker, session string) {
 // with it as far as it can.
 func (c *client) taken() {
 	c.t.Helper()
-	eventually(c.t, "frames are taken", func() bool { return len(c.link.in) == 0 })
+	rig.ShortTimeout.Eventually(c.t, "frames are taken", func() bool { return len(c.link.in) == 0 })
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{}}})
-	eventually(c.t, "frames are taken", func() bool { return len(c.link.in) == 0 })
-}
-
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(patience); !cond(); time.Sleep(100 * time.Microsecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
-	}
+	rig.ShortTimeout.Eventually(c.t, "frames are taken", func() bool { return len(c.link.in) == 0 })
 }
 
 func (w *world) row(session string) (row *wire.SessionRow) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // leased is a world whose worker a holds a lease, and a client there.
@@ -160,7 +161,7 @@ func TestOvertakenLeaseRead(t *testing.T) {
 		c.query("blockread", "k")
 		<-w.running
 		w.fence("a")
-		eventually(t, "the incarnation is over", func() bool { return w.workers["a"].Incarnation() == 0 })
+		rig.ShortTimeout.Eventually(t, "the incarnation is over", func() bool { return w.workers["a"].Incarnation() == 0 })
 		asked, _ := w.leases.calls()
 		close(w.block)
 		c.bye(wire.Code_RETRY)

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestSessionClosedMidMove: by its owner's command that was still under way when
@@ -135,7 +136,7 @@ func TestAttachAnsweredUnderFreeze(t *testing.T) {
 	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession()
 	s := w.workers["a"].findSession("s")
-	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
+	rig.ShortTimeout.Eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
 	pivot.None(t) // not attested while the Attach is under way
 	p.Apply().Answer()
 	c.bye(wire.Code_FROZEN)
@@ -149,7 +150,7 @@ func TestAttachAnsweredUnderFreeze(t *testing.T) {
 	pv.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	// Its attachment is on record without a stream: it is closed.
-	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+	rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 	w.forgotten("a")
 }
 
@@ -169,7 +170,7 @@ func TestFreezeWaitsForThePivotThatBringsTheSession(t *testing.T) {
 	}
 	ch2 := second.sendSession()
 	s := w.workers["b"].findSession("s")
-	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
+	rig.ShortTimeout.Eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
 	w.log.Flush()
 	pivot.None(t)
 	p.Answer()
@@ -232,7 +233,7 @@ func TestAttachWaitsForThePivotUnderWay(t *testing.T) {
 	other := w.newClient("s", c.secret)
 	other.attach("b", true)
 	s := w.workers["b"].findSession("s")
-	eventually(t, "the attach is queued", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return len(s.ops) == 1 })
+	rig.ShortTimeout.Eventually(t, "the attach is queued", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return len(s.ops) == 1 })
 	attach.None(t)
 	p.Answer()
 	mv.moved(ch)
@@ -480,7 +481,7 @@ func TestOwnAttachUnderAFreezeDisplacesNobody(t *testing.T) {
 	pivot := w.log.Hold(isPivot)
 	ch := mv.sendSession(c)
 	s := w.workers["a"].findSession("s")
-	eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
+	rig.ShortTimeout.Eventually(t, "frozen", func() bool { s.mu.Lock(); defer s.mu.Unlock(); return s.freeze != nil })
 	p.Apply().Answer()
 	second.bye(wire.Code_FROZEN)
 	pv := pivot.Next(t)
@@ -490,7 +491,7 @@ func TestOwnAttachUnderAFreezeDisplacesNobody(t *testing.T) {
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
 	c.hangUp()
-	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+	rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 }
 
 // TestAttachBehindTheClaimIsClosed: an Attach during a freeze may reach the log after
@@ -514,7 +515,7 @@ func TestAttachBehindTheClaimIsClosed(t *testing.T) {
 		a.Answer()
 		abort.Next(t).Apply().Answer()
 		mv.failed(ch, wire.Code_OVERLOADED)
-		eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+		rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 		w.forgotten("a")
 	})
 }

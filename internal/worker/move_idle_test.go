@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func isMoveIdle(c *wire.Command) bool { return c.GetMoveIdle() != nil }
@@ -15,7 +16,7 @@ func isMoveIdle(c *wire.Command) bool { return c.GetMoveIdle() != nil }
 func (w *world) leave(session string) *client {
 	c := w.open("a", session, false)
 	c.hangUp()
-	eventually(w.t, "the session is idle", func() bool {
+	rig.ShortTimeout.Eventually(w.t, "the session is idle", func() bool {
 		return len(w.row(session).GetAttachments()) == 0 && w.workers["a"].findSession(session) == nil
 	})
 	return c
@@ -80,7 +81,7 @@ func TestMoveIdleDelaysActivation(t *testing.T) {
 	go func() { done <- w.moveIdle("s") }()
 	batch := batches.Next(t)
 	l := w.listen(c)
-	eventually(t, "the listener is queued", func() bool {
+	rig.ShortTimeout.Eventually(t, "the listener is queued", func() bool {
 		s := w.workers["a"].findSession("s")
 		s.mu.Lock()
 		defer s.mu.Unlock()

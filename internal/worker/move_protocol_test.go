@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestMoveProtocol moves a session under load: what was sent to the target is parked
@@ -226,7 +227,7 @@ func TestWarmClientGoneBeforeThePivot(t *testing.T) {
 	warm := mv.invite(c)
 	warm.hangUp()
 	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
-	eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
+	rig.ShortTimeout.Eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
 	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
@@ -245,10 +246,10 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	p := pivot.Next(t)
 	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
 	warm.hangUp()
-	eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
+	rig.ShortTimeout.Eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
 	p.Apply().Answer()
 	mv.moved(ch)
-	eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+	rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
 	w.forgotten("b")
 	c.bye(wire.Code_MOVED)
 	c.attach("b", false)
@@ -339,7 +340,7 @@ func TestCloseIsParkedUnderFreeze(t *testing.T) {
 func (w *world) idleButParked(worker, session string) {
 	w.t.Helper()
 	s := w.workers[worker].findSession(session)
-	eventually(w.t, "only parked operations are left", func() bool {
+	rig.ShortTimeout.Eventually(w.t, "only parked operations are left", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		return !s.isBusy() && len(s.ops) == 1
@@ -403,7 +404,7 @@ func TestWriteOvertakesTheAbort(t *testing.T) {
 		abort.Apply()
 		close(w.block)
 		c.ok(block, "x")
-		eventually(t, "settled", func() bool {
+		rig.ShortTimeout.Eventually(t, "settled", func() bool {
 			s := w.workers["a"].findSession("s")
 			s.mu.Lock()
 			defer s.mu.Unlock()

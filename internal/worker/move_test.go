@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // move is a migration that the test directs.
@@ -152,7 +153,7 @@ func (c *client) pivoted(epoch uint64) {
 func (w *world) forgotten(worker string) {
 	w.t.Helper()
 	wk := w.workers[worker]
-	eventually(w.t, worker+" has forgotten all", func() bool {
+	rig.ShortTimeout.Eventually(w.t, worker+" has forgotten all", func() bool {
 		wk.mu.RLock()
 		defer wk.mu.RUnlock()
 		return len(wk.sessions) == 0 && len(wk.target.allIncoming()) == 0

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestCalledSessionsLeaveMemory calls a session without clients, as a node does that pushes to
@@ -16,12 +17,12 @@ func TestCalledSessionsLeaveMemory(t *testing.T) {
 	w.open("w1", "s", false).hangUp()
 	wk := w.workers["w1"]
 	left := func() bool { return wk.Sessions() == 0 }
-	eventually(t, "the session leaves memory", left)
+	rig.ShortTimeout.Eventually(t, "the session leaves memory", left)
 	w.mustCallFromNode(wk.cfg.ID, "s", &wire.NodeCall{Seq: 1, Method: "put", Payload: []byte("k=v")})
 	if left() {
 		t.Error("the session is not kept for the next call")
 	}
-	eventually(t, "the session leaves memory after a call", func() bool {
+	rig.ShortTimeout.Eventually(t, "the session leaves memory after a call", func() bool {
 		w.clock.advance(sweepEvery)
 		return left()
 	})
@@ -92,7 +93,7 @@ func TestNodeCallAfterRefusedCall(t *testing.T) {
 	var done []<-chan *wire.CallResp
 	for _, from := range []string{"b", "c"} {
 		done = append(done, w.sendFromNode(from, "a", increments(2)))
-		eventually(t, "the calls are queued", func() bool {
+		rig.ShortTimeout.Eventually(t, "the calls are queued", func() bool {
 			s := w.workers["a"].findSession("s")
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -132,7 +133,7 @@ func TestNodeQueryOfInactiveSession(t *testing.T) {
 	c, wk := w.open("a", "s", false), w.workers["a"]
 	c.ok(c.write("incr", "n"), "1")
 	c.hangUp()
-	eventually(t, "the session leaves memory", func() bool { return wk.Sessions() == 0 })
+	rig.ShortTimeout.Eventually(t, "the session leaves memory", func() bool { return wk.Sessions() == 0 })
 	var awaited uint64
 	wk.cfg.WaitApplied = func(ctx context.Context, index uint64) error {
 		awaited = index

@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/memlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // Exactly once, at its edges.
@@ -101,7 +102,7 @@ func TestFullReplyCacheRefusesBeforeExecuting(t *testing.T) {
 		t.Fatalf("it ran %d times", runs)
 	}
 	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Ack: over - 3}}})
-	eventually(t, "replies are dropped", func() bool { return len(w.row("s").GetClients()[0].GetReplies()) == 3 })
+	rig.ShortTimeout.Eventually(t, "replies are dropped", func() bool { return len(w.row("s").GetClients()[0].GetReplies()) == 3 })
 	c.request(over, over-1, "run", "")
 	c.ok(over, "")
 	if runs != wire.RepliesMax+1 {
@@ -226,7 +227,7 @@ func TestFullOutboxAsks(t *testing.T) {
 		t.Fatalf("%v", r)
 	}
 	first.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: wire.OutboxMax, Ack: 1}}})
-	eventually(t, "room", func() bool { return len(w.row("s").GetOutbox()) < wire.OutboxMax })
+	rig.ShortTimeout.Eventually(t, "room", func() bool { return len(w.row("s").GetOutbox()) < wire.OutboxMax })
 	w.idle("a", "s")
 	push(wire.OutboxMax + 1)
 	first.ok(wire.OutboxMax+1, "")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestQueryWaitsForItsClientsEarlierWrite(t *testing.T) {
@@ -152,7 +153,7 @@ func TestQueryOfAnOverIncarnationIsRefused(t *testing.T) {
 	if code := f.GetResponse().GetCode(); f.GetBye() == nil && code != wire.Code_RETRY {
 		t.Fatalf("%v", f)
 	}
-	eventually(t, "the incarnation is dropped", func() bool { return w.workers["a"].Incarnation() == 0 })
+	rig.ShortTimeout.Eventually(t, "the incarnation is dropped", func() bool { return w.workers["a"].Incarnation() == 0 })
 }
 
 func TestQueriesShareMarkers(t *testing.T) {

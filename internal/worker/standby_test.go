@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // standBy opens a second stream of the client, at another worker, that stands by.
@@ -71,8 +72,8 @@ func TestStandbySpeaksFirst(t *testing.T) {
 		t.Fatalf("%d attachments", n)
 	}
 	sb.hangUp()
-	eventually(t, "the session is detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
-	eventually(t, "no client stands by", func() bool { return w.workers["b"].Standbys() == 0 })
+	rig.ShortTimeout.Eventually(t, "the session is detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+	rig.ShortTimeout.Eventually(t, "no client stands by", func() bool { return w.workers["b"].Standbys() == 0 })
 }
 
 // TestListenersStandBy: any number of listeners wait at the successor, which speaks first.
@@ -105,7 +106,7 @@ func TestListenersStandBy(t *testing.T) {
 		}
 		l.hangUp()
 	}
-	eventually(t, "no listener stands by", func() bool { return w.workers["b"].Standbys() == 0 })
+	rig.ShortTimeout.Eventually(t, "no listener stands by", func() bool { return w.workers["b"].Standbys() == 0 })
 }
 
 // TestListenerStandsByTwice: of two streams on which a listener waits, the former ends. The
@@ -137,7 +138,7 @@ func TestStandbyIsSentToAnotherOwner(t *testing.T) {
 	if d := f.GetRedirect(); d.GetOwner().GetId() != "c" || d.GetEpoch() != w.row("s").GetEpoch() {
 		t.Fatalf("%v", f)
 	}
-	eventually(t, "no client stands by", func() bool { return w.workers["b"].Standbys() == 0 })
+	rig.ShortTimeout.Eventually(t, "no client stands by", func() bool { return w.workers["b"].Standbys() == 0 })
 }
 
 // The owner's new incarnation takes the session back: a crash all the same.

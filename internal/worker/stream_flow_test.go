@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
 	"github.com/baton-cluster/baton/internal/worker/handler"
 	"github.com/baton-cluster/baton/internal/worker/streams"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // withStreams registers stream methods:
@@ -266,7 +267,7 @@ func (f *flow) bye(code wire.Code) {
 
 func (w *world) streamsGone(worker string) {
 	w.t.Helper()
-	eventually(w.t, worker+" keeps no streams", func() bool { return w.noStreams(worker) })
+	rig.ShortTimeout.Eventually(w.t, worker+" keeps no streams", func() bool { return w.noStreams(worker) })
 }
 
 func (w *world) noStreams(worker string) bool {
@@ -287,13 +288,13 @@ func (w *world) lost(worker, session string) {
 // stopping waits until the streams of a session are being stopped.
 func (w *world) stopping(worker, session string) {
 	w.t.Helper()
-	eventually(w.t, "streams are stopped", func() bool { return w.workers[worker].streams.Status(session).Stopped })
+	rig.ShortTimeout.Eventually(w.t, "streams are stopped", func() bool { return w.workers[worker].streams.Status(session).Stopped })
 }
 
 // read waits until the handler has read so many bytes.
 func (w *world) read(worker string, f *flow, n uint64) {
 	w.t.Helper()
-	eventually(w.t, "it is read", func() bool {
+	rig.ShortTimeout.Eventually(w.t, "it is read", func() bool {
 		return slices.ContainsFunc(w.workers[worker].streams.Status(f.req.Session).Streams, func(p streams.Progress) bool {
 			return p.Number == f.req.Stream && p.Read == n
 		})
@@ -304,7 +305,7 @@ func (w *world) read(worker string, f *flow, n uint64) {
 func (c *client) hangsUp(worker string) {
 	c.t.Helper()
 	c.hangUp()
-	eventually(c.t, "the client is detached", func() bool {
+	rig.ShortTimeout.Eventually(c.t, "the client is detached", func() bool {
 		s := c.w.workers[worker].findSession(c.session)
 		if s == nil {
 			return true

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestStreamMoves: a stream moves with its session while bytes travel in both
@@ -152,7 +153,7 @@ func TestStreamMovesOnBeforeItIsServed(t *testing.T) {
 	p := pivot.Next(t).Apply() // committed, and b has not heard
 	back := w.begin("s", "b", "a")
 	ch2 := back.sendSession()
-	eventually(t, "b is frozen for the next move", func() bool {
+	rig.ShortTimeout.Eventually(t, "b is frozen for the next move", func() bool {
 		s := w.workers["b"].findSession("s")
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -341,7 +342,7 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 	c := w.open("a", "s", false)
 	f := c.flow("a", "talk")
 	f.opened()
-	eventually(t, "the window is full", func() bool { return w.workers["a"].streams.Status("s").Streams[0].Writable < size })
+	rig.ShortTimeout.Eventually(t, "the window is full", func() bool { return w.workers["a"].streams.Status("s").Streams[0].Writable < size })
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	mv.moved(mv.sendSession(c))

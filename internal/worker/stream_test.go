@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestStreamGoesOnOverAnotherConnection(t *testing.T) {
@@ -63,7 +64,7 @@ func TestStreamIsAnAttachmentsOwn(t *testing.T) {
 	good.bye(wire.Code_DISPLACED)
 	f := c.flow("a", "mirror")
 	f.bye(wire.Code_NOT_ATTACHED)
-	eventually(t, "the stream's handler has ended", func() bool { return w.workers["a"].streams.Running() == 0 })
+	rig.ShortTimeout.Eventually(t, "the stream's handler has ended", func() bool { return w.workers["a"].streams.Running() == 0 })
 	// An attachment's end ends its token: a copy of it is good for nothing.
 	token := next.at
 	next.hangsUp("a")

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // largeLive needs several chunks, the last of them partly filled.
@@ -388,7 +389,7 @@ func TestSealRotatedInMidTransfer(t *testing.T) {
 			return next()
 		})
 		ch := mv.sendSession(warm)
-		eventually(t, "the whole has arrived", func() bool {
+		rig.ShortTimeout.Eventually(t, "the whole has arrived", func() bool {
 			in := mv.to.target.findOrRegisterIncoming(mv.m.GetId(), "")
 			in.mu.Lock()
 			defer in.mu.Unlock()

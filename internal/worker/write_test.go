@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestWriteCommitsStateReplyAndOrder(t *testing.T) {
@@ -378,10 +379,10 @@ func TestPushesReachAllInOrderAndAgainAfterReattach(t *testing.T) {
 	other.attached()
 	pushes(other, 1, 3) // it said nothing of what it has
 	c.hangUp()
-	eventually(t, "the other one is alone", func() bool { return len(w.row("s").GetAttachments()) == 1 })
+	rig.ShortTimeout.Eventually(t, "the other one is alone", func() bool { return len(w.row("s").GetAttachments()) == 1 })
 	other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 3}}})
 	acks.Next(t).Apply().Answer()
-	eventually(t, "the outbox is empty", func() bool { return len(w.row("s").GetOutbox()) == 0 })
+	rig.ShortTimeout.Eventually(t, "the outbox is empty", func() bool { return len(w.row("s").GetOutbox()) == 0 })
 }
 
 // TestAttachedSaysWhichPushComesFirst: what a listener of a shared session has missed

@@ -24,20 +24,14 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func newKey(t *testing.T) *ecdsa.PrivateKey {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
+	rig.Must(t, err)
 	return key
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // token signs claims; edit changes them or the header.
@@ -49,7 +43,7 @@ func token(t *testing.T, key any, method jwt.SigningMethod, edit func(header map
 		edit(tok.Header, claims)
 	}
 	text, err := tok.SignedString(key)
-	must(t, err)
+	rig.Must(t, err)
 	return text
 }
 
@@ -58,13 +52,13 @@ func TestTokensByKeyFile(t *testing.T) {
 	var file []byte
 	for _, k := range []*ecdsa.PrivateKey{next, key} { // both are valid during a rotation
 		der, err := x509.MarshalPKIXPublicKey(k.Public())
-		must(t, err)
+		rig.Must(t, err)
 		file = append(file, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der})...)
 	}
 	path := filepath.Join(t.TempDir(), "keys.pem")
-	must(t, os.WriteFile(path, file, 0o600))
+	rig.Must(t, os.WriteFile(path, file, 0o600))
 	authorize, err := JWT{Keys: path, Issuer: "issuer", Audience: "baton"}.Authorize(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	set := func(claim string, value any) func(map[string]any, jwt.MapClaims) {
 		return func(_ map[string]any, c jwt.MapClaims) { c[claim] = value }
 	}
@@ -99,15 +93,15 @@ func TestTokensByKeyFile(t *testing.T) {
 	}
 	// The file is read again when it changes, and stays in use while it cannot be.
 	der, err := x509.MarshalPKIXPublicKey(next.Public())
-	must(t, err)
-	must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	for range 2 {
 		for signer, want := range map[*ecdsa.PrivateKey]wire.Code{key: wire.Code_NOT_AUTHORISED, next: wire.Code_OK} {
 			if _, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, signer, es, nil))}); wire.CodeOf(err) != want {
 				t.Errorf("after the rotation: %v, want %v", err, want)
 			}
 		}
-		must(t, os.WriteFile(path, []byte("secret"), 0o600))
+		rig.Must(t, os.WriteFile(path, []byte("secret"), 0o600))
 	}
 	for _, file := range []string{path, path + ".missing"} {
 		if _, err := (JWT{Keys: file}).Authorize(t.Context()); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
@@ -144,7 +138,7 @@ func TestTokensByKeySet(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	authorize, err := JWT{Keys: issuer.URL}.Authorize(ctx)
-	must(t, err)
+	rig.Must(t, err)
 	try := func(id string, key *ecdsa.PrivateKey) wire.Code {
 		_, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id }))})
 		return wire.CodeOf(err)
@@ -179,7 +173,7 @@ func TestNoKeySet(t *testing.T) {
 	issuer := httptest.NewServer(http.NotFoundHandler())
 	issuer.Close()
 	authorize, err := JWT{Keys: issuer.URL}.Authorize(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	_, err = authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
 	if wire.CodeOf(err) != wire.Code_UNAVAILABLE {
 		t.Errorf("%v", err)
@@ -188,7 +182,7 @@ func TestNoKeySet(t *testing.T) {
 
 func jwk(t *testing.T, id string, k *ecdsa.PrivateKey) string {
 	point, err := k.PublicKey.Bytes()
-	must(t, err)
+	rig.Must(t, err)
 	enc := base64.RawURLEncoding.EncodeToString
 	return fmt.Sprintf(`{"kty":"EC","crv":"P-256","kid":%q,"x":%q,"y":%q}`, id, enc(point[1:33]), enc(point[33:]))
 }
@@ -207,7 +201,7 @@ func TestUnknownKey(t *testing.T) {
 	}))
 	defer issuer.Close()
 	set, err := openKeySet(t.Context(), issuer.URL, slog.New(slog.DiscardHandler))
-	must(t, err)
+	rig.Must(t, err)
 	set.refetches.SetLimit(rate.Inf)
 	begun := time.Now()
 	check := func(when string, later time.Duration, id string, key *ecdsa.PrivateKey, want wire.Code) {
@@ -230,11 +224,11 @@ func TestUnknownKey(t *testing.T) {
 // withKeyFile returns j's check for tokens that are signed with key.
 func withKeyFile(t *testing.T, j JWT, key *ecdsa.PrivateKey) func(context.Context, server.AuthRequest) (server.Identity, error) {
 	der, err := x509.MarshalPKIXPublicKey(key.Public())
-	must(t, err)
+	rig.Must(t, err)
 	j.Keys = filepath.Join(t.TempDir(), "keys.pem")
-	must(t, os.WriteFile(j.Keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
+	rig.Must(t, os.WriteFile(j.Keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	authorize, err := j.Authorize(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	return authorize
 }
 

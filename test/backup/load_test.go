@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -33,7 +34,7 @@ type load struct {
 
 func startLoad(t *testing.T, c *localcluster.Cluster) *load {
 	client, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	var callers sync.WaitGroup
 	t.Cleanup(func() {
 		callers.Wait()
@@ -42,7 +43,7 @@ func startLoad(t *testing.T, c *localcluster.Cluster) *load {
 	l := &load{t: t, cluster: c}
 	for range sessions {
 		s, err := client.Open(t.Context(), baton.OpenOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		callers.Go(func() { l.call(s) })
 	}
 	return l
@@ -87,7 +88,7 @@ func (l *load) measure(what string, cmd *exec.Cmd) {
 	}
 	l.takeLatencies()
 	cmd.Stdout, cmd.Stderr = &out, &out
-	must(l.t, cmd.Start())
+	rig.Must(l.t, cmd.Start())
 	began, done, grown, own := time.Now(), make(chan error, 1), make([]int, len(before)), 0
 	go func() { done <- cmd.Wait() }()
 	for ; len(done) == 0; time.Sleep(20 * time.Millisecond) {

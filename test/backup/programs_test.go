@@ -4,8 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"os"
 	"os/exec"
@@ -19,6 +19,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -29,34 +30,10 @@ const (
 	hangLimit = 90 * time.Second
 )
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// await polls until check returns nil.
-func await(t *testing.T, what string, check func() error) {
-	t.Helper()
-	for end := time.Now().Add(hangLimit); ; time.Sleep(100 * time.Millisecond) {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(end) {
-			t.Fatalf("waiting for %s: %v", what, err)
-		}
-	}
-}
-
 // freePorts returns n different TCP ports.
 func freePorts(t *testing.T, n int) (ports []int) {
 	for range n {
-		l, err := net.Listen("tcp", localcluster.HostPort(0))
-		must(t, err)
-		defer l.Close()
-		ports = append(ports, l.Addr().(*net.TCPAddr).Port)
+		ports = append(ports, int(netip.MustParseAddrPort(rig.FreeAddr(t)).Port()))
 	}
 	return ports
 }
@@ -69,11 +46,11 @@ type process struct {
 
 func startProcess(t *testing.T, program string, args ...string) process {
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	must(t, err)
+	rig.Must(t, err)
 	defer log.Close()
 	cmd := exec.Command(program, args...)
 	cmd.Stdout, cmd.Stderr = log, log
-	must(t, cmd.Start())
+	rig.Must(t, cmd.Start())
 	p := process{log.Name(), sync.OnceFunc(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })}
 	t.Cleanup(func() {
 		p.kill()
@@ -111,7 +88,7 @@ type store struct {
 func startStore(t *testing.T) *store {
 	dir, ports := t.TempDir(), freePorts(t, 8)
 	users := filepath.Join(dir, "users.json")
-	must(t, os.WriteFile(users, fmt.Appendf(nil,
+	rig.Must(t, os.WriteFile(users, fmt.Appendf(nil,
 		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin", "Read", "Write", "List"]}]}`, accessKey, secretKey), 0o600))
 	args := []string{
 		"server", "-dir=" + dir, "-ip=" + localcluster.Host, "-s3", "-s3.config=" + users, "-s3.port.iceberg=0", "-master.telemetry=false",
@@ -123,9 +100,9 @@ func startStore(t *testing.T) *store {
 	}
 	addr := localcluster.HostPort(ports[0])
 	client, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), MaxRetries: 1})
-	must(t, err)
+	rig.Must(t, err)
 	s := &store{startProcess(t, "weed", args...), minio.Core{Client: client}, "http://" + addr}
-	await(t, "the store", func() error {
+	rig.Await(t, "the store", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 		defer cancel()
 		made := client.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
@@ -145,9 +122,9 @@ type prometheus string
 func startPrometheus(t *testing.T, targets []string) prometheus {
 	dir, addr := t.TempDir(), localcluster.HostPort(freePorts(t, 1)[0])
 	rules, err := filepath.Abs("../../deploy/alerts.yaml")
-	must(t, err)
+	rig.Must(t, err)
 	config := filepath.Join(dir, "prometheus.yaml")
-	must(t, os.WriteFile(config, fmt.Appendf(nil, `
+	rig.Must(t, os.WriteFile(config, fmt.Appendf(nil, `
 global: { scrape_interval: 1s, evaluation_interval: 1s }
 rule_files: [%q]
 scrape_configs: [{ job_name: baton, static_configs: [{ targets: ["%s"] }] }]
@@ -159,7 +136,7 @@ scrape_configs: [{ job_name: baton, static_configs: [{ targets: ["%s"] }] }]
 // awaitSeries waits until a query returns a number of series.
 func (p prometheus) awaitSeries(t *testing.T, want int, query string) {
 	t.Helper()
-	await(t, query, func() error {
+	rig.Await(t, query, func() error {
 		resp, err := http.Get("http://" + string(p) + "/api/v1/query?query=" + url.QueryEscape(query))
 		if err != nil {
 			return err

@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // A large session has sessionMB pages of 1 MB.
@@ -30,13 +31,13 @@ const sessionMB, itemsInPage, itemBytes = 50, 250, 4000
 func startEncrypting(t *testing.T, flags ...string) *localcluster.Cluster {
 	t.Setenv("XDG_STATE_HOME", t.TempDir())
 	file, key := filepath.Join(t.TempDir(), "backup.key"), map[string]string{}
-	must(t, runBaton(&key, "snapshot", "keygen", file))
+	rig.Must(t, runBaton(&key, "snapshot", "keygen", file))
 	c, err := localcluster.New(batonProgram, "", 0)
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(c.Close)
 	c.SetProfile("lan")
 	c.AddFlags(append(flags, "--supervise=false", "--backup-encrypt-to", key["public_key"])...)
-	must(t, c.Run(t.Context()))
+	rig.Must(t, c.Run(t.Context()))
 	t.Setenv("BATON_ADDR", strings.Join(c.MgmtAddrs(), ","))
 	t.Setenv("BATON_PKI", c.PKI)
 	t.Setenv("BATON_BACKUP_KEY_FILE", file)
@@ -46,10 +47,10 @@ func startEncrypting(t *testing.T, flags ...string) *localcluster.Cluster {
 // createLargeSession fills a list with random items. It uses the admin API, because the built-in application has no lists.
 func createLargeSession(ctx context.Context, t *testing.T, c *localcluster.Cluster, id string) {
 	a, err := admin.Dial(ctx, admin.Config{Addrs: c.MgmtAddrs(), PKI: c.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	defer a.Close()
 	ref, err := a.BeginRestore(ctx, admin.RestoreRequest{ID: id, Nonce: []byte(id), SecretHash: []byte(id), TTLUS: wire.TTLNeverUS})
-	must(t, err)
+	rig.Must(t, err)
 	for page := range uint64(sessionMB) {
 		list := &wire.CollectionChange{Name: "messages", List: true, Last: page * itemsInPage}
 		for range itemsInPage {
@@ -59,11 +60,11 @@ func createLargeSession(ctx context.Context, t *testing.T, c *localcluster.Clust
 			list.Items = append(list.Items, item)
 		}
 		content, err := proto.Marshal(&wire.RestorePage{Collection: list})
-		must(t, err)
-		must(t, a.StageRestore(ctx, admin.RestorePage{RestoreRef: ref, Page: page, Content: content}))
+		rig.Must(t, err)
+		rig.Must(t, a.StageRestore(ctx, admin.RestorePage{RestoreRef: ref, Page: page, Content: content}))
 	}
 	_, err = a.EndRestore(ctx, admin.RestoreEnd{RestoreRef: ref, Pages: sessionMB})
-	must(t, err)
+	rig.Must(t, err)
 }
 
 func hashExport(t *testing.T, id string) [sha256.Size]byte {
@@ -81,24 +82,24 @@ func TestSessionRestoreUnderLoad(t *testing.T) {
 	}
 	ctx, store := t.Context(), startStore(t)
 	target, err := s3.New(location, store.endpoint)
-	must(t, err)
+	rig.Must(t, err)
 	c := startEncrypting(t, "--backup-to", location, "--backup-endpoint", store.endpoint, "--backup-every", "30s")
 	createLargeSession(ctx, t, c, "large")
 	created, want := time.Now(), hashExport(t, "large")
 	var saved backup.Info
-	await(t, "a backup with the session", func() (err error) {
+	rig.Await(t, "a backup with the session", func() (err error) {
 		if saved, err = backup.Newest(ctx, target); err == nil && !saved.Time.After(created) {
 			err = fmt.Errorf("the newest is %s", saved.Name())
 		}
 		return err
 	})
 	file, _, err := target.Open(ctx, saved.Name())
-	must(t, err)
+	rig.Must(t, err)
 	if !backup.IsEncrypted(bufio.NewReader(file)) {
 		t.Error("the backup is not encrypted")
 	}
-	must(t, file.Close())
-	must(t, runBaton(nil, "session", "close", "large"))
+	rig.Must(t, file.Close())
+	rig.Must(t, runBaton(nil, "session", "close", "large"))
 
 	l := startLoad(t, c)
 	l.measureBaseline()
@@ -106,7 +107,7 @@ func TestSessionRestoreUnderLoad(t *testing.T) {
 	if hashExport(t, "large") != want {
 		t.Error("the restored session has other content")
 	}
-	must(t, runBaton(nil, "verify"))
+	rig.Must(t, runBaton(nil, "verify"))
 }
 
 // TestBackupCost prints the memory and the latencies during an encrypted backup of BATON_BACKUP_MB megabytes, and during

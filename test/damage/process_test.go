@@ -13,14 +13,8 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/test/damage"
+	"github.com/baton-cluster/baton/test/rig"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 type cluster struct {
 	*localcluster.Cluster
@@ -41,16 +35,16 @@ func TestEachKindOfFile(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	nodes, err := localcluster.New(bin, "", 0)
-	must(t, err)
+	rig.Must(t, err)
 	defer nodes.Close()
 	nodes.SetProfile("wan") // the machine may be busy
-	must(t, nodes.Run(ctx))
+	rig.Must(t, nodes.Run(ctx))
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: nodes.UserAddrs(0), PKI: nodes.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	defer client.Close()
 	c := &cluster{Cluster: nodes, t: t, ctx: ctx}
 	c.session, err = client.Open(ctx, baton.OpenOptions{TTL: time.Hour})
-	must(t, err)
+	rig.Must(t, err)
 	ways := slices.DeleteFunc(slices.Clone(damage.Ways), func(w damage.Way) bool { return w.InPlace })
 	for i, file := range damage.Files {
 		way := ways[i%len(ways)]
@@ -64,19 +58,19 @@ func (c *cluster) loseFile(victim, lagging, intact *localcluster.Node, file dama
 	dir := filepath.Join(c.Dir, victim.Name)
 	for _, err := file.Find(dir); err != nil; _, err = file.Find(dir) { // until there are two segments, or a snapshot
 		_, err = c.session.Put(c.ctx, "filler", make([]byte, 900_000))
-		must(c.t, err)
+		rig.Must(c.t, err)
 	}
-	must(c.t, lagging.Process.Terminate(time.Minute))
+	rig.Must(c.t, lagging.Process.Terminate(time.Minute))
 	want, _, err := c.session.Incr(c.ctx, "n", 1)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	victim.Process.Kill()
 	intact.Process.Kill()
 	path, err := file.Find(dir)
-	must(c.t, err)
-	must(c.t, way.Apply(path))
+	rig.Must(c.t, err)
+	rig.Must(c.t, way.Apply(path))
 
-	must(c.t, c.StartNode(victim))
-	must(c.t, c.StartNode(lagging))
+	rig.Must(c.t, c.StartNode(victim))
+	rig.Must(c.t, c.StartNode(lagging))
 	for said := ""; !waited && !strings.HasPrefix(said, "leader n"); time.Sleep(100 * time.Millisecond) {
 		st, err := c.Status(c.ctx)
 		said = fmt.Sprint("leader ", st.Leader, ", ", err)
@@ -85,8 +79,8 @@ func (c *cluster) loseFile(victim, lagging, intact *localcluster.Node, file dama
 			c.t.Fatalf("%s, %s: status says %s\n%s", file.Name, way.Name, said, victim.Process.Tail(10))
 		}
 	}
-	must(c.t, c.StartNode(intact))
-	must(c.t, c.WaitHealthy(c.ctx, 2*time.Minute))
+	rig.Must(c.t, c.StartNode(intact))
+	rig.Must(c.t, c.WaitHealthy(c.ctx, 2*time.Minute))
 	if got, _, err := c.session.Incr(c.ctx, "n", 1); err != nil || got != want+1 {
 		c.t.Fatalf("%s, %s: the count after %d is %d, %v", file.Name, way.Name, want, got, err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cli"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestMain(m *testing.M) {
@@ -22,18 +23,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // runCommand runs a command of the baton program against the cluster, and returns its output.
 func (s *scenario) runCommand(t *testing.T, args ...string) string {
 	t.Helper()
 	self, err := os.Executable()
-	must(t, err)
+	rig.Must(t, err)
 	out, err := exec.Command(self, append(args, "--addr", strings.Join(s.cluster.MgmtAddrs(), ","), "--pki", s.cluster.PKI)...).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %v: %s", args, err, out)
@@ -51,17 +45,17 @@ func runJSON[T any](t *testing.T, s *scenario, command string, want ...string) (
 			t.Errorf("%s does not print %q", command, w)
 		}
 	}
-	must(t, json.Unmarshal([]byte(s.runCommand(t, command, "--json")), &result))
+	rig.Must(t, json.Unmarshal([]byte(s.runCommand(t, command, "--json")), &result))
 	return result
 }
 
 // TestDeploy checks that an operator can find the planted faults after every node has restarted.
 func TestDeploy(t *testing.T) {
 	s, err := startScenario(t.Context(), "local")
-	must(t, err)
+	rig.Must(t, err)
 	defer s.close()
-	must(t, s.rollDeploy(t.Context()))
-	must(t, s.stopLoad())
+	rig.Must(t, s.rollDeploy(t.Context()))
+	rig.Must(t, s.stopLoad())
 	t.Logf("%+v", s.faults)
 
 	t.Run("top", s.testTop)
@@ -113,7 +107,7 @@ func (s *scenario) testReport(t *testing.T) {
 }
 
 func (s *scenario) testJobs(t *testing.T) {
-	must(t, s.cluster.WithAdmin(t.Context(), func(ctx context.Context, a *admin.Client) error {
+	rig.Must(t, s.cluster.WithAdmin(t.Context(), func(ctx context.Context, a *admin.Client) error {
 		jobs, err := a.Jobs(ctx, 0)
 		if !slices.ContainsFunc(jobs, func(j admin.JobInfo) bool { return j.Node == s.faults.CutNode && j.State == "failed" && j.Failed == 1 }) {
 			t.Errorf("no drain has failed: %+v", jobs)
@@ -124,7 +118,7 @@ func (s *scenario) testJobs(t *testing.T) {
 
 func (s *scenario) testInventedMethods(t *testing.T) {
 	session, err := s.openSession(t.Context(), "stranger", "", "")
-	must(t, err)
+	rig.Must(t, err)
 	for _, request := range []func(string) (baton.Reply, error){
 		func(method string) (baton.Reply, error) { return session.Call(t.Context(), method, nil) },
 		func(method string) (baton.Reply, error) { return session.Query(t.Context(), method, nil) },
@@ -141,14 +135,14 @@ func (s *scenario) testInventedMethods(t *testing.T) {
 // testCrash kills the leader, which owns a session with a client.
 func (s *scenario) testCrash(t *testing.T) {
 	st, err := s.cluster.Status(t.Context())
-	must(t, err)
+	rig.Must(t, err)
 	leader := s.cluster.Node(st.Leader)
 	session, err := s.openSession(t.Context(), "survivor", "", leader.Name)
-	must(t, err)
+	rig.Must(t, err)
 	leader.Process.Kill()
 	_, err = session.Call(t.Context(), s.faults.CutMethod, nil)
-	must(t, err)
-	must(t, s.startAgain(t.Context(), leader))
+	rig.Must(t, err)
+	rig.Must(t, s.startAgain(t.Context(), leader))
 
 	r := runJSON[admin.Report](t, s, "report", "crash")
 	if last := r.Restarts[len(r.Restarts)-1]; last.Node != leader.Name || last.Stop != admin.StopCrash || last.FromVersion != "v2" {

@@ -13,6 +13,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -37,8 +38,8 @@ func readAlerts(t *testing.T) (list []query) {
 		}
 	}
 	text, err := os.ReadFile(alertsFile)
-	must(t, err)
-	must(t, yaml.Unmarshal(text, &file))
+	rig.Must(t, err)
+	rig.Must(t, yaml.Unmarshal(text, &file))
 	for _, g := range file.Groups {
 		for _, r := range g.Rules {
 			list = append(list, query{r.Alert, r.Expr, r.Annotations.Summary})
@@ -59,8 +60,8 @@ func readPanels(t *testing.T) (list []query) {
 		}
 	}
 	text, err := os.ReadFile(grafanaFile)
-	must(t, err)
-	must(t, json.Unmarshal(text, &file))
+	rig.Must(t, err)
+	rig.Must(t, json.Unmarshal(text, &file))
 	variables := strings.NewReplacer("$job", "baton", "$instance", ".*", "$__rate_interval", "1m")
 	for _, p := range file.Panels {
 		for _, target := range p.Targets {
@@ -98,7 +99,7 @@ func (s *scenario) scrapeNodes(t *testing.T) map[string]bool {
 	found := map[string]bool{}
 	for _, addr := range s.httpAddrs {
 		page, err := httpGet("http://" + addr + "/metrics")
-		must(t, err)
+		rig.Must(t, err)
 		for _, series := range seriesPattern.FindAllStringSubmatch(page, -1) {
 			found[series[1]] = true
 			for _, label := range matcherPattern.FindAllStringSubmatch(series[2], -1) {
@@ -116,12 +117,12 @@ func isTargetLabel(label string) bool { return label == "job" || label == "insta
 // Grafana dashboard use.
 func (s *scenario) testMetrics(t *testing.T) {
 	// Some series exist only after their first use.
-	must(t, s.cluster.WithAdmin(t.Context(), func(ctx context.Context, a *admin.Client) error {
+	rig.Must(t, s.cluster.WithAdmin(t.Context(), func(ctx context.Context, a *admin.Client) error {
 		_, err := a.SetLimits(ctx, admin.LimitsChange{Keys: &admin.KeyQuota{Prefix: "k", Limit: 1 << 20}})
 		return err
 	}))
 	_, err := httpGet(s.cluster.WebURLs()[0] + "/v1/sessions/s")
-	must(t, err)
+	rig.Must(t, err)
 
 	found := s.scrapeNodes(t)
 	for _, q := range append(readAlerts(t), readPanels(t)...) {

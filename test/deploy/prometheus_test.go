@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // prometheus is the address of a Prometheus server.
@@ -17,18 +19,18 @@ type prometheus string
 // startPrometheus starts a server that scrapes targets and evaluates the alerts each second.
 func startPrometheus(t *testing.T, targets []string) prometheus {
 	alerts, err := filepath.Abs(alertsFile)
-	must(t, err)
+	rig.Must(t, err)
 	addrs, err := freeAddrs(1)
-	must(t, err)
+	rig.Must(t, err)
 	config := filepath.Join(t.TempDir(), "prometheus.yml")
-	must(t, os.WriteFile(config, fmt.Appendf(nil, `
+	rig.Must(t, os.WriteFile(config, fmt.Appendf(nil, `
 global: { scrape_interval: 1s, evaluation_interval: 1s }
 rule_files: [%q]
 scrape_configs: [{ job_name: baton, static_configs: [{ targets: ['%s'] }] }]
 `, alerts, strings.Join(targets, "', '")), 0o600))
 	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file", config, "--storage.tsdb.path", t.TempDir(), "--web.listen-address", addrs[0], "--log.level", "warn")
 	cmd.Stderr = os.Stderr
-	must(t, cmd.Start())
+	rig.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	return prometheus(addrs[0])
 }
@@ -63,7 +65,7 @@ func (s *scenario) testPrometheus(t *testing.T) {
 		t.Skip("run make test-prometheus")
 	}
 	p := startPrometheus(t, s.httpAddrs)
-	must(t, await(t.Context(), "each node was scraped three times", func() bool {
+	rig.Must(t, await(t.Context(), "each node was scraped three times", func() bool {
 		n, _ := p.countSeries("sum_over_time(up[1m]) >= 3")
 		return n == len(s.httpAddrs)
 	}))
@@ -78,7 +80,7 @@ func (s *scenario) testPrometheus(t *testing.T) {
 			Rules []struct{ Name, Health, LastError string }
 		}
 	}
-	must(t, p.get("rules", &data))
+	rig.Must(t, p.get("rules", &data))
 	loaded := 0
 	for _, g := range data.Groups {
 		for _, r := range g.Rules {

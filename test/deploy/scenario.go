@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -77,12 +77,11 @@ func startScenario(ctx context.Context, profile string) (_ *scenario, err error)
 // freeAddrs returns n different TCP addresses that are free now.
 func freeAddrs(n int) (addrs []string, err error) {
 	for range n {
-		l, err := net.Listen("tcp", localcluster.HostPort(0))
+		addr, err := rig.FindAddr()
 		if err != nil {
 			return nil, err
 		}
-		defer l.Close() // hold the port until all are chosen
-		addrs = append(addrs, l.Addr().String())
+		addrs = append(addrs, addr)
 	}
 	return addrs, nil
 }
@@ -230,12 +229,10 @@ func (s *scenario) drainDuringCall(ctx context.Context, n *localcluster.Node) er
 func await(ctx context.Context, what string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for !done() {
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("waiting until %s: %w", what, ctx.Err())
-		case <-time.After(20 * time.Millisecond):
+	return rig.Poll(ctx, func() error {
+		if !done() {
+			return fmt.Errorf("timed out waiting until %s", what)
 		}
-	}
-	return nil
+		return nil
+	})
 }

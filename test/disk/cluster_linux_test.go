@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const mib = 1 << 20
@@ -27,13 +28,6 @@ func TestMain(m *testing.M) {
 		cli.Main(server.KV())
 	}
 	os.Exit(m.Run())
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // cluster is three nodes, each on a volume of its own, which write a backup every few seconds.
@@ -48,11 +42,11 @@ func startCluster(t *testing.T, volumeMiB [localcluster.Size]int, flags ...strin
 		t.Skip("needs a mount namespace, and takes minutes: make test-disk")
 	}
 	nodes, err := localcluster.New("", t.TempDir(), 0)
-	must(t, err)
+	rig.Must(t, err)
 	c := &cluster{Cluster: nodes, t: t}
 	for i, n := range nodes.Nodes {
-		must(t, os.Mkdir(c.dir(n), 0o700))
-		must(t, syscall.Mount("small", c.dir(n), "tmpfs", 0, fmt.Sprintf("size=%dm,mode=700", volumeMiB[i])))
+		rig.Must(t, os.Mkdir(c.dir(n), 0o700))
+		rig.Must(t, syscall.Mount("small", c.dir(n), "tmpfs", 0, fmt.Sprintf("size=%dm,mode=700", volumeMiB[i])))
 		t.Cleanup(func() { _ = syscall.Unmount(c.dir(n), syscall.MNT_DETACH) })
 	}
 	t.Cleanup(func() {
@@ -66,9 +60,9 @@ func startCluster(t *testing.T, volumeMiB [localcluster.Size]int, flags ...strin
 	nodes.SetProfile("wan") // the machine may be busy
 	nodes.AddFlags("--supervise=false", "--tune-scheduler=false", "--user-rate", "none", "--backup-to", t.TempDir(), "--backup-every", "20s", "--backup-keep", "2")
 	nodes.AddFlags(flags...)
-	must(t, nodes.Run(t.Context()))
+	rig.Must(t, nodes.Run(t.Context()))
 	c.client, err = baton.Dial(t.Context(), baton.ClientConfig{Addrs: nodes.UserAddrs(0), PKI: nodes.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = c.client.Close() })
 	return c
 }
@@ -93,7 +87,7 @@ func (c *cluster) usedBytes(n *localcluster.Node) (sum int64) {
 func (c *cluster) fillToLastByte(n *localcluster.Node) (path string) {
 	path = filepath.Join(c.dir(n), "other")
 	f, err := os.Create(path)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	defer f.Close()
 	for piece := make([]byte, mib); err == nil; {
 		_, err = f.Write(piece)
@@ -108,18 +102,11 @@ func (c *cluster) fillToLastByte(n *localcluster.Node) (path string) {
 func (c *cluster) await(what string, check func() error) {
 	c.t.Helper()
 	began := time.Now()
-	for {
+	rig.Await(c.t, what, func() error {
 		c.checkRunning()
-		err := check()
-		if err == nil {
-			c.t.Logf("%s after %v", what, time.Since(began).Round(time.Second))
-			return
-		}
-		if time.Since(began) > 2*time.Minute {
-			c.t.Fatalf("%s: not within two minutes: %v", what, err)
-		}
-		time.Sleep(500 * time.Millisecond)
-	}
+		return check()
+	})
+	c.t.Logf("%s after %v", what, time.Since(began).Round(time.Second))
 }
 
 func (c *cluster) checkRunning() {

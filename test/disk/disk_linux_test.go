@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestFillAndDelete: clients write until the cluster refuses and beyond, and delete most of the data. The cluster then
@@ -78,7 +79,7 @@ func TestAnotherProgramFillsTheDisks(t *testing.T) {
 	var others []string
 	for _, n := range c.Nodes {
 		others = append(others, c.fillToLastByte(n))
-		must(t, c.StartNode(n))
+		rig.Must(t, c.StartNode(n))
 	}
 	c.awaitStatus("the cluster is short of disk", c.Nodes[0], func(st admin.Status, _ admin.NodeStatus) bool { return st.ShortOfDisk })
 	l.overwrite()
@@ -86,7 +87,7 @@ func TestAnotherProgramFillsTheDisks(t *testing.T) {
 	l.awaitGrowth()
 	l.check()
 	for _, path := range others {
-		must(t, os.Remove(path))
+		rig.Must(t, os.Remove(path))
 	}
 	c.await("the ballast is back", func() error {
 		_, err := os.Stat(c.dir(c.Nodes[0]) + "/ballast")

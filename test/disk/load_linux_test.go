@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -107,7 +108,7 @@ func (l *load) fillUntil(done func() bool) {
 			return err
 		})
 	}
-	must(l.c.t, g.Wait())
+	rig.Must(l.c.t, g.Wait())
 	l.report("filled")
 }
 
@@ -125,7 +126,7 @@ func (l *load) forEach(docs []*document, fn func(context.Context, *document) err
 	for _, d := range docs {
 		g.Go(func() error { return fn(l.c.t.Context(), d) })
 	}
-	must(l.c.t, g.Wait())
+	rig.Must(l.c.t, g.Wait())
 }
 
 // overwrite replaces each value by one of the same size.
@@ -189,7 +190,7 @@ func (l *load) awaitGrowth() {
 	l.c.t.Helper()
 	l.c.await("growth is accepted", func() error {
 		before := l.refusals.Load() + l.unopened.Load()
-		must(l.c.t, l.add(l.c.t.Context()))
+		rig.Must(l.c.t, l.add(l.c.t.Context()))
 		if l.refusals.Load()+l.unopened.Load() > before {
 			return errors.New("it is refused")
 		}

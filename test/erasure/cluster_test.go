@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // patience bounds a hang. It is no claim about speed.
@@ -80,13 +81,7 @@ func (c *cluster) must(err error) {
 // await repeats check until it succeeds.
 func (c *cluster) await(check func() error) {
 	c.t.Helper()
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-time.After(250 * time.Millisecond):
-		case <-c.ctx.Done():
-			c.t.Fatal(err)
-		}
-	}
+	rig.Must(c.t, rig.Poll(c.ctx, check))
 }
 
 // admin returns the cluster's admin client.

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/checker"
 	"github.com/baton-cluster/baton/internal/lab/demo"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -151,7 +152,7 @@ func awaitBalanced(t *testing.T, pods int, version string) (summary string) {
 func startLoad(t *testing.T, ledgerFile string) (stop func()) {
 	ledger := checker.NewLedger()
 	pool, err := demo.OpenPool(t.Context(), service, demo.PoolOptions{Sessions: sessions, Conns: 4, Ledger: ledger, Keep: true})
-	must(t, err)
+	rig.Must(t, err)
 	var (
 		callers  sync.WaitGroup
 		stopping atomic.Bool
@@ -178,7 +179,7 @@ func startLoad(t *testing.T, ledgerFile string) (stop func()) {
 		stopping.Store(true)
 		callers.Wait()
 		pool.Close()
-		must(t, ledger.Save(ledgerFile))
+		rig.Must(t, ledger.Save(ledgerFile))
 		t.Logf("%d calls; the longest took %v", calls, longest)
 	})
 	t.Cleanup(stop)

@@ -7,6 +7,8 @@ import (
 	"os"
 	"runtime"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // startKubernetes starts a Kubernetes of one machine, with a name server and six volumes. It has no
@@ -62,7 +64,7 @@ func importImage(t *testing.T, name, program string, entrypoint ...string) {
 	dir := t.TempDir()
 	shell(t, fmt.Sprintf("install -D %s %s/root%s; tar -cf %[2]s/layer.tar -C %[2]s/root .", program, dir, entrypoint[0]))
 	layer, err := os.ReadFile(dir + "/layer.tar")
-	must(t, err)
+	rig.Must(t, err)
 	writeJSON(t, dir+"/config.json", map[string]any{
 		"os": "linux", "architecture": runtime.GOARCH,
 		"config": map[string]any{"Entrypoint": entrypoint},
@@ -74,6 +76,6 @@ func importImage(t *testing.T, name, program string, entrypoint ...string) {
 
 func writeJSON(t *testing.T, path string, v any) {
 	data, err := json.Marshal(v)
-	must(t, err)
-	must(t, os.WriteFile(path, data, 0o600))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(path, data, 0o600))
 }

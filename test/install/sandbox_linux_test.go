@@ -2,7 +2,6 @@ package install
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -11,6 +10,8 @@ import (
 	"runtime"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -69,7 +70,7 @@ func tryShell(script string) (string, error) {
 func shell(t *testing.T, script string) string {
 	t.Helper()
 	out, err := tryShell(script)
-	must(t, err)
+	rig.Must(t, err)
 	return out
 }
 
@@ -84,10 +85,10 @@ func spawn(t *testing.T, name, command string) *process {
 	t.Helper()
 	p := &process{cmd: exec.Command("sh", "-c", "exec "+command), log: "/var/log/" + name + ".log"}
 	log, err := os.Create(p.log)
-	must(t, err)
+	rig.Must(t, err)
 	defer log.Close()
 	p.cmd.Stdout, p.cmd.Stderr = log, log
-	must(t, p.cmd.Start())
+	rig.Must(t, p.cmd.Start())
 	t.Cleanup(p.kill)
 	return p
 }
@@ -100,15 +101,7 @@ func (p *process) kill() {
 // await polls check until it returns nil.
 func await(t *testing.T, check func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
-	defer cancel()
-	for err := check(); err != nil; err = check() {
-		select {
-		case <-ctx.Done():
-			t.Fatal(err)
-		case <-time.After(500 * time.Millisecond):
-		}
-	}
+	rig.Timeout(waitLimit).Await(t, "a check to pass", check)
 }
 
 // awaitShell runs a script until it succeeds.
@@ -127,11 +120,4 @@ func decode[T any](t *testing.T, text string) (v T) {
 		t.Fatalf("%v: %s", err, text)
 	}
 	return v
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

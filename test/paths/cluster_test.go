@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // patience bounds a hang. It is no claim about speed.
@@ -32,21 +33,14 @@ type cluster struct {
 	pages     *pages
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // until repeats step until it returns true.
 func until(ctx context.Context, condition string, step func() bool) error {
-	for ; !step(); time.Sleep(20 * time.Millisecond) {
-		if ctx.Err() != nil {
+	return rig.Poll(ctx, func() error {
+		if !step() {
 			return errors.New("never true: " + condition)
 		}
-	}
-	return nil
+		return nil
+	})
 }
 
 // startCluster starts one cell, or if all is set, two cells, the apps and the process of the pages.
@@ -54,7 +48,7 @@ func startCluster(t *testing.T, all bool) *cluster {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	nodes, err := localcluster.New("", t.TempDir(), 0)
-	must(t, err)
+	rig.Must(t, err)
 	c := &cluster{Cluster: nodes}
 	t.Cleanup(func() {
 		for _, n := range c.Nodes {
@@ -66,7 +60,7 @@ func startCluster(t *testing.T, all bool) *cluster {
 	})
 	if all {
 		_, err := c.AddCell("b")
-		must(t, err)
+		rig.Must(t, err)
 		c.foreign = c.Nodes[0]
 	}
 	c.owner, c.peer = c.Nodes[len(c.Nodes)-localcluster.Size], c.Nodes[len(c.Nodes)-1]
@@ -74,14 +68,14 @@ func startCluster(t *testing.T, all bool) *cluster {
 	c.KeepPlacement()
 	c.SetProfile("wan") // a busy machine must not look like a lost node
 	c.AddFlags("--user-rate", "64KiB", "--trusted-proxies", localcluster.Host, "--log-level", "info")
-	must(t, c.startNodes(ctx))
+	rig.Must(t, c.startNodes(ctx))
 	if all {
-		must(t, c.Balance(ctx))
+		rig.Must(t, c.Balance(ctx))
 		c.startApps(ctx, t)
 		c.pages = startPages(t)
 	}
 	c.backstage, err = baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI, NoStandby: true, Credentials: credentialsOf})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = c.backstage.Close() })
 	c.findTag(ctx, t)
 	return c
@@ -98,11 +92,11 @@ func credentialsOf(ctx context.Context, _ string) ([]byte, error) {
 func (c *cluster) findTag(ctx context.Context, t *testing.T) {
 	for i := 0; c.tag == ""; i++ {
 		s, err := c.backstage.Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("{%d}", i)})
-		must(t, err)
+		rig.Must(t, err)
 		if slices.ContainsFunc(c.Nodes, func(n *localcluster.Node) bool { return n.Name == s.Owner().Name && n.Cell == c.owner.Cell }) {
 			c.tag = s.ID()
 		}
-		must(t, s.Close(ctx))
+		rig.Must(t, s.Close(ctx))
 	}
 }
 
@@ -131,11 +125,11 @@ func (c *cluster) startApps(ctx context.Context, t *testing.T) {
 			text, _, err := a.CreateAPIToken(ctx, admin.APITokenRequest{Name: name, Role: admin.RoleApp, Prefix: name + ":"})
 			return text, err
 		})
-		must(t, err)
+		rig.Must(t, err)
 		_, stdout := startScript(t, command[0], command[1], "BATON_NODES="+strings.Join(c.WebURLs(), ","), "BATON_APP_TOKEN="+token)
 		go func() { _, _ = io.Copy(io.Discard, stdout) }()
 	}
-	must(t, c.awaitApps(ctx))
+	rig.Must(t, c.awaitApps(ctx))
 }
 
 func (c *cluster) awaitApps(ctx context.Context) error {
@@ -153,10 +147,10 @@ func startScript(t *testing.T, program, script string, env ...string) (io.Writer
 		cmd.Stderr = os.Stderr
 	}
 	stdin, err := cmd.StdinPipe()
-	must(t, err)
+	rig.Must(t, err)
 	stdout, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	rig.Must(t, err)
+	rig.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	return stdin, stdout
 }

@@ -7,13 +7,14 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 type goClient struct{ *baton.Client }
 
 func dialGo(t *testing.T, c *cluster, l login) client {
 	conn, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: l.addrs(), PKI: c.PKI, RelayOnly: l.relayed, Credentials: baton.Token(l.credentials)})
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return goClient{conn}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // pages is a Node.js process that runs page.mjs, and in it all clients of pages.
@@ -90,7 +91,7 @@ type pageClient struct {
 func dialPage(t *testing.T, c *cluster, l login) client {
 	client := pageClient{c.pages, t, c.pages.lastID.Add(1)}
 	_, err := client.run(t.Context(), "dial", pageRequest{"client": client.id, "nodes": []string{"http://" + l.addr}, "credentials": l.credentials}, nil) // it learns of the others
-	must(t, err)
+	rig.Must(t, err)
 	return client
 }
 
@@ -114,7 +115,7 @@ func (c pageClient) session(id string, secret []byte) session {
 		operation = "login"
 	}
 	_, err := c.run(c.t.Context(), operation, pageRequest{"client": c.id, "session": s.id, "name": id, "ticket": baton.Ticket(id, secret)}, nil)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	return s
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleLogins lets users into the sessions with "doc" in their ids. A user may open the ids that end with the user's name.
@@ -51,7 +52,7 @@ func (p *path) logIn(user, id string) session { return p.dial(p.name(user)).sess
 func (p *path) share(s session, user, permission string) int {
 	p.Helper()
 	out, err := s.call(p.ctx, "share", input{User: p.name(user), Permission: permission})
-	must(p, err)
+	rig.Must(p, err)
 	return out.N
 }
 
@@ -65,7 +66,7 @@ func loginOnTwoDevices(p *path) {
 	id := p.id("doc-ada")
 	laptop, phone := p.logIn("ada", id), p.logIn("ada", id)
 	first, second := p.flood(laptop, 1, input{}), p.flood(phone, 1, input{})
-	must(p, errors.Join(<-first, <-second))
+	rig.Must(p, errors.Join(<-first, <-second))
 	p.checkCount(laptop, 2)
 
 	p.checkCallRefused("a user who was not invited", p.logIn("bob", id), "permission_denied")
@@ -77,7 +78,7 @@ func loginOnTwoDevices(p *path) {
 	f.expectUpTo(n + 2) // the listener was expelled, and admitted again
 
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (any, error) { return nil, a.CloseSession(p.ctx, admin.SessionAct{ID: id}) })
-	must(p, err)
+	rig.Must(p, err)
 	f.expectEnd(gone...)
 	for range 2 {
 		p.checkCallRefused("a handle of the ended session", laptop, gone...)
@@ -111,7 +112,7 @@ func expulsion(p *path) {
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.Disconnected, error) {
 		return a.Disconnect(p.ctx, admin.DisconnectRequest{Identity: p.name("bob")})
 	})
-	must(p, err)
+	rig.Must(p, err)
 	p.add(ada, n+4, input{})
 	bobs.expectEnd("revoked")
 	p.checkCallRefused("a revoked user", p.logIn("bob", id), "revoked")

@@ -16,6 +16,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The kinds of handlers, and the places through which a client reaches a session.
@@ -64,9 +65,9 @@ func (p *path) prepare(user string, o baton.OpenOptions) (id string) {
 		o.Secret = secretOf(o.ID)
 	}
 	s, err := p.cluster.backstage.Open(context.WithValue(p.ctx, userKey{}, user), o)
-	must(p, err)
+	rig.Must(p, err)
 	owner := s.Owner().Name
-	must(p, s.Detach(p.ctx))
+	rig.Must(p, s.Detach(p.ctx))
 	if owner != p.cluster.owner.Name {
 		p.move(o.ID, p.cluster.owner)
 	}
@@ -84,7 +85,7 @@ func (p *path) move(id string, to *localcluster.Node) {
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.MigrationInfo, error) {
 		return a.Migrate(p.ctx, admin.MigrateRequest{Session: id, To: to.Name})
 	})
-	must(p, err)
+	rig.Must(p, err)
 }
 
 // entry returns the node to which the path's clients connect.
@@ -150,7 +151,7 @@ func (p *path) clients(id, identity string) []admin.ClientInfo {
 	list, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.ClientList, error) {
 		return a.Clients(p.ctx, admin.ClientFilter{Session: id, Identity: identity})
 	})
-	must(p, err)
+	rig.Must(p, err)
 	return list.Clients
 }
 
@@ -178,12 +179,12 @@ func (p *path) listen(s session) *feed {
 func (p *path) follow(s, caller session) (f *feed, count int) {
 	p.Helper()
 	f = p.listen(s)
-	must(p, until(p.ctx, "the listener gets a push", func() bool {
+	rig.Must(p, until(p.ctx, "the listener gets a push", func() bool {
 		if len(f.ended) > 0 {
 			p.Fatal("the listener has ended:", <-f.ended)
 		}
 		out, err := caller.call(p.ctx, "add", input{})
-		must(p, err)
+		rig.Must(p, err)
 		count = out.N
 		return len(f.events) > 0
 	}))
@@ -226,7 +227,7 @@ func (f *feed) expectEnd(codes ...string) {
 // together waits for the other paths of the scenario, and runs fn once for all.
 func (p *path) together(fn func() error) {
 	p.Helper()
-	must(p, p.meeting.meet(fn))
+	rig.Must(p, p.meeting.meet(fn))
 }
 
 // atEnd runs fn when all paths of the scenario have ended.
@@ -234,7 +235,7 @@ func (p *path) atEnd(fn func(context.Context) error) {
 	p.scenario.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		must(p.scenario, fn(ctx))
+		rig.Must(p.scenario, fn(ctx))
 	})
 }
 

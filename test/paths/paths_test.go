@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const resultsPage = "../../docs/reference/paths.md"
@@ -30,7 +32,7 @@ func TestPaths(t *testing.T) {
 		return
 	}
 	if os.Getenv("WRITE_GOLDEN") != "" {
-		must(t, os.WriteFile(resultsPage, limits.page(), 0o644))
+		rig.Must(t, os.WriteFile(resultsPage, limits.page(), 0o644))
 	}
 	if page, _ := os.ReadFile(resultsPage); !bytes.Equal(page, limits.page()) {
 		t.Errorf("%s has other results: write it with WRITE_GOLDEN=1", resultsPage)

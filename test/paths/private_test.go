@@ -8,6 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleWhisper counts like add, but pushes the sum only to a member, or without one to the caller's tab. It returns the caller's tab.
@@ -31,7 +32,7 @@ func handleWhisper(tx *server.Tx, payload []byte) ([]byte, error) {
 func (p *path) whisper(s session, in input) output {
 	p.Helper()
 	out, err := s.call(p.ctx, "whisper", in)
-	must(p, err)
+	rig.Must(p, err)
 	return out
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // A scenario checks promises on one path.
@@ -70,7 +71,7 @@ func reusedID(p *path) {
 	ada := p.join(p.name("ada"), id)
 	f, _ := p.follow(p.join(p.name("max"), id), ada)
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (any, error) { return nil, a.CloseSession(p.ctx, admin.SessionAct{ID: id}) })
-	must(p, err)
+	rig.Must(p, err)
 	p.prepare("", baton.OpenOptions{ID: id, Secret: secret, Shared: true})
 	bob := p.dial(p.name("bob")).session(id, secret)
 	p.add(bob, 1, input{})
@@ -91,7 +92,7 @@ func revocation(p *path) {
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.Disconnected, error) {
 		return a.Disconnect(p.ctx, admin.DisconnectRequest{Identity: eve})
 	})
-	must(p, err)
+	rig.Must(p, err)
 	p.add(ada, n+1, input{})
 	f.expectEnd("revoked")
 	_, err = p.join(credentials, id).call(p.ctx, "add", input{})
@@ -113,7 +114,7 @@ func (p *path) checkRefusalsAreFree(kinds ...func()) {
 	const guesses = 10
 	index := func() uint64 {
 		st, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.Status, error) { return p.cluster.inCell(a).Status(p.ctx) })
-		must(p, err)
+		rig.Must(p, err)
 		return st.AppliedIndex
 	}
 	costliest := func() (entries uint64) {
@@ -168,11 +169,11 @@ func quota(p *path) {
 	watched := p.prepare(user, baton.OpenOptions{ID: p.id("watched"), Disposable: true})
 	abandoned := p.prepare(user, baton.OpenOptions{ID: p.id("abandoned"), Disposable: true})
 	f := p.listen(p.join(user, watched))
-	must(p, until(p.ctx, "the listener is there", func() bool {
+	rig.Must(p, until(p.ctx, "the listener is there", func() bool {
 		return slices.ContainsFunc(p.clients(watched, user), func(c admin.ClientInfo) bool { return c.IdleUS == 0 })
 	}))
 	ada := p.dial(user)
-	must(p, ada.open(p.ctx, p.id("fourth")))
+	rig.Must(p, ada.open(p.ctx, p.id("fourth")))
 	p.checkRefused("an open beyond the quota", ada.open(p.ctx, p.id("fifth")), "quota_exceeded")
 	_, err := p.join(user, abandoned).query(p.ctx, "count", input{})
 	p.checkRefused("a query of the abandoned session", err, gone...)
@@ -190,7 +191,7 @@ func quota(p *path) {
 		p.follow(p.join(max, room), caller)
 	}
 	fourth := p.listen(p.join(max, room))
-	must(p, until(p.ctx, "the fourth listener is refused or served", func() bool {
+	rig.Must(p, until(p.ctx, "the fourth listener is refused or served", func() bool {
 		_, err := caller.call(p.ctx, "add", input{})
 		return err != nil || len(fourth.events)+len(fourth.ended) > 0
 	}))
@@ -202,7 +203,7 @@ func quotaAndCalls(p *path) {
 	user := p.name("ada")
 	tab := p.join(user, p.prepare(user, baton.OpenOptions{ID: p.id("tab"), Disposable: true}))
 	p.add(tab, 1, input{})
-	must(p, tab.leave(p.ctx))
+	rig.Must(p, tab.leave(p.ctx))
 	p.checkRefused("an open beyond the quota", p.dial(user).open(p.ctx, p.id("next")), "quota_exceeded")
 }
 
@@ -227,7 +228,7 @@ func greedyCaller(p *path) {
 	for range cap(results) / 2 {
 		tabs = append(tabs, eve.session(id, secretOf(id)))
 		_, err := tabs[len(tabs)-1].call(p.ctx, "add", input{})
-		must(p, err)
+		rig.Must(p, err)
 	}
 	first := 2 + len(tabs)
 	p.add(ada, first, input{}) // so Ada's client is the one that was served last
@@ -235,7 +236,7 @@ func greedyCaller(p *path) {
 		go func() { results <- <-p.flood(tab, 1, input{SleepMS: 150}) }()
 	}
 	for range 2 { // the other calls arrive meanwhile
-		must(p, <-results)
+		rig.Must(p, <-results)
 	}
 	if out, err := ada.call(p.ctx, "add", input{}); err != nil || out.N > first+24 {
 		p.Fatalf("the other member's call has waited for %d calls: %v", out.N-first-1, err)
@@ -251,10 +252,10 @@ func (p *path) exceedRate(s session, caller string, other session) {
 			results <- err
 		}
 	}()
-	must(p, until(p.ctx, "the caller is delayed", func() bool {
+	rig.Must(p, until(p.ctx, "the caller is delayed", func() bool {
 		sent := len(results)
 		log, err := os.ReadFile(p.entry().Log)
-		must(p, err)
+		rig.Must(p, err)
 		delayed := bytes.Contains(log, []byte(" "+caller+" bytes_per_second="))
 		if !delayed && sent == cap(results) {
 			p.Fatalf("%s was not delayed: %v", caller, <-results)
@@ -288,17 +289,17 @@ func manyRequests(p *path) {
 	// An attached client keeps the calls beyond its window to itself. Plain HTTP cannot, so the node refuses them.
 	err := <-results
 	for answered := 1; p.driver.name == "HTTP" && codeOf(err) != "too_many"; answered++ {
-		must(p, err)
+		rig.Must(p, err)
 		if answered == 44 {
 			p.Fatal("the node holds more than 256 requests of one user")
 		}
 		err = <-results
 	}
 	if codeOf(err) != "too_many" {
-		must(p, err)
+		rig.Must(p, err)
 	}
 	_, err = p.join(p.name("ada"), id).call(p.ctx, "add", input{})
-	must(p, err)
+	rig.Must(p, err)
 }
 
 func manyReplies(p *path) {
@@ -316,7 +317,7 @@ func manyReplies(p *path) {
 			p.limit = "Plain HTTP cannot tell the node that a reply has arrived, so each reply is kept for ten minutes. After 1 MiB the page's own address gets `too_many_keys`. Other addresses are served."
 			break
 		}
-		must(p, err)
+		rig.Must(p, err)
 	}
 	p.add(join(2), n+1, input{})
 }
@@ -327,14 +328,14 @@ func crash(p *path) {
 	f, n := p.follow(p.joinWithSpare(p.name("max"), id), ada)
 	p.together(func() error { return nil })
 	results := p.flood(ada, 5, input{SleepMS: 100})
-	must(p, <-results)
+	rig.Must(p, <-results)
 	p.together(func() error {
 		p.atEnd(c.startNodes)
 		c.kill(c.owner)
 		return nil
 	})
 	for range 4 {
-		must(p, <-results)
+		rig.Must(p, <-results)
 	}
 	p.add(ada, n+6, input{})
 	p.checkCount(p.driver.dial(p.T, c, login{addr: c.peer.User}).session(id, secretOf(id)), n+6)
@@ -355,7 +356,7 @@ func retry(p *path) {
 	p.add(ada, 1, input{})
 	p.together(func() error { return nil })
 	results := p.flood(ada, 3, input{SleepMS: 500})
-	must(p, <-results) // the next call runs
+	rig.Must(p, <-results) // the next call runs
 	p.together(func() error {
 		p.atEnd(func(ctx context.Context) error {
 			return errors.Join(c.owner.Process.Signal(syscall.SIGCONT), c.startNodes(ctx))
@@ -363,7 +364,7 @@ func retry(p *path) {
 		c.SetUnreachable(c.owner.Name, true)
 		return c.owner.Process.Signal(syscall.SIGSTOP)
 	})
-	must(p, errors.Join(<-results, <-results))
+	rig.Must(p, errors.Join(<-results, <-results))
 	p.together(func() error { return errors.Join(c.owner.Process.Signal(syscall.SIGCONT), c.startNodes(p.ctx)) })
 	p.add(ada, 5, input{})
 	p.checkCount(p.join(p.name("bob"), id), 5)

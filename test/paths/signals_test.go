@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleSignals relays cursor, and answers ping with a pong for its sender. app.mjs has the same signals.
@@ -38,19 +39,19 @@ func signals(p *path) {
 	viewer := p.dial(p.name("max")).session(id, baton.NarrowSecret(secretOf(id), baton.PermitListen)).(signaller)
 	sees := func(s signaller, text string) bool {
 		seen, err := s.seen(p.ctx)
-		must(p, err)
+		rig.Must(p, err)
 		return strings.Contains(seen, text)
 	}
 	// A signal may be dropped, so it is sent until it has arrived.
 	exchange := func(from signaller, name string, n int, to signaller, text string) {
 		p.Helper()
-		must(p, until(p.ctx, text+" arrives", func() bool {
-			must(p, from.send(p.ctx, name, n))
+		rig.Must(p, until(p.ctx, text+" arrives", func() bool {
+			rig.Must(p, from.send(p.ctx, name, n))
 			return sees(to, text)
 		}))
 	}
-	must(p, ada.send(p.ctx, "", 1))
-	must(p, eve.send(p.ctx, "", 2))
+	rig.Must(p, ada.send(p.ctx, "", 1))
+	rig.Must(p, eve.send(p.ctx, "", 2))
 	for n, to := range []signaller{bob, viewer, eve} {
 		exchange(ada, "cursor", n, to, fmt.Sprintf("cursor=%d@%s ", n, names["ada"]))
 	}
@@ -60,7 +61,7 @@ func signals(p *path) {
 		exchange(ada, "ping", 3, ada, "pong=3@ ")
 	}
 	refusal := func(s signaller, name string) (err error) {
-		must(p, until(p.ctx, name+" is refused", func() bool { err = s.send(p.ctx, name, 4); return err != nil }))
+		rig.Must(p, until(p.ctx, name+" is refused", func() bool { err = s.send(p.ctx, name, 4); return err != nil }))
 		return err
 	}
 	p.checkRefused("a member's pong", refusal(bob, "pong"), "unknown_method")
@@ -68,15 +69,15 @@ func signals(p *path) {
 
 	p.move(id, p.cluster.peer)
 	newcomer := p.join(p.name("kim"), id).(signaller)
-	must(p, until(p.ctx, "presence is restored", func() bool { return sees(newcomer, " =1@"+names["ada"]) && sees(newcomer, " =2@"+names["eve"]) }))
+	rig.Must(p, until(p.ctx, "presence is restored", func() bool { return sees(newcomer, " =1@"+names["ada"]) && sees(newcomer, " =2@"+names["eve"]) }))
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.Disconnected, error) {
 		return a.Disconnect(p.ctx, admin.DisconnectRequest{Identity: names["eve"]})
 	})
-	must(p, err)
-	must(p, until(p.ctx, "a revoked user's presence ends", func() bool { return !sees(newcomer, " =2@") }))
+	rig.Must(p, err)
+	rig.Must(p, until(p.ctx, "a revoked user's presence ends", func() bool { return !sees(newcomer, " =2@") }))
 	exchange(ada, "cursor", 5, bob, "cursor=5@")
-	must(p, adas.leave(p.ctx))
-	must(p, until(p.ctx, "presence ends with its tab", func() bool { return !sees(bob, " =1@") }))
+	rig.Must(p, adas.leave(p.ctx))
+	rig.Must(p, until(p.ctx, "presence ends with its tab", func() bool { return !sees(bob, " =1@") }))
 	if sees(eve, "cursor=5") || sees(bob, "pong") || sees(bob, "ping") || sees(ada, "=4@") {
 		p.Fatal("a client has got a signal that was not for it, or was refused")
 	}

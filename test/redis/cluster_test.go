@@ -3,7 +3,6 @@
 package redis
 
 import (
-	"net"
 	"os"
 	"os/exec"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const binary = "../../bin/baton"
@@ -28,16 +28,6 @@ type cluster struct {
 	testing.TB
 	local *localcluster.Cluster
 	nodes []*member
-}
-
-func freeAddr(t testing.TB) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 func startCluster(t testing.TB, flags ...string) *cluster {
@@ -94,7 +84,7 @@ func (c *cluster) restart(n *member, sig syscall.Signal) {
 // agent starts an agent for all nodes and returns where clients connect.
 func (c *cluster) agent() string {
 	c.Helper()
-	addr := freeAddr(c.TB)
+	addr := rig.FreeAddr(c.TB)
 	background(c.TB, binary, "agent", "--redis", addr, "--nodes", c.redis())
 	awaitPort(c.TB, addr)
 	return addr

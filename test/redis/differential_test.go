@@ -13,6 +13,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 var (
@@ -230,7 +232,7 @@ func (s step) texts(c *plainConn) (texts []string) {
 // Redis, at a node and through an agent, in both protocols. More: go test -run SameAs -rounds 10000.
 func TestSameAsRedis(t *testing.T) {
 	need(t, []string{"sh", "-c", `redis-server --version | grep -E 'v=(7\.[2-9]|[89]|[1-9][0-9])'`})
-	c, reference := startCluster(t), freeAddr(t)
+	c, reference := startCluster(t), rig.FreeAddr(t)
 	background(t, "redis-server", "--bind", "127.0.0.1", "--port", port(reference), "--save", "", "--dir", t.TempDir())
 	awaitPort(t, reference)
 	addrs, compared := []string{c.nodes[0].redis, c.nodes[1].redis, c.nodes[2].redis, c.agent()}, 0

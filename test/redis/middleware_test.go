@@ -15,6 +15,8 @@ import (
 	"github.com/alexedwards/scs/redisstore"
 	"github.com/alexedwards/scs/v2"
 	"github.com/gomodule/redigo/redis"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // app is an application that keeps its sessions in Redis.
@@ -174,7 +176,7 @@ func TestMiddleware(t *testing.T) {
 
 func newUser(t *testing.T, app app, redis string) *user {
 	t.Helper()
-	site := freeAddr(t)
+	site := rig.FreeAddr(t)
 	app.start(t, site, redis)
 	awaitPort(t, site)
 	jar, err := cookiejar.New(nil)

@@ -9,12 +9,13 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/test/bank"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // openBank starts accounts that exchange messages and run tasks and failing alarms, and returns their ids.
 func (w *world) openBank(c *client, accounts int, period time.Duration) (*bank.Bank, []string) {
 	b, err := bank.Open(c.within(time.Minute), c.c, bank.Plan{Prefix: "account-", Accounts: accounts, Period: period})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	var ids []string
 	for i := range accounts {
 		ids = append(ids, b.ID(i))
@@ -58,7 +59,7 @@ func TestBankThroughFaults(t *testing.T) {
 		stop()
 		movers.Wait()
 		// Lose the last tasks, which no later task replaces.
-		must(t, b.Stop(s.other.within(time.Minute), s.other.c))
+		rig.Must(t, b.Stop(s.other.within(time.Minute), s.other.c))
 		for _, m := range s.machines {
 			m.stop(true)
 		}
@@ -85,7 +86,7 @@ func TestRecurringAlarmsThroughRestartOfAllNodes(t *testing.T) {
 		for _, told := range []bool{true, false} {
 			time.Sleep(period / 2)
 			before, err := b.Ticks(s.other.within(time.Minute), s.other.c)
-			must(t, err)
+			rig.Must(t, err)
 			for _, m := range s.machines {
 				m.stop(told)
 			}
@@ -96,7 +97,7 @@ func TestRecurringAlarmsThroughRestartOfAllNodes(t *testing.T) {
 			s.healthy()
 			time.Sleep(3 * period) // no client activates the sessions
 			after, err := b.Ticks(s.other.within(time.Minute), s.other.c)
-			must(t, err)
+			rig.Must(t, err)
 			for i := range after {
 				after[i] -= before[i]
 			}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // openInSlot opens a session in a slot. Its id begins with name.
@@ -20,7 +21,7 @@ func (s *stage) openInSlot(name string, slot uint32) *baton.Session {
 	for i := 0; ; i++ {
 		if id := fmt.Sprint(name, "-", i); wire.SlotOf(id) == slot {
 			session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: id})
-			must(s.t, err)
+			rig.Must(s.t, err)
 			return session
 		}
 	}
@@ -81,7 +82,7 @@ func TestOneUserCannotStopCells(t *testing.T) {
 				t.Fatal("sessions that replace each other stop the handoff")
 			}
 			next := s.openInSlot(fmt.Sprint("resisting", i), last)
-			must(t, resisting.Close(s.c.within(callTime)))
+			rig.Must(t, resisting.Close(s.c.within(callTime)))
 			resisting = next
 			time.Sleep(5 * time.Second)
 		}
@@ -106,7 +107,7 @@ func TestOneUserCannotStopCells(t *testing.T) {
 		})
 		time.Sleep(time.Second)
 		_, err := s.openInSlot("friend", 0).Call(s.c.within(callTime), "greet", []byte(bystander.ID()))
-		must(t, err)
+		rig.Must(t, err)
 		s.await(callTime, "delivery beside a flood", func() error {
 			if !arrived.Load() {
 				return errors.New("the message waits")

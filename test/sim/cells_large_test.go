@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/archive"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // D8: a session moves to another cell although its writer is faster than the copy, and although the source's leader
@@ -19,7 +20,7 @@ func TestLargeSessionOutrunsItsCopy(t *testing.T) {
 		session := s.openInSlot("large", wire.Slots-1)
 		w := archive.NewWriter(session)
 		for w.Entries() < entries {
-			must(t, w.Add(s.c.within(patience), entryBytes))
+			rig.Must(t, w.Add(s.c.within(patience), entryBytes))
 		}
 		s.startAll(s.planCell("b"))
 		(&handoffNemesis{w: s.world}).delayBetweenCells(20 * time.Millisecond)
@@ -58,8 +59,8 @@ func TestLargeSessionOutrunsItsCopy(t *testing.T) {
 		s.changeCells("balance", s.admin.BalanceCells)
 		settled.Store(true)
 		writer.Wait()
-		must(t, w.Add(s.c.within(patience), entryBytes))
-		must(t, w.Check(s.c.within(patience)))
+		rig.Must(t, w.Add(s.c.within(patience), entryBytes))
+		rig.Must(t, w.Check(s.c.within(patience)))
 		t.Logf("%d entries, %d pieces, %d imports after the pivot", w.Entries(), pieces.Load(), late.Load())
 		if s.cellOf(session.ID()) != "b" || pieces.Load() < 10 || late.Load() > 12 {
 			t.Error("the copy has not sent the items ahead")

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // cellProbes is the load that aims at the invariants of internal/leader/cells/DESIGN.md.
@@ -78,24 +79,24 @@ func (p *cellProbes) start(s *stage) {
 	p.s, p.c = s, s.newClientWith(len(s.clients), func(_ context.Context, session string) ([]byte, error) { return []byte(p.tokens[session]), nil })
 	for i := range 12 {
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: fmt.Sprint(watchedPrefix, i), TTL: time.Hour})
-		must(t, err)
+		rig.Must(t, err)
 		p.watched = append(p.watched, session.ID())
 		if i%2 == 1 {
-			must(t, session.Detach(s.c.within(patience)))
+			rig.Must(t, session.Detach(s.c.within(patience)))
 		}
 	}
 	for i := range 60 {
 		id, _, err := s.machines[0].running().OpenSession(s.c.within(patience), server.SessionOptions{ID: fmt.Sprint("idle-", i), TTL: time.Hour})
-		must(t, err)
+		rig.Must(t, err)
 		p.idle = append(p.idle, id)
 	}
 	for i := range 12 {
 		token, err := s.admin.CreateOpenToken(s.c.within(patience), admin.OpenTokenRequest{Session: fmt.Sprint("once-", i), LifeUS: time.Hour.Microseconds()})
-		must(t, err)
+		rig.Must(t, err)
 		p.tokens[token.Session] = token.Token
 		session, err := p.c.c.Open(p.c.within(patience), baton.OpenOptions{ID: token.Session})
-		must(t, err)
-		must(t, session.Close(p.c.within(patience)))
+		rig.Must(t, err)
+		rig.Must(t, session.Close(p.c.within(patience)))
 	}
 	for _, m := range s.machines {
 		p.c.run(func(rng *rand.Rand) { p.callFrom(m, rng) })

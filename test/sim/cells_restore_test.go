@@ -24,13 +24,14 @@ import (
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // saveCell returns a backup of one cell.
 func (s *stage) saveCell(name string) []byte {
 	var file bytes.Buffer
 	_, err := s.admin.InCell(name).SaveSnapshot(s.c.within(patience), &file)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return file.Bytes()
 }
 
@@ -49,21 +50,21 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	s.machines = slices.DeleteFunc(s.machines, func(m *machine) bool { return slices.Contains(lost, m) })
 	first := added[0]
 	lock, err := datadir.LockDir(filepath.Join(s.dir, first.name))
-	must(s.t, err)
+	rig.Must(s.t, err)
 	offline, err := cluster.OpenOffline(lock, first.disk)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	identity, err := pki.Load(s.pki(), first.name)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	draft, err := offline.NewDraft()
-	must(s.t, err)
+	rig.Must(s.t, err)
 	defer draft.Close()
-	must(s.t, backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }))
+	rig.Must(s.t, backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }))
 	now := first.clock.Wall().UnixMicro()
 	recovery := store.Recovery{ClusterID: draft.Store().Cluster().GetClusterId(), Floor: uint64(now), WallUS: now}
-	must(s.t, offline.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
+	rig.Must(s.t, offline.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
 		return identity.NewRoot(clusterID, generation, rand.Reader)
 	}))
-	must(s.t, lock.Close())
+	rig.Must(s.t, lock.Close())
 	return added
 }
 
@@ -126,14 +127,14 @@ func openMail(s *stage) *mail {
 	m, node := &mail{stage: s}, s.machines[0].running()
 	for i := 0; m.payer == "" || len(m.receivers) < 16; i++ {
 		id, secret, err := node.OpenSession(s.c.within(patience), server.SessionOptions{ID: fmt.Sprint("mail-", i), Shared: true})
-		must(s.t, err)
+		rig.Must(s.t, err)
 		switch s.cellOf(id) {
 		case "c":
 			m.payer = id
 		case "b":
 			r := &receiver{id: id, secret: secret}
 			r.listener, err = s.other.c.Listen(s.c.within(patience), id, secret)
-			must(s.t, err)
+			rig.Must(s.t, err)
 			r.listener.OnGap(func(baton.Gap) { r.hear("gap") })
 			r.listener.OnPush(func(p baton.Push) { r.hear(string(p.Payload)) })
 			m.receivers = append(m.receivers, r)
@@ -150,7 +151,7 @@ func (m *mail) pay() {
 		order += " " + r.id
 	}
 	_, err := m.machinesOf("c")[0].running().Call(m.c.within(patience), m.payer, "pay", []byte(order))
-	must(m.t, err)
+	rig.Must(m.t, err)
 	m.paid = append(m.paid, coin)
 }
 
@@ -209,7 +210,7 @@ func restoreWithMail(s *stage, rng *mathrand.Rand) {
 	m.pay()
 	m.awaitCoins()
 	_, err := s.admin.Disconnect(s.c.within(patience), admin.DisconnectRequest{Identity: "eve"}) // the backup lacks it
-	must(s.t, err)
+	rig.Must(s.t, err)
 	s.await(patience, "removal of b", func() error { return s.admin.RemoveCell(s.c.within(callTime), "b") })
 	s.await(settleWithin, "move of a receiver", func() error {
 		if !slices.ContainsFunc(m.receivers, func(r *receiver) bool { return s.cellOf(r.id) == "first" }) {
@@ -242,7 +243,7 @@ func restoreWithMail(s *stage, rng *mathrand.Rand) {
 // checkServesNothing checks that a node of a recovering cell gives only retryable errors, for any session and secret.
 func (m *mail) checkServesNothing(at *machine) {
 	c, err := baton.Dial(m.c.within(patience), baton.ClientConfig{Addrs: []string{at.user()}, PKI: m.pki(), Network: m.host("127.0.1.201"), Clock: clock{start: m.start, rate: 1}, RelayOnly: true})
-	must(m.t, err)
+	rig.Must(m.t, err)
 	defer c.Close()
 	_, resumeErr := c.Listen(m.c.within(callTime), m.receivers[0].id, make([]byte, 32))
 	_, queryErr := at.running().Query(m.c.within(callTime), m.receivers[0].id, "coins", nil)
@@ -290,9 +291,9 @@ func TestMessagesAndReusedIDs(t *testing.T) {
 		m, node := openMail(s), s.machinesOf("b")[0].running()
 		m.receivers = m.receivers[:1]
 		reopen := func() {
-			must(t, node.CloseSession(s.c.within(patience), m.receivers[0].id))
+			rig.Must(t, node.CloseSession(s.c.within(patience), m.receivers[0].id))
 			_, _, err := node.OpenSession(s.c.within(patience), server.SessionOptions{ID: m.receivers[0].id})
-			must(t, err)
+			rig.Must(t, err)
 		}
 		(&handoffNemesis{w: s.world}).delayBetweenCells(20 * time.Millisecond)
 		time.Sleep(5 * time.Second) // all cells have the records of the last handoff
@@ -332,7 +333,7 @@ func TestRetriedNodeCallSkipsLaterSession(t *testing.T) {
 		owner, caller = s.followers()[0], s.followers()[1]
 		leader := s.leader().running()
 		id, _, err := owner.running().OpenSession(s.c.within(patience), server.SessionOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		outcome := make(chan error)
@@ -341,9 +342,9 @@ func TestRetriedNodeCallSkipsLaterSession(t *testing.T) {
 			outcome <- err
 		}()
 		time.Sleep(time.Second)
-		must(t, leader.CloseSession(ctx, id))
+		rig.Must(t, leader.CloseSession(ctx, id))
 		_, _, err = leader.OpenSession(ctx, server.SessionOptions{ID: id})
-		must(t, err)
+		rig.Must(t, err)
 		if err := <-outcome; baton.CodeOf(err) != baton.CodeClientGone || len(ran) != 1 {
 			t.Errorf("the handler has run %d times, and the call returns %v", len(ran), err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // cellSize is the number of machines of each cell but the first, which also has a spare.
@@ -205,7 +206,7 @@ func (s *stage) stopCell(victim string) {
 	inCell := map[string]*baton.Session{}
 	for i := 0; len(inCell) < 3; i++ {
 		session, err := c.c.Open(c.within(patience), baton.OpenOptions{ID: fmt.Sprint("beside-", victim, i), Shared: true})
-		must(t, err)
+		rig.Must(t, err)
 		inCell[s.named(session.Owner().Name).cell] = session
 	}
 	lost, sender := inCell[victim], inCell["c"]
@@ -231,14 +232,14 @@ func (s *stage) stopCell(victim string) {
 		for _, session := range inCell {
 			s.bump(session)
 			_, err := door.running().Call(c.within(callTime), session.ID(), "bump", nil)
-			must(t, err)
+			rig.Must(t, err)
 			_, err = newcomer.c.Resume(c.within(callTime), session.ID(), session.Secret())
-			must(t, err)
+			rig.Must(t, err)
 		}
 		_, err := newcomer.c.Open(c.within(callTime), baton.OpenOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		_, _, err = door.running().OpenSession(c.within(callTime), server.SessionOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(time.Second)
 	}
 	_, callErr := lost.Call(c.within(callTime), "bump", nil)

@@ -12,6 +12,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/bank"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -192,7 +193,7 @@ func (w *world) newClientWith(i int, credentials func(context.Context, string) (
 		Addrs: addrs, PKI: w.pki(), Network: w.host(c.ip(i)), Credentials: credentials,
 		Clock: clock{start: w.start, rate: 1 + driftMax*(2*c.rng.Float64()-1)},
 	})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	w.clients = append(w.clients, c)
 	return c
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestSuspendedMachine: a machine sleeps for ten seconds without its process
@@ -53,7 +54,7 @@ func TestWallClockSteps(t *testing.T) {
 	const ttl = 3 * time.Minute
 	scene(t, func(s *stage) {
 		asleep := s.openAt("asleep", s.leader(), ttl)
-		must(t, asleep.Detach(s.c.within(patience)))
+		rig.Must(t, asleep.Detach(s.c.within(patience)))
 		left := time.Now()
 		for _, step := range []time.Duration{-time.Hour, 72 * time.Hour, -48 * time.Hour} {
 			leader := s.leader()
@@ -75,7 +76,7 @@ func TestWallClockSteps(t *testing.T) {
 			if unleased > 10 { // while its client's write was under way, and the like
 				s.violation("%d reads without a lease after a step of %v", unleased, step)
 			}
-			must(t, s.admin.TransferLeader(s.c.within(patience)))
+			rig.Must(t, s.admin.TransferLeader(s.c.within(patience)))
 			s.healthy()
 		}
 		time.Sleep(30 * time.Second) // a new leader waits for clients before it lets sessions expire
@@ -87,7 +88,7 @@ func TestWallClockSteps(t *testing.T) {
 			s.violation("a session of %v is missing after %v: %v", ttl, time.Since(left), err)
 			return
 		}
-		must(t, again.Detach(s.c.within(patience)))
+		rig.Must(t, again.Detach(s.c.within(patience)))
 		time.Sleep(2 * ttl)
 		_, err = s.c.c.Resume(s.c.within(patience), "asleep", asleep.Secret())
 		if code := baton.CodeOf(err); code != baton.CodeOf(baton.ErrSessionExpired) && code != baton.CodeOf(baton.ErrUnknownSession) {

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/damage"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The tests of this file run three nodes in virtual time on the operating system's files, because the platter has no
@@ -45,8 +46,8 @@ func onRealFiles(t *testing.T, image string, play func(s *stage)) {
 	inWorld(t, 1, grades["light"], func(t *testing.T, w *world) {
 		w.machines, w.realFiles, w.profile = w.machines[:votersCount], true, "wan"
 		if image != "" {
-			must(t, os.RemoveAll(w.pki()))
-			must(t, copyFiles(w.dir, image))
+			rig.Must(t, os.RemoveAll(w.pki()))
+			rig.Must(t, copyFiles(w.dir, image))
 			time.Sleep(time.Hour) // until after the crash
 			for _, m := range w.machines {
 				w.net.crash(m.ip, false)
@@ -102,13 +103,13 @@ func makeCrashImages(t *testing.T) crashImages {
 	onRealFiles(t, "", func(s *stage) {
 		s.bootAll()
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: "s", Secret: imageSecret, TTL: 24 * time.Hour, Node: "n1"})
-		must(s.t, err)
+		rig.Must(s.t, err)
 		write := func(ballast int) {
 			_, err := session.Put(s.c.within(patience), ballastKey, bytes.Repeat([]byte{1}, ballast))
-			must(s.t, err)
+			rig.Must(s.t, err)
 		}
 		_, err = session.Put(s.c.within(patience), "large", make([]byte, 2000)) // the database keeps it apart
-		must(s.t, err)
+		rig.Must(s.t, err)
 		for _, m := range s.machines { // until each log is compacted
 			for snapshots := filepath.Join(s.dir, m.name, "snapshots", "*[0-9]"); ; time.Sleep(time.Second) {
 				if found, _ := filepath.Glob(snapshots); len(found) > 0 {
@@ -124,12 +125,12 @@ func makeCrashImages(t *testing.T) crashImages {
 		time.Sleep(20 * time.Second)
 		write(platterSegment)
 		images.count, _, err = session.Incr(s.c.within(patience), counterKey, 1)
-		must(s.t, err)
+		rig.Must(s.t, err)
 		synctest.Wait()
-		must(s.t, copyFiles(images.busy, s.dir))
+		rig.Must(s.t, copyFiles(images.busy, s.dir))
 		time.Sleep(10 * time.Second)
 		synctest.Wait()
-		must(s.t, copyFiles(images.quiet, s.dir))
+		rig.Must(s.t, copyFiles(images.quiet, s.dir))
 	})
 	return images
 }
@@ -170,8 +171,8 @@ func TestDamagedVoter(t *testing.T) {
 func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damage.File, way damage.Way) {
 	dir := filepath.Join(s.dir, roles['d'].name)
 	path, err := file.Find(dir)
-	must(s.t, err)
-	must(s.t, way.Apply(path))
+	rig.Must(s.t, err)
+	rig.Must(s.t, way.Apply(path))
 	before := raftFiles(s.t, dir)
 	for i, role := range order {
 		roles[role].boot()
@@ -202,7 +203,7 @@ func raftFiles(t *testing.T, dir string) map[string]string {
 		paths, _ := filepath.Glob(filepath.Join(dir, pattern))
 		for _, path := range paths {
 			data, err := os.ReadFile(path)
-			must(t, err)
+			rig.Must(t, err)
 			files[path] = string(data)
 		}
 	}
@@ -212,9 +213,9 @@ func raftFiles(t *testing.T, dir string) map[string]string {
 func (s *stage) checkCount(want int64) {
 	c := s.newClient(len(s.clients))
 	session, err := c.c.Resume(c.within(patience), "s", imageSecret)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	v, err := session.Get(c.within(patience), counterKey)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	if got, _ := strconv.ParseInt(string(v.Value), 10, 64); got != want {
 		s.violation("an acknowledged write is lost: the count is %d, want %d", got, want)
 	}
@@ -229,17 +230,17 @@ func testRecoverDamaged(t *testing.T, images crashImages) {
 		t.Run(name, func(t *testing.T) {
 			onRealFiles(t, images.busy, func(s *stage) {
 				offline := server.NewCluster{Data: filepath.Join(s.dir, "n1"), PKI: s.pki()}
-				must(s.t, os.RemoveAll(filepath.Join(offline.Data, name)))
+				rig.Must(s.t, os.RemoveAll(filepath.Join(offline.Data, name)))
 				before := raftFiles(s.t, offline.Data)
 				found, err := server.Recover(offline, true)
-				must(s.t, err)
+				rig.Must(s.t, err)
 				if name != "cluster.json" && (found.Damage == "" || !maps.Equal(before, raftFiles(s.t, offline.Data))) {
 					s.violation("the dry run reports the damage %q, or has changed files", found.Damage)
 				}
 				_, err = server.Recover(offline, false)
-				must(s.t, err)
+				rig.Must(s.t, err)
 				for _, m := range s.machines[1:] {
-					must(s.t, os.RemoveAll(filepath.Join(s.dir, m.name)))
+					rig.Must(s.t, os.RemoveAll(filepath.Join(s.dir, m.name)))
 				}
 				s.bootAll()
 				s.checkCount(want)
@@ -267,7 +268,7 @@ func TestFilesVanishUnderARunningNode(t *testing.T) {
 		s.bootAll()
 		for i, harm := range []func(dir string) error{os.RemoveAll, replace, newest} {
 			m := s.machines[i]
-			must(s.t, harm(filepath.Join(s.dir, m.name)))
+			rig.Must(s.t, harm(filepath.Join(s.dir, m.name)))
 			time.Sleep(10 * time.Second)
 			if fell, why := m.fallen(); !fell || !strings.Contains(fmt.Sprint(why), "deleted or replaced") {
 				s.violation("%s runs on, or has stopped with %v", m.name, why)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // exactAlarms sets alarms in a world whose clocks run at the true rate, so that no alarm may be early at all.
@@ -130,7 +131,7 @@ func TestJumpPrecedesAlarmsOnASlowNetwork(t *testing.T) {
 		time.Sleep(time.Minute)
 		followers[0].boot()
 		_, err := session.Call(s.c.within(time.Minute), "exact", []byte("2m"))
-		must(t, err)
+		rig.Must(t, err)
 		alarms.sessions = append(alarms.sessions, "s")
 		s.net.heal()
 	})
@@ -145,7 +146,7 @@ func TestHandoffsEndNoAlarmEarly(t *testing.T) {
 		for _, id := range ids {
 			alarms.setOn(s, s.machines, id, time.Duration(rng.Int64N(int64(90*time.Second))))
 		}
-		must(t, s.admin.BalanceCells(s.c.within(patience)))
+		rig.Must(t, s.admin.BalanceCells(s.c.within(patience)))
 		for range 12 {
 			cell := [][]*machine{first, second}[rng.IntN(2)]
 			one := rng.IntN(len(cell))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/raft/lease"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // goesOnWithin is the bound on what a bad disk of one server costs the others, in
@@ -142,7 +143,7 @@ func TestAnswersOutliveTheLeadersDisk(t *testing.T) {
 			s.isolate(knows)
 			leader.boot()
 			v, readErr := session.Get(s.c.within(patience), counterKey)
-			must(s.t, readErr)
+			rig.Must(s.t, readErr)
 			if n := string(v.Value); n != "1" && n != "2" || n == "1" && err == nil {
 				s.violation("round %d: the counter is %q, after the second write was answered with %v", round, n, err)
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The door is a session that users reach by their logins, and from which a host bans them now and then. No call of a
@@ -50,7 +51,7 @@ func (w *world) loadDoor() string {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	door, err := host.c.Open(ctx, baton.OpenOptions{ID: doorID, Shared: true, TTL: time.Hour})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	host.run(func(rng *rand.Rand) {
 		for host.pause(rng, 20*time.Second) {
 			ctx, cancel := context.WithTimeout(host.ctx, callTime)

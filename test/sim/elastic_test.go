@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/leader/director"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // lightLAN is the grade for scenes that last minutes.
@@ -22,14 +23,14 @@ const ballastCount = 80
 func (w *world) openBallast(c *client) {
 	for i := range ballastCount {
 		s, err := c.c.Open(c.within(patience), baton.OpenOptions{ID: fmt.Sprint("ballast", i), TTL: 30 * 24 * time.Hour, Node: w.machines[0].name})
-		must(w.t, err)
-		must(w.t, s.Detach(c.within(patience)))
+		rig.Must(w.t, err)
+		rig.Must(w.t, s.Detach(c.within(patience)))
 	}
 }
 
 // shutDown stops a machine's node as SIGTERM does.
 func (s *stage) shutDown(m *machine) {
-	must(s.t, m.node.Shutdown(s.c.within(patience)))
+	rig.Must(s.t, m.node.Shutdown(s.c.within(patience)))
 	m.end()
 }
 
@@ -60,7 +61,7 @@ func TestScaleInAndOut(t *testing.T) {
 		s.healthy()
 		time.Sleep(25 * time.Second)
 		jobs, err := s.admin.Jobs(s.c.within(patience), 1)
-		must(t, err)
+		rig.Must(t, err)
 		if n := s.find(spare); n.ID != id || n.Sessions != ballastCount/machinesCount || jobs[0].By != director.SpreadingBy {
 			t.Errorf("after its return: %+v, jobs %+v", n, jobs)
 		}
@@ -100,10 +101,10 @@ func TestRebalanceReplacesSpreading(t *testing.T) {
 			time.Sleep(time.Second)
 			var err error
 			jobs, err = s.admin.Jobs(ctx, 1)
-			must(t, err)
+			rig.Must(t, err)
 		}
 		plan, err := s.admin.Rebalance(ctx, admin.RebalanceOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		if j, err := s.admin.Job(ctx, jobs[0].Job); err != nil || j.State != "cancelled" || plan.Job == 0 {
 			t.Errorf("the spreading job is %+v, the operator's %d, error %v", j, plan.Job, err)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // patience bounds what a scene waits for, in virtual time.
@@ -64,7 +65,7 @@ func preparedScene(t *testing.T, seed uint64, g grade, prepare func(*world), pla
 
 func (s *stage) healthy() {
 	s.t.Helper()
-	must(s.t, s.awaitHealthy(s.admin))
+	rig.Must(s.t, s.awaitHealthy(s.admin))
 }
 
 func (s *stage) status() admin.Status {
@@ -72,7 +73,7 @@ func (s *stage) status() admin.Status {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	st, err := s.admin.Status(ctx)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return st
 }
 
@@ -104,13 +105,13 @@ func (s *stage) openAt(id string, m *machine, ttl time.Duration) *baton.Session 
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	session, err := s.c.c.Open(ctx, baton.OpenOptions{ID: id, TTL: ttl, Shared: true, Node: m.name})
-	must(s.t, err)
+	rig.Must(s.t, err)
 	if session.Owner().Name != m.name {
 		_, err = s.admin.Migrate(ctx, admin.MigrateRequest{Session: id, To: m.name})
-		must(s.t, err)
+		rig.Must(s.t, err)
 	}
 	_, err = session.Call(ctx, "bump", nil)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return session
 }
 
@@ -118,7 +119,7 @@ func (s *stage) openAt(id string, m *machine, ttl time.Duration) *baton.Session 
 func (s *stage) again(session *baton.Session) *baton.Session {
 	s.t.Helper()
 	r, err := s.other.c.Resume(s.other.within(patience), session.ID(), session.Secret())
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return r
 }
 
@@ -165,7 +166,7 @@ func (s *stage) bump(session *baton.Session) time.Duration {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	_, err := session.Call(ctx, "bump", nil)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return time.Since(began)
 }
 
@@ -254,7 +255,7 @@ func TestFailoverAcrossDistances(t *testing.T) {
 					t.Errorf("owner %s in epoch %d, before %d", session.Owner().Name, session.Epoch(), before)
 				}
 				v, err := session.Get(s.c.within(callTime), counterKey)
-				must(t, err)
+				rig.Must(t, err)
 				if string(v.Value) != "2" {
 					t.Errorf("%q, and it was counted up once before the crash and once after", v.Value)
 				}
@@ -277,7 +278,7 @@ func TestDownForLong(t *testing.T) {
 					until := time.Now().Add(down)
 					for range written {
 						_, err := session.Put(s.c.within(patience), "k", nil)
-						must(t, err)
+						rig.Must(t, err)
 					}
 					time.Sleep(time.Until(until))
 					began := time.Now()
@@ -375,6 +376,6 @@ func (s *stage) echo(session *baton.Session) *baton.Stream {
 		if err == nil {
 			return st
 		}
-		must(s.t, ctx.Err())
+		rig.Must(s.t, ctx.Err())
 	}
 }

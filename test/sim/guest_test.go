@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // guest sends the frames of a page by hand, through a node that relays them.
@@ -28,14 +29,14 @@ type guest struct {
 func (s *stage) newGuest(i int, via *machine, session *baton.Session) *guest {
 	host := s.host(s.c.ip(10 + i))
 	packet, err := host.ListenPacket(":0")
-	must(s.t, err)
+	rig.Must(s.t, err)
 	muxer := rpcnet.CarrierOf(host).Muxer(packet, rpcnet.MuxerOptions{})
 	conf, err := pki.LoadClient(s.pki())
-	must(s.t, err)
+	rig.Must(s.t, err)
 	conf.NextProtos = []string{rpcnet.ALPNUser}
 	addr := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(via.user()))
 	conn, err := muxer.Dial(s.c.within(patience), addr, conf, rpcnet.QUICClientConfig(patience))
-	must(s.t, err)
+	rig.Must(s.t, err)
 	s.t.Cleanup(func() { _, _ = muxer.Close(), packet.Close() })
 	return &guest{s: s, conn: conn, req: &wire.AttachReq{
 		Version: wire.Version, Session: session.ID(), Secret: session.Secret(), Instance: bytes.Repeat([]byte{byte(i)}, wire.IDBytes), Fresh: true, Guest: true, Relay: true,
@@ -45,13 +46,13 @@ func (s *stage) newGuest(i int, via *machine, session *baton.Session) *guest {
 // exchange sends a frame, and returns the next Attached or Response. If the stream ends, it returns nil.
 func (g *guest) exchange(f *wire.ClientFrame) *wire.ServerFrame {
 	b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
-	must(g.s.t, err)
+	rig.Must(g.s.t, err)
 	for _, err = g.stream.Write(b); err == nil; {
 		got := new(wire.ServerFrame)
 		if b, err = rpcnet.ReadFrame(g.stream, wire.FrameBytesMax, nil); err != nil {
 			break
 		}
-		must(g.s.t, proto.Unmarshal(b, got))
+		rig.Must(g.s.t, proto.Unmarshal(b, got))
 		switch {
 		case got.GetPush() != nil, got.GetBye().GetCode().EndsSession():
 			g.s.t.Fatalf("a guest gets %v", got)
@@ -74,7 +75,7 @@ func (g *guest) send(seq uint64) *wire.Response {
 		if g.stream == nil {
 			var err error
 			g.stream, err = g.conn.OpenStream()
-			must(g.s.t, err)
+			rig.Must(g.s.t, err)
 			if g.exchange(&wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: g.req}}) == nil {
 				continue
 			}
@@ -96,7 +97,7 @@ func TestReleasedCallsOfPages(t *testing.T) {
 	sceneOf(t, lightLAN, func(s *stage) {
 		via, first, second := s.leader(), s.followers()[0], s.followers()[1]
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: "tabs", Node: first.name})
-		must(t, err)
+		rig.Must(t, err)
 		session.OnPush(nil)
 		pages := []*guest{s.newGuest(1, via, session), s.newGuest(2, via, session)}
 		count, seq := 0, uint64(0)
@@ -112,7 +113,7 @@ func TestReleasedCallsOfPages(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			_, err := s.admin.Migrate(s.c.within(patience), admin.MigrateRequest{Session: "tabs", To: second.name})
-			must(t, err)
+			rig.Must(t, err)
 		}
 		for _, disturb := range []func(){func() {}, move, func() { second.stop(true) }} {
 			for range wire.RepliesMax + 1 {
@@ -128,7 +129,7 @@ func TestReleasedCallsOfPages(t *testing.T) {
 				}
 			}
 			reply, err := session.Call(s.c.within(patience), "bump", nil)
-			must(t, err)
+			rig.Must(t, err)
 			expectNext(reply.Payload)
 		}
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestJobIsJudgedAfterAnElection: a drain is done, and before its follower has asked what
@@ -52,11 +53,11 @@ func TestDrainOfIdleSessions(t *testing.T) {
 			for range alarmOf - 1 { // the last call sets an alarm
 				s.bump(session)
 			}
-			must(t, session.Detach(s.c.within(patience)))
+			rig.Must(t, session.Detach(s.c.within(patience)))
 			sessions = append(sessions, session)
 		}
 		_, err := s.other.c.Listen(s.other.within(patience), "s-0", sessions[0].Secret())
-		must(t, err)
+		rig.Must(t, err)
 		r, err := s.admin.Drain(s.c.within(patience), m.name, admin.DrainOptions{}, nil)
 		if err != nil || r.State != "done" || r.Moved != 4 || r.Lost+r.Duplicated > 0 {
 			t.Errorf("%+v, %v", r, err)
@@ -64,7 +65,7 @@ func TestDrainOfIdleSessions(t *testing.T) {
 		moves := map[uint64][]string{}
 		for _, session := range sessions {
 			e, err := s.admin.Explain(s.c.within(patience), session.ID())
-			must(t, err)
+			rig.Must(t, err)
 			last := e.Changes[len(e.Changes)-1].Migration
 			moves[last] = append(moves[last], session.ID())
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/test/resp"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // keyWritesMax is how many increments a key gets. An increment of unknown outcome may hide a
@@ -57,7 +58,7 @@ func (w *world) loadKeys() *counterKeys {
 func (c *client) startAgent(ip string) string {
 	host := c.w.net.host(ip)
 	l, err := host.Listen(ip + ":6379")
-	must(c.w.t, err)
+	rig.Must(c.w.t, err)
 	var nodes []redis.Remote
 	for _, m := range c.w.machines {
 		nodes = append(nodes, redis.Remote{Addr: m.redis(), Dial: host.Dial})

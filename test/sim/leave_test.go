@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestLeaveLetsTasksFinish: a task stays on its node when its session moves, and the node waits for it.
@@ -30,9 +31,9 @@ func TestLeaveLetsTasksFinish(t *testing.T) {
 	sceneWith(t, 1, grades["whole"], install, func(s *stage) {
 		leaver := s.followers()[0]
 		_, err := s.openAt("s", leaver, time.Hour).Call(s.c.within(patience), "startSlow", nil)
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(time.Second)
-		must(t, leaver.node.Leave(s.c.within(5*time.Minute)))
+		rig.Must(t, leaver.node.Leave(s.c.within(5*time.Minute)))
 		time.Sleep(time.Minute)
 		if attempts.Load() != 1 || results.Load() == 0 {
 			t.Errorf("%d attempts, %d results", attempts.Load(), results.Load())

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // setClocksRight corrects the wall clocks of all machines, and waits until the leader has recorded
@@ -32,14 +33,14 @@ func (s *stage) outage(d time.Duration) {
 // leave opens a session and detaches from it.
 func (s *stage) leave(id string, ttl time.Duration) *baton.Session {
 	session := s.openAt(id, s.leader(), ttl)
-	must(s.t, session.Detach(s.c.within(patience)))
+	rig.Must(s.t, session.Detach(s.c.within(patience)))
 	return session
 }
 
 func (s *stage) exists(id string) bool {
 	_, err := s.admin.Session(s.c.within(patience), id)
 	if code := baton.CodeOf(err); code != baton.CodeOf(baton.ErrSessionExpired) && code != baton.CodeOf(baton.ErrUnknownSession) {
-		must(s.t, err)
+		rig.Must(s.t, err)
 	}
 	return err == nil
 }
@@ -75,7 +76,7 @@ func TestOneWrongClockExpiresNothing(t *testing.T) {
 			wall := &s.leader().clock.steps.wall
 			wall.Add(int64(3 * time.Hour))
 			time.Sleep(10 * time.Second)
-			must(t, s.admin.TransferLeader(s.c.within(patience)))
+			rig.Must(t, s.admin.TransferLeader(s.c.within(patience)))
 			s.healthy()
 			wall.Add(int64(-3 * time.Hour))
 		}
@@ -93,7 +94,7 @@ func TestLongJumpNeedsConfirmation(t *testing.T) {
 		s.leave("s", time.Hour)
 		active := s.openAt("active", s.followers()[0], time.Hour)
 		_, err := active.Call(s.c.within(patience), "tomorrow", nil)
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(10 * time.Second) // a TTL that began after the leader's last check would begin again
 		for _, m := range s.machines {
 			m.clock.steps.wall.Add(int64(48 * time.Hour))
@@ -107,7 +108,7 @@ func TestLongJumpNeedsConfirmation(t *testing.T) {
 			t.Error("another jump was confirmed")
 		}
 		_, err = s.admin.DecideTimeJump(s.c.within(patience), admin.TimeJumpDecision{PendingUS: pending})
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(time.Second)
 		if s.exists("s") {
 			t.Error("a session has outlived the jump")

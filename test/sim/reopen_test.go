@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // P4: a session ends while its owner is cut off, and its id is opened again and written. A query by that id must not
@@ -18,7 +19,7 @@ func TestReopenedIDIsNotReadAtTheFormerOwner(t *testing.T) {
 			sceneOf(t, g, func(s *stage) {
 				ctx, owner, leader, ttl := s.c.within(patience), s.followers()[0], s.leader(), time.Hour
 				a, err := admin.Dial(ctx, admin.Config{Addrs: []string{leader.mgmt()}, PKI: s.pki(), Network: s.host(adminIP), Clock: clock{start: s.start, rate: 1}})
-				must(s.t, err)
+				rig.Must(s.t, err)
 				defer a.Close()
 				if end == "expiry" {
 					ttl = time.Second
@@ -26,7 +27,7 @@ func TestReopenedIDIsNotReadAtTheFormerOwner(t *testing.T) {
 				}
 				session := s.openAt("s", owner, ttl)
 				_, err = s.other.c.Listen(ctx, "s", session.Secret()) // keeps the session in the owner's memory
-				must(s.t, err)
+				rig.Must(s.t, err)
 				s.bump(session)
 				newcomer := s.newClient(2)
 				switch end {
@@ -37,7 +38,7 @@ func TestReopenedIDIsNotReadAtTheFormerOwner(t *testing.T) {
 					s.net.shape(leader.ip, owner.ip, func(l *link) { l.cut = true })
 					s.spawn(func() { _ = session.Close(ctx) })
 				default:
-					must(s.t, session.Detach(ctx))
+					rig.Must(s.t, session.Detach(ctx))
 					s.isolate(owner)
 				}
 				s.await(patience, "second session", func() error {

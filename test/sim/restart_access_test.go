@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	publicpki "github.com/baton-cluster/baton/pki"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // adminAt returns a client of one machine, with the credential in dir. The caller closes it.
@@ -16,7 +17,7 @@ func (s *stage) adminAt(m *machine, dir string) *admin.Client {
 	a, err := admin.Dial(context.Background(), admin.Config{
 		Addrs: []string{m.mgmt()}, PKI: dir, Network: s.host(adminIP), Clock: clock{start: s.start, rate: 1},
 	})
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return a
 }
 
@@ -24,7 +25,7 @@ func (s *stage) adminAt(m *machine, dir string) *admin.Client {
 func (s *stage) newOperator(name string) string {
 	dir := s.t.TempDir()
 	_, err := s.admin.CreateOperator(s.c.within(patience), admin.OperatorRequest{Name: name, Role: publicpki.RoleAdmin, Out: dir})
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return dir
 }
 
@@ -48,13 +49,13 @@ func TestRestartedNodeKeepsRevocations(t *testing.T) {
 		spare.stop(true)
 		eve := s.newOperator("eve")
 		certs, err := pki.Show(s.pki())
-		must(t, err)
+		rig.Must(t, err)
 		revoker := s.adminAt(voter, ann)
 		defer revoker.Close()
 		_, err = revoker.RevokeOperator(s.c.within(patience), "bob")
-		must(t, err)
+		rig.Must(t, err)
 		_, err = revoker.RevokeUnknownOperator(s.c.within(patience), certs[0].ID)
-		must(t, err)
+		rig.Must(t, err)
 		for _, m := range s.machines {
 			m.stop(false)
 		}
@@ -83,7 +84,7 @@ func TestStaleNodeKeepsRevocations(t *testing.T) {
 		revoker := s.adminAt(s.leader(), s.pki())
 		defer revoker.Close()
 		_, err := revoker.RevokeOperator(s.c.within(patience), "bob")
-		must(t, err)
+		rig.Must(t, err)
 
 		if _, err := ann.Status(s.c.within(patience)); err != nil {
 			t.Errorf("the status of a full node: %v", err)
@@ -110,7 +111,7 @@ func TestCutOffNodeKeepsRevocations(t *testing.T) {
 		}
 		cut(true)
 		_, err := revoker.RevokeOperator(s.c.within(time.Minute), "bob")
-		must(t, err)
+		rig.Must(t, err)
 
 		time.AfterFunc(100*time.Millisecond, func() { cut(false) })
 		_, _, err = bob.CreateAPIToken(s.c.within(patience), admin.APITokenRequest{Name: "late"})

@@ -18,15 +18,16 @@ import (
 	"github.com/baton-cluster/baton/internal/operator/restore"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // extract takes a backup, and returns one of its sessions.
 func (w *world) extract(ctx context.Context, a *admin.Client, id string) *restore.Extract {
 	var file bytes.Buffer
 	_, err := a.SaveSnapshot(ctx, &file)
-	must(w.t, err)
+	rig.Must(w.t, err)
 	x, err := restore.Read(&file, nil, func(other string) bool { return other == id })
-	must(w.t, err)
+	rig.Must(w.t, err)
 	w.t.Cleanup(x.Close)
 	return x
 }
@@ -43,11 +44,11 @@ func (w *world) loadRestores(a *admin.Client) string {
 	const id = "restored"
 	c, node := w.clients[0], w.machines[0].running()
 	_, _, err := node.OpenSession(c.within(patience), server.SessionOptions{ID: id, TTL: baton.TTLNever})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	saved := map[string]*restore.Extract{}
 	for range 2 {
 		count, err := node.Call(c.within(patience), id, "bump", make([]byte, lateBytesMin))
-		must(w.t, err)
+		rig.Must(w.t, err)
 		saved[string(count)] = w.extract(c.within(patience), a, id)
 	}
 	c.run(func(rng *rand.Rand) {
@@ -80,14 +81,14 @@ func TestOperatorWaitsForTheLease(t *testing.T) {
 			x := s.extract(s.c.within(patience), s.admin, act)
 			s.bump(session)
 			a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{s.leader().mgmt()}, PKI: s.pki(), Network: s.host(adminIP), Clock: clock{start: s.start, rate: 1}})
-			must(s.t, err)
+			rig.Must(s.t, err)
 			defer a.Close()
 			s.isolate(owner)
 			ctx := s.c.within(patience)
 			if act == "close" {
-				must(s.t, a.CloseSession(ctx, admin.SessionAct{ID: act}))
+				rig.Must(s.t, a.CloseSession(ctx, admin.SessionAct{ID: act}))
 			} else {
-				must(s.t, restoreAs(ctx, a, x, act, restore.Options{Overwrite: true}))
+				rig.Must(s.t, restoreAs(ctx, a, x, act, restore.Options{Overwrite: true}))
 			}
 			if v, err := session.Get(s.c.within(callTime), counterKey); err == nil {
 				t.Errorf("after the %s, a client of the ended session reads %+v", act, v)
@@ -120,11 +121,11 @@ func TestRestoreRunsTasksOnlyOnRequest(t *testing.T) {
 	sceneWith(t, 1, lightLAN, install, func(s *stage) {
 		ctx, session := s.c.within(time.Hour), s.openAt("order", s.leader(), time.Hour)
 		_, err := session.Call(ctx, "order", nil)
-		must(s.t, err)
+		rig.Must(s.t, err)
 		time.Sleep(2 * time.Second)
 		x := s.extract(ctx, s.admin, "order")
 		for runs, want := range []string{"1", "11"} { // the first attempt ends after the first restore, and must not reach it
-			must(s.t, restoreAs(ctx, s.admin, x, "order", restore.Options{Overwrite: true, Timers: runs == 1}))
+			rig.Must(s.t, restoreAs(ctx, s.admin, x, "order", restore.Options{Overwrite: true, Timers: runs == 1}))
 			time.Sleep(30 * time.Second)
 			count, err := s.leader().running().Query(ctx, "order", "count", nil)
 			contents := s.session("order").Contents
@@ -146,11 +147,11 @@ func TestRestoreFollowsItsSlot(t *testing.T) {
 		ctx, source := s.c.within(time.Hour), s.openAt("source", s.leader(), time.Hour)
 		for range 3 {
 			_, err := source.Call(ctx, "bump", make([]byte, 40<<10))
-			must(s.t, err)
+			rig.Must(s.t, err)
 		}
 		x := s.extract(ctx, s.admin, "source")
 		_, err := s.admin.Disconnect(ctx, admin.DisconnectRequest{Session: "source", Identity: "eve"})
-		must(s.t, err)
+		rig.Must(s.t, err)
 		ids := []string{s.openInSlot("low", 0).ID(), s.openInSlot("high", wire.Slots-1).ID()}
 		s.startAll(s.planCell("b"))
 		var restores sync.WaitGroup
@@ -168,12 +169,12 @@ func TestRestoreFollowsItsSlot(t *testing.T) {
 			t.Error("no slot has moved")
 		}
 		revocations, err := s.admin.Revocations(ctx, admin.RevocationKey{})
-		must(s.t, err)
+		rig.Must(s.t, err)
 		for _, id := range ids {
 			var want, live, saved bytes.Buffer
 			again := s.extract(ctx, s.admin, id)
 			_, err := restore.ExportLive(ctx, &live, s.admin, id)
-			must(s.t, errors.Join(err, x.Export(&want, x.Sessions[0]), again.Export(&saved, again.Sessions[0])))
+			rig.Must(s.t, errors.Join(err, x.Export(&want, x.Sessions[0]), again.Export(&saved, again.Sessions[0])))
 			lines := slices.DeleteFunc(strings.Split(want.String(), "\n"), func(line string) bool { return strings.Contains(line, `"kind":"timer"`) })
 			if !json.Valid(live.Bytes()) || live.String() != saved.String() || !slices.Equal(strings.Split(live.String(), "\n")[1:], lines[1:]) {
 				t.Errorf("%s: exports of %d, %d and %d bytes differ", id, want.Len(), live.Len(), saved.Len())

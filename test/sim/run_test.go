@@ -17,6 +17,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // Environment of a run; see the Makefile's sim.
@@ -201,7 +203,7 @@ func TestSeed(t *testing.T) {
 	}
 	for _, seed := range parseSeeds(t, os.Getenv(envSeeds)) {
 		b, err := json.Marshal(runSeed(t, g, seed, setting(envHours, hoursDefault)))
-		must(t, err)
+		rig.Must(t, err)
 		fmt.Printf("\n%s%s\n", resultMark, b)
 	}
 }
@@ -209,7 +211,7 @@ func TestSeed(t *testing.T) {
 func runSeed(t *testing.T, g grade, seed uint64, hours string) (r result) {
 	t.Logf("replay with: %s", replay(g.name, seed, hours))
 	n, err := strconv.ParseFloat(hours, 64)
-	must(t, err)
+	rig.Must(t, err)
 	inWorld(t, seed, g.sleepy(), func(t *testing.T, w *world) { r = simulate(t, w, time.Duration(n*float64(time.Hour))) })
 	return r
 }
@@ -218,11 +220,11 @@ func parseSeeds(t *testing.T, list string) (all []uint64) {
 	for part := range strings.SplitSeq(list, ",") {
 		lo, hi, ranged := strings.Cut(part, "-")
 		from, err := strconv.ParseUint(lo, 10, 64)
-		must(t, err)
+		rig.Must(t, err)
 		to := from
 		if ranged {
 			to, err = strconv.ParseUint(hi, 10, 64)
-			must(t, err)
+			rig.Must(t, err)
 		}
 		for s := from; s <= to; s++ {
 			all = append(all, s)

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/test/damage"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // storageOf returns a node's id and what it says of its disk.
@@ -26,7 +27,7 @@ func (s *stage) storageOf(m *machine) (id string, st admin.Storage) {
 // auditProblems returns what verify --deep finds.
 func (s *stage) auditProblems() (problems string) {
 	nodes, err := s.admin.Audit(s.c.within(patience), nil)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	for _, n := range nodes {
 		if n.Problem != "" || !n.Done {
 			problems += n.Node + ": " + n.Problem + "\n"
@@ -41,21 +42,21 @@ func testScrub(t *testing.T, images crashImages) {
 	onRealFiles(t, images.quiet, func(s *stage) {
 		s.bootAll()
 		session, err := s.c.c.Resume(s.c.within(patience), "s", imageSecret)
-		must(s.t, err)
+		rig.Must(s.t, err)
 		count := images.count
 		for i, pattern := range []string{"state/working-*/*.blob", "state/checkpoint-*/MANIFEST-*", "snapshots/*[0-9]/state.bin"} {
 			m := s.machines[i]
 			id, _ := s.storageOf(m)
 			paths, _ := filepath.Glob(filepath.Join(s.dir, m.name, pattern))
 			for _, path := range paths {
-				must(s.t, flip.Apply(path))
+				rig.Must(s.t, flip.Apply(path))
 			}
 			if i == 0 && !strings.Contains(s.auditProblems(), m.name+": ") {
 				s.violation("the audit does not find the damage in %s", paths)
 			}
 			for range 15 { // the scrub rests for a minute
 				count, _, err = session.Incr(s.c.within(patience), counterKey, 1)
-				must(s.t, err)
+				rig.Must(s.t, err)
 				time.Sleep(5 * time.Second)
 			}
 			if now, st := s.storageOf(m); now != id || st.Repairs != 1 || st.Damage != "" {
@@ -78,15 +79,15 @@ func testDamagedSnapshotOfTheLeader(t *testing.T, images crashImages) {
 	onRealFiles(t, images.quiet, func(s *stage) {
 		s.bootAll()
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: "other"})
-		must(s.t, err)
+		rig.Must(s.t, err)
 		leader, fresh := s.leader(), s.machines[2]
 		if leader == fresh {
 			fresh = s.machines[1]
 		}
 		fresh.stop(true)
-		must(s.t, os.RemoveAll(filepath.Join(s.dir, fresh.name)))
+		rig.Must(s.t, os.RemoveAll(filepath.Join(s.dir, fresh.name)))
 		paths, _ := filepath.Glob(filepath.Join(s.dir, leader.name, "state/checkpoint-*/*.blob"))
-		must(s.t, damage.Ways[len(damage.Ways)-1].Apply(paths[0]))
+		rig.Must(s.t, damage.Ways[len(damage.Ways)-1].Apply(paths[0]))
 		fresh.boot()
 		for begun := time.Now(); fresh.running() == nil; time.Sleep(time.Second) {
 			if _, err = session.Put(s.c.within(patience), "k", bytes.Repeat([]byte{1}, 10)); err != nil || time.Since(begun) > 45*time.Second {

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/store/state"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -97,24 +98,24 @@ func (w *world) load() (ledgers map[string]*ledger, secrets map[string][]byte) {
 		l := &ledger{w: w, id: id, errs: map[string]int{}}
 		writer := w.clients[i%len(w.clients)]
 		s, err := writer.c.Open(ctx, baton.OpenOptions{ID: id, Shared: true, TTL: time.Hour})
-		must(w.t, err)
+		rig.Must(w.t, err)
 		if i%2 == 1 { // its owners read its keys from their replicas
 			_, err = s.Put(ctx, "large", make([]byte, state.SmallBytesMax))
-			must(w.t, err)
+			rig.Must(w.t, err)
 		}
 		ledgers[id], secrets[id] = l, s.Secret()
 		writer.write(s, l)
 		writer.stream(s, l)
 		for _, c := range w.clients {
 			r, err := c.c.Resume(ctx, id, s.Secret())
-			must(w.t, err)
+			rig.Must(w.t, err)
 			c.read(r, l)
 		}
 	}
 	for i, c := range w.clients {
 		id := fmt.Sprint("visited", i)
 		_, secret, err := w.machines[0].running().OpenSession(ctx, server.SessionOptions{ID: id, TTL: baton.TTLNever})
-		must(w.t, err)
+		rig.Must(w.t, err)
 		ledgers[id], secrets[id] = &ledger{w: w, id: id, errs: map[string]int{}}, secret
 		c.visit(secret, ledgers[id])
 	}

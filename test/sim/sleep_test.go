@@ -14,6 +14,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const shortSleep = 2 * time.Second
@@ -82,7 +83,7 @@ func (s *stage) openIdle(n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, fmt.Sprint("idle-", i))
 		_, _, err := s.machines[i%votersCount].running().OpenSession(s.c.within(callTime), server.SessionOptions{ID: ids[i], TTL: baton.TTLNever})
-		must(s.t, err)
+		rig.Must(s.t, err)
 	}
 	return ids
 }
@@ -90,7 +91,7 @@ func (s *stage) openIdle(n int) (ids []string) {
 func (s *stage) session(id string) admin.SessionInfo {
 	s.t.Helper()
 	info, err := s.admin.Session(s.c.within(callTime), id)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	return info
 }
 
@@ -109,7 +110,7 @@ func TestSleepingSessionsWake(t *testing.T) {
 		resumed, heard := s.leave("resumed", time.Hour), s.leave("heard", time.Hour)
 		s.leave("expires", 40*time.Second)
 		_, err := node.Call(s.c.within(callTime), ids[0], "remind", nil)
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(15 * time.Second)
 		s.expectAsleep(9)
 		p.expect(t, "asleep resumed")
@@ -121,13 +122,13 @@ func TestSleepingSessionsWake(t *testing.T) {
 		s.expectAsleep(9)
 		s.bump(s.again(resumed))
 		_, err = s.c.c.Listen(ctx, "heard", heard.Secret())
-		must(t, err)
+		rig.Must(t, err)
 		_, err = node.Call(ctx, ids[1], "send", []byte(ids[2]))
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(time.Second)
 		p.expect(t, "message "+ids[2])
 		_, err = s.admin.Migrate(ctx, admin.MigrateRequest{Session: ids[3], To: "n2"})
-		must(t, errors.Join(err, node.CloseSession(ctx, ids[4])))
+		rig.Must(t, errors.Join(err, node.CloseSession(ctx, ids[4])))
 		time.Sleep(time.Second) // until the followers know of the close
 		s.expectAsleep(3)
 
@@ -149,7 +150,7 @@ func TestSleepingSessionsAreLeftAlone(t *testing.T) {
 	sceneWith(t, 1, lightLAN.sleepy(), p.install, func(s *stage) {
 		ids := s.openIdle(200)
 		_, err := s.machines[0].running().Call(s.c.within(callTime), ids[0], "tomorrow", nil)
-		must(t, err)
+		rig.Must(t, err)
 		time.Sleep(15 * time.Second)
 		s.expectAsleep(len(ids))
 		for i, m := range s.machines[:votersCount] {
@@ -173,7 +174,7 @@ func TestSleepingSessionsAreLeftAlone(t *testing.T) {
 				t.Fatalf("%+v, %v", e, err)
 			}
 			_, err = s.machines[0].running().Call(s.c.within(callTime), id, "bump", nil)
-			must(t, err)
+			rig.Must(t, err)
 		}
 		if len(inCell) != 2 {
 			t.Errorf("sessions by cell: %v", inCell)
@@ -184,7 +185,7 @@ func TestSleepingSessionsAreLeftAlone(t *testing.T) {
 func TestSessionsSleepEarlyNearTheByteBudget(t *testing.T) {
 	sceneOf(t, lightLAN, func(s *stage) {
 		_, err := s.admin.SetLimits(s.c.within(callTime), admin.LimitsChange{ByteBudget: 10 * wire.SessionBytesFixed})
-		must(t, err)
+		rig.Must(t, err)
 		s.openIdle(9)
 		time.Sleep(5 * time.Second)
 		if st := s.status(); st.Sessions.Asleep == 0 || st.ByteBudget.Used >= st.DiskBudget.Used {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -103,13 +104,13 @@ func TestFullVoterCountsAsDown(t *testing.T) {
 	scene(t, func(s *stage) {
 		full, spare := s.followers()[0], s.spare()
 		conn, err := s.host(adminIP).Dial(s.c.within(patience), full.redis())
-		must(t, err)
+		rig.Must(t, err)
 		defer conn.Close()
 		_, err = io.WriteString(conn, "SUBSCRIBE news\r\n")
-		must(t, err)
+		rig.Must(t, err)
 
 		full.disk.leaveFree(0)
-		must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
+		rig.Must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 		if _, err := io.ReadAll(conn); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Error("a subscriber stays at a node that gets no messages")
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // A tally is a session that several callers increment, and whose writes are often refused. Each call also adds a pad, or
@@ -89,14 +90,14 @@ func (w *world) loadTallies(a *admin.Client) (ids []string) {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	_, err := a.SetLimits(ctx, admin.LimitsChange{Identity: &admin.Quota{Bytes: tallyQuota}})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	for _, o := range []server.SessionOptions{{ID: "tally-room", Identity: "host", Shared: true, TTL: time.Hour}, {ID: "tally-private", TTL: time.Hour}} {
 		_, secret, err := w.machines[0].running().OpenSession(ctx, o)
-		must(w.t, err)
+		rig.Must(w.t, err)
 		t := &tally{w: w, id: o.ID, callAt: map[int]int{}, countOf: map[int]int{}, refused: map[int]wire.Code{}}
 		for _, c := range w.clients {
 			s, err := c.c.Resume(ctx, o.ID, secret)
-			must(w.t, err)
+			rig.Must(w.t, err)
 			s.OnPush(func(baton.Push) {})
 			call := func(ctx context.Context, _ *rand.Rand, input []byte) ([]byte, error) {
 				reply, err := s.Call(ctx, "tally", input)

@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // deploy restarts a machine with another build; nil is the first build.
@@ -52,8 +53,8 @@ func TestCanaryIsRolledBack(t *testing.T) {
 		canary, newer := s.followers()[0], secondVersion(new(atomic.Bool))
 		s.deploy(canary, newer)
 		served, idle := s.openAt("served", s.leader(), time.Hour), s.leave("idle", time.Hour)
-		must(t, s.moveTo(idle, canary))
-		must(t, s.moveTo(served, canary))
+		rig.Must(t, s.moveTo(idle, canary))
+		rig.Must(t, s.moveTo(served, canary))
 		s.expectCount(served, "1001")
 		for range alarmOf - 1001%alarmOf { // the last call sets an alarm
 			s.bump(served)
@@ -96,8 +97,8 @@ func TestUnreadableSessionIsClosed(t *testing.T) {
 		if n := s.status().Sessions.Unreadable; n != 2 {
 			t.Fatalf("%d sessions are unreadable", n)
 		}
-		must(t, s.admin.CloseSession(s.c.within(patience), admin.SessionAct{ID: "a"}))
-		must(t, canary.node.CloseSession(s.c.within(patience), "b"))
+		rig.Must(t, s.admin.CloseSession(s.c.within(patience), admin.SessionAct{ID: "a"}))
+		rig.Must(t, canary.node.CloseSession(s.c.within(patience), "b"))
 		time.Sleep(time.Second)
 		if got := s.status().Sessions; got.Total != 0 || got.Unreadable != 0 {
 			t.Errorf("the sessions are %+v", got)
@@ -113,8 +114,8 @@ func TestFailedUpgradeIsRetried(t *testing.T) {
 		canary := s.followers()[0]
 		s.deploy(canary, secondVersion(&broken))
 		session, idle := s.openAt("s", s.leader(), time.Hour), s.leave("idle", time.Hour)
-		must(t, s.moveTo(idle, canary))
-		must(t, s.moveTo(session, canary))
+		rig.Must(t, s.moveTo(idle, canary))
+		rig.Must(t, s.moveTo(session, canary))
 		_, read := session.Get(s.c.within(patience), counterKey)
 		_, call := session.Call(s.c.within(patience), "bump", nil)
 		_, nodeQuery := s.leader().node.Query(s.c.within(patience), "idle", "alarms", nil)
@@ -137,7 +138,7 @@ func TestDrainLeavesUnreadableSessions(t *testing.T) {
 	scene(t, func(s *stage) {
 		canary := s.followers()[0]
 		s.deploy(canary, secondVersion(new(atomic.Bool)))
-		must(t, s.moveTo(s.leave("old", time.Hour), canary))
+		rig.Must(t, s.moveTo(s.leave("old", time.Hour), canary))
 		s.openAt("new", canary, time.Hour)
 		r, _ := s.admin.Drain(s.c.within(5*time.Minute), canary.name, admin.DrainOptions{}, nil)
 		if r.State != "failed" || r.Code != "state_too_new" || r.Moved != 1 {

@@ -13,6 +13,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // whispersID is in a slot that leaves the first cell when there are three.
@@ -86,14 +87,14 @@ func (w *world) loadWhispers() (id string) {
 	id = whispersID
 	first := w.clients[0]
 	opened, err := first.c.Open(first.within(patience), baton.OpenOptions{ID: id, Shared: true, TTL: time.Hour})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	w.newEar("opener", opened)
 	listener, err := first.c.Listen(first.within(patience), id, opened.Secret())
-	must(w.t, err)
+	rig.Must(w.t, err)
 	w.newEar("listener", listener)
 	for i, c := range w.clients[:clientsCount] {
 		s, err := c.c.Resume(c.within(patience), id, opened.Secret())
-		must(w.t, err)
+		rig.Must(w.t, err)
 		e := w.newEar(fmt.Sprint("tab", i), s)
 		c.run(func(rng *rand.Rand) {
 			for c.pause(rng, 3*time.Second) {
@@ -121,13 +122,13 @@ func TestPrivatePushesWhileAway(t *testing.T) {
 	}
 	sceneWith(t, 1, lightLAN, install, func(s *stage) {
 		opened, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{Shared: true})
-		must(t, err)
+		rig.Must(t, err)
 		ada, bob := s.newEar("ada", opened), s.newEar("bob", s.again(opened))
 		bobsTab, err := bob.session.Call(s.c.within(callTime), "tab", nil)
-		must(t, err)
+		rig.Must(t, err)
 		tellBob := func() {
 			_, err := opened.Call(s.c.within(callTime), "tell", bobsTab.Payload)
-			must(t, err)
+			rig.Must(t, err)
 		}
 		const many = wire.OutboxMax + 10
 		whileBobIsAway := func(first func()) {
@@ -136,13 +137,13 @@ func TestPrivatePushesWhileAway(t *testing.T) {
 			}
 			first()
 			for range many {
-				must(t, ada.whisper(s.c.within(callTime)))
+				rig.Must(t, ada.whisper(s.c.within(callTime)))
 			}
 			owner := s.named(opened.Owner().Name)
 			owner.stop(true)
-			must(t, ada.whisper(s.c.within(patience)))
+			rig.Must(t, ada.whisper(s.c.within(patience)))
 			s.net.heal()
-			must(t, bob.whisper(s.other.within(patience)))
+			rig.Must(t, bob.whisper(s.other.within(patience)))
 			owner.boot()
 			s.healthy()
 			time.Sleep(time.Second)

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // world is one cluster with its clients, in a synctest bubble.
@@ -61,7 +62,7 @@ func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 	}
 	w.weather = weather{storm: true, change: make(chan struct{})}
 	w.profile, w.lease = g.draw(rand.New(rand.NewPCG(seed, 6)))
-	must(t, pki.Init(w.pki()))
+	rig.Must(t, pki.Init(w.pki()))
 	for i := range machinesCount {
 		w.addMachine(&machine{w: w, name: fmt.Sprintf("n%d", i+1), ip: fmt.Sprintf("127.0.1.%d", i+1)})
 	}
@@ -72,7 +73,7 @@ func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 func (w *world) addMachine(m *machine) {
 	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die)
 	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}, dog: w.dog}
-	must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
+	rig.Must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
 	w.machines = append(w.machines, m)
 	if w.trueRates {
 		m.clock.makeTrue()
@@ -179,7 +180,7 @@ func (w *world) admin() *admin.Client {
 	a, err := admin.Dial(context.Background(), admin.Config{
 		Addrs: addrs, PKI: w.pki(), Network: w.host(adminIP), Clock: clock{start: w.start, rate: 1},
 	})
-	must(w.t, err)
+	rig.Must(w.t, err)
 	return a
 }
 
@@ -242,10 +243,3 @@ func (w *world) close() {
 
 // lingering is longer than any abandoned wait lasts.
 const lingering = time.Minute
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}

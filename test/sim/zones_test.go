@@ -7,6 +7,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 var zones = []string{"a", "b", "c"}
@@ -52,7 +54,7 @@ func loseEachZone(t *testing.T, prepare func(*world), grow func(*stage)) {
 				}
 				for i, m := range s.machines {
 					m.stop(false)
-					must(t, os.RemoveAll(filepath.Join(s.dir, m.name)))
+					rig.Must(t, os.RemoveAll(filepath.Join(s.dir, m.name)))
 					m.disk = newPlatter(seed+uint64(i)<<40, s.count, m.die)
 					s.startAll([]*machine{m})
 					s.healthy()

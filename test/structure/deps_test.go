@@ -4,6 +4,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestClientLinksNoServer: a program that only connects to a cluster, or operates
@@ -16,7 +18,7 @@ func TestClientLinksNoServer(t *testing.T) {
 	}
 	for _, pkg := range []string{".", "./admin"} {
 		out, err := exec.Command("go", "list", "-deps", pkg).Output()
-		must(t, err)
+		rig.Must(t, err)
 		for dep := range strings.FieldsSeq(string(out)) {
 			for _, b := range banned {
 				if strings.Contains(dep, b) {
@@ -32,7 +34,7 @@ func TestClientLinksNoServer(t *testing.T) {
 func TestGroupLinksNoStateMachine(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./cluster/group").Output()
-	must(t, err)
+	rig.Must(t, err)
 	for dep := range strings.FieldsSeq(string(out)) {
 		for _, banned := range []string{"/store", "/fsm", "/store/keyspace"} {
 			if strings.HasPrefix(dep, module+banned) {
@@ -46,7 +48,7 @@ func TestGroupLinksNoStateMachine(t *testing.T) {
 func TestServerLinksNoS3Client(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./server").Output()
-	must(t, err)
+	rig.Must(t, err)
 	if strings.Contains(string(out), "minio-go") {
 		t.Error("package server links minio-go")
 	}
@@ -56,15 +58,8 @@ func TestServerLinksNoS3Client(t *testing.T) {
 func TestApplicationsLinkNoDemo(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./examples/server", "./examples/agent").Output()
-	must(t, err)
+	rig.Must(t, err)
 	if strings.Contains(string(out), module+"/internal/lab/demo") {
 		t.Error("a program that calls cli.Main links package demo")
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -161,7 +163,7 @@ func TestImportTable(t *testing.T) {
 		checkImports(t, pkg, path)
 		return nil
 	})
-	must(t, err)
+	rig.Must(t, err)
 	for pkg := range importTable {
 		if !seen[pkg] {
 			t.Errorf("the table has a package %q that does not exist", pkg)
@@ -176,10 +178,10 @@ func checkImports(t *testing.T, pkg, path string) {
 		return
 	}
 	f, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly)
-	must(t, err)
+	rig.Must(t, err)
 	for _, spec := range f.Imports {
 		name, err := strconv.Unquote(spec.Path.Value)
-		must(t, err)
+		rig.Must(t, err)
 		if contains(thirdParty[pkg], name) && !contains(excused[path], name) {
 			t.Errorf("%s imports %s, which package %q must not", path, name, pkg)
 		}
@@ -203,13 +205,13 @@ func TestNoClockOfItsOwn(t *testing.T) {
 	t.Chdir(root)
 	for _, pkg := range []string{"internal/wire/bytestream", "store", "store/keyspace", "store/state", "store/table", "internal/raft/lease", "migrate", "internal/leader/director", "internal/worker", "internal/measure/meter", "internal/observe/journal"} {
 		files, err := filepath.Glob(filepath.Join(pkg, "*.go"))
-		must(t, err)
+		rig.Must(t, err)
 		for _, path := range files {
 			if strings.HasSuffix(path, "_test.go") {
 				continue
 			}
 			src, err := os.ReadFile(path)
-			must(t, err)
+			rig.Must(t, err)
 			if call := ownClock.Find(src); call != nil {
 				t.Errorf("%s calls %s…: take env.Clock, or the time as an argument", path, call)
 			}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 var (
@@ -63,7 +65,7 @@ var filledDirs = []string{"bin", "dist", "run", "node_modules", "vendor", "venv"
 // readPages returns the Markdown files by path, without their code blocks.
 func readPages(t *testing.T, tree fs.FS) map[string]string {
 	pages := map[string]string{}
-	must(t, fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
+	rig.Must(t, fs.WalkDir(tree, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || name == "." {
 			return err
 		}

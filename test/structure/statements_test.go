@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestHeadersHideNoStatement: the header of an if or a switch may only assign what its condition uses. A reader takes any
@@ -35,7 +37,7 @@ func TestHeadersHideNoStatement(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, err)
+	rig.Must(t, err)
 }
 
 func TestHiddenStatementsAreFound(t *testing.T) {
@@ -53,7 +55,7 @@ func TestHiddenStatementsAreFound(t *testing.T) {
 		"switch n = f(); { case other > 0:": 1,
 	} {
 		f, err := parser.ParseFile(token.NewFileSet(), "", "package p\nfunc _() {\n"+header+"\n}\n}", 0)
-		must(t, err)
+		rig.Must(t, err)
 		if got := len(findHiddenStatements(f)); got != want {
 			t.Errorf("%s has %d hidden statements, want %d", header, got, want)
 		}

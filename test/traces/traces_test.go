@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton/cli"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestMain is also the nodes' program.
@@ -34,25 +35,18 @@ func TestMain(m *testing.M) {
 	cli.Main(mux)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // startCollector returns the collector's address, and its output once it is ready. It prints a line for each span.
 func startCollector(t *testing.T, ctx context.Context, program string) (string, *bufio.Scanner) {
 	l, err := net.Listen("tcp", localcluster.HostPort(0))
-	must(t, err)
-	must(t, l.Close())
+	rig.Must(t, err)
+	rig.Must(t, l.Close())
 	cmd := exec.CommandContext(ctx, program, "--config", fmt.Sprintf(`yaml:{
 receivers: {otlp: {protocols: {http: {endpoint: %q}}}},
 exporters: {debug: {verbosity: normal}},
 service: {telemetry: {metrics: {level: none}}, pipelines: {traces: {receivers: [otlp], exporters: [debug]}}}}`, l.Addr()))
 	out, err := cmd.StderrPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	rig.Must(t, err)
+	rig.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	lines := bufio.NewScanner(out)
 	for lines.Scan() && !strings.Contains(lines.Text(), "Everything is ready") {
@@ -70,27 +64,27 @@ func TestCollectorReceivesWholeTrace(t *testing.T) {
 	defer cancel()
 	addr, lines := startCollector(t, ctx, program)
 	c, err := localcluster.New("", "", 0)
-	must(t, err)
+	rig.Must(t, err)
 	defer c.Close()
 	c.EnableWeb()
 	for _, n := range c.Nodes {
 		n.Args = append(n.Args, "--trace-endpoint", "http://"+addr, "--trace-ratio", "0")
 	}
-	must(t, c.Run(ctx))
+	rig.Must(t, c.Run(ctx))
 	var token string
-	must(t, c.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	rig.Must(t, c.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "test"})
 		return err
 	}))
 
 	const traceID = "0123456789abcdef0123456789abcdef"
 	req, err := http.NewRequestWithContext(ctx, "POST", c.WebURLs()[0]+"/v1/sessions/cart/calls/order?open", nil)
-	must(t, err)
+	rig.Must(t, err)
 	req.Header.Set("Authorization", "Bearer "+token)
 	req.Header.Set("Traceparent", "00-"+traceID+"-0123456789abcdef-01")
 	resp, err := http.DefaultClient.Do(req)
-	must(t, err)
-	must(t, resp.Body.Close())
+	rig.Must(t, err)
+	rig.Must(t, resp.Body.Close())
 
 	want := []string{"call order", "commit", "commit", "commit", "handler", "handler", "handler", "message note", "task work", "task_result work"}
 	var got []string

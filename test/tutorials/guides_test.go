@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/txtar"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // The guides show fragments. testdata/LANGUAGE.txt has the programs around them, in which a line such as "@ alarms 2"
@@ -23,11 +25,11 @@ var (
 // readFragments returns the guides' blocks of a language, by names such as "alarms 2".
 func readFragments(t *testing.T, language string) map[string]string {
 	pages, err := filepath.Glob(filepath.Join(root, "docs", "guides", "*.md"))
-	must(t, err)
+	rig.Must(t, err)
 	fragments := map[string]string{}
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
-		must(t, err)
+		rig.Must(t, err)
 		n := 0
 		for _, m := range codeBlock.FindAllStringSubmatch(string(text), -1) {
 			if slices.Contains(fences[language], m[1]) {
@@ -42,7 +44,7 @@ func readFragments(t *testing.T, language string) map[string]string {
 // writePrograms writes the programs of a language to a new directory. Each fragment must be in one of them.
 func writePrograms(t *testing.T, language string) (dir string) {
 	text, err := os.ReadFile(filepath.Join("testdata", language+".txt"))
-	must(t, err)
+	rig.Must(t, err)
 	fragments, used := readFragments(t, language), map[string]bool{}
 	programs := placeholder.ReplaceAllStringFunc(string(text), func(line string) (code string) {
 		m := placeholder.FindStringSubmatch(line)
@@ -62,14 +64,14 @@ func writePrograms(t *testing.T, language string) (dir string) {
 		}
 	}
 	dir = t.TempDir()
-	must(t, txtar.Write(txtar.Parse([]byte(programs)), dir))
+	rig.Must(t, txtar.Write(txtar.Parse([]byte(programs)), dir))
 	return dir
 }
 
 // TestGuides checks the types of all code in the guides, and runs the handlers in the test kits.
 func TestGuides(t *testing.T) {
 	clone, err := filepath.Abs(root)
-	must(t, err)
+	rig.Must(t, err)
 	for language := range fences {
 		t.Run(language, func(t *testing.T) {
 			cmd := command(t, "sh", "-e", "check.sh", clone)

@@ -3,6 +3,7 @@ package tutorials
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -10,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // patience bounds each wait for the nodes.
@@ -20,7 +23,7 @@ type project struct{ dir, clone string }
 
 func newProject(t *testing.T, language string) project {
 	clone, err := filepath.Abs(root)
-	must(t, err)
+	rig.Must(t, err)
 	p := project{dir: filepath.Join(t.TempDir(), "room"), clone: clone}
 	run(t, command(t, filepath.Join(clone, "bin", "baton"), "new", p.dir, "--lang", language))
 	return p
@@ -36,11 +39,11 @@ func (p project) makeCommand(t *testing.T, args ...string) *exec.Cmd {
 func (p project) startDev(t *testing.T) devCluster {
 	cmd := p.makeCommand(t, "dev", "FLAGS=--json --port 0")
 	stdout, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	rig.Must(t, err)
+	rig.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })
 	var dev devCluster
-	must(t, json.NewDecoder(stdout).Decode(&dev))
+	rig.Must(t, json.NewDecoder(stdout).Decode(&dev))
 	await(t, "the app", func() (string, bool) {
 		s := dev.readStatus(t)
 		return s.Error, s.App == "" || !slices.ContainsFunc(s.Nodes, func(n nodeStatus) bool { return n.Apps == 0 })
@@ -70,7 +73,7 @@ type nodeStatus struct {
 func (d devCluster) appURL() string { return cmp.Or(d.App, d.URLs[0]) }
 
 func (d devCluster) readStatus(t *testing.T) (s clusterStatus) {
-	must(t, json.Unmarshal([]byte(get(t, d.Page+"/cluster")), &s))
+	rig.Must(t, json.Unmarshal([]byte(get(t, d.Page+"/cluster")), &s))
 	return s
 }
 
@@ -120,13 +123,10 @@ func run(t *testing.T, cmd *exec.Cmd) string {
 // await polls until check reports true. A failure shows what check saw last.
 func await(t *testing.T, what string, check func() (seen string, ok bool)) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
-		seen, ok := check()
-		if ok {
-			return
+	rig.Await(t, what, func() error {
+		if seen, ok := check(); !ok {
+			return errors.New(seen)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s: %s", what, seen)
-		}
-	}
+		return nil
+	})
 }

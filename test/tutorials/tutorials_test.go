@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/lab/scaffold"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const root = "../.."
@@ -30,7 +31,7 @@ type tutorial struct {
 
 func readTutorial(t *testing.T, language string) tutorial {
 	page, err := os.ReadFile(filepath.Join(root, "docs", "start", language+".md"))
-	must(t, err)
+	rig.Must(t, err)
 	tut := tutorial{shown: map[string]string{}, replaced: map[string]string{}}
 	for _, m := range fileBlock.FindAllStringSubmatch(string(page), -1) {
 		if name, code := m[1], m[2]; tut.shown[name] == "" {
@@ -50,10 +51,10 @@ func readTutorial(t *testing.T, language string) tutorial {
 func TestPagesShowTheTemplates(t *testing.T) {
 	for _, language := range scaffold.Languages {
 		dir := t.TempDir()
-		must(t, scaffold.Write(dir, language, "/baton"))
+		rig.Must(t, scaffold.Write(dir, language, "/baton"))
 		for name, shown := range readTutorial(t, language).shown {
 			written, err := os.ReadFile(filepath.Join(dir, name))
-			must(t, err)
+			rig.Must(t, err)
 			if string(written) != shown {
 				t.Errorf("%s.md does not show %s as it is in a new project", language, name)
 			}
@@ -72,7 +73,7 @@ func TestTutorials(t *testing.T) {
 			t.Run("first room", func(t *testing.T) { checkFirstRoom(t, p.startDev(t), tut) })
 
 			for name, code := range tut.replaced {
-				must(t, os.WriteFile(filepath.Join(p.dir, name), []byte(code), 0o644))
+				rig.Must(t, os.WriteFile(filepath.Join(p.dir, name), []byte(code), 0o644))
 			}
 			run(t, p.makeCommand(t, "test"))
 			t.Run("finished room", func(t *testing.T) { checkFinishedRoom(t, p.startDev(t), tut) })
@@ -103,12 +104,5 @@ func checkFinishedRoom(t *testing.T, dev devCluster, tut tutorial) {
 		if strings.Count(history, text) != 1 {
 			t.Errorf("want %s once in %s", text, history)
 		}
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // oldClient is a process with a client library of the release; see testdata.
@@ -34,8 +35,8 @@ func (c *cluster) startOldClient(load *errgroup.Group, program string, args ...s
 	cmd.Stdout, cmd.Stderr = o, stderr
 	var err error
 	o.input, err = cmd.StdinPipe()
-	must(c.t, err)
-	must(c.t, cmd.Start())
+	rig.Must(c.t, err)
+	rig.Must(c.t, cmd.Start())
 	c.old = append(c.old, o)
 	load.Go(func() error {
 		if err := cmd.Wait(); err != nil {
@@ -51,7 +52,7 @@ const keyedSessions = 8
 func keyedSession(i int) string { return fmt.Sprint("keyed-", i) }
 
 func (c *cluster) createToken() {
-	must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) (err error) {
+	rig.Must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) (err error) {
 		c.token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "upgrade", Prefix: "keyed-"})
 		return err
 	}))
@@ -63,14 +64,14 @@ func (c *cluster) incrWithKey(n int, repeat bool) {
 	nodes := c.WebURLs()
 	for i := range keyedSessions {
 		req, err := http.NewRequestWithContext(c.ctx, http.MethodPost, nodes[(i+n)%len(nodes)]+"/v1/sessions/"+keyedSession(i)+"/keys/n/incr?open", nil)
-		must(c.t, err)
+		rig.Must(c.t, err)
 		req.Header = http.Header{"Authorization": {"Bearer " + c.token}, "Idempotency-Key": {fmt.Sprint(n)}}
 		req.Close = true // nodes restart between the calls
 		resp, err := http.DefaultClient.Do(req)
-		must(c.t, err)
+		rig.Must(c.t, err)
 		body, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
-		must(c.t, err)
+		rig.Must(c.t, err)
 		if replayed := resp.Header.Get("Idempotent-Replayed") == "true"; strings.TrimSpace(string(body)) != fmt.Sprint(n) || replayed != repeat {
 			c.t.Fatalf("call %d of %s returned %s; replayed: %v, want %v", n, keyedSession(i), body, replayed, repeat)
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // Feature level 2 changes what a cluster without room accepts. Until the upgrade is final, both builds must decide as
@@ -82,12 +83,12 @@ func newRoomTest(t *testing.T, release, next string) *roomTest {
 
 // start runs the nodes, and stores the bulk sessions.
 func (c *roomTest) start() {
-	must(c.t, c.Run(c.ctx))
+	rig.Must(c.t, c.Run(c.ctx))
 	c.level = c.status().FeatureLevel
 	c.createToken()
 	var err error
 	c.client, err = baton.Dial(c.ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
-	must(c.t, err)
+	rig.Must(c.t, err)
 	c.t.Cleanup(func() { _ = c.client.Close() })
 	for i := range bulkSessions {
 		value := make([]byte, bulkBytes/bulkSessions)
@@ -99,12 +100,12 @@ func (c *roomTest) start() {
 // store opens a session at a node, with some keys.
 func (c *roomTest) store(id, node string, keys map[string]string) {
 	s, err := c.client.Open(c.ctx, baton.OpenOptions{ID: id, Node: node})
-	must(c.t, err)
+	rig.Must(c.t, err)
 	for key, value := range keys {
 		_, err := s.Put(c.ctx, key, []byte(value))
-		must(c.t, err)
+		rig.Must(c.t, err)
 	}
-	must(c.t, s.Detach(c.ctx))
+	rig.Must(c.t, s.Detach(c.ctx))
 }
 
 func (c *roomTest) status() admin.Status {
@@ -129,20 +130,20 @@ func (c *roomTest) request(n *localcluster.Node, method, path, body string, keye
 	var code string
 	c.await(method+" "+path, func() bool {
 		req, err := http.NewRequestWithContext(c.ctx, method, "http://"+n.User+"/v1/sessions/"+path, strings.NewReader(body))
-		must(c.t, err)
+		rig.Must(c.t, err)
 		req.Header.Set("Authorization", "Bearer "+c.token)
 		if keyed {
 			req.Header.Set("Idempotency-Key", key)
 		}
 		req.Close = true // nodes restart between the calls
 		resp, err := http.DefaultClient.Do(req)
-		must(c.t, err)
+		rig.Must(c.t, err)
 		defer resp.Body.Close()
 		text, err := io.ReadAll(resp.Body)
-		must(c.t, err)
+		rig.Must(c.t, err)
 		refusal := struct{ Code string }{"ok"}
 		if resp.StatusCode >= http.StatusBadRequest {
-			must(c.t, json.Unmarshal(text, &refusal))
+			rig.Must(c.t, json.Unmarshal(text, &refusal))
 		}
 		code = refusal.Code
 		return resp.StatusCode != http.StatusServiceUnavailable // as while a session leaves a low node
@@ -205,7 +206,7 @@ func (c *roomTest) makeLeader(want *localcluster.Node) {
 	for leader := c.status().Leader; leader != want.Name; leader = c.status().Leader {
 		third := c.Nodes[slices.IndexFunc(c.Nodes, func(n *localcluster.Node) bool { return n != want && n.Name != leader })]
 		c.SetUnreachable(third.Name, true)
-		must(c.t, third.Process.Terminate(time.Minute))
+		rig.Must(c.t, third.Process.Terminate(time.Minute))
 		c.await("the leader "+want.Name, func() bool {
 			if c.status().Leader == want.Name {
 				return true
@@ -218,7 +219,7 @@ func (c *roomTest) makeLeader(want *localcluster.Node) {
 			c.use(c.release)
 		}
 		c.SetUnreachable(third.Name, false)
-		must(c.t, c.Run(c.ctx))
+		rig.Must(c.t, c.Run(c.ctx))
 	}
 }
 
@@ -231,7 +232,7 @@ func (c *roomTest) goBackAndFinalize(begin shortage, want outcomes) {
 	}
 	c.restart(c.next, c.Nodes...)
 	c.checkNewFeatures(wire.Code_UPGRADE_NOT_FINAL)
-	must(c.t, c.finalize())
+	rig.Must(c.t, c.finalize())
 	run(c.t, ".", c.next, "erase", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
 }
 
@@ -243,7 +244,7 @@ func (c *roomTest) expect(got outcomes, attempt, want string) {
 }
 
 func (c *roomTest) setDiskBudget(bytes uint64) {
-	must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
+	rig.Must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
 		_, err := a.SetLimits(ctx, admin.LimitsChange{DiskBudget: bytes})
 		return err
 	}))
@@ -276,7 +277,7 @@ func (c *roomTest) dataOf(n *localcluster.Node) string { return filepath.Join(c.
 // mountVolumes gives each node a small file system.
 func (c *roomTest) mountVolumes() {
 	for _, n := range c.Nodes {
-		must(c.t, os.Mkdir(c.dataOf(n), 0o700))
+		rig.Must(c.t, os.Mkdir(c.dataOf(n), 0o700))
 		run(c.t, ".", "mount", "-t", "tmpfs", "-o", fmt.Sprint("mode=0700,size=", volumeBytes), "tmpfs", c.dataOf(n))
 		c.t.Cleanup(func() { _ = exec.Command("umount", "--lazy", c.dataOf(n)).Run() })
 	}
@@ -287,19 +288,19 @@ func (c *roomTest) mountVolumes() {
 func (c *roomTest) lowDisk(n *localcluster.Node) shortage {
 	return func() func() {
 		filler, err := os.Create(filepath.Join(c.dataOf(n), "filler"))
-		must(c.t, err)
+		rig.Must(c.t, err)
 		defer filler.Close()
 		c.await("the low disk of "+n.Name, func() bool {
 			for zeros := make([]byte, 1<<20); localcluster.DiskUsage(c.dataOf(n)) < volumeBytes-lowFreeBytes; {
 				_, err := filler.Write(zeros)
-				must(c.t, err)
+				rig.Must(c.t, err)
 			}
 			return c.storageOf(n).DiskLow
 		})
 		return func() {
-			must(c.t, os.Remove(filler.Name()))
+			rig.Must(c.t, os.Remove(filler.Name()))
 			c.await("room on "+n.Name, func() bool { return !c.storageOf(n).DiskLow })
-			must(c.t, c.WaitHealthy(c.ctx, time.Minute))
+			rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
 		}
 	}
 }

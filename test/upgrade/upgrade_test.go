@@ -23,6 +23,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -31,13 +32,6 @@ const (
 	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func run(t *testing.T, dir string, args ...string) {
 	t.Helper()
@@ -51,7 +45,7 @@ func run(t *testing.T, dir string, args ...string) {
 // lastRelease returns the commit in BATON_RELEASE, or the last one in the file RELEASE.
 func lastRelease(t *testing.T) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
-	must(t, err)
+	rig.Must(t, err)
 	var commit string
 	for line := range strings.Lines(string(text)) {
 		if words := strings.Fields(line); len(words) == 2 && words[0] != "#" {
@@ -67,8 +61,8 @@ func buildBoth(t *testing.T) (release, next, src string) {
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
 	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), lastRelease(t))
 	run(t, dir, "tar", "xf", "src.tar")
-	must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
-	must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
+	rig.Must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
+	rig.Must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
 	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
 	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
@@ -88,7 +82,7 @@ type cluster struct {
 
 func (c *cluster) use(build string) {
 	_ = os.Remove(c.link)
-	must(c.t, os.Symlink(build, c.link))
+	rig.Must(c.t, os.Symlink(build, c.link))
 }
 
 // restart restarts nodes with a build, one after the other.
@@ -96,9 +90,9 @@ func (c *cluster) restart(build string, nodes ...*localcluster.Node) {
 	c.t.Helper()
 	c.use(build)
 	for _, n := range nodes {
-		must(c.t, n.Process.Terminate(time.Minute))
-		must(c.t, c.StartNode(n))
-		must(c.t, c.WaitHealthy(c.ctx, time.Minute))
+		rig.Must(c.t, n.Process.Terminate(time.Minute))
+		rig.Must(c.t, c.StartNode(n))
+		rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
 	}
 }
 
@@ -128,10 +122,10 @@ func (c *cluster) checkNewFeatures(want wire.Code) {
 	c.t.Helper()
 	for _, n := range c.Nodes {
 		a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: c.PKI})
-		must(c.t, err)
+		rig.Must(c.t, err)
 		_, eraseErr := a.Erase(c.ctx, nil)
 		_, limitErr := a.SetLimits(c.ctx, admin.LimitsChange{EraseWithinUS: time.Hour.Microseconds()})
-		must(c.t, a.Close())
+		rig.Must(c.t, a.Close())
 		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want {
 			c.t.Fatalf("through %s an erasure returns %v, and its limit %v; want %v", n.Name, eraseErr, limitErr, want)
 		}
@@ -142,7 +136,7 @@ func (c *cluster) checkNewFeatures(want wire.Code) {
 func (c *cluster) balance(prefixes ...string) {
 	c.t.Helper()
 	run(c.t, ".", c.link, "cells", "balance", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
-	must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
+	rig.Must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) error {
 		for _, prefix := range prefixes {
 			for i, cell := 0, ""; cell != "b"; i++ {
 				s, err := a.Session(ctx, fmt.Sprint(prefix, i))
@@ -159,13 +153,7 @@ func (c *cluster) balance(prefixes ...string) {
 
 func (c *cluster) await(what string, ok func() bool) {
 	c.t.Helper()
-	for !ok() {
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-c.ctx.Done():
-			c.t.Fatalf("waiting for %s: %v", what, context.Cause(c.ctx))
-		}
-	}
+	rig.Timeout(hangLimit).Eventually(c.t, what, ok)
 }
 
 func (c *cluster) finalize() error {
@@ -179,7 +167,7 @@ func (c *cluster) finalize() error {
 func (c *cluster) verify(level uint32) {
 	c.t.Helper()
 	st, err := c.Status(c.ctx)
-	must(c.t, err)
+	rig.Must(c.t, err)
 	if st.FeatureLevel != level {
 		c.t.Fatalf("the cluster has feature level %d, want %d", st.FeatureLevel, level)
 	}
@@ -203,7 +191,7 @@ func (c *cluster) count(s *baton.Session, stop <-chan struct{}) error {
 
 func digestFiles(t *testing.T, dir string) map[string][32]byte {
 	files := map[string][32]byte{}
-	must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	rig.Must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
 			var data []byte
 			data, err = os.ReadFile(path)
@@ -220,7 +208,7 @@ func newCluster(ctx context.Context, t *testing.T, release string) *cluster {
 	c.use(release)
 	var err error
 	c.Cluster, err = localcluster.New(c.link, "", 0)
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			c.KeepDir()
@@ -247,16 +235,16 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)
 	c := newCluster(ctx, t, release)
-	must(t, c.Run(ctx))
+	rig.Must(t, c.Run(ctx))
 	st, err := c.Status(ctx)
-	must(t, err)
+	rig.Must(t, err)
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
-	must(t, err)
+	rig.Must(t, err)
 	defer client.Close()
 	stop := make(chan struct{})
 	for range sessions {
 		s, err := client.Open(ctx, baton.OpenOptions{})
-		must(t, err)
+		rig.Must(t, err)
 		load.Go(func() error { return c.count(s, stop) })
 	}
 	prefixes := []string{"keyed-", "go-"}
@@ -271,7 +259,7 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	c.createToken()
 	c.incrWithKey(1, false)
 	added, err := c.AddCell("b")
-	must(t, err)
+	rig.Must(t, err)
 	for _, n := range added {
 		n.Args = append(n.Args, "--web")
 	}
@@ -295,11 +283,11 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 
 	c.roll(next, c.Nodes...)
 	c.verify(st.FeatureLevel)
-	must(t, c.finalize())
+	rig.Must(t, c.finalize())
 	c.checkNewFeatures(wire.Code_OK)
 	c.incrWithKey(3, false)
 	c.Nodes = all
-	must(t, c.Run(ctx))
+	rig.Must(t, c.Run(ctx))
 	c.balance(prefixes...)
 	for n := 1; n <= 4; n++ {
 		c.incrWithKey(n, n < 4)
@@ -311,17 +299,17 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	c.verify(wire.FeatureLevel)
 	close(stop)
 	for _, o := range c.old {
-		must(t, o.input.Close())
+		rig.Must(t, o.input.Close())
 		t.Logf("%d rounds of a client of the release", o.rounds.Load())
 	}
-	must(t, load.Wait())
+	rig.Must(t, load.Wait())
 	t.Logf("%d calls, none lost or doubled", c.acked.Load())
 }
 
 // checkRefusedData checks that the release refuses the directory of n1, and that the newer build still runs on it.
 func (c *cluster) checkRefusedData(release string) {
 	t, n, data := c.t, c.Nodes[0], filepath.Join(c.Dir, "n1")
-	must(t, n.Process.Terminate(time.Minute))
+	rig.Must(t, n.Process.Terminate(time.Minute))
 	before := digestFiles(t, data)
 	old := exec.CommandContext(c.ctx, release, n.Args...)
 	old.Env = []string{}
@@ -332,6 +320,6 @@ func (c *cluster) checkRefusedData(release string) {
 	if !maps.Equal(before, digestFiles(t, data)) {
 		t.Error("the release has changed a directory that it cannot read")
 	}
-	must(t, c.StartNode(n))
-	must(t, c.WaitHealthy(c.ctx, time.Minute))
+	rig.Must(t, c.StartNode(n))
+	rig.Must(t, c.WaitHealthy(c.ctx, time.Minute))
 }

@@ -9,14 +9,8 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
+	"github.com/baton-cluster/baton/test/rig"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // TestFilesAreLoadedAgain: a renewed certificate is used without a restart, and
 // half of a pair never is.
@@ -29,25 +23,25 @@ func TestFilesAreLoadedAgain(t *testing.T) {
 	}
 	pkitest.WriteCert(t, certFile, keyFile, "one")
 	get, err := OpenCertificate(certFile, keyFile, slog.New(slog.DiscardHandler))
-	must(t, err)
+	rig.Must(t, err)
 	shows := func(want string) {
 		t.Helper()
 		cert, err := get(nil)
-		must(t, err)
+		rig.Must(t, err)
 		if got := cert.Leaf.DNSNames[0]; got != want {
 			t.Errorf("the certificate is that of %s, not %s", got, want)
 		}
 	}
-	later := func(name string, at time.Time) { must(t, os.Chtimes(name, at, at)) }
+	later := func(name string, at time.Time) { rig.Must(t, os.Chtimes(name, at, at)) }
 	oldKey, err := os.ReadFile(keyFile)
-	must(t, err)
+	rig.Must(t, err)
 	pkitest.WriteCert(t, certFile, keyFile, "two")
 	newKey, err := os.ReadFile(keyFile)
-	must(t, err)
-	must(t, os.WriteFile(keyFile, oldKey, 0o600))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(keyFile, oldKey, 0o600))
 	later(certFile, now.Add(time.Minute))
 	shows("one") // the key is still the former one
-	must(t, os.WriteFile(keyFile, newKey, 0o600))
+	rig.Must(t, os.WriteFile(keyFile, newKey, 0o600))
 	later(keyFile, now.Add(time.Minute))
 	shows("two")
 }
@@ -58,14 +52,14 @@ func TestFileReplacedByOneLikeIt(t *testing.T) {
 	file, at := filepath.Join(t.TempDir(), "file"), time.Unix(1, 0)
 	write := func(name, text string) {
 		t.Helper()
-		must(t, os.WriteFile(name, []byte(text), 0o600))
-		must(t, os.Chtimes(name, at, at))
+		rig.Must(t, os.WriteFile(name, []byte(text), 0o600))
+		rig.Must(t, os.Chtimes(name, at, at))
 	}
 	write(file, "one")
 	v, err := Open(func() (string, error) { b, err := os.ReadFile(file); return string(b), err }, nil, file)
-	must(t, err)
+	rig.Must(t, err)
 	write(file+".new", "two")
-	must(t, os.Rename(file+".new", file))
+	rig.Must(t, os.Rename(file+".new", file))
 	if got := v.Get(); got != "two" {
 		t.Errorf("got %q", got)
 	}
@@ -75,11 +69,11 @@ func TestFileReplacedByOneLikeIt(t *testing.T) {
 // did not change again. While one caller reads it, others get the former value.
 func TestLoadsAgainAfterAnError(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(file, nil, 0o600))
+	rig.Must(t, os.WriteFile(file, nil, 0o600))
 	load := func() (string, error) { return "one", nil }
 	v, err := Open(func() (string, error) { return load() }, slog.New(slog.DiscardHandler), file)
-	must(t, err)
-	must(t, os.WriteFile(file, []byte("two"), 0o600))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(file, []byte("two"), 0o600))
 	load = func() (string, error) { return "", os.ErrPermission }
 	if got := v.Get(); got != "one" {
 		t.Errorf("while the file cannot be read: %q", got)
@@ -101,17 +95,17 @@ func TestReloadAll(t *testing.T) {
 	registry.sources = nil // of other tests
 	file, stamp := filepath.Join(t.TempDir(), "key"), time.Now()
 	put := func(text string) {
-		must(t, os.WriteFile(file, []byte(text), 0o600))
-		must(t, os.Chtimes(file, stamp, stamp))
+		rig.Must(t, os.WriteFile(file, []byte(text), 0o600))
+		rig.Must(t, os.Chtimes(file, stamp, stamp))
 	}
 	put("old")
 	v, err := Open(func() ([]byte, error) { return os.ReadFile(file) }, nil, file)
-	must(t, err)
+	rig.Must(t, err)
 	put("new")
 	if loaded, _ := ReloadAll(); !slices.Contains(loaded, file) || string(v.Get()) != "new" {
 		t.Errorf("loaded %v, the value is %q", loaded, v.Get())
 	}
-	must(t, os.Remove(file))
+	rig.Must(t, os.Remove(file))
 	if loaded, errs := ReloadAll(); slices.Contains(loaded, file) || len(errs) == 0 || string(v.Get()) != "new" {
 		t.Errorf("without the file: loaded %v, errors %v, the value is %q", loaded, errs, v.Get())
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestAPI(t *testing.T) {
@@ -84,7 +85,7 @@ func testCalls(t *testing.T, b client) {
 	if r := b.with("Baton-Timeout-Ms", "20").expect("504 deadline_exceeded", "POST calls/calls/block", ""); !strings.Contains(r.body, `"retryable":true`) {
 		t.Errorf("a timeout is not retryable: %s", r.body)
 	}
-	until(t, "the request is counted", func() bool {
+	rig.Eventually(t, "the request is counted", func() bool {
 		return b.c.hasMetric(0, `baton_http_requests_total{code="idempotency_key_reused",route="call"} 1`)
 	})
 }
@@ -172,7 +173,7 @@ func testAPITokens(t *testing.T, b client) {
 	link := shop.expect("200", "POST cart:1/listen-tokens", "").field("url")
 	page := b.with("Authorization", "").at(1)
 	own, pages := shop.listen("cart:1/pushes").expect("0"), page.listen(link).expect("0")
-	change, err := b.c.admin.RevokeAPIToken(testContext(t), "shop")
+	change, err := b.c.admin.RevokeAPIToken(rig.Context(t), "shop")
 	if err != nil || len(change.Unreachable) > 0 {
 		t.Fatal(change, err)
 	}
@@ -186,7 +187,7 @@ func testAPITokens(t *testing.T, b client) {
 
 	// A request that holds back its body does not outlast its token.
 	late := as(admin.APITokenRequest{Name: "late"}).with("Expect", "100-continue")
-	revoke := onRead(func() { _, _ = b.c.admin.RevokeAPIToken(testContext(t), "late") })
+	revoke := onRead(func() { _, _ = b.c.admin.RevokeAPIToken(rig.Context(t), "late") })
 	late.check("401 token_unknown", late.send("PUT cart:late", io.MultiReader(revoke, strings.NewReader("{}"))))
 }
 
@@ -196,12 +197,12 @@ func narrowTicket(t *testing.T, ticket string, p baton.Permission) string {
 		ID     string
 		Secret []byte
 	}
-	must(t, json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(ticket))).Decode(&content))
+	rig.Must(t, json.NewDecoder(base64.NewDecoder(base64.StdEncoding, strings.NewReader(ticket))).Decode(&content))
 	return baton.Ticket(content.ID, baton.NarrowSecret(content.Secret, p))
 }
 
 func testTickets(t *testing.T, b client) {
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	ticket := b.expect("201", "PUT room", `{"shared":true,"identity":"ada"}`).field("ticket")
 	page := b.as(ticket).at(1)
 	ada, bob := page.with("Baton-Credentials", "ada"), page.with("Baton-Credentials", "bob")
@@ -222,13 +223,13 @@ func testTickets(t *testing.T, b client) {
 	link := bob.expect("200", "POST room/listen-tokens", "").field("url")
 	bobs, adas := bob.listen("room/pushes").expect("2"), ada.listen("room/pushes").expect("2")
 	_, err := b.c.admin.Disconnect(ctx, admin.DisconnectRequest{Identity: "bob"})
-	must(t, err)
+	rig.Must(t, err)
 	bobs.expect("end revoked", "EOF")
 	bob.expect("401 revoked", "GET room/queries/echo", "")
 	b.with("Authorization", "").expect("401 revoked", "GET "+link, "")
 
 	replaced, err := b.c.nodes[0].Access().ReplaceSecret(ctx, admin.ReplaceSecretRequest{Session: "room"})
-	must(t, err)
+	rig.Must(t, err)
 	adas.expect("end bad_secret", "EOF")
 	ada.expect("401 bad_secret", "POST room/calls/add", "")
 	ada.as(baton.Ticket("room", replaced.Secret)).expect("204", "DELETE room", "")
@@ -247,8 +248,8 @@ func testPagesOpen(t *testing.T, b client) {
 	ada.as(ada.expect("201", "PUT mine", "").field("ticket")).expect(`200 "ada"`, "POST mine/calls/whoami", "")
 	page.with("Baton-Credentials", "eve").expect(`200 {"id":"mine"}`, "PUT mine", "")
 
-	token, err := b.c.admin.CreateOpenToken(testContext(t), admin.OpenTokenRequest{Session: "invited"})
-	must(t, err)
+	token, err := b.c.admin.CreateOpenToken(rig.Context(t), admin.OpenTokenRequest{Session: "invited"})
+	rig.Must(t, err)
 	invited := page.with("Baton-Credentials", token.Token)
 	invited.expect("401 token_wrong_session", "PUT uninvited", "")
 	invited.expect("201", "PUT invited", "")
@@ -277,16 +278,16 @@ func testListenTokens(_ *testing.T, b client) {
 }
 
 func testPushes(t *testing.T, b client) {
-	ctx, node := testContext(t), b.c.nodes[0]
+	ctx, node := rig.Context(t), b.c.nodes[0]
 	b.expect("200 1", "POST news/calls/add?open", "")
 	live := b.at(1).listen("news/pushes").expect("1")
 	for _, payload := range []string{"[1,\r\n2]", "two\nlines", "\xff"} {
-		must(t, node.Push(ctx, "news", []byte(payload)))
+		rig.Must(t, node.Push(ctx, "news", []byte(payload)))
 	}
 	live.expect(`2 {"value":[1,2]}`, `3 {"text":"two\nlines"}`, `4 {"base64":"/w=="}`)
 	fourth := b.lastPush("news")
-	_, err := node.Migrate(ctx, "news", "n2")
-	must(t, err)
+	_, err := node.Migrate(ctx, "news", "n3")
+	rig.Must(t, err)
 	b.expect("200 2", "POST news/calls/add", "")
 	live.expect(`5 {"topic":"count","value":2}`)
 
@@ -318,26 +319,26 @@ func testUserRate(_ *testing.T, b client) {
 // P9: slow queries for an owner on another node do not use up the calls between the two nodes.
 func testSlowQueries(t *testing.T, b client) {
 	const queries = 1100 // more than peer.Config.CallsMax
-	ctx, cancel := context.WithCancel(testContext(t))
+	ctx, cancel := context.WithCancel(rig.Context(t))
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
 	b.expect("201", "PUT slow", "")
-	if _, err := b.c.nodes[0].Migrate(ctx, "slow", "n1"); wire.CodeOf(err) != wire.Code_SAME_NODE {
-		must(t, err)
+	if _, err := b.c.nodes[0].Migrate(ctx, "slow", "n2"); wire.CodeOf(err) != wire.Code_SAME_NODE {
+		rig.Must(t, err)
 	}
 	for range queries {
 		running.Go(func() { _, _ = b.c.nodes[0].Query(ctx, "slow", "wait", nil) })
 	}
-	until(t, "all queries run", func() bool { return b.c.waiting.Load() == queries })
+	rig.Eventually(t, "all queries run", func() bool { return b.c.waiting.Load() == queries })
 	b.expect("200 1", "POST slow/calls/add", "")
 }
 
 // testStop stops nodes, so it must be the last test of its cluster.
 func testStop(t *testing.T, b client) {
-	ctx, c := testContext(t), b.c
+	ctx, c := rig.Context(t), b.c
 	_, _, err := c.nodes[1].OpenSession(ctx, server.SessionOptions{ID: "stop"})
-	must(t, err)
+	rig.Must(t, err)
 	leaving, staying := b.listen("stop/pushes").expect("0"), b.at(2).listen("stop/pushes").expect("0")
 	running, stopped := make(chan *http.Response, 1), make(chan error, 1)
 	go func() {
@@ -349,14 +350,14 @@ func testStop(t *testing.T, b client) {
 	leaving.expect("EOF") // without an end event, so that the client reconnects
 	close(c.release)
 	b.check("200 null", <-running)
-	must(t, <-stopped)
+	rig.Must(t, <-stopped)
 
 	b.at(2).expect("200 1", "POST stop/calls/add", "")
 	staying.expect(`1 {"topic":"count","value":1}`)
 	if testing.Short() {
 		return // the rest waits for seconds
 	}
-	must(t, c.nodes[1].Close()) // the last node has no quorum
+	rig.Must(t, c.nodes[1].Close()) // the last node has no quorum
 	staying.expect("EOF")
 	b.at(2).listen("stop/pushes").expect("EOF")
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // fillableDisk is a real disk that a test can report as full.
@@ -31,8 +32,8 @@ func TestFullNodeServesNobody(t *testing.T) {
 
 	c.disks[2].full.Store(true)
 	stream.expect("EOF")
-	_, err := c.admin.RevokeAPIToken(testContext(t), "former")
-	must(t, err)
+	_, err := c.admin.RevokeAPIToken(rig.Context(t), "former")
+	rig.Must(t, err)
 	former.expect("503 unavailable", "DELETE cart", "")
 	// A node reads the options only after it has accepted the token.
 	former.expect("503 unavailable", "POST cart/listen-tokens", `{"ttl_s": 0}`)

@@ -6,18 +6,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/getkin/kin-openapi/openapi3"
 	"github.com/getkin/kin-openapi/openapi3filter"
@@ -25,8 +21,9 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/pki"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
 
 const allowedOrigin = "https://shop.example"
@@ -46,34 +43,6 @@ type cluster struct {
 
 	mu        sync.Mutex
 	succeeded map[string]bool // by operation id
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// testContext bounds a hang. It is no claim about speed.
-func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// freeAddr returns a loopback address whose port is free for TCP and UDP.
-func freeAddr(t testing.TB) string {
-	for {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		p, err := net.ListenPacket("udp", l.Addr().String())
-		must(t, l.Close())
-		if err == nil {
-			must(t, p.Close())
-			return l.Addr().String()
-		}
-	}
 }
 
 func (c *cluster) newMux() *server.Mux {
@@ -118,55 +87,35 @@ func authorize(_ context.Context, r server.AuthRequest) (server.Identity, error)
 }
 
 func startCluster(t *testing.T, size int) *cluster {
-	ctx, dir := testContext(t), t.TempDir()
+	ctx := rig.Context(t)
 	c := &cluster{
-		nodes: make([]*server.Node, size), http: &http.Client{Transport: &http.Transport{}}, succeeded: map[string]bool{},
+		http: &http.Client{Transport: &http.Transport{}}, succeeded: map[string]bool{},
 		blocked: make(chan struct{}), release: make(chan struct{}), disks: make([]fillableDisk, size),
 	}
-	certs := filepath.Join(dir, "pki")
-	must(t, pki.Init(certs))
-	var mgmt []string
-	for i := range size {
-		must(t, pki.Issue(certs, fmt.Sprint("n", i), []string{"127.0.0.1"}))
-		mgmt = append(mgmt, freeAddr(t))
-	}
-	errs := make([]error, size)
-	var opening sync.WaitGroup
-	for i := range size {
-		opening.Go(func() {
-			name := fmt.Sprint("n", i)
-			c.nodes[i], errs[i] = server.Open(ctx, server.Config{
-				Name: name, Data: filepath.Join(dir, name), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: mgmt[i], Join: mgmt, Expect: size,
-				Profile: "local", Mux: c.newMux(), Authorize: authorize, UserRate: 1024, Web: &server.Web{Origins: []string{allowedOrigin}},
-				Disk: &c.disks[i],
-			})
-			if errs[i] == nil {
-				t.Cleanup(func() { _ = c.nodes[i].Close() })
-			}
-		})
-	}
-	opening.Wait()
-	must(t, errors.Join(errs...))
+	started := testcluster.Start(t, testcluster.Options{Size: size, Mux: c.newMux, Edit: func(i int, cfg *server.Config) {
+		cfg.Authorize = authorize
+		cfg.UserRate = 1024
+		cfg.Web = &server.Web{Origins: []string{allowedOrigin}}
+		cfg.Disk = &c.disks[i]
+	}})
+	c.nodes = started.Nodes
+	c.admin = started.Admin()
 	t.Cleanup(c.http.CloseIdleConnections)
-	var err error
-	c.admin, err = admin.Dial(ctx, admin.Config{Addrs: mgmt, PKI: certs})
-	must(t, err)
-	t.Cleanup(func() { _ = c.admin.Close() })
 	c.token = c.createToken(t, admin.APITokenRequest{Name: "backend"})
 
 	file, err := c.http.Get("http://" + c.nodes[0].UserAddr() + "/v1/openapi.json")
-	must(t, err)
+	rig.Must(t, err)
 	defer file.Body.Close()
 	c.spec, err = openapi3.NewLoader().LoadFromIoReader(file.Body)
-	must(t, err)
-	must(t, c.spec.Validate(ctx))
+	rig.Must(t, err)
+	rig.Must(t, c.spec.Validate(ctx))
 	return c
 }
 
 func (c *cluster) createToken(t *testing.T, req admin.APITokenRequest) string {
 	t.Helper()
-	text, _, err := c.admin.CreateAPIToken(testContext(t), req)
-	must(t, err)
+	text, _, err := c.admin.CreateAPIToken(rig.Context(t), req)
+	rig.Must(t, err)
 	return text
 }
 
@@ -197,8 +146,8 @@ func (cl client) send(line string, body io.Reader) *http.Response {
 	if !strings.HasPrefix(path, "/") {
 		path = "/v1/sessions/" + path
 	}
-	req, err := http.NewRequestWithContext(testContext(cl.t), method, "http://"+cl.c.nodes[cl.node].UserAddr()+path, body)
-	must(cl.t, err)
+	req, err := http.NewRequestWithContext(rig.Context(cl.t), method, "http://"+cl.c.nodes[cl.node].UserAddr()+path, body)
+	rig.Must(cl.t, err)
 	for i := 0; i < len(cl.headers); i += 2 {
 		req.Header.Set(cl.headers[i], cl.headers[i+1])
 		if cl.headers[i+1] == "" {
@@ -206,7 +155,7 @@ func (cl client) send(line string, body io.Reader) *http.Response {
 		}
 	}
 	resp, err := cl.c.http.Do(req)
-	must(cl.t, err)
+	rig.Must(cl.t, err)
 	cl.t.Cleanup(func() { _ = resp.Body.Close() })
 	return resp
 }
@@ -234,7 +183,7 @@ func (cl client) expect(want, line, body string) response {
 func (cl client) check(want string, resp *http.Response) response {
 	cl.t.Helper()
 	body, err := io.ReadAll(resp.Body)
-	must(cl.t, err)
+	rig.Must(cl.t, err)
 	r, status := response{resp.Header, string(body)}, strconv.Itoa(resp.StatusCode)
 	if want != status && want != status+" "+r.body && want != status+" "+r.field("code") {
 		cl.t.Fatalf("%s %s: got %s %.300s, want %s", resp.Request.Method, resp.Request.URL, status, body, want)
@@ -272,7 +221,7 @@ func (c *cluster) validate(t *testing.T, resp *http.Response, body []byte) {
 		c.validateJSON(t, "Error", string(body))
 		return
 	}
-	must(t, openapi3filter.ValidateResponse(t.Context(), &openapi3filter.ResponseValidationInput{
+	rig.Must(t, openapi3filter.ValidateResponse(t.Context(), &openapi3filter.ResponseValidationInput{
 		RequestValidationInput: &openapi3filter.RequestValidationInput{Request: resp.Request, Route: route},
 		Status:                 resp.StatusCode, Header: resp.Header, Body: io.NopCloser(bytes.NewReader(body)),
 		Options: &openapi3filter.Options{IncludeResponseStatus: true, ExcludeResponseBody: body == nil},
@@ -287,8 +236,8 @@ func (c *cluster) validate(t *testing.T, resp *http.Response, body []byte) {
 func (c *cluster) validateJSON(t *testing.T, schema, text string) {
 	t.Helper()
 	var v any
-	must(t, json.Unmarshal([]byte(text), &v))
-	must(t, c.spec.Components.Schemas[schema].Value.VisitJSON(v))
+	rig.Must(t, json.Unmarshal([]byte(text), &v))
+	rig.Must(t, c.spec.Components.Schemas[schema].Value.VisitJSON(v))
 }
 
 // events reads an event stream.
@@ -318,7 +267,7 @@ func (e events) next() string {
 		if errors.Is(err, io.EOF) {
 			return "EOF"
 		}
-		must(e.t, err)
+		rig.Must(e.t, err)
 		if name, value, ok := strings.Cut(strings.TrimSuffix(line, "\n"), ": "); ok {
 			fields[name] = value
 			continue
@@ -354,14 +303,4 @@ func (c *cluster) hasMetric(node int, line string) bool {
 	w := httptest.NewRecorder()
 	c.nodes[node].HTTPHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://127.0.0.1/metrics", nil))
 	return strings.Contains(w.Body.String(), "\n"+line+"\n")
-}
-
-// until repeats step until it returns true.
-func until(t *testing.T, condition string, step func() bool) {
-	t.Helper()
-	for ctx := testContext(t); !step(); time.Sleep(5 * time.Millisecond) {
-		if ctx.Err() != nil {
-			t.Fatal("never true: " + condition)
-		}
-	}
 }

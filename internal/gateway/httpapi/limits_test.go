@@ -11,23 +11,24 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/gateway/httpapi"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // dial sends a request's first line, the client's headers and then rest on a new connection.
 func (cl client) dial(line, rest string) net.Conn {
 	cl.t.Helper()
 	conn, err := net.Dial("tcp", cl.c.nodes[cl.node].UserAddr())
-	must(cl.t, err)
+	rig.Must(cl.t, err)
 	cl.t.Cleanup(func() { _ = conn.Close() })
-	deadline, _ := testContext(cl.t).Deadline()
-	must(cl.t, conn.SetDeadline(deadline))
+	deadline, _ := rig.Context(cl.t).Deadline()
+	rig.Must(cl.t, conn.SetDeadline(deadline))
 	header, text := http.Header{}, &strings.Builder{}
 	for i := 0; i < len(cl.headers); i += 2 {
 		header.Set(cl.headers[i], cl.headers[i+1])
 	}
-	must(cl.t, header.Write(text))
+	rig.Must(cl.t, header.Write(text))
 	_, err = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s%s", line, text, rest)
-	must(cl.t, err)
+	rig.Must(cl.t, err)
 	return conn
 }
 
@@ -36,9 +37,9 @@ func (cl client) sendRaw(line, rest string) *http.Response {
 	cl.t.Helper()
 	method, path, _ := strings.Cut(line, " ")
 	req, err := http.NewRequest(method, path, nil)
-	must(cl.t, err)
+	rig.Must(cl.t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(cl.dial(line, rest)), req)
-	must(cl.t, err)
+	rig.Must(cl.t, err)
 	return resp
 }
 
@@ -50,7 +51,7 @@ func TestLimits(t *testing.T) {
 	c.backend(t).expect("201", "PUT s", "")
 	awaitMetric := func(t *testing.T, line string) {
 		t.Helper()
-		until(t, line, func() bool { return c.hasMetric(0, line) })
+		rig.Eventually(t, line, func() bool { return c.hasMetric(0, line) })
 	}
 
 	t.Run("slow body", func(t *testing.T) {
@@ -82,11 +83,11 @@ func TestLimits(t *testing.T) {
 	})
 	t.Run("wrong tokens", func(t *testing.T) {
 		index := func() uint64 {
-			st, err := c.admin.Status(testContext(t))
-			must(t, err)
+			st, err := c.admin.Status(rig.Context(t))
+			rig.Must(t, err)
 			return st.AppliedIndex
 		}
-		until(t, "five wrong tokens cost no log entry", func() bool { // the node also writes for other reasons
+		rig.Eventually(t, "five wrong tokens cost no log entry", func() bool { // the node also writes for other reasons
 			before := index()
 			for range 5 {
 				c.backend(t).as("guess").expect("401 token_unknown", "GET s/keys/k", "")
@@ -116,7 +117,7 @@ func TestLimits(t *testing.T) {
 		hold := func(cl client) {
 			cl.dial("GET /v1/sessions/room/queries/wait", "\r\n")
 			pending++
-			until(t, "the query runs", func() bool { return c.waiting.Load() == int64(pending) })
+			rig.Eventually(t, "the query runs", func() bool { return c.waiting.Load() == int64(pending) })
 			awaitMetric(t, fmt.Sprint("baton_http_requests_pending ", pending))
 		}
 		hold(user("ada"))
@@ -137,7 +138,7 @@ func TestLimits(t *testing.T) {
 			closed := false
 			for _, conn := range conns { // at the tight rate, a queue of them would outlast the test
 				resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-				must(t, err)
+				rig.Must(t, err)
 				closed = closed || resp.Close
 			}
 			if !closed {
@@ -162,8 +163,8 @@ func TestLimits(t *testing.T) {
 		awaitMetric(t, "baton_http_streams 0")
 		c.backend(t).dial("GET /v1/sessions/s/pushes", "\r\n")
 		awaitMetric(t, "baton_http_streams 1")
-		until(t, "the stream ends", func() bool {
-			must(t, c.nodes[0].Push(testContext(t), "s", make([]byte, 128<<10)))
+		rig.Eventually(t, "the stream ends", func() bool {
+			rig.Must(t, c.nodes[0].Push(rig.Context(t), "s", make([]byte, 128<<10)))
 			return c.hasMetric(0, "baton_http_streams 0")
 		})
 	})

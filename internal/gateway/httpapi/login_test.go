@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // handleLogins lets Ada open the sessions doc:*, and admits all users but those that the method ban has expelled.
@@ -102,8 +103,8 @@ func testOpenTokens(t *testing.T, b client) {
 	page.expect("201", "PUT doc:2", "")
 	page.expect(`200 "bob"`, "POST doc:2/calls/whoami", "")
 	b.user(shop.expect("200", "POST doc:2/open-tokens", `{"identity":"bob","permission":"listen"}`).field("token")).expect("403 permission_denied", "POST doc:2/calls/add", "")
-	_, err := b.c.admin.RevokeAPIToken(testContext(t), "issuer")
-	must(t, err)
+	_, err := b.c.admin.RevokeAPIToken(rig.Context(t), "issuer")
+	rig.Must(t, err)
 	page.expect("401 token_expired", "POST doc:2/calls/whoami", "")
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // page is the client's end of a WebSocket with channels. It reads records only while a channel waits, and grants credit
@@ -33,7 +34,7 @@ type pageChannel struct {
 
 func dialPage(t *testing.T, addr string) *page {
 	ws, err := dialWebSocket(t, addr, &websocket.DialOptions{Subprotocols: []string{SubprotocolMux}})
-	must(t, err)
+	rig.Must(t, err)
 	return &page{ws: ws}
 }
 
@@ -132,7 +133,7 @@ func TestSlowChannelHoldsUpNoOther(t *testing.T) {
 	unread, unreadChannel := p.open()
 	unread.send(openFrame())
 	unread.send(requestFrame("echo", make([]byte, 2*sendWindow)))
-	must(t, p.receiveUntil(func() bool { return len(unreadChannel.unread) >= sendWindow }))
+	rig.Must(t, p.receiveUntil(func() bool { return len(unreadChannel.unread) >= sendWindow }))
 
 	other, _ := p.open()
 	other.send(openFrame())
@@ -144,7 +145,7 @@ func TestSlowChannelHoldsUpNoOther(t *testing.T) {
 		t.Errorf("the slow channel does not go on: %v", err)
 	}
 
-	must(t, p.send(recordData, stalledChannel.id, make([]byte, recordDataMax)))
+	rig.Must(t, p.send(recordData, stalledChannel.id, make([]byte, recordDataMax)))
 	if p.ping() == nil {
 		t.Error("a client may exceed its credit")
 	}
@@ -165,14 +166,14 @@ func TestChannelsAreBounded(t *testing.T) {
 	for range channelsMax + 1 {
 		s, _ := p.open()
 		s.send(openFrame())
-		must(t, s.Close())
+		rig.Must(t, s.Close())
 	}
-	must(t, p.receiveUntil(func() bool { return p.channels[channelsMax].ended }))
+	rig.Must(t, p.receiveUntil(func() bool { return p.channels[channelsMax].ended }))
 	if slices.ContainsFunc(p.channels[:channelsMax], func(c *pageChannel) bool { return c.ended }) {
 		t.Error("a channel within the limit was refused")
 	}
 	close(release)
-	must(t, p.receiveUntil(func() bool { return !slices.ContainsFunc(p.channels, func(c *pageChannel) bool { return !c.ended }) }))
+	rig.Must(t, p.receiveUntil(func() bool { return !slices.ContainsFunc(p.channels, func(c *pageChannel) bool { return !c.ended }) }))
 	s, _ := p.open()
 	s.send(openFrame())
 	s.echo(1)

@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func startHTTP2(t *testing.T, h http.Handler) (*http.Client, string) {
@@ -32,7 +34,7 @@ func (d *deadlineRecorder) SetWriteDeadline(t time.Time) error {
 // TestHTTP2RequestMayWait: the server's write deadline would reset the stream of a call that waits for a failover.
 func TestHTTP2RequestMayWait(t *testing.T) {
 	g, err := New(Config{Now: time.Now, Log: slog.New(slog.DiscardHandler), Handlers: map[string]http.Handler{"/v1/": http.NotFoundHandler()}})
-	must(t, err)
+	rig.Must(t, err)
 	for path, want := range map[string]int{"/v1/sessions": 1, "/baton.js": 0} {
 		r, w := httptest.NewRequest(http.MethodGet, path, nil), &deadlineRecorder{ResponseWriter: httptest.NewRecorder()}
 		r.ProtoMajor, r.TLS = 2, &tls.ConnectionState{}
@@ -54,7 +56,7 @@ func TestHTTP2RequestsAreCounted(t *testing.T) {
 	var bodies []io.ReadCloser
 	for range counts.perAddressMax {
 		r, err := client.Get(url)
-		must(t, err)
+		rig.Must(t, err)
 		bodies = append(bodies, r.Body)
 	}
 	if _, err := client.Get(url); err == nil {
@@ -63,9 +65,9 @@ func TestHTTP2RequestsAreCounted(t *testing.T) {
 	close(release)
 	for _, body := range bodies {
 		_, err := io.Copy(io.Discard, body)
-		must(t, err)
+		rig.Must(t, err)
 	}
 	r, err := client.Get(url)
-	must(t, err)
-	must(t, r.Body.Close())
+	rig.Must(t, err)
+	rig.Must(t, r.Body.Close())
 }

@@ -20,20 +20,21 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestSocketKeeps: what the system does not take at once follows in order, also while it is written.
 func TestSocketKeeps(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	rig.Must(t, err)
 	defer l.Close()
 	client, err := net.Dial("tcp", l.Addr().String())
-	must(t, err)
+	rig.Must(t, err)
 	defer client.Close()
-	must(t, client.(*net.TCPConn).SetReadBuffer(64<<10))
-	must(t, client.SetDeadline(time.Now().Add(30*time.Second)))
+	rig.Must(t, client.(*net.TCPConn).SetReadBuffer(64<<10))
+	rig.Must(t, client.SetDeadline(time.Now().Add(30*time.Second)))
 	c, err := l.Accept()
-	must(t, err)
+	rig.Must(t, err)
 	var workers sync.WaitGroup
 	s := &socket{Conn: c, release: func() {}, workers: &workers}
 	s.startBufferedWrites()
@@ -55,12 +56,12 @@ func TestSocketKeeps(t *testing.T) {
 	}
 	got := make([]byte, len(want))
 	_, err = io.ReadFull(client, got)
-	must(t, err)
+	rig.Must(t, err)
 	if !bytes.Equal(got, want) {
 		t.Error("the bytes that came are not those that were written")
 	}
 	workers.Wait()
-	must(t, s.Close())
+	rig.Must(t, s.Close())
 	if _, err := s.Write(want); err == nil {
 		t.Error("a closed connection takes bytes")
 	}
@@ -75,7 +76,7 @@ func TestSlowClient(t *testing.T) {
 	roomy := func(c *rpcnet.ServerConfig) { c.QueueBytesMax = 64 << 20 }
 	for scheme, n := range map[string]*node{"ws": startNode(t, roomy), "wss": startNodeWith(t, public, roomy)} {
 		t.Run(scheme, func(t *testing.T) {
-			ctx := testContext(t)
+			ctx := rig.Context(t)
 			pongs := make(chan struct{}, 1)
 			c, _, err := websocket.Dial(ctx, scheme+"://"+n.addr+Path, &websocket.DialOptions{
 				HTTPClient: &http.Client{Transport: &http.Transport{
@@ -91,7 +92,7 @@ func TestSlowClient(t *testing.T) {
 				Subprotocols:   []string{Subprotocol},
 				OnPongReceived: func(context.Context, []byte) { pongs <- struct{}{} },
 			})
-			must(t, err)
+			rig.Must(t, err)
 			defer c.CloseNow()
 			c.SetReadLimit(-1)
 			nc := websocket.NetConn(ctx, c, websocket.MessageBinary)
@@ -101,21 +102,21 @@ func TestSlowClient(t *testing.T) {
 			st := <-n.left
 			const pushes = 5000
 			for i := range pushes {
-				must(t, st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: uint64(i + 1), Payload: make([]byte, i%3000)}}}))
+				rig.Must(t, st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: uint64(i + 1), Payload: make([]byte, i%3000)}}}))
 				if i == pushes/2 {
 					go func() { _ = c.Ping(ctx) }()
 				}
 			}
 			for i := range pushes {
 				f, err := s.recv()
-				must(t, err)
+				rig.Must(t, err)
 				if p := f.GetPush(); p.GetSeq() != uint64(i+1) || len(p.GetPayload()) != i%3000 {
 					t.Fatalf("message %d of %d bytes comes as %d of %d", i+1, i%3000, p.GetSeq(), len(p.GetPayload()))
 				}
 			}
 			s.send(requestFrame("echo", nil))
 			_, err = s.recv() // and the pong before it
-			must(t, err)
+			rig.Must(t, err)
 			<-pongs
 		})
 	}

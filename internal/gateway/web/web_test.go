@@ -25,14 +25,8 @@ import (
 	"github.com/baton-cluster/baton/internal/lab/pkitest"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/test/rig"
 )
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // node is a user port whose sessions answer each request with its payload.
 type node struct {
@@ -50,7 +44,7 @@ func startNode(t *testing.T, edit func(*rpcnet.ServerConfig)) *node {
 func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *node {
 	t.Helper()
 	packet, err := net.ListenPacket("udp", "127.0.0.1:0")
-	must(t, err)
+	rig.Must(t, err)
 	n := &node{addr: packet.LocalAddr().String(), clock: &beatClock{}, acks: make(chan *wire.PushAck, 16), sent: make(chan error, 1), left: make(chan *rpcnet.Stream, 1)}
 	tcp, err := net.Listen("tcp", n.addr)
 	if err != nil {
@@ -60,7 +54,7 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 	log := slog.New(slog.DiscardHandler)
 	conf.Now, conf.Log, conf.HasLeader = time.Now, log, func() bool { return true }
 	g, err := New(conf)
-	must(t, err)
+	rig.Must(t, err)
 	base := &tls.Config{NextProtos: []string{rpcnet.ALPNUser}}
 	cfg := rpcnet.ServerConfig{
 		Packet: packet, TLS: base, Clock: n.clock, Log: log,
@@ -71,7 +65,7 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 		edit(&cfg)
 	}
 	s, err := rpcnet.NewServer(cfg)
-	must(t, err)
+	rig.Must(t, err)
 	g.Serve(s, tcp)
 	served := make(chan error, 1)
 	go func() { served <- s.Serve() }()
@@ -79,9 +73,9 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 		g.StopAccepting()
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
-		must(t, s.Close(ctx))
+		rig.Must(t, s.Close(ctx))
 		g.Close()
-		must(t, <-served)
+		rig.Must(t, <-served)
 	})
 	return n
 }
@@ -151,9 +145,9 @@ type stream struct {
 func (s *stream) send(f *wire.ClientFrame) {
 	s.t.Helper()
 	b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
-	must(s.t, err)
+	rig.Must(s.t, err)
 	_, err = s.Write(b)
-	must(s.t, err)
+	rig.Must(s.t, err)
 }
 
 func (s *stream) recv() (*wire.ServerFrame, error) {
@@ -175,14 +169,8 @@ func requestFrame(method string, payload []byte) *wire.ClientFrame {
 	return &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Method: method, Payload: payload}}}
 }
 
-func testContext(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 func dialWebSocket(t *testing.T, addr string, o *websocket.DialOptions) (*stream, error) {
-	ctx := testContext(t)
+	ctx := rig.Context(t)
 	c, _, err := websocket.Dial(ctx, "ws://"+addr+Path, o)
 	if err != nil {
 		return nil, err
@@ -207,20 +195,20 @@ func TestFramesTravel(t *testing.T) {
 	for name, dial := range transports {
 		t.Run(name, func(t *testing.T) {
 			s, err := dial(t, n.addr)
-			must(t, err)
+			rig.Must(t, err)
 			s.send(openFrame())
 			for _, size := range []int{0, 1, 300, 300 << 10} {
 				want := bytes.Repeat([]byte("x"), size)
 				s.send(requestFrame("echo", want))
 				f, err := s.recv()
-				must(t, err)
+				rig.Must(t, err)
 				if !bytes.Equal(f.GetResponse().GetPayload(), want) {
 					t.Fatalf("%d bytes came back as %d", size, len(f.GetResponse().GetPayload()))
 				}
 			}
 			s.send(requestFrame("bye", nil))
 			f, err := s.recv()
-			must(t, err)
+			rig.Must(t, err)
 			if f.GetBye().GetCode() != wire.Code_MOVED {
 				t.Errorf("the last frame is %v", f)
 			}
@@ -247,20 +235,20 @@ func rawMessage(b []byte) []byte {
 func TestEarlyMessage(t *testing.T) {
 	n := startNode(t, nil)
 	c, err := net.Dial("tcp", n.addr)
-	must(t, err)
+	rig.Must(t, err)
 	defer c.Close()
-	must(t, c.SetDeadline(time.Now().Add(30*time.Second)))
+	rig.Must(t, c.SetDeadline(time.Now().Add(30*time.Second)))
 	var frames []byte
 	for _, f := range []*wire.ClientFrame{openFrame(), requestFrame("echo", bytes.Repeat([]byte("x"), 1000))} {
 		frames, err = rpcnet.AppendFrame(frames, f, wire.FrameBytesMax)
-		must(t, err)
+		rig.Must(t, err)
 	}
 	_, err = c.Write(slices.Concat(n.upgrade(), rawMessage(frames)))
-	must(t, err)
+	rig.Must(t, err)
 	for got := []byte(nil); !bytes.Contains(got, bytes.Repeat([]byte("x"), 1000)); {
 		b := make([]byte, 4096)
 		k, err := c.Read(b)
-		must(t, err)
+		rig.Must(t, err)
 		got = append(got, b[:k]...)
 	}
 }
@@ -270,15 +258,15 @@ func TestEarlyMessage(t *testing.T) {
 func TestMessagesHoldManyFrames(t *testing.T) {
 	n := startNode(t, nil)
 	s, err := dialWebSocket(t, n.addr, withToken)
-	must(t, err)
+	rig.Must(t, err)
 	s.send(openFrame())
 	var message []byte
 	for range 3 {
 		message, err = rpcnet.AppendFrame(message, requestFrame("echo", make([]byte, wire.FrameBytesMax/2)), wire.FrameBytesMax)
-		must(t, err)
+		rig.Must(t, err)
 	}
 	_, err = s.Write(message)
-	must(t, err)
+	rig.Must(t, err)
 	for i := range 3 {
 		if f, err := s.recv(); len(f.GetResponse().GetPayload()) != wire.FrameBytesMax/2 {
 			t.Fatalf("frame %d of a message: %v", i, err)
@@ -287,7 +275,7 @@ func TestMessagesHoldManyFrames(t *testing.T) {
 	large := make([]byte, 4+wire.FrameBytesMax+1000)
 	binary.BigEndian.PutUint32(large, uint32(len(large)-4))
 	_, err = s.Write(large)
-	must(t, err)
+	rig.Must(t, err)
 	if f, err := s.recv(); f.GetBye().GetCode() != wire.Code_FRAME_TOO_LARGE {
 		t.Errorf("a frame that is too large gets %v, %v", f, err)
 	}
@@ -297,18 +285,18 @@ func TestMessagesHoldManyFrames(t *testing.T) {
 // client that saw nothing until then would take a slow network for a lost one.
 func TestLargeFramesComeInParts(t *testing.T) {
 	n := startNode(t, nil)
-	c, _, err := websocket.Dial(testContext(t), "ws://"+n.addr+Path, withToken)
-	must(t, err)
+	c, _, err := websocket.Dial(rig.Context(t), "ws://"+n.addr+Path, withToken)
+	rig.Must(t, err)
 	defer c.CloseNow()
 	c.SetReadLimit(-1)
 	frames, err := rpcnet.AppendFrame(nil, openFrame(), wire.FrameBytesMax)
-	must(t, err)
+	rig.Must(t, err)
 	frames, err = rpcnet.AppendFrame(frames, requestFrame("echo", make([]byte, wire.FrameBytesMax/2)), wire.FrameBytesMax)
-	must(t, err)
-	must(t, c.Write(testContext(t), websocket.MessageBinary, frames))
+	rig.Must(t, err)
+	rig.Must(t, c.Write(rig.Context(t), websocket.MessageBinary, frames))
 	for got := 0; got < wire.FrameBytesMax/2; {
-		_, part, err := c.Read(testContext(t))
-		must(t, err)
+		_, part, err := c.Read(rig.Context(t))
+		rig.Must(t, err)
 		got += len(part)
 		if len(part) > 16<<10 {
 			t.Fatalf("a message of %d bytes", len(part))
@@ -322,26 +310,26 @@ func TestByeComesAtAnyTime(t *testing.T) {
 	n := startNode(t, nil)
 	large := make([]byte, 100<<10)
 	for _, sends := range []int{0, 1, len(large) / 2} {
-		ctx := testContext(t)
+		ctx := rig.Context(t)
 		ws, _, err := websocket.Dial(ctx, "ws://"+n.addr+Path, withToken)
-		must(t, err)
+		rig.Must(t, err)
 		nc := websocket.NetConn(ctx, ws, websocket.MessageBinary)
 		s := &stream{t: t, ReadWriteCloser: nc, r: bufio.NewReader(nc)}
 		s.send(openFrame())
 		s.send(requestFrame("leave", nil))
 		st := <-n.left
 		frame, err := rpcnet.AppendFrame(nil, requestFrame("echo", large), wire.FrameBytesMax)
-		must(t, err)
+		rig.Must(t, err)
 		message, err := ws.Writer(ctx, websocket.MessageBinary)
-		must(t, err)
+		rig.Must(t, err)
 		_, err = message.Write(frame[:sends])
-		must(t, err)
+		rig.Must(t, err)
 		st.Bye(wire.Code_MOVED, "the session was moved")
 		f, err := s.recv()
 		if err != nil || f.GetBye().GetCode() != wire.Code_MOVED {
 			t.Fatalf("%d bytes sent: got %v, %v", sends, f, err)
 		}
-		must(t, message.Close())
+		rig.Must(t, message.Close())
 		if _, err := s.recv(); err != io.EOF {
 			t.Errorf("%d bytes sent: the WebSocket ended with %v, want a clean end", sends, err)
 		}
@@ -352,30 +340,30 @@ func TestByeComesAtAnyTime(t *testing.T) {
 func TestByeComesWithinHeader(t *testing.T) {
 	n := startNode(t, nil)
 	c, err := net.Dial("tcp", n.addr)
-	must(t, err)
+	rig.Must(t, err)
 	defer c.Close()
-	must(t, c.SetDeadline(time.Now().Add(30*time.Second)))
+	rig.Must(t, c.SetDeadline(time.Now().Add(30*time.Second)))
 	message := func(f *wire.ClientFrame) []byte {
 		b, err := rpcnet.AppendFrame(nil, f, wire.FrameBytesMax)
-		must(t, err)
+		rig.Must(t, err)
 		return rawMessage(b)
 	}
 	r := bufio.NewReader(c)
 	readTo := func(text string) {
 		for got := ""; !strings.HasSuffix(got, text); {
 			b, err := r.ReadByte()
-			must(t, err)
+			rig.Must(t, err)
 			got += string(b)
 		}
 	}
 	last := message(requestFrame("echo", make([]byte, 2000)))
 	_, err = c.Write(slices.Concat(n.upgrade(), message(openFrame()), message(requestFrame("leave", nil)), message(requestFrame("echo", []byte("here"))), last[:1]))
-	must(t, err)
+	rig.Must(t, err)
 	readTo("here")
 	(<-n.left).Bye(wire.Code_MOVED, "moved")
 	readTo("moved")
 	_, err = c.Write(append(last[1:], 0x88, 0x82, 0, 0, 0, 0, 0x03, 0xe8)) // close, with the code 1000
-	must(t, err)
+	rig.Must(t, err)
 	if end, err := io.ReadAll(r); err != nil || !bytes.Equal(end, []byte{0x88, 2, 0x03, 0xe8}) {
 		t.Errorf("the WebSocket ended with %x, %v, want a close with the code 1000", end, err)
 	}
@@ -397,17 +385,17 @@ func TestNoDataAfterClose(t *testing.T) {
 			r := httptest.NewRequest("GET", Path, nil)
 			r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="}}
 			ws, err := websocket.Accept(pipeHijacker{httptest.NewRecorder(), server, out}, r, nil)
-			must(t, err)
+			rig.Must(t, err)
 			st := &wsStream{ws: ws, tcp: server, in: bufio.NewReader(strings.NewReader("")), out: out, conn: &wsConn{ctx: t.Context()}}
 			st.changed.L = &st.mu
 			// Payload bytes that look like a Close frame are none.
 			for _, size := range []int{3 * messageBufferBytes, 2} {
 				_, err = st.Write(bytes.Repeat([]byte{finalClose}, size))
-				must(t, err)
+				rig.Must(t, err)
 			}
 			go st.ReadByte()
 			_, err = client.Write(last)
-			must(t, err)
+			rig.Must(t, err)
 			<-sent.closed
 			if _, err := st.Write([]byte("late")); err == nil {
 				t.Error("a message was sent after the Close frame")
@@ -438,11 +426,11 @@ func (p pipeHijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 
 func TestTextIsRefused(t *testing.T) {
 	n := startNode(t, nil)
-	c, _, err := websocket.Dial(testContext(t), "ws://"+n.addr+Path, withToken)
-	must(t, err)
+	c, _, err := websocket.Dial(rig.Context(t), "ws://"+n.addr+Path, withToken)
+	rig.Must(t, err)
 	defer c.CloseNow()
-	must(t, c.Write(testContext(t), websocket.MessageText, []byte("hello")))
-	if _, _, err := c.Read(testContext(t)); websocket.CloseStatus(err) != websocket.StatusUnsupportedData {
+	rig.Must(t, c.Write(rig.Context(t), websocket.MessageText, []byte("hello")))
+	if _, _, err := c.Read(rig.Context(t)); websocket.CloseStatus(err) != websocket.StatusUnsupportedData {
 		t.Errorf("a text message gets %v", err)
 	}
 }
@@ -454,15 +442,15 @@ func TestHeartbeat(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n := startNode(t, nil)
 			s, err := dial(t, n.addr)
-			must(t, err)
+			rig.Must(t, err)
 			s.send(openFrame())
 			s.send(requestFrame("echo", nil)) // its answer says that the stream is served
 			_, err = s.recv()
-			must(t, err)
+			rig.Must(t, err)
 			for range 2 * 3 {
 				n.clock.beat()
 				f, err := s.recv()
-				must(t, err)
+				rig.Must(t, err)
 				if f.GetAckWanted() == nil {
 					t.Fatalf("the heartbeat is %v", f)
 				}
@@ -492,12 +480,12 @@ func TestStrangersAreBounded(t *testing.T) {
 		t.Error("a WebSocket without the subprotocol is connected")
 	}
 	s, err := dialWebSocket(t, n.addr, page("http://localhost:8000"))
-	must(t, err)
+	rig.Must(t, err)
 	if f, err := s.recv(); f.GetBye().GetCode() != wire.Code_DEADLINE_EXCEEDED {
 		t.Errorf("a client that says nothing gets %v, %v", f, err)
 	}
 	s, err = dialWebSocket(t, n.addr, withToken)
-	must(t, err)
+	rig.Must(t, err)
 	s.send(openFrame())
 	_, _ = s.Write(make([]byte, wire.FrameBytesMax))
 	if f, err := s.recv(); f.GetBye().GetCode() != wire.Code_BAD_REQUEST {
@@ -505,7 +493,7 @@ func TestStrangersAreBounded(t *testing.T) {
 	}
 	for name, dial := range transports {
 		s, err := dial(t, n.addr)
-		must(t, err)
+		rig.Must(t, err)
 		s.send(openFrame())
 		s.send(requestFrame("flood", nil)) // and read nothing
 		if err := <-n.sent; wire.CodeOf(err) != wire.Code_OVERLOADED {
@@ -518,15 +506,15 @@ func TestStrangersAreBounded(t *testing.T) {
 func TestConnectionsAreCounted(t *testing.T) {
 	n := startNode(t, func(c *rpcnet.ServerConfig) { c.ConnsPerIPMax = 1 })
 	first, err := net.Dial("tcp", n.addr)
-	must(t, err)
+	rig.Must(t, err)
 	_, err = first.Write([]byte("GET /baton.js HTTP/1.1\r\nHost: x\r\n\r\n"))
-	must(t, err)
+	rig.Must(t, err)
 	_, err = first.Read(make([]byte, 1)) // so it was accepted
-	must(t, err)
+	rig.Must(t, err)
 	if _, err := dialWebSocket(t, n.addr, withToken); err == nil {
 		t.Error("one connection more than allowed is served")
 	}
-	must(t, first.Close())
+	rig.Must(t, first.Close())
 	for { // the server notices the end soon
 		if _, err = dialWebSocket(t, n.addr, withToken); err == nil {
 			break
@@ -553,14 +541,14 @@ func TestPublicCertificate(t *testing.T) {
 	any := &tls.Config{InsecureSkipVerify: true}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: any, ForceAttemptHTTP2: true}}
 	r, err := client.Get("https://" + n.addr + "/baton.js")
-	must(t, err)
-	must(t, r.Body.Close())
+	rig.Must(t, err)
+	rig.Must(t, r.Body.Close())
 	shown(*r.TLS)
 	if r.ProtoMajor != 2 {
 		t.Errorf("the port speaks %s", r.Proto)
 	}
-	ws, _, err := websocket.Dial(testContext(t), "wss://"+n.addr+Path, &websocket.DialOptions{HTTPClient: client, Subprotocols: []string{Subprotocol}})
-	must(t, err)
+	ws, _, err := websocket.Dial(rig.Context(t), "wss://"+n.addr+Path, &websocket.DialOptions{HTTPClient: client, Subprotocols: []string{Subprotocol}})
+	rig.Must(t, err)
 	_ = ws.CloseNow()
 	if _, err := dialWebSocket(t, n.addr, withToken); err == nil {
 		t.Error("a WebSocket is served without TLS")
@@ -571,9 +559,9 @@ func TestPublicCertificate(t *testing.T) {
 func TestClientIsServed(t *testing.T) {
 	n := startNode(t, nil)
 	r, err := http.Get("http://" + n.addr + "/baton.js")
-	must(t, err)
+	rig.Must(t, err)
 	body, err := io.ReadAll(r.Body)
-	must(t, err)
+	rig.Must(t, err)
 	_ = r.Body.Close()
 	if r.StatusCode != http.StatusOK || !bytes.Contains(body, []byte(SubprotocolMux)) || r.Header.Get("Access-Control-Allow-Origin") != "*" {
 		t.Errorf("%s, %d bytes, %v", r.Status, len(body), r.Header)
@@ -631,7 +619,7 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 		Now: func() time.Time { return now }, Host: "node.example.com",
 		Log: slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
-	must(t, err)
+	rig.Must(t, err)
 	for i, tc := range []struct {
 		origin, warning string
 		code            int

@@ -16,6 +16,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // asNode makes this binary a program that holds a notice for the address in it.
@@ -78,27 +80,20 @@ func run(t *testing.T, port net.PacketConn, env string, args ...string) (cmd *ex
 	cmd.Args = args
 	cmd.Env = append(os.Environ(), asNode+"="+port.LocalAddr().String(), env)
 	out, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	rig.Must(t, err)
+	rig.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill() })
 	line, err := bufio.NewReader(out).ReadString('\n')
-	must(t, err)
+	rig.Must(t, err)
 	if _, err := fmt.Sscan(line, &node, &beside); err != nil || (beside == 0) != strings.HasPrefix(env, roleVar) {
 		t.Fatalf("the node prints %q", line) // 0 would be this process's group
 	}
 	return cmd, node, beside
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func listen(t *testing.T) net.PacketConn {
 	port, err := net.ListenPacket("udp", "127.0.0.1:0")
-	must(t, err)
+	rig.Must(t, err)
 	t.Cleanup(func() { _ = port.Close() })
 	return port
 }
@@ -108,7 +103,7 @@ func next(t *testing.T, port net.PacketConn) string {
 	t.Helper()
 	buf := make([]byte, 100)
 	n, from, err := port.ReadFrom(buf)
-	must(t, err)
+	rig.Must(t, err)
 	_, _ = port.WriteTo([]byte{1}, from)
 	return string(buf[:n])
 }
@@ -117,10 +112,10 @@ func next(t *testing.T, port net.PacketConn) string {
 func quiet(t *testing.T, port net.PacketConn, when string) {
 	t.Helper()
 	c, err := net.Dial("udp", port.LocalAddr().String())
-	must(t, err)
+	rig.Must(t, err)
 	defer c.Close()
 	_, err = c.Write([]byte("mark"))
-	must(t, err)
+	rig.Must(t, err)
 	if got := next(t, port); got != "mark" {
 		t.Fatalf("%q was sent %s", got, when)
 	}
@@ -148,10 +143,10 @@ func ready(t *testing.T, pid int) {
 	t.Helper()
 	for {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		must(t, err)
+		rig.Must(t, err)
 		_, rest, _ := strings.Cut(string(status), "SigIgn:")
 		ignored, err := strconv.ParseUint(strings.Fields(rest)[0], 16, 64)
-		must(t, err)
+		rig.Must(t, err)
 		if ignored&(1<<(syscall.SIGTERM-1)) != 0 {
 			return
 		}
@@ -164,11 +159,11 @@ func TestDeathIsReported(t *testing.T) {
 	port := listen(t)
 	cmd, node, beside := run(t, port, "", os.Args[0])
 	ready(t, beside)
-	must(t, syscall.Kill(beside, syscall.SIGTERM)) // as for all processes of a service
-	must(t, syscall.Kill(node, syscall.SIGSTOP))
+	rig.Must(t, syscall.Kill(beside, syscall.SIGTERM)) // as for all processes of a service
+	rig.Must(t, syscall.Kill(node, syscall.SIGSTOP))
 	inState(t, node, "T")
 	quiet(t, port, "for a process that is stopped")
-	must(t, syscall.Kill(node, syscall.SIGKILL))
+	rig.Must(t, syscall.Kill(node, syscall.SIGKILL))
 	if got := next(t, port); got != "ended" {
 		t.Fatalf("%q was sent", got)
 	}
@@ -180,7 +175,7 @@ func TestSupervisorIsReplaced(t *testing.T) {
 	port := listen(t)
 	cmd, node, beside := run(t, port, "", os.Args[0])
 	for range 2 {
-		must(t, syscall.Kill(beside, syscall.SIGKILL))
+		rig.Must(t, syscall.Kill(beside, syscall.SIGKILL))
 		inState(t, beside, "X")
 		for beside = 0; beside == 0; beside = childOf(node) {
 			syscall.Nanosleep(&syscall.Timespec{Nsec: 1e6}, nil)
@@ -188,7 +183,7 @@ func TestSupervisorIsReplaced(t *testing.T) {
 		ready(t, beside)
 	}
 	quiet(t, port, "when the supervisor was killed")
-	must(t, syscall.Kill(node, syscall.SIGTERM))
+	rig.Must(t, syscall.Kill(node, syscall.SIGTERM))
 	if got := next(t, port); got != "ended" {
 		t.Fatalf("%q was sent", got)
 	}
@@ -208,9 +203,9 @@ func TestParent(t *testing.T) {
 			t.Fatal("the node has no parent")
 		}
 		if signal == syscall.SIGKILL {
-			must(t, syscall.Kill(node, signal))
+			rig.Must(t, syscall.Kill(node, signal))
 		} else {
-			must(t, cmd.Process.Signal(signal))
+			rig.Must(t, cmd.Process.Signal(signal))
 		}
 		if got := next(t, port); got != "ended" {
 			t.Fatalf("%q was sent", got)
@@ -228,14 +223,14 @@ func TestGrandchildIsNotSupervised(t *testing.T) {
 	cmd, node, _ := run(t, port, roleVar+"="+roleParent+"/bin/sh", "/bin/sh", "-c", os.Args[0]+" & wait")
 	shell := 0
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", node))
-	must(t, err)
+	rig.Must(t, err)
 	_, err = fmt.Sscan(strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))[1], &shell)
-	must(t, err)
+	rig.Must(t, err)
 	if shell == cmd.Process.Pid {
 		t.Skip("this shell runs the node in its own process")
 	}
-	must(t, syscall.Kill(shell, syscall.SIGKILL))
+	rig.Must(t, syscall.Kill(shell, syscall.SIGKILL))
 	_ = cmd.Wait()
 	quiet(t, port, "while the node lives")
-	must(t, syscall.Kill(node, syscall.SIGKILL))
+	rig.Must(t, syscall.Kill(node, syscall.SIGKILL))
 }

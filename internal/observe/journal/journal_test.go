@@ -13,35 +13,29 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/measure/meter"
+	"github.com/baton-cluster/baton/test/rig"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestFileIsBoundedAndSkipsDamage(t *testing.T) {
 	f := file[[]int]{filepath.Join(t.TempDir(), "f"), 100}
 	read := func(since int64) (list []int, truncated bool) {
 		truncated, err := f.read(time.Unix(since, 0), func(_ time.Time, r []int) { list = append(list, r[0]) })
-		must(t, err)
+		rig.Must(t, err)
 		return list, truncated
 	}
 	for i := range 100 {
-		must(t, f.append(time.Unix(int64(i), 0), []int{i}))
+		rig.Must(t, f.append(time.Unix(int64(i), 0), []int{i}))
 		if list, truncated := read(0); truncated != (len(list) <= i) || len(list) > 20 || list[len(list)-1] != i {
 			t.Fatalf("after record %d: %v, truncated: %v", i, list, truncated)
 		}
 	}
 	info, err := os.Stat(f.path)
-	must(t, err)
-	must(t, os.Truncate(f.path, info.Size()-1))
+	rig.Must(t, err)
+	rig.Must(t, os.Truncate(f.path, info.Size()-1))
 	if _, r, err := f.last(); err != nil || r[0] != 98 {
 		t.Errorf("the last record before the damage: %v, %v", r, err)
 	}
-	must(t, f.append(time.Unix(100, 0), []int{100}))
+	rig.Must(t, f.append(time.Unix(100, 0), []int{100}))
 	if list, truncated := read(97); truncated || !slices.Equal(list, []int{97, 98, 100}) {
 		t.Errorf("%v, truncated: %v", list, truncated)
 	}
@@ -60,7 +54,7 @@ func reportOf(t *testing.T, since time.Duration, journals ...*Journal) admin.Rep
 	var excerpts []excerpt
 	for _, j := range journals {
 		e, err := j.readExcerpt(t.Context(), excerptRequest{Since: since, Events: true})
-		must(t, err)
+		rig.Must(t, err)
 		excerpts = append(excerpts, e)
 	}
 	return mergeReport(excerpts)
@@ -124,11 +118,11 @@ func TestForgetAlarmNames(t *testing.T) {
 	j.Start()
 	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind bob", Known: true})
 	m.RecordCutOff(meter.CutOff{Session: "open", Method: meter.Method{Kind: "alarm", Name: "remind eve"}, Why: meter.Shutdown})
-	must(t, j.Erase(1, func(string) bool { return true }))
+	rig.Must(t, j.Erase(1, func(string) bool { return true }))
 	j.Close(Stop{})
 	for path, others := range map[string]int{j.load.path: 2, j.events.path: 1} {
 		content, err := os.ReadFile(path)
-		must(t, err)
+		rig.Must(t, err)
 		if strings.Contains(string(content), "remind") || strings.Count(string(content), "alarm "+meter.Other) != others {
 			t.Errorf("%s has %s", path, content)
 		}
@@ -138,17 +132,17 @@ func TestForgetAlarmNames(t *testing.T) {
 func TestForgetSessions(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	j := New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
-	must(t, j.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}))
-	must(t, os.Rename(j.load.path, j.load.olderPath()))
-	must(t, j.events.append(now, event{Disruptions: &meter.Disruptions{
+	rig.Must(t, j.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}))
+	rig.Must(t, os.Rename(j.load.path, j.load.olderPath()))
+	rig.Must(t, j.events.append(now, event{Disruptions: &meter.Disruptions{
 		CutOffs: []meter.CutOff{{Session: "ended", Identity: "ended user"}, {Session: "open"}},
 		Pauses:  []meter.Pause{{Session: "ended"}},
 	}}))
-	must(t, j.Erase(1, func(id string) bool { return id == "open" }))
-	must(t, j.Erase(1, func(string) bool { return false })) // as after a restart
+	rig.Must(t, j.Erase(1, func(id string) bool { return id == "open" }))
+	rig.Must(t, j.Erase(1, func(string) bool { return false })) // as after a restart
 	for _, path := range []string{j.load.olderPath(), j.events.path} {
 		content, err := os.ReadFile(path)
-		must(t, err)
+		rig.Must(t, err)
 		if strings.Contains(string(content), "ended") || !strings.Contains(string(content), `"open"`) {
 			t.Errorf("%s has %s", path, content)
 		}

@@ -10,14 +10,8 @@ import (
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
+	"github.com/baton-cluster/baton/test/rig"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // backUp returns the backup of a cluster whose log began at a time, and whose session "s" has the content of pages.
 func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
@@ -37,7 +31,7 @@ func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
 	}
 	apply(&wire.Command{Kind: &wire.Command_EndRestore{EndRestore: &wire.EndRestore{Session: "s", Nonce: id, Restore: n, Pages: uint64(len(pages))}}})
 	var file bytes.Buffer
-	must(t, fsm.WriteSnapshot(&file, s.Snapshot()))
+	rig.Must(t, fsm.WriteSnapshot(&file, s.Snapshot()))
 	return file.Bytes()
 }
 
@@ -58,9 +52,9 @@ func TestPagesOfABackup(t *testing.T) {
 	began, all := time.Unix(1e9, 0), func(string) bool { return true }
 	file := backUp(t, began, want)
 	x, err := Read(bytes.NewReader(file), nil, all)
-	must(t, err)
+	rig.Must(t, err)
 	defer x.Close()
-	must(t, x.eachPage(x.Sessions[0], func(page *wire.RestorePage) error {
+	rig.Must(t, x.eachPage(x.Sessions[0], func(page *wire.RestorePage) error {
 		if len(want) == 0 || !proto.Equal(page, want[0]) {
 			t.Fatalf("unexpected page %.200v", page)
 		}

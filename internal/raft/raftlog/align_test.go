@@ -7,15 +7,17 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // alignedWAL returns the log in dir as a first start leaves it, with the entries 1 to last appended.
 func alignedWAL(t *testing.T, dir string, last uint64) *walLog {
 	l := mustWAL(t, dir)
-	t.Cleanup(func() { must(t, l.Close()) })
-	must(t, AlignLog(l, l.vote, Position{}))
+	t.Cleanup(func() { rig.Must(t, l.Close()) })
+	rig.Must(t, AlignLog(l, l.vote, Position{}))
 	for i := uint64(1); i <= last; i++ {
-		must(t, l.StoreLog(testEntry(i)))
+		rig.Must(t, l.StoreLog(testEntry(i)))
 	}
 	return l
 }
@@ -38,14 +40,14 @@ func TestAlignLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := alignedWAL(t, t.TempDir(), 25)
-			must(t, l.DeleteRange(1, 4))
-			must(t, AlignLog(l, l.vote, c.snapshot))
+			rig.Must(t, l.DeleteRange(1, 4))
+			rig.Must(t, AlignLog(l, l.vote, c.snapshot))
 			if first, last := span(t, l); first != c.first || last != c.last {
 				t.Fatalf("the log has %d to %d, want %d to %d", first, last, c.first, c.last)
 			}
 			next := max(c.last, c.snapshot.Index) + 1
-			must(t, l.StoreLog(testEntry(next)))
-			must(t, sameEntry(l, next))
+			rig.Must(t, l.StoreLog(testEntry(next)))
+			rig.Must(t, sameEntry(l, next))
 		})
 	}
 }
@@ -54,18 +56,18 @@ func TestAlignLog(t *testing.T) {
 func TestAlignLogOfFormerRelease(t *testing.T) {
 	dir := t.TempDir()
 	l := alignedWAL(t, dir, 25)
-	must(t, l.vote.update(func(s *voteState) { s.Aligned = false }))
-	must(t, AlignLog(l, l.vote, endOf(22)))
+	rig.Must(t, l.vote.update(func(s *voteState) { s.Aligned = false }))
+	rig.Must(t, AlignLog(l, l.vote, endOf(22)))
 	if first, last := span(t, l); first != 22 || last != 25 {
 		t.Errorf("the log has %d to %d, want 22 to 25", first, last)
 	}
 	if err := l.GetLog(21, new(raft.Log)); err != raft.ErrLogNotFound {
 		t.Errorf("a trimmed entry is read with the error %v", err)
 	}
-	must(t, l.Close())
+	rig.Must(t, l.Close())
 
 	l = alignedWAL(t, dir, 0)
-	must(t, AlignLog(l, l.vote, endOf(24)))
+	rig.Must(t, AlignLog(l, l.vote, endOf(24)))
 	if first, _ := span(t, l); first != 22 {
 		t.Errorf("the next start has trimmed the log again, up to %d", first)
 	}
@@ -76,7 +78,7 @@ func TestTrimBeforeSnapshotSparesNothing(t *testing.T) {
 	l.boundary.SetWritten(Position{Index: 10, Term: 1})
 	*applied = 10
 	l.KeepFrom(3)
-	must(t, l.TrimBeforeSnapshot())
+	rig.Must(t, l.TrimBeforeSnapshot())
 	wantMissing(t, l, 9)
 	wantTerm(t, l, 11, 1)
 }
@@ -87,28 +89,28 @@ func TestLostSegmentBehindASnapshot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			logs, stable, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
-			must(t, err)
-			defer func() { must(t, closer.Close()) }()
-			must(t, AlignLog(logs, stable, Position{}))
-			must(t, logs.StoreLogs([]*raft.Log{testEntry(1), testEntry(2), testEntry(3)}))
+			rig.Must(t, err)
+			defer func() { rig.Must(t, closer.Close()) }()
+			rig.Must(t, AlignLog(logs, stable, Position{}))
+			rig.Must(t, logs.StoreLogs([]*raft.Log{testEntry(1), testEntry(2), testEntry(3)}))
 			sink, err := CreateSnapshot(snaps, &raft.SnapshotMeta{Version: 1, Index: 3, Term: 1})
-			must(t, err)
-			must(t, sink.Close())
-			must(t, logs.DeleteRange(1, 1))
-			must(t, logs.StoreLog(testEntry(4)))
+			rig.Must(t, err)
+			rig.Must(t, sink.Close())
+			rig.Must(t, logs.DeleteRange(1, 1))
+			rig.Must(t, logs.StoreLog(testEntry(4)))
 			if discard {
-				must(t, Clear(logs))
+				rig.Must(t, Clear(logs))
 				logs.(*walLog).files.removals.Wait()
 			}
 			crashed := filepath.Join(t.TempDir(), "crashed")
-			must(t, os.CopyFS(crashed, os.DirFS(dir)))
+			rig.Must(t, os.CopyFS(crashed, os.DirFS(dir)))
 			if !discard {
 				segments, _ := filepath.Glob(filepath.Join(crashed, LogDir, segmentPattern))
-				must(t, os.WriteFile(segments[0], make([]byte, testSegment), 0o600))
+				rig.Must(t, os.WriteFile(segments[0], make([]byte, testSegment), 0o600))
 			}
 			l, err := openWAL(crashed)
 			if err == nil {
-				must(t, l.Close())
+				rig.Must(t, l.Close())
 			}
 			if discard && err != nil || !discard && !errors.Is(err, ErrDamaged) {
 				t.Errorf("the start ends with %v", err)

@@ -5,15 +5,17 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // logUpTo returns a log with the entries 1 to last, of term 1, and raft's applied index.
 func logUpTo(t *testing.T, store raft.LogStore, last uint64) (*Log, *uint64) {
 	applied := new(uint64)
 	l, err := NewLog(store, newGuard(t), &Boundary{Applied: func() uint64 { return *applied }}, func() bool { return false })
-	must(t, err)
+	rig.Must(t, err)
 	for i := uint64(1); i <= last; i++ {
-		must(t, l.StoreLog(&raft.Log{Index: i, Term: 1}))
+		rig.Must(t, l.StoreLog(&raft.Log{Index: i, Term: 1}))
 	}
 	return l, applied
 }
@@ -38,8 +40,8 @@ func TestLogAnswersForTheSnapshot(t *testing.T) {
 	l.boundary.SetWritten(Position{Index: 10, Term: 2})
 	wantMissing(t, l, 10) // the snapshot is not restored yet
 	*applied = 10
-	must(t, l.DeleteRange(1, 3))
-	must(t, l.StoreLog(&raft.Log{Index: 11, Term: 3}))
+	rig.Must(t, l.DeleteRange(1, 3))
+	rig.Must(t, l.StoreLog(&raft.Log{Index: 11, Term: 3}))
 	wantMissing(t, l, 9)
 	wantTerm(t, l, 10, 2)
 	wantTerm(t, l, 11, 3)
@@ -58,10 +60,10 @@ func TestDiscardedEntriesMatchNoTerm(t *testing.T) {
 	l, applied := logUpTo(t, monotonicStore{raft.NewInmemStore()}, 12)
 	l.boundary.SetWritten(Position{Index: 10, Term: 2})
 	*applied = 10
-	must(t, l.DeleteRange(1, 12))
+	rig.Must(t, l.DeleteRange(1, 12))
 	wantTerm(t, l, 12, 0)
 	wantMissing(t, l, 13)
-	must(t, l.StoreLog(&raft.Log{Index: 11, Term: 2}))
+	rig.Must(t, l.StoreLog(&raft.Log{Index: 11, Term: 2}))
 	wantMissing(t, l, 12)
 }
 
@@ -70,8 +72,8 @@ func TestDiscardedEntriesOutlastATrim(t *testing.T) {
 	l, applied := logUpTo(t, alignedWAL(t, t.TempDir(), 0), 12)
 	l.boundary.SetWritten(Position{Index: 10, Term: 2})
 	*applied = 10
-	must(t, l.DeleteRange(1, 12))
-	must(t, l.DeleteRange(0, 10))
+	rig.Must(t, l.DeleteRange(1, 12))
+	rig.Must(t, l.DeleteRange(0, 10))
 	wantTerm(t, l, 11, 0)
 	for _, index := range []uint64{10, 11} {
 		if err := l.GetStoredLog(index, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {

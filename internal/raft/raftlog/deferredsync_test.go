@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // slowDisk is a log and a stable store; a sync lasts until synced is closed.
@@ -31,7 +32,7 @@ func (d *slowDisk) StoreUnsynced(logs []*raft.Log) (func() error, error) {
 func newSlowDisk(t *testing.T, parallel bool) (*slowDisk, *Log, raft.StableStore) {
 	d := &slowDisk{InmemStore: *raft.NewInmemStore(), synced: make(chan struct{})}
 	l, err := NewLog(d, &Guard{Clock: env.OSClock{}, Limit: 1 << 40, Fail: func(error) {}}, new(Boundary), func() bool { return parallel })
-	must(t, err)
+	rig.Must(t, err)
 	return d, l, l.GuardStableStore(d, nil)
 }
 
@@ -51,7 +52,7 @@ func TestSyncGoesBeforeTheNextWrite(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					d, l, s := newSlowDisk(t, true)
 					d.err = failure
-					must(t, l.StoreLog(&raft.Log{Index: 1}))
+					rig.Must(t, l.StoreLog(&raft.Log{Index: 1}))
 					done := make(chan error, 1)
 					go func() { done <- write(l, s) }()
 					synctest.Wait()
@@ -76,8 +77,8 @@ func TestSynced(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d, l, _ := newSlowDisk(t, true)
 				d.err = failure
-				must(t, l.StoreLogs([]*raft.Log{{Index: 7}, {Index: 8}}))
-				must(t, l.WaitUntilSynced(6, nil))
+				rig.Must(t, l.StoreLogs([]*raft.Log{{Index: 7}, {Index: 8}}))
+				rig.Must(t, l.WaitUntilSynced(6, nil))
 				ended := make(chan struct{})
 				close(ended)
 				if err := l.WaitUntilSynced(7, ended); !errors.Is(err, errUnsynced) {
@@ -113,7 +114,7 @@ func TestWhatIsSentEarly(t *testing.T) {
 	} {
 		d, l, _ := newSlowDisk(t, c.parallel)
 		close(d.synced)
-		must(t, l.StoreLogs(c.logs))
+		rig.Must(t, l.StoreLogs(c.logs))
 		l.WaitForSyncGoroutines()
 		if d.unsynced != c.want {
 			t.Errorf("%s: %d appends were sent before they were synced, want %d", c.name, d.unsynced, c.want)
@@ -126,31 +127,31 @@ func TestWhatIsSentEarly(t *testing.T) {
 func TestWALSyncsLater(t *testing.T) {
 	files := &syncedFiles{FS: fs.New()}
 	logs, _, _, closer, err := WALDisk{Files: files, SegmentBytes: testSegment}.Open(t.TempDir())
-	must(t, err)
-	defer func() { must(t, closer.Close()) }()
+	rig.Must(t, err)
+	defer func() { rig.Must(t, closer.Close()) }()
 	l := logs.(*walLog)
 	store := func(e *raft.Log) func() error {
 		t.Helper()
 		sync, err := l.StoreUnsynced([]*raft.Log{e})
-		must(t, err)
+		rig.Must(t, err)
 		return sync
 	}
 	sync := store(testEntry(1))
 	if files.has(t, testEntry(1)) {
 		t.Error("synced at once")
 	}
-	must(t, sync())
+	rig.Must(t, sync())
 	if !files.has(t, testEntry(1)) {
 		t.Error("not synced later")
 	}
 	large := testEntry(2)
 	large.Data = make([]byte, testSegment)
 	sync = store(large)
-	must(t, l.StoreLog(testEntry(3))) // waits for the new segment
+	rig.Must(t, l.StoreLog(testEntry(3))) // waits for the new segment
 	if !files.has(t, large) {
 		t.Error("a segment became full before its last append was synced")
 	}
-	must(t, sync())
+	rig.Must(t, sync())
 }
 
 // failingFiles are segments whose syncs fail.
@@ -168,10 +169,10 @@ func (failingFile) Sync() error { return errors.New("input/output error") }
 // TestWALFailedSyncIsNoMark: the log may end before an append whose sync failed.
 func TestWALFailedSyncIsNoMark(t *testing.T) {
 	logs, _, _, closer, err := WALDisk{Files: failingFiles{fs.New()}, SegmentBytes: testSegment}.Open(t.TempDir())
-	must(t, err)
+	rig.Must(t, err)
 	l := logs.(*walLog)
 	sync, err := l.StoreUnsynced([]*raft.Log{testEntry(1)})
-	must(t, err)
+	rig.Must(t, err)
 	if sync() == nil || closer.Close() == nil {
 		t.Error("a failed sync is not reported")
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // newGuard returns a guard that must not report anything.
@@ -19,7 +20,7 @@ func newGuard(t *testing.T) *Guard {
 func TestLogCacheAndTrim(t *testing.T) {
 	mem := raft.NewInmemStore()
 	l, err := NewLog(mem, newGuard(t), new(Boundary), func() bool { return false })
-	must(t, err)
+	rig.Must(t, err)
 	const n = 3 * logCacheEntries
 	for i := uint64(1); i <= n; i++ {
 		if err := l.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, 48<<10)}); err != nil {
@@ -63,15 +64,15 @@ func (monotonicStore) IsMonotonic() bool { return true }
 func TestTrimIsNoRollback(t *testing.T) {
 	mem := raft.NewInmemStore()
 	for i := uint64(1); i <= 5; i++ {
-		must(t, mem.StoreLog(&raft.Log{Index: i}))
+		rig.Must(t, mem.StoreLog(&raft.Log{Index: i}))
 	}
 	l, err := NewLog(monotonicStore{mem}, newGuard(t), new(Boundary), func() bool { return false })
-	must(t, err)
-	must(t, l.DeleteRange(1, 2))
+	rig.Must(t, err)
+	rig.Must(t, l.DeleteRange(1, 2))
 	if got := l.LastIndexAtOpen(); got != 5 {
 		t.Errorf("%d after a trim, want 5", got)
 	}
-	must(t, l.DeleteRange(5, 5))
+	rig.Must(t, l.DeleteRange(5, 5))
 	if got := l.LastIndexAtOpen(); got != 4 {
 		t.Errorf("%d after entry 5 was taken back, want 4", got)
 	}

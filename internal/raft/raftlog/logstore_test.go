@@ -9,6 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // keptEntries are in each kept directory, with term 9 in the stable store.
@@ -28,18 +30,18 @@ func TestKeptDirectories(t *testing.T) {
 			}
 			dir := unpack(t, path)
 			logs, stable, _, closer, err := WALDisk{}.Open(dir)
-			must(t, err)
-			defer func() { must(t, closer.Close()) }()
+			rig.Must(t, err)
+			defer func() { rig.Must(t, closer.Close()) }()
 			if first, last := span(t, logs); first != 5 || last != keptEntries {
 				t.Errorf("it holds %d to %d", first, last)
 			}
 			for i := uint64(5); i <= keptEntries; i++ {
-				must(t, sameEntry(logs, i))
+				rig.Must(t, sameEntry(logs, i))
 			}
 			if term, err := stable.GetUint64([]byte("CurrentTerm")); term != 9 || err != nil {
 				t.Errorf("term %d %v", term, err)
 			}
-			must(t, logs.StoreLog(testEntry(keptEntries+1)))
+			rig.Must(t, logs.StoreLog(testEntry(keptEntries+1)))
 		})
 	}
 }
@@ -47,45 +49,45 @@ func TestKeptDirectories(t *testing.T) {
 func keep(t *testing.T, d Disk, path string) {
 	dir := t.TempDir()
 	logs, stable, _, closer, err := d.Open(dir)
-	must(t, err)
-	must(t, stable.SetUint64([]byte("CurrentTerm"), 9))
+	rig.Must(t, err)
+	rig.Must(t, stable.SetUint64([]byte("CurrentTerm"), 9))
 	for i := uint64(1); i <= keptEntries; i++ {
-		must(t, logs.StoreLog(testEntry(i)))
+		rig.Must(t, logs.StoreLog(testEntry(i)))
 	}
-	must(t, logs.DeleteRange(1, 4))
-	must(t, closer.Close())
+	rig.Must(t, logs.DeleteRange(1, 4))
+	rig.Must(t, closer.Close())
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	w := tar.NewWriter(z)
-	must(t, w.AddFS(os.DirFS(dir)))
-	must(t, w.Close())
-	must(t, z.Close())
-	must(t, os.MkdirAll(filepath.Dir(path), 0o755))
-	must(t, os.WriteFile(path, b.Bytes(), 0o644))
+	rig.Must(t, w.AddFS(os.DirFS(dir)))
+	rig.Must(t, w.Close())
+	rig.Must(t, z.Close())
+	rig.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	rig.Must(t, os.WriteFile(path, b.Bytes(), 0o644))
 }
 
 func unpack(t *testing.T, path string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	f, err := os.Open(path)
-	must(t, err)
+	rig.Must(t, err)
 	defer func() { _ = f.Close() }()
 	z, err := gzip.NewReader(f)
-	must(t, err)
+	rig.Must(t, err)
 	for r := tar.NewReader(z); ; {
 		h, err := r.Next()
 		if errors.Is(err, io.EOF) {
 			return dir
 		}
-		must(t, err)
+		rig.Must(t, err)
 		to := filepath.Join(dir, filepath.FromSlash(h.Name))
 		if h.FileInfo().IsDir() {
-			must(t, os.MkdirAll(to, 0o700))
+			rig.Must(t, os.MkdirAll(to, 0o700))
 			continue
 		}
-		must(t, os.MkdirAll(filepath.Dir(to), 0o700))
+		rig.Must(t, os.MkdirAll(filepath.Dir(to), 0o700))
 		data, err := io.ReadAll(r)
-		must(t, err)
-		must(t, os.WriteFile(to, data, 0o600))
+		rig.Must(t, err)
+		rig.Must(t, os.WriteFile(to, data, 0o600))
 	}
 }

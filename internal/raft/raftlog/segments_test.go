@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func TestSegmentsWithinBytes(t *testing.T) {
@@ -31,29 +33,29 @@ func TestEndSegment(t *testing.T) {
 		dir, secret := t.TempDir(), []byte("to be erased")
 		w := mustWAL(t, dir)
 		l, err := NewLog(w, newGuard(t), &Boundary{}, func() bool { return false })
-		must(t, err)
-		must(t, w.StoreLog(&raft.Log{Index: 1, Term: 1, Data: secret}))
+		rig.Must(t, err)
+		rig.Must(t, w.StoreLog(&raft.Log{Index: 1, Term: 1, Data: secret}))
 		l.EndSegment()
 		if deferred {
 			sync, err := w.StoreUnsynced([]*raft.Log{testEntry(2)})
-			must(t, err)
-			must(t, sync())
+			rig.Must(t, err)
+			rig.Must(t, sync())
 		} else {
-			must(t, w.StoreLog(testEntry(2)))
+			rig.Must(t, w.StoreLog(testEntry(2)))
 		}
-		must(t, w.StoreLog(testEntry(3)))
+		rig.Must(t, w.StoreLog(testEntry(3)))
 		files, err := l.Segments()
 		if err != nil || !slices.Equal(files.Starts, []uint64{1, 3}) {
 			t.Fatalf("the files begin at %v (%v)", files.Starts, err)
 		}
 		copied := mustWAL(t, crash(t, dir))
-		must(t, sameEntry(copied, 2))
-		must(t, copied.Close())
+		rig.Must(t, sameEntry(copied, 2))
+		rig.Must(t, copied.Close())
 
-		must(t, w.DeleteRange(1, 2))
-		must(t, w.Close())
+		rig.Must(t, w.DeleteRange(1, 2))
+		rig.Must(t, w.Close())
 		paths, err := filepath.Glob(filepath.Join(dir, LogDir, "*"))
-		must(t, err)
+		rig.Must(t, err)
 		for _, path := range paths {
 			if content, _ := os.ReadFile(path); bytes.Contains(content, secret) {
 				t.Errorf("%s has the trimmed entry", path)

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // fullSnapshots are on a disk that is full: what was begun cannot be ended, nor is it
@@ -46,10 +48,10 @@ func (s *fullSink) end(end func() error) error {
 func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	killed := filepath.Join(dir, SnapshotDir, "3-7-1700000000000"+unfinishedSuffix)
-	must(t, os.MkdirAll(killed, 0o700))
-	must(t, os.WriteFile(filepath.Join(killed, "state.bin"), []byte("half"), 0o600))
+	rig.Must(t, os.MkdirAll(killed, 0o700))
+	rig.Must(t, os.WriteFile(filepath.Join(killed, "state.bin"), []byte("half"), 0o600))
 	snaps, err := OpenSnapshots(dir)
-	must(t, err)
+	rig.Must(t, err)
 	tidy := snaps.(*tidySnapshots)
 	disk := &fullSnapshots{SnapshotStore: tidy.SnapshotStore}
 	tidy.SnapshotStore = disk
@@ -65,12 +67,12 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 		return snaps.Create(1, index, 1, raft.Configuration{}, 0, nil)
 	}
 	other, err := begin(20)
-	must(t, err)
+	rig.Must(t, err)
 	for name, end := range map[string]func(raft.SnapshotSink) error{
 		"cancelled": raft.SnapshotSink.Cancel, "closed": raft.SnapshotSink.Close,
 	} {
 		sink, err := begin(30)
-		must(t, err)
+		rig.Must(t, err)
 		left(2)
 		disk.full = true
 		if err := end(sink); (err == nil) != (name == "cancelled") {
@@ -84,8 +86,8 @@ func TestUnfinishedSnapshotsAreRemoved(t *testing.T) {
 		disk.full = false
 	}
 	_, err = io.WriteString(other, "whole")
-	must(t, err)
-	must(t, other.Close())
+	rig.Must(t, err)
+	rig.Must(t, other.Close())
 	left(0)
 	if kept, err := snaps.List(); err != nil || len(kept) != 1 || kept[0].Index != 20 {
 		t.Errorf("%v %v", kept, err)

@@ -21,6 +21,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // testSegment is small, so that a few entries fill a segment.
@@ -57,14 +58,14 @@ func filled(t *testing.T, n uint64, clean bool) string {
 	dir := t.TempDir()
 	l := mustWAL(t, dir)
 	for i := uint64(1); i <= n; i++ {
-		must(t, l.StoreLog(testEntry(i)))
+		rig.Must(t, l.StoreLog(testEntry(i)))
 	}
 	if clean {
-		must(t, l.Close())
+		rig.Must(t, l.Close())
 		return dir
 	}
 	crashed := crash(t, dir)
-	must(t, l.Close())
+	rig.Must(t, l.Close())
 	return crashed
 }
 
@@ -91,13 +92,6 @@ func crash(t interface{ Fatal(...any) }, dir string) string {
 	return to
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // tailFile is the segment that is being written.
 func tailFile(t *testing.T, dir string) string {
 	t.Helper()
@@ -112,8 +106,8 @@ func tailFile(t *testing.T, dir string) string {
 func edit(t *testing.T, path string, fn func([]byte) []byte) {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	must(t, err)
-	must(t, os.WriteFile(path, fn(data), 0o600))
+	rig.Must(t, err)
+	rig.Must(t, os.WriteFile(path, fn(data), 0o600))
 }
 
 // sameEntry compares what raft reads.
@@ -146,15 +140,15 @@ func span(t interface{ Fatal(...any) }, l raft.LogStore) (first, last uint64) {
 func wholeLog(t *testing.T, dir string, lo, hi uint64) {
 	t.Helper()
 	l := mustWAL(t, dir)
-	defer func() { must(t, l.Close()) }()
+	defer func() { rig.Must(t, l.Close()) }()
 	if first, last := span(t, l); first != lo || last != hi {
 		t.Fatalf("the log holds %d to %d, want %d to %d", first, last, lo, hi)
 	}
 	for i := lo; i <= hi; i++ {
-		must(t, sameEntry(l, i))
+		rig.Must(t, sameEntry(l, i))
 	}
-	must(t, l.StoreLog(testEntry(hi+1)))
-	must(t, sameEntry(l, hi+1))
+	rig.Must(t, l.StoreLog(testEntry(hi+1)))
+	rig.Must(t, sameEntry(l, hi+1))
 }
 
 func TestWALSurvivesCrashes(t *testing.T) {
@@ -199,9 +193,9 @@ func TestWALTornAppend(t *testing.T) {
 			if _, last := span(t, l); last != n-1 {
 				t.Errorf("the log ends at %d, want %d", last, n-1)
 			}
-			must(t, l.Close())
+			rig.Must(t, l.Close())
 			data, err := os.ReadFile(path)
-			must(t, err)
+			rig.Must(t, err)
 			if rest := bytes.TrimRight(data[scanSegment(data).end:], "\x00"); len(rest) > 0 {
 				t.Errorf("%d bytes of it are left", len(rest))
 			}
@@ -247,20 +241,20 @@ func TestWALFlippedBits(t *testing.T) {
 	for _, clean := range []bool{true, false} {
 		dir := filled(t, n, clean)
 		files, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal"))
-		must(t, err)
+		rig.Must(t, err)
 		if len(files) != 2 {
 			t.Fatalf("%d segments, want 2", len(files))
 		}
 		for f, path := range files {
 			whole, err := os.ReadFile(path)
-			must(t, err)
+			rig.Must(t, err)
 			end := len(bytes.TrimRight(whole, "\x00"))
 			last := f == len(files)-1
 			from, _ := lastAppend(whole)
 			flip := func(at, bit int) {
 				damaged := bytes.Clone(whole)
 				damaged[at] ^= 1 << bit
-				must(t, os.WriteFile(path, damaged, 0o600))
+				rig.Must(t, os.WriteFile(path, damaged, 0o600))
 				// After a crash the last append looks like a torn one.
 				shorter := uint64(0)
 				if last && !clean && at >= from {
@@ -277,7 +271,7 @@ func TestWALFlippedBits(t *testing.T) {
 					flip(at, bit)
 				}
 			}
-			must(t, os.WriteFile(path, whole, 0o600))
+			rig.Must(t, os.WriteFile(path, whole, 0o600))
 		}
 	}
 }
@@ -319,19 +313,19 @@ func TestWALDamage(t *testing.T) {
 	const n = 60
 	meta := filepath.Join(LogDir, metadb.FileName)
 	for name, damage := range map[string]func(t *testing.T, dir string){
-		"the last segment is cut short": func(t *testing.T, dir string) { must(t, os.Truncate(tailFile(t, dir), 500)) },
-		"the last segment is empty":     func(t *testing.T, dir string) { must(t, os.Truncate(tailFile(t, dir), 0)) },
-		"the last segment is missing":   func(t *testing.T, dir string) { must(t, os.Remove(tailFile(t, dir))) },
-		"an old segment is cut short":   func(t *testing.T, dir string) { must(t, os.Truncate(firstFile(t, dir), 100)) },
-		"an old segment lost its index": func(t *testing.T, dir string) { must(t, os.Truncate(firstFile(t, dir), 3000)) },
-		"an old segment is missing":     func(t *testing.T, dir string) { must(t, os.Remove(firstFile(t, dir))) },
-		"the vote is missing":           func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, LogDir, voteFile))) },
-		"the vote is empty":             func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, LogDir, voteFile), 0)) },
-		"the vote is cut short":         func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, LogDir, voteFile), 9000)) },
-		"the metadata is missing":       func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, meta))) },
-		"the metadata are cut short":    func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, meta), 9000)) },
+		"the last segment is cut short": func(t *testing.T, dir string) { rig.Must(t, os.Truncate(tailFile(t, dir), 500)) },
+		"the last segment is empty":     func(t *testing.T, dir string) { rig.Must(t, os.Truncate(tailFile(t, dir), 0)) },
+		"the last segment is missing":   func(t *testing.T, dir string) { rig.Must(t, os.Remove(tailFile(t, dir))) },
+		"an old segment is cut short":   func(t *testing.T, dir string) { rig.Must(t, os.Truncate(firstFile(t, dir), 100)) },
+		"an old segment lost its index": func(t *testing.T, dir string) { rig.Must(t, os.Truncate(firstFile(t, dir), 3000)) },
+		"an old segment is missing":     func(t *testing.T, dir string) { rig.Must(t, os.Remove(firstFile(t, dir))) },
+		"the vote is missing":           func(t *testing.T, dir string) { rig.Must(t, os.Remove(filepath.Join(dir, LogDir, voteFile))) },
+		"the vote is empty":             func(t *testing.T, dir string) { rig.Must(t, os.Truncate(filepath.Join(dir, LogDir, voteFile), 0)) },
+		"the vote is cut short":         func(t *testing.T, dir string) { rig.Must(t, os.Truncate(filepath.Join(dir, LogDir, voteFile), 9000)) },
+		"the metadata is missing":       func(t *testing.T, dir string) { rig.Must(t, os.Remove(filepath.Join(dir, meta))) },
+		"the metadata are cut short":    func(t *testing.T, dir string) { rig.Must(t, os.Truncate(filepath.Join(dir, meta), 9000)) },
 		"the metadata are zeros": func(t *testing.T, dir string) {
-			must(t, os.WriteFile(filepath.Join(dir, meta), make([]byte, 1<<15), 0o600))
+			rig.Must(t, os.WriteFile(filepath.Join(dir, meta), make([]byte, 1<<15), 0o600))
 		},
 		"a segment took another's place": func(t *testing.T, dir string) { edit(t, tailFile(t, dir), readFile(t, firstFile(t, dir))) },
 	} {
@@ -354,7 +348,7 @@ func firstFile(t *testing.T, dir string) string {
 
 func readFile(t *testing.T, path string) func([]byte) []byte {
 	data, err := os.ReadFile(path)
-	must(t, err)
+	rig.Must(t, err)
 	return func([]byte) []byte { return data }
 }
 
@@ -388,19 +382,19 @@ func (m *heldMeta) CommitState(s types.PersistentState) error {
 func TestWALFullSegmentAtCrash(t *testing.T) {
 	dir, gate := t.TempDir(), make(chan struct{})
 	logs, _, _, closer, err := WALDisk{SegmentBytes: testSegment, Beside: heldBeside{gate: gate}}.Open(dir)
-	must(t, err)
+	rig.Must(t, err)
 	full := uint64(0)
 	for i := uint64(1); full == 0; i++ {
-		must(t, logs.StoreLogs([]*raft.Log{testEntry(i)}))
+		rig.Must(t, logs.StoreLogs([]*raft.Log{testEntry(i)}))
 		data, err := os.ReadFile(tailFile(t, dir))
-		must(t, err)
+		rig.Must(t, err)
 		if scanSegment(data).index != 0 {
 			full = i
 		}
 	}
 	crashed := crash(t, dir)
 	close(gate)
-	must(t, closer.Close())
+	rig.Must(t, closer.Close())
 	wholeLog(t, crashed, 1, full)
 	wholeLog(t, dir, 1, full)
 }
@@ -437,7 +431,7 @@ func TestWALFullDisk(t *testing.T) {
 				dir := filled(t, 1, true)
 				full := WALDisk{SegmentBytes: testSegment, Files: fullFiles{fs.New(), room, killed}}
 				logs, _, _, closer, err := full.Open(dir)
-				must(t, err)
+				rig.Must(t, err)
 				last := uint64(1)
 				for ; err == nil; last++ {
 					err = logs.StoreLogs([]*raft.Log{testEntry(last + 1)})
@@ -495,20 +489,20 @@ func (f trimmedFile) ReadAt(b []byte, at int64) (int, error) {
 func TestWALReadBesideTruncation(t *testing.T) {
 	files := &trimmedFiles{VFS: fs.New(), remove: func() {}}
 	logs, _, _, closer, err := WALDisk{Files: files, SegmentBytes: testSegment}.Open(t.TempDir())
-	must(t, err)
-	defer func() { must(t, closer.Close()) }()
+	rig.Must(t, err)
+	defer func() { rig.Must(t, closer.Close()) }()
 	for i := uint64(1); i <= 100; i++ {
-		must(t, logs.StoreLog(testEntry(i)))
+		rig.Must(t, logs.StoreLog(testEntry(i)))
 	}
-	files.read = func() { must(t, logs.DeleteRange(1, 60)) }
+	files.read = func() { rig.Must(t, logs.DeleteRange(1, 60)) }
 	if err := logs.GetLog(1, new(raft.Log)); !errors.Is(err, raft.ErrLogNotFound) {
 		t.Errorf("an entry that was just trimmed: %v", err)
 	}
 	files.read = func() {
-		must(t, logs.DeleteRange(80, 100))
-		must(t, logs.StoreLog(testEntry(80)))
+		rig.Must(t, logs.DeleteRange(80, 100))
+		rig.Must(t, logs.StoreLog(testEntry(80)))
 	}
-	must(t, sameEntry(logs, 80))
+	rig.Must(t, sameEntry(logs, 80))
 }
 
 // TestWALAppendsBesideRemovals: an append does not wait until files of a trimmed log
@@ -524,14 +518,14 @@ func TestWALAppendsBesideRemovals(t *testing.T) {
 		}
 	}}
 	logs, _, _, closer, err := WALDisk{Files: files, SegmentBytes: testSegment}.Open(dir)
-	must(t, err)
+	rig.Must(t, err)
 	for i := uint64(1); i <= 100; i++ {
-		must(t, logs.StoreLog(testEntry(i)))
+		rig.Must(t, logs.StoreLog(testEntry(i)))
 	}
-	must(t, logs.DeleteRange(1, 99))
-	must(t, logs.StoreLog(testEntry(101)))
+	rig.Must(t, logs.DeleteRange(1, 99))
+	rig.Must(t, logs.StoreLog(testEntry(101)))
 	close(appended)
-	must(t, closer.Close())
+	rig.Must(t, closer.Close())
 	if left, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal")); err != nil || len(left) > 2 {
 		t.Errorf("left: %v %v", left, err)
 	}
@@ -612,15 +606,15 @@ func TestWALTwin(t *testing.T) {
 func TestWALStable(t *testing.T) {
 	dir := t.TempDir()
 	logs, stable, _, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
-	must(t, err)
-	must(t, stable.SetUint64([]byte("CurrentTerm"), 7))
-	must(t, stable.Set([]byte("LastVoteCand"), []byte("me")))
-	must(t, logs.StoreLog(testEntry(1)))
+	rig.Must(t, err)
+	rig.Must(t, stable.SetUint64([]byte("CurrentTerm"), 7))
+	rig.Must(t, stable.Set([]byte("LastVoteCand"), []byte("me")))
+	rig.Must(t, logs.StoreLog(testEntry(1)))
 	crashed := crash(t, dir)
-	must(t, closer.Close())
+	rig.Must(t, closer.Close())
 	_, stable, _, closer, err = WALDisk{SegmentBytes: testSegment}.Open(crashed)
-	must(t, err)
-	defer func() { must(t, closer.Close()) }()
+	rig.Must(t, err)
+	defer func() { rig.Must(t, closer.Close()) }()
 	n, err := stable.GetUint64([]byte("CurrentTerm"))
 	v, verr := stable.Get([]byte("LastVoteCand"))
 	if n != 7 || err != nil || string(v) != "me" || verr != nil {
@@ -635,9 +629,9 @@ func TestWALMark(t *testing.T) {
 	if mark := l.vote.state.Load().Mark; mark != 10 {
 		t.Errorf("the mark is %d", mark)
 	}
-	must(t, l.DeleteRange(8, 10)) // a conflict: then ending at 7 is right
+	rig.Must(t, l.DeleteRange(8, 10)) // a conflict: then ending at 7 is right
 	crashed := crash(t, dir)
-	must(t, l.Close())
+	rig.Must(t, l.Close())
 	wholeLog(t, crashed, 1, 7)
 	wholeLog(t, dir, 1, 7)
 }
@@ -645,16 +639,16 @@ func TestWALMark(t *testing.T) {
 func FuzzScanSegment(f *testing.F) {
 	dir := f.TempDir()
 	l, err := openWAL(dir)
-	must(f, err)
+	rig.Must(f, err)
 	for i := uint64(1); i <= 25; i++ {
-		must(f, l.StoreLog(testEntry(i)))
+		rig.Must(f, l.StoreLog(testEntry(i)))
 	}
-	must(f, l.Close())
+	rig.Must(f, l.Close())
 	files, err := filepath.Glob(filepath.Join(dir, LogDir, "*.wal"))
-	must(f, err)
+	rig.Must(f, err)
 	for _, path := range files {
 		data, err := os.ReadFile(path)
-		must(f, err)
+		rig.Must(f, err)
 		f.Add(data)
 	}
 	f.Add(make([]byte, 64))
@@ -673,7 +667,7 @@ func FuzzScanSegment(f *testing.F) {
 
 func FuzzWALRecord(f *testing.F) {
 	var b bytes.Buffer
-	must(f, walCodec{}.Encode(testEntry(3), &b))
+	rig.Must(f, walCodec{}.Encode(testEntry(3), &b))
 	f.Add(b.Bytes())
 	f.Add([]byte{})
 	f.Add(binary.BigEndian.AppendUint64(nil, 0xef46db3751d8e999)) // the sum of nothing
@@ -683,7 +677,7 @@ func FuzzWALRecord(f *testing.F) {
 			return
 		}
 		var again bytes.Buffer
-		must(t, walCodec{}.Encode(&l, &again))
+		rig.Must(t, walCodec{}.Encode(&l, &again))
 	})
 }
 
@@ -718,7 +712,7 @@ func (f *syncedFiles) Create(dir, name string, size uint64) (types.WritableFile,
 func (f *syncedFiles) has(t *testing.T, e *raft.Log) bool {
 	t.Helper()
 	var record bytes.Buffer
-	must(t, walCodec{}.Encode(e, &record))
+	rig.Must(t, walCodec{}.Encode(e, &record))
 	return slices.ContainsFunc(f.synced, func(w written) bool { return bytes.Contains(w.b, record.Bytes()) })
 }
 
@@ -738,16 +732,16 @@ func (f *syncedFile) Sync() error {
 func TestWALNewestAppendIsSyncedAtStart(t *testing.T) {
 	dir := t.TempDir()
 	logs, _, _, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
-	must(t, err)
-	must(t, logs.StoreLogs([]*raft.Log{testEntry(1)}))
-	must(t, logs.StoreLogs([]*raft.Log{testEntry(2), testEntry(3)}))
+	rig.Must(t, err)
+	rig.Must(t, logs.StoreLogs([]*raft.Log{testEntry(1)}))
+	rig.Must(t, logs.StoreLogs([]*raft.Log{testEntry(2), testEntry(3)}))
 	crashed := crash(t, dir)
-	must(t, closer.Close())
+	rig.Must(t, closer.Close())
 
 	files := &syncedFiles{FS: fs.New()}
 	logs, _, _, closer, err = WALDisk{Files: files, SegmentBytes: testSegment}.Open(crashed)
-	must(t, err)
-	defer func() { must(t, closer.Close()) }()
+	rig.Must(t, err)
+	defer func() { rig.Must(t, closer.Close()) }()
 	found := files.has(t, testEntry(3))
 	if last, err := logs.LastIndex(); err != nil || last != 3 || !found {
 		t.Errorf("after a kill the log ends at %d, %v; its newest entry was synced: %v", last, err, found)
@@ -758,10 +752,10 @@ func TestWALNewestAppendIsSyncedAtStart(t *testing.T) {
 func TestWALSyncsWhatItAnswers(t *testing.T) {
 	files := &syncedFiles{FS: fs.New()}
 	logs, _, _, closer, err := WALDisk{Files: files, SegmentBytes: testSegment}.Open(t.TempDir())
-	must(t, err)
-	defer func() { must(t, closer.Close()) }()
+	rig.Must(t, err)
+	defer func() { rig.Must(t, closer.Close()) }()
 	for i := uint64(1); i <= 3; i++ {
-		must(t, logs.StoreLogs([]*raft.Log{testEntry(i)}))
+		rig.Must(t, logs.StoreLogs([]*raft.Log{testEntry(i)}))
 		if !files.has(t, testEntry(i)) {
 			t.Errorf("entry %d is not synced", i)
 		}
@@ -779,7 +773,7 @@ func TestWALLostEndAfterACrash(t *testing.T) {
 		probed bool
 		damage func(*testing.T, string)
 	}{
-		"the last segment is missing":      {false, func(t *testing.T, dir string) { must(t, os.Remove(tailFile(t, dir))) }},
+		"the last segment is missing":      {false, func(t *testing.T, dir string) { rig.Must(t, os.Remove(tailFile(t, dir))) }},
 		"the last segment is blank":        {false, blankFrom(0)},
 		"its end is blank after the probe": {true, blankFrom(600)},
 	} {
@@ -789,18 +783,18 @@ func TestWALLostEndAfterACrash(t *testing.T) {
 				l := mustWAL(t, dir)
 				for i := uint64(1); i <= 40; i++ {
 					if !deferred {
-						must(t, l.StoreLog(testEntry(i)))
+						rig.Must(t, l.StoreLog(testEntry(i)))
 						continue
 					}
 					sync, err := l.StoreUnsynced([]*raft.Log{testEntry(i)})
-					must(t, err)
-					must(t, sync())
+					rig.Must(t, err)
+					rig.Must(t, sync())
 				}
 				if c.probed {
-					must(t, l.vote.SetUint64([]byte("probe"), 1))
+					rig.Must(t, l.vote.SetUint64([]byte("probe"), 1))
 				}
 				crashed := crash(t, dir)
-				must(t, l.Close())
+				rig.Must(t, l.Close())
 				c.damage(t, crashed)
 				for range 2 {
 					if _, err := openWAL(crashed); !errors.Is(err, ErrDamaged) {
@@ -816,15 +810,15 @@ func TestWALLostEndAfterACrash(t *testing.T) {
 func TestWALLostSnapshot(t *testing.T) {
 	dir := filled(t, 10, true)
 	logs, _, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
-	must(t, err)
+	rig.Must(t, err)
 	sink, err := snaps.Create(1, 100, 2, raft.Configuration{}, 1, nil)
-	must(t, err)
-	must(t, sink.Close())
-	must(t, logs.DeleteRange(1, 10))
+	rig.Must(t, err)
+	rig.Must(t, sink.Close())
+	rig.Must(t, logs.DeleteRange(1, 10))
 	crashed := crash(t, dir)
-	must(t, closer.Close())
-	must(t, mustWAL(t, dir).Close())
-	must(t, os.RemoveAll(filepath.Join(crashed, SnapshotDir)))
+	rig.Must(t, closer.Close())
+	rig.Must(t, mustWAL(t, dir).Close())
+	rig.Must(t, os.RemoveAll(filepath.Join(crashed, SnapshotDir)))
 	if _, err := openWAL(crashed); !errors.Is(err, ErrDamaged) {
 		t.Errorf("error %v, want damage", err)
 	}
@@ -833,13 +827,13 @@ func TestWALLostSnapshot(t *testing.T) {
 func TestWALChangedSnapshotMetadata(t *testing.T) {
 	dir := t.TempDir()
 	_, _, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
-	must(t, err)
+	rig.Must(t, err)
 	_, transport := raft.NewInmemTransport("")
 	sink, err := snaps.Create(1, 100, 2, raft.Configuration{Servers: []raft.Server{{ID: "a", Address: "a"}}}, 1, transport)
-	must(t, err)
+	rig.Must(t, err)
 	_, err = sink.Write([]byte("state"))
-	must(t, errors.Join(err, sink.Close(), closer.Close()))
-	must(t, mustWAL(t, dir).Close())
+	rig.Must(t, errors.Join(err, sink.Close(), closer.Close()))
+	rig.Must(t, mustWAL(t, dir).Close())
 	edit(t, filepath.Join(dir, SnapshotDir, sink.ID(), "meta.json"), func(b []byte) []byte {
 		return bytes.Replace(b, []byte(`"Suffrage":0`), []byte(`"Suffrage":1`), 1)
 	})
@@ -851,8 +845,8 @@ func TestWALChangedSnapshotMetadata(t *testing.T) {
 func TestWALChangedVote(t *testing.T) {
 	dir := t.TempDir()
 	l := mustWAL(t, dir)
-	must(t, l.vote.Set([]byte("LastVoteCand"), []byte("aaa")))
-	must(t, l.Close())
+	rig.Must(t, l.vote.Set([]byte("LastVoteCand"), []byte("aaa")))
+	rig.Must(t, l.Close())
 	edit(t, filepath.Join(dir, LogDir, voteFile), func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("YWFh"), []byte("YWFi")) }) // base64
 	if _, err := openWAL(dir); !errors.Is(err, ErrDamaged) {
 		t.Errorf("error %v, want damage", err)

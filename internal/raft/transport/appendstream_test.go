@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 func sampleRequest() *raft.AppendEntriesRequest {
@@ -33,12 +34,12 @@ func TestAppendStream(t *testing.T) {
 		near := member(t, Members{Self: "near", ClusterID: id, Servers: map[string][]string{"far": {"far:1"}}},
 			func(context.Context, string) (net.Conn, error) { return connect(t, far), nil })
 		conn, err := near.dialByID("far", testTime, true)
-		must(t, err)
+		rig.Must(t, err)
 		p := newStreamPipeline(conn, testTime)
 		defer p.Close()
 		send := func() raft.RPC {
 			_, err := p.AppendEntries(sampleRequest(), &raft.AppendEntriesResponse{})
-			must(t, err)
+			rig.Must(t, err)
 			rpc := <-far.appends
 			if diff := cmp.Diff(sampleRequest(), rpc.Command); diff != "" {
 				t.Error(diff)
@@ -53,7 +54,7 @@ func TestAppendStream(t *testing.T) {
 			}
 			rpc.Respond(want, nil)
 			f := <-p.Consumer()
-			must(t, f.Error())
+			rig.Must(t, f.Error())
 			if diff := cmp.Diff(want, f.Response()); diff != "" {
 				t.Error(diff)
 			}
@@ -72,7 +73,7 @@ func TestAppendStream(t *testing.T) {
 func TestPreambleConfirmsAppendStream(t *testing.T) {
 	id := make([]byte, wire.IDBytes)
 	conn := connect(t, member(t, Members{Self: "me", ClusterID: id}, nil))
-	must(t, writePreamble(conn, &wire.PeerHello{Version: wire.Version, Node: "b", ClusterId: id, AppendStream: true}))
+	rig.Must(t, writePreamble(conn, &wire.PeerHello{Version: wire.Version, Node: "b", ClusterId: id, AppendStream: true}))
 	got, err := readPreamble(conn)
 	if err != nil || !got.GetAppendStream() {
 		t.Errorf("the server responds with %v, %v", got, err)
@@ -91,7 +92,7 @@ func FuzzReadRequest(f *testing.F) {
 			return
 		}
 		again, err := readRequest(bytes.NewReader(appendRequest(nil, req)))
-		must(t, err)
+		rig.Must(t, err)
 		if diff := cmp.Diff(req, again); diff != "" {
 			t.Error(diff)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const (
@@ -68,11 +69,11 @@ func startServers(t *testing.T, ids []string, serve func(*Transport, net.Conn)) 
 		conf.LocalID, conf.Logger, conf.CommitTimeout = raft.ServerID(id), hclog.NewNullLogger(), 150*time.Millisecond
 		conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = heartbeatTime, heartbeatTime, heartbeatTime
 		snaps := raft.NewInmemSnapshotStore()
-		must(t, raft.BootstrapCluster(conf, s.disk, s.disk, snaps, s.trans, config))
+		rig.Must(t, raft.BootstrapCluster(conf, s.disk, s.disk, snaps, s.trans, config))
 		var err error
 		s.Raft, err = raft.NewRaft(conf, &raft.MockFSM{}, s.disk, s.disk, snaps, s.trans)
-		must(t, err)
-		t.Cleanup(func() { must(t, s.Shutdown().Error()) })
+		rig.Must(t, err)
+		t.Cleanup(func() { rig.Must(t, s.Shutdown().Error()) })
 		servers = append(servers, s)
 	}
 	time.Sleep(20 * heartbeatTime)
@@ -95,7 +96,7 @@ func (s *raftServer) commit(t *testing.T, n int) (delayed int, longest time.Dura
 	t.Helper()
 	for range n {
 		start := time.Now()
-		must(t, s.Apply([]byte("entry"), 0).Error())
+		rig.Must(t, s.Apply([]byte("entry"), 0).Error())
 		took := time.Since(start)
 		longest = max(longest, took)
 		if took > diskTime {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 const testTime = 10 * time.Second
@@ -20,7 +21,7 @@ const testTime = 10 * time.Second
 // member returns the streams of a server that knows m, and closes them with the test.
 func member(t *testing.T, m Members, dial func(context.Context, string) (net.Conn, error)) *streamLayer {
 	s := newStreamLayer(m.Self+":1", testTime, dial, func() Members { return m }, func(error) {})
-	t.Cleanup(func() { must(t, s.Close()) })
+	t.Cleanup(func() { rig.Must(t, s.Close()) })
 	return s
 }
 
@@ -48,7 +49,7 @@ func TestStrangers(t *testing.T) {
 		"one of ours":      {&wire.PeerHello{Version: wire.Version, Node: "b", ClusterId: id}, wire.Code_OK},
 	} {
 		conn := connect(t, n)
-		must(t, writePreamble(conn, c.hello))
+		rig.Must(t, writePreamble(conn, c.hello))
 		got, err := readPreamble(conn)
 		if err != nil || got.GetRefused() != c.want || got.GetNode() != "me" {
 			t.Errorf("%s: %v %v, want %v", name, got, err, c.want)
@@ -98,7 +99,7 @@ func TestDialRefusesAnotherNode(t *testing.T) {
 		if conn != nil {
 			_ = conn.Close()
 		}
-		must(t, s.Close())
+		rig.Must(t, s.Close())
 		if _, err := s.Dial(Address(c.to), testTime); err == nil {
 			t.Errorf("%s: dialled after Close", name)
 		}

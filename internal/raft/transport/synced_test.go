@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // prompt is a network whose servers have everything at once.
@@ -115,10 +117,10 @@ func TestOthersAreHeardAfterTheSync(t *testing.T) {
 			tr, p, end := transport()
 			defer end()
 			pipeline, err := tr.AppendEntriesPipeline("s", "")
-			must(t, err)
+			rig.Must(t, err)
 			for _, index := range []uint64{6, 8} {
 				_, err := pipeline.AppendEntries(entry(index), nil)
-				must(t, err)
+				rig.Must(t, err)
 			}
 			if got := lastIndex((<-pipeline.Consumer()).Request()); got != 6 {
 				t.Errorf("the first answer is of %d, want 6", got)
@@ -133,40 +135,33 @@ func TestOthersAreHeardAfterTheSync(t *testing.T) {
 			if got := lastIndex((<-pipeline.Consumer()).Request()); got != 8 {
 				t.Errorf("the next answer is of %d, want 8", got)
 			}
-			must(t, pipeline.Close())
+			rig.Must(t, pipeline.Close())
 		},
 		"pipeline failed": func(t *testing.T) {
 			tr, p, end := transport()
 			defer end()
 			pipeline, err := tr.AppendEntriesPipeline("s", "")
-			must(t, err)
+			rig.Must(t, err)
 			p.err = errors.New("input/output error")
 			close(p.done)
 			for range 3 * requestsTaken { // raft must come to close it
 				_, err := pipeline.AppendEntries(entry(8), nil)
-				must(t, err)
+				rig.Must(t, err)
 			}
-			must(t, pipeline.Close())
+			rig.Must(t, pipeline.Close())
 		},
 		"pipeline closed": func(t *testing.T) {
 			tr, _, end := transport()
 			defer end()
 			pipeline, err := tr.AppendEntriesPipeline("s", "")
-			must(t, err)
+			rig.Must(t, err)
 			_, err = pipeline.AppendEntries(entry(8), nil)
-			must(t, err)
+			rig.Must(t, err)
 			synctest.Wait()
-			must(t, pipeline.Close()) // the bubble reports leftover goroutines
+			rig.Must(t, pipeline.Close()) // the bubble reports leftover goroutines
 		},
 	}
 	for name, test := range cases {
 		t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
-	}
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

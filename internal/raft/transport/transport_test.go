@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 type idAddresses struct{}
@@ -27,7 +28,7 @@ func openTransport(t *testing.T, self string, members func() Members, dial func(
 	})
 	answered := make(chan struct{})
 	t.Cleanup(func() {
-		must(t, tr.Close())
+		rig.Must(t, tr.Close())
 		close(answered)
 	})
 	go func() {
@@ -60,7 +61,7 @@ func TestConnectionsToRemovedServersEnd(t *testing.T) {
 	}, func(context.Context, string) (net.Conn, error) { return connect(t, far.streams), nil })
 	beat := func() {
 		t.Helper()
-		must(t, near.AppendEntries("far", "", &raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{}))
+		rig.Must(t, near.AppendEntries("far", "", &raft.AppendEntriesRequest{Term: 1}, &raft.AppendEntriesResponse{}))
 	}
 	kept := func(want int) {
 		t.Helper()

@@ -14,14 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
+	"github.com/baton-cluster/baton/test/rig"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // TestFilesLoseWhatIsNotSynced: a process sees what it wrote; the next one only
 // what was synced before the kill.
@@ -38,7 +32,7 @@ func TestFilesLoseWhatIsNotSynced(t *testing.T) {
 		return b
 	}
 	f, err := newFiles(s).Create(dir, "a", size)
-	must(t, err)
+	rig.Must(t, err)
 	want := make([]byte, size)
 	synced := bytes.Clone(want)
 	for i := range 200 {
@@ -51,16 +45,16 @@ func TestFilesLoseWhatIsNotSynced(t *testing.T) {
 			t.Fatalf("after write %d it reads something else than was written", i)
 		}
 		if i%7 == 0 {
-			must(t, f.Sync())
+			rig.Must(t, f.Sync())
 			copy(synced, want)
 		}
 	}
 	next, err := newFiles(s).OpenReader(dir, "a")
-	must(t, err)
+	rig.Must(t, err)
 	if got := read(next); bytes.Equal(got, want) {
 		t.Error("nothing was lost, though the last writes were not synced")
 	}
-	must(t, f.Sync())
+	rig.Must(t, f.Sync())
 	if got := read(next); !bytes.Equal(got, want) {
 		t.Error("what was synced is not there")
 	}
@@ -69,7 +63,7 @@ func TestFilesLoseWhatIsNotSynced(t *testing.T) {
 func TestFilesFail(t *testing.T) {
 	dir, s := t.TempDir(), newSwitches()
 	f, err := newFiles(s).Create(dir, "a", 64)
-	must(t, err)
+	rig.Must(t, err)
 	s.set(control.Faults{Full: true})
 	if n, err := f.WriteAt(make([]byte, 10), 0); n != 5 || !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("a full disk took %d bytes: %v", n, err)
@@ -82,7 +76,7 @@ func TestFilesFail(t *testing.T) {
 		t.Errorf("sync: %v, %d lost", err, s.lost.Load())
 	}
 	s.set(control.Faults{})
-	must(t, f.Sync())
+	rig.Must(t, f.Sync())
 	s.set(control.Faults{Stalled: true})
 	done := make(chan error)
 	go func() { done <- f.Sync() }()
@@ -92,7 +86,7 @@ func TestFilesFail(t *testing.T) {
 	case <-time.After(time.Millisecond):
 	}
 	s.set(control.Faults{})
-	must(t, <-done)
+	rig.Must(t, <-done)
 }
 
 // TestDiskKeepsTheLog: the product's log on our files, through a kill.
@@ -100,14 +94,14 @@ func TestDiskKeepsTheLog(t *testing.T) {
 	dir := t.TempDir()
 	open := func() (raft.LogStore, interface{ Close() error }) {
 		logs, _, _, closer, err := disk{newSwitches()}.Open(dir)
-		must(t, err)
+		rig.Must(t, err)
 		return logs, closer
 	}
 	logs, closer := open()
 	for i := range uint64(20) {
-		must(t, logs.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: []byte(strings.Repeat("x", int(i)))}))
+		rig.Must(t, logs.StoreLog(&raft.Log{Index: i + 1, Term: 1, Data: []byte(strings.Repeat("x", int(i)))}))
 	}
-	must(t, closer.Close())
+	rig.Must(t, closer.Close())
 	logs, closer = open()
 	defer closer.Close()
 	if last, err := logs.LastIndex(); err != nil || last != 20 {
@@ -172,9 +166,9 @@ func TestBootClockGoesOn(t *testing.T) {
 func TestControl(t *testing.T) {
 	s := newSwitches()
 	path := filepath.Join(t.TempDir(), "c")
-	must(t, s.serve(path))
+	rig.Must(t, s.serve(path))
 	c := control.NewClient(path)
-	must(t, c.Set(t.Context(), control.Faults{Full: true, Rate: 1.01}))
+	rig.Must(t, c.Set(t.Context(), control.Faults{Full: true, Rate: 1.01}))
 	if got := s.get(); !got.Full || got.Rate != 1.01 {
 		t.Errorf("in force: %+v", got)
 	}
