@@ -1,5 +1,9 @@
 # The benchmarks. The Makefile includes this file, so paths begin at the root of the repository.
 
+BENCH    ?= --op put --clients 64 --duration 10s
+PEER     ?=
+SESSIONS ?= 1000000
+
 .PHONY: bench
 bench: build ## a simple bench on three nodes of its own
 	bin/baton bench --self $(BENCH)

@@ -1,0 +1,13 @@
+CHECK += test-sdk
+SOAK += test-sdk-slow
+test-sdk-slow.needs = node npm
+
+.PHONY: test-sdk
+test-sdk: build ## the TypeScript SDK and its examples, also from its package against three nodes; installs what it needs
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	then sdk/typescript/test/run.sh; \
+	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
+
+.PHONY: test-sdk-slow
+test-sdk-slow: ## make test-sdk, with the scenarios that wait for the nodes' retries and expiry
+	BATON_SLOW=1 $(MAKE) test-sdk

@@ -1,0 +1,8 @@
+SOAK += test-capacity
+test-capacity.needs = linux
+
+CAPACITY ?=
+
+.PHONY: test-capacity
+test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, up to 45 minutes and 50 GB
+	$(GO) run ./test/capacity $(CAPACITY)

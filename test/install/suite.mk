@@ -1,0 +1,19 @@
+SOAK += test-install test-helm
+test-install.needs = root ip
+test-helm.needs = root ip apt-get
+
+# These tests run in namespaces of their own, so no process, mount or address outlives them.
+ISOLATED = PATH="$(TOOLS)/kubernetes/bin:$$PATH" BATON_DIST=$(CURDIR)/dist $(GO) test -count=1 -v -timeout 20m \
+  -exec 'unshare --net --uts --mount --pid --fork --kill-child --mount-proc' ./test/install
+
+.PHONY: test-install
+test-install: release-native ## a first cluster from the release's archive, on three machines that are network namespaces; needs root and iproute2
+	$(ISOLATED) -run 'TestFirstCluster|TestDebianPackage'
+
+.PHONY: test-helm
+test-helm: release-native ## the chart in a real Kubernetes under load: install, scale, upgrade, roll back, add and remove a cell; needs root on Debian, installs what it needs
+	TOOLS=$(TOOLS) test/install/setup.sh
+	CGO_ENABLED=0 $(GO) build -trimpath -ldflags '-s -w -X main.version=next' -o dist/next ./cmd/baton
+	$(TOOLS)/kubernetes/bin/docker-compose -f deploy/compose.yaml config -q
+	$(ISOLATED) -run 'TestHelm$$'
+	$(ISOLATED) -run TestHelmCells

@@ -1,0 +1,37 @@
+CHECK += check-sim
+SOAK += sim sim-cells test-zones
+BENCHMARKS += sim-scale
+
+# New seeds each time, unless they are given; each runs for HOURS. Both grades run
+# unless one is named: light for 20 hours in all, whole for 1.
+ifndef SEEDS
+SEEDS := $(shell for i in 1 2 3 4; do od -An -N3 -tu4 /dev/urandom | tr -d ' '; done | paste -sd,)
+endif
+HOURS_light ?= 5
+HOURS_whole ?= 0.25
+GRADE       ?= light whole
+CELLS       ?= 1,3,10,30
+
+.PHONY: sim
+sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=… each, GRADE=light|whole
+	@set -e; for g in $(GRADE); do case $$g in light) h=$(or $(HOURS),$(HOURS_light));; *) h=$(or $(HOURS),$(HOURS_whole));; esac; \
+	  echo "make sim GRADE=$$g SEEDS=$(SEEDS) HOURS=$$h"; \
+	  BATON_SIM_GRADE=$$g BATON_SIM_SEEDS=$(SEEDS) BATON_SIM_HOURS=$$h $(GO) test -count=1 -v -timeout 3h -run TestSim ./test/sim 2>&1 | \
+	    awk '/^FAIL/ || /^ *--- FAIL/ { bad = 1 } !/^ *=== / && !/--- PASS/ { print; fflush() } END { exit bad }'; \
+	done
+
+.PHONY: sim-cells
+sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$|TestCellIsRestored' ./test/sim
+
+.PHONY: test-zones
+test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GOTEST) -count=1 -v -run TestZonesOf ./test/sim
+
+.PHONY: sim-scale
+sim-scale: ## idle cost and roster traffic of simulated clusters of CELLS=1,3,10,30 cells; minutes
+	BATON_SIM_CELLS=$(CELLS) $(GO) test -count=1 -v -timeout 1h -run TestCellsAtScale ./test/sim
+
+.PHONY: check-sim
+check-sim: ## make sim and make sim-cells for a short time, with a fixed seed
+	$(MAKE) -j2 -O sim sim-cells GRADE='light whole' SEEDS=1 HOURS_light=0.25 HOURS_whole=0.05

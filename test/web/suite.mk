@@ -1,0 +1,43 @@
+CHECK += check-web
+SOAK += test-web test-game test-chat test-yjs test-proxies
+test-web.needs = node npm
+test-game.needs = node npm
+test-chat.needs = node npm
+test-yjs.needs = node npm
+test-proxies.needs = node npm
+
+.PHONY: check-web
+check-web: build ## half a minute of test-web, with the browsers that are installed
+	@if node -e 'process.exit(process.versions.node.split(".")[0] < 20 ? 1 : 0)' 2>/dev/null; \
+	then node test/web/run.mjs short; \
+	else echo 'SKIPPED: the tests of the JavaScript client, which need Node.js 20 or later'; fi
+
+.PHONY: test-web
+test-web: build ## Chromium, Firefox and Node.js against three nodes, through moves, drains and kills; the dashboard; installs what it needs
+	test/web/setup.sh
+	node test/web/run.mjs
+	node test/web/dashboard.mjs
+
+.PHONY: test-game
+test-game: build sdk ## four players of examples/game in Chromium, through a deploy, a drain and kills; installs what it needs
+	test/web/setup.sh chromium
+	cd examples/game && npm install --no-fund --no-audit --loglevel=error
+	node test/web/game.mjs
+
+.PHONY: test-chat
+test-chat: build chat-page ## 200 turns of examples/chat in two tabs of Chromium, through reloads, a deploy and kills; installs what it needs
+	test/web/setup.sh chromium
+	cd examples/chat && node --import tsx ../../test/web/chat.mjs
+
+.PHONY: test-yjs
+test-yjs: build sdk ## CodeMirror and Tiptap in Chromium edit Yjs documents through a deploy and kills; their limits, log bytes and a restore; installs what it needs
+	test/web/setup.sh chromium
+	cd test/web/yjs && rm -rf node_modules/baton-sdk && npm install --install-links --no-fund --no-audit --loglevel=error # a copy, so there is one Yjs
+	node test/web/yjs/editors.mjs
+	node test/web/yjs/limits.mjs
+
+.PHONY: test-proxies
+test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
+	test/web/setup.sh chromium
+	test/web/setup-proxies.sh
+	node test/web/proxies.mjs
