@@ -48,6 +48,7 @@ type startFlags struct {
 	auth, authIssuer, authAudience               string
 	authSessions                                 []string
 	userRate                                     rateFlag
+	authUserClaim                                string
 	authExpire                                   bool
 }
 
@@ -121,6 +122,7 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.auth, "auth", authTokens, "which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL")
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
 	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
+	f.StringVar(&s.authUserClaim, "auth-user-claim", "", "the claim of a JSON Web Token that names the user (default sub); a change voids revocations")
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
 	f.Var(&s.userRate, "user-rate", "the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
@@ -204,8 +206,8 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	default:
 		errs = append(errs, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
 	}
-	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience != "" || len(s.authSessions) > 0 || s.authExpire) {
-		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
+	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience+s.authUserClaim != "" || len(s.authSessions) > 0 || s.authExpire) {
+		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-user-claim, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
 	}
 	if s.auth == authDevNames {
 		errs = append(errs, s.checkDevNames())
@@ -286,7 +288,7 @@ func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(
 	case authDevNames:
 		return acceptName, nil
 	}
-	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, Sessions: s.authSessions, Expire: s.authExpire, Log: log}.Authorize(ctx)
+	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, UserClaim: s.authUserClaim, Sessions: s.authSessions, Expire: s.authExpire, Log: log}.Authorize(ctx)
 }
 
 // killedCode is the exit code of a node that a drill kills. A shell reports the same code for

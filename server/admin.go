@@ -28,7 +28,7 @@ func (n *Node) Connections() []admin.ConnectionInfo { return n.operator.Connecti
 func (n *Node) openOperator(context.Context) error {
 	clients := access.New(access.Config{
 		Name: n.cfg.Name, Worker: n.worker, Gate: n.gate, View: n.cluster.FSM().View, Roster: n.roster, Cells: n.cells,
-		CatchUp: n.catchUpBriefly, CommitTimeout: leaderTime, Wall: n.wall, Log: n.cfg.Log,
+		CatchUp: n.catchUpBriefly, CommitTimeout: leaderTime, Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
 	clients.RegisterPeerCalls(n.services)
 	n.access = &Access{clients}

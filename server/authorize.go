@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/json"
 	"time"
 
 	"github.com/baton-cluster/baton"
@@ -65,6 +66,10 @@ type Identity struct {
 	// Expires is when the client must present credentials again. Zero: never. The node ends the
 	// client's connection then, and the client attaches again without losing a call.
 	Expires time.Time
+	// Claims is a JSON object of at most 8 KiB with what else the credentials say, such as the user's roles. It may be
+	// nil. The hooks of [Logins] and those of apps get it. Their answer holds only for these exact bytes, so return the
+	// same bytes each time for the same credentials. It is nil in AuthRequest.Previous.
+	Claims json.RawMessage
 }
 
 // Identity returns the identity of the client that opened a session, for hooks

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,6 +22,8 @@ type Login struct {
 	Session string
 	// User is the Name that Config.Authorize has returned. It is never empty.
 	User string
+	// Claims is the JSON object in Identity.Claims, such as the claims of a JSON Web Token. It is {} if there are none.
+	Claims json.RawMessage
 	// Opener is the identity with which the session was opened. It is empty if there is none, or no session.
 	Opener string
 	// StateVersion is the version of the session's state. It may be below that of this node, because a login runs no upgrade.
@@ -32,8 +35,8 @@ type Login struct {
 // that error. After any other error the client tries again; it gets HANDLER_ERROR without the error's text.
 type Logins struct {
 	// Authorize returns the user's permission, up to [baton.PermitClose], or 0 to refuse the user. v has all acknowledged
-	// writes. A node uses a permission again for up to five seconds. A client that was admitted stays admitted, also through
-	// moves and crashes, until [Tx.Expel] or a revocation.
+	// writes. A node uses a permission again for up to five seconds, for the same claims. A client that was admitted stays
+	// admitted, also through moves and crashes, until [Tx.Expel], a revocation, or credentials with other claims.
 	Authorize func(v *View, l Login) (baton.Permission, error)
 	// AuthorizeOpen runs if the session does not exist, and the client asks to open it. It returns the session's TTL, a
 	// second to 90 days or [baton.TTLNever], or 0 to refuse. The session is then opened, shared and with the user's
@@ -80,19 +83,26 @@ func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Per
 	if hook == nil {
 		return 0, handler.ErrNoAuthorizer
 	}
-	p, err := hook(&View{v}, Login{Session: v.Session(), User: v.Fence().Identity, Opener: s.Opener, StateVersion: s.StateVersion})
+	p, err := hook(&View{v}, Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(s.Claims), Opener: s.Opener, StateVersion: s.StateVersion})
 	return wire.Permission(p), err
 }
 
-func (a application) AuthorizeOpen(v *handler.View) (time.Duration, error) {
+func (a application) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, error) {
 	switch hooks := a.loginsOf(v.Session()); {
 	case hooks.Authorize == nil:
 		return 0, handler.ErrNoAuthorizer
 	case hooks.AuthorizeOpen == nil:
 		return 0, nil
 	default:
-		return hooks.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity})
+		return hooks.AuthorizeOpen(v.Context(), Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(claims)})
 	}
+}
+
+func claimsOrEmpty(claims []byte) json.RawMessage {
+	if len(claims) == 0 {
+		return json.RawMessage("{}")
+	}
+	return slices.Clone(claims)
 }
 
 // callLogin passes a login to a node of the session's cell.

@@ -1288,7 +1288,11 @@ type Grant struct {
 	Login         *Login `protobuf:"bytes,15,opt,name=login,proto3" json:"login,omitempty"` // set if the client has no secret
 	// Succession.Tag from before the credentials were checked. It keeps a token that was forged before a lock-out from
 	// obtaining a pass that is valid after it.
-	LockOut       []byte `protobuf:"bytes,16,opt,name=lock_out,json=lockOut,proto3" json:"lock_out,omitempty"`
+	LockOut []byte `protobuf:"bytes,16,opt,name=lock_out,json=lockOut,proto3" json:"lock_out,omitempty"`
+	// claims is a JSON object that the authorization has returned for a login. It is dropped when the session's type has
+	// answered, so no pass has it. claims_hash stays: the answer in login holds only for these claims.
+	Claims        []byte `protobuf:"bytes,17,opt,name=claims,proto3" json:"claims,omitempty"`
+	ClaimsHash    []byte `protobuf:"bytes,18,opt,name=claims_hash,json=claimsHash,proto3" json:"claims_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1391,6 +1395,20 @@ func (x *Grant) GetLogin() *Login {
 func (x *Grant) GetLockOut() []byte {
 	if x != nil {
 		return x.LockOut
+	}
+	return nil
+}
+
+func (x *Grant) GetClaims() []byte {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *Grant) GetClaimsHash() []byte {
+	if x != nil {
+		return x.ClaimsHash
 	}
 	return nil
 }
@@ -3384,7 +3402,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
 	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1a\n" +
-	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\x91\x03\n" +
+	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xca\x03\n" +
 	"\x05Grant\x12\x1a\n" +
 	"\bidentity\x18\x01 \x01(\tR\bidentity\x123\n" +
 	"\aallowed\x18\x02 \x01(\x0e2\x19.baton.wire.v1.PermissionR\aallowed\x127\n" +
@@ -3398,7 +3416,10 @@ const file_wire_client_proto_rawDesc = "" +
 	"firstEpoch\x12%\n" +
 	"\x0esecret_version\x18\t \x01(\x04R\rsecretVersion\x12*\n" +
 	"\x05login\x18\x0f \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x19\n" +
-	"\block_out\x18\x10 \x01(\fR\alockOut\"~\n" +
+	"\block_out\x18\x10 \x01(\fR\alockOut\x12\x16\n" +
+	"\x06claims\x18\x11 \x01(\fR\x06claims\x12\x1f\n" +
+	"\vclaims_hash\x18\x12 \x01(\fR\n" +
+	"claimsHash\"~\n" +
 	"\x05Login\x129\n" +
 	"\n" +
 	"permission\x18\x01 \x01(\x0e2\x19.baton.wire.v1.PermissionR\n" +

@@ -83,11 +83,14 @@ func (a *testApp) Freeze(id string, f handler.Fence) ([]byte, error) { return a.
 func (a *testApp) Resume(id string, e uint64, live []byte, ok bool)  { a.onResume(id, e, live, ok) }
 func (a *testApp) End(id string, why handler.EndReason)              { a.onEnd(id, why) }
 
-func (a *testApp) Authorize(v *handler.View, _ handler.SessionInfo) (wire.Permission, error) {
+func (a *testApp) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
+	if string(s.Claims) == guestClaims {
+		return 0, nil
+	}
 	if a.onAuthorize == nil {
 		return 0, handler.ErrNoAuthorizer
 	}
 	return a.onAuthorize(v)
 }
 
-func (a *testApp) AuthorizeOpen(*handler.View) (time.Duration, error) { return 0, nil }
+func (a *testApp) AuthorizeOpen(*handler.View, []byte) (time.Duration, error) { return 0, nil }

@@ -48,6 +48,7 @@ func (w *Worker) locateByLogin(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 			loc = resp.GetLocation()
 		}
 		if loc.Life().IsSameSession(g.Life()) && g.GetLogin().Counts(g.GetIdentity(), loc.GetRecovery(), loc.GetExpulsions()) {
+			g.Claims = nil // as Admit does
 			return loc, nil
 		}
 	}
@@ -96,7 +97,7 @@ func (s *session) dismissExpelledClients() {
 // loginHooks implements login.Hooks. It needs no activation, so it runs for sessions that sleep or have another owner.
 type loginHooks struct{ w *Worker }
 
-func (h loginHooks) Authorize(ctx context.Context, session, user string) (a login.Answer, err error) {
+func (h loginHooks) Authorize(ctx context.Context, session string, user login.User) (a login.Answer, err error) {
 	replica := &replicaView{w: h.w, id: session, change: math.MaxUint64}
 	defer replica.close()
 	if replica.take() != nil {
@@ -108,8 +109,8 @@ func (h loginHooks) Authorize(ctx context.Context, session, user string) (a logi
 	}
 	replica.session.AddWork(row)
 	a = login.Answer{Login: &wire.Login{Expulsions: row.GetExpulsions().GetCount(), Recovery: row.GetRecovery()}, FirstEpoch: row.GetFirstEpoch(), Change: row.GetChange()}
-	return a, h.run(ctx, row, contents{Ordered: replica.keys(), replica: replica}, user, func(v *handler.View) error {
-		permission, err := h.w.app.Authorize(v, handler.SessionInfo{Opener: row.GetIdentity(), StateVersion: row.GetStateVersion()})
+	return a, h.run(ctx, row, contents{Ordered: replica.keys(), replica: replica}, user.Name, func(v *handler.View) error {
+		permission, err := h.w.app.Authorize(v, handler.SessionInfo{Opener: row.GetIdentity(), StateVersion: row.GetStateVersion(), Claims: []byte(user.Claims)})
 		if err == nil && permission > wire.Permission_PERMISSION_CLOSE {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "a login gives at most the permission close")
 		}
@@ -118,9 +119,9 @@ func (h loginHooks) Authorize(ctx context.Context, session, user string) (a logi
 	})
 }
 
-func (h loginHooks) AuthorizeOpen(ctx context.Context, session, user string) (ttl time.Duration, err error) {
-	err = h.run(ctx, &wire.SessionRow{Id: session, PushNext: 1}, contents{Ordered: state.Empty{}}, user, func(v *handler.View) (err error) {
-		if ttl, err = h.w.app.AuthorizeOpen(v); err == nil && ttl != 0 && !wire.IsValidTTL(uint64(ttl/time.Microsecond)) {
+func (h loginHooks) AuthorizeOpen(ctx context.Context, session string, user login.User) (ttl time.Duration, err error) {
+	err = h.run(ctx, &wire.SessionRow{Id: session, PushNext: 1}, contents{Ordered: state.Empty{}}, user.Name, func(v *handler.View) (err error) {
+		if ttl, err = h.w.app.AuthorizeOpen(v, []byte(user.Claims)); err == nil && ttl != 0 && !wire.IsValidTTL(uint64(ttl/time.Microsecond)) {
 			return wire.ErrBadTTL
 		}
 		return err

@@ -105,3 +105,26 @@ func TestLoginAnswers(t *testing.T) {
 	expectRuns(before+1, "after the answer's life")
 	w.logIn("a", &wire.Grant{}, true).bye(wire.Code_NOT_AUTHORISED)
 }
+
+// guestClaims are the claims that testApp refuses.
+const guestClaims = `{"role":"guest"}`
+
+// TestAnswerIsCachedByClaims: one user's tokens do not share an answer, and the hook never runs without the claims.
+func TestAnswerIsCachedByClaims(t *testing.T) {
+	w, runs := newLoginWorld(t, "a")
+	w.open("a", "s", true)
+	grant := func(claims string) *wire.Grant {
+		return &wire.Grant{Identity: "bob", Claims: []byte(claims), ClaimsHash: []byte("hash")}
+	}
+	editor := grant(`{"role":"editor"}`)
+	w.logIn("a", editor, true).attached()
+	if editor.GetClaims() != nil {
+		t.Error("the claims stay in the grant, which becomes the client's pass")
+	}
+	w.logIn("a", grant(guestClaims), true).bye(wire.Code_PERMISSION_DENIED)
+	w.logIn("a", grant(""), true).bye(wire.Code_RETRY)
+	w.logIn("a", grant(`{"role":"editor"}`), true).attached()
+	if runs.Load() != 1 {
+		t.Errorf("the hook has run %d times for one token", runs.Load())
+	}
+}

@@ -3,12 +3,16 @@
 package auth
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/x509"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -24,15 +28,18 @@ import (
 // JWT configures which JSON Web Tokens let a client open sessions.
 type JWT struct {
 	// Keys is a PEM file with public keys or certificates, or the URL of a JSON Web Key Set.
-	// A file is read again when it changes. A set is fetched again every hour, and when a token
-	// names a key that is not in it.
+	// A file is read again when it changes. A set is fetched again after the max-age of its
+	// Cache-Control header, from five seconds to an hour, and when no key of it verifies a token.
 	Keys string
 	// Issuer and Audience, if set, must match a token's iss and aud claims. Set
 	// Audience if other applications get tokens from the same issuer; otherwise
 	// their tokens are valid here too.
 	Issuer, Audience string
+	// UserClaim is the claim that names the user: a string or an integer. The default is sub. Revocations, openers
+	// and the owners of sessions are stored by name, so they no longer apply to their users if it changes.
+	UserClaim string
 	// Sessions lists patterns of the ids that every user may open, for example
-	// "user-{sub}". {sub} stands for the token's subject, and a final * for any
+	// "user-{sub}". {sub} stands for the user's name, and a final * for any
 	// text. A token may name further ids in its claim baton_sessions, a string or
 	// a list of strings, also with a final *. Beyond these a user may open only
 	// sessions whose id the client library has generated. Resuming a session
@@ -52,10 +59,10 @@ const clockSkew = 30 * time.Second
 // shared secret, a node could forge tokens.
 var methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 
-// Authorize returns a server.Config.Authorize that checks tokens. A client's identity is the
-// token's subject, and its IssuedAt the claim iat. The key set is kept up to date until ctx ends.
+// Authorize returns a server.Config.Authorize that checks tokens. A client's identity has the
+// name in UserClaim, the claim iat as IssuedAt, and all claims as Claims. The key set is kept up to date until ctx ends.
 func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
-	keys, err := j.keys(ctx)
+	verify, err := j.openKeys(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -71,15 +78,19 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		if len(r.Credentials) == 0 {
 			return server.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
 		}
-		var claims claims
-		err := claims.parse(r, keys(ctx, r), options, r.Previous == nil || j.Expire)
+		claims := claims{ignoreExpiry: r.Previous != nil && !j.Expire}
+		err := verify(ctx, r, func(keys jwt.Keyfunc) error { return claims.parse(r, keys, options) })
+		if err != nil {
+			return server.Identity{}, refusalOf(err)
+		}
+		user, err := claims.user(cmp.Or(j.UserClaim, "sub"))
 		if err != nil {
 			return server.Identity{}, err
 		}
-		if !r.Resume && !r.GeneratedID && !j.mayOpen(&claims, r.Session) {
-			return server.Identity{}, notAuthorised("the token does not let %q open the session %q: leave the id to the client library, or name it in the claim baton_sessions or in --auth-sessions", claims.Subject, r.Session)
+		if !r.Resume && !r.GeneratedID && !mayOpen(slices.Concat(j.Sessions, claims.Sessions), user, r.Session) {
+			return server.Identity{}, notAuthorised("the token does not let %q open the session %q: leave the id to the client library, or name it in the claim baton_sessions or in --auth-sessions", user, r.Session)
 		}
-		id := server.Identity{Name: claims.Subject}
+		id := server.Identity{Name: user, Claims: claims.text}
 		if claims.IssuedAt != nil {
 			id.IssuedAt = claims.IssuedAt.Time
 		}
@@ -97,6 +108,7 @@ type claims struct {
 	Sessions jwt.ClaimStrings `json:"baton_sessions"`
 	// ignoreExpiry makes the token valid after its expiry.
 	ignoreExpiry bool
+	text         json.RawMessage // all claims, as the issuer has signed them
 }
 
 // GetExpirationTime implements jwt.Claims.
@@ -107,29 +119,46 @@ func (c *claims) GetExpirationTime() (*jwt.NumericDate, error) {
 	return c.ExpiresAt, nil
 }
 
-// parse verifies the token of a request, and fills in c. All errors are *wire.Error.
-func (c *claims) parse(r server.AuthRequest, key jwt.Keyfunc, options []jwt.ParserOption, checkExpiry bool) error {
-	c.ignoreExpiry = !checkExpiry
-	_, err := jwt.NewParser(append(options, jwt.WithTimeFunc(requestClock(r)))...).ParseWithClaims(string(r.Credentials), c, key)
+// parse verifies the token of a request, and fills in c.
+func (c *claims) parse(r server.AuthRequest, keys jwt.Keyfunc, options []jwt.ParserOption) error {
+	parser := jwt.NewParser(append(options, jwt.WithTimeFunc(requestClock(r)))...)
+	token, err := parser.ParseWithClaims(string(r.Credentials), c, keys)
+	if err == nil {
+		c.text, err = parser.DecodeSegment(strings.Split(token.Raw, ".")[1])
+	}
+	return err
+}
+
+// refusalOf converts an error of parse to a *wire.Error.
+func refusalOf(err error) error {
 	if typed, ok := errors.AsType[*wire.Error](err); ok {
 		return typed
 	}
-	switch {
-	case errors.Is(err, jwt.ErrTokenExpired):
+	if errors.Is(err, jwt.ErrTokenExpired) {
 		return wire.Errorf(wire.Code_TOKEN_EXPIRED, "the token has expired: log in again")
-	case err != nil:
-		return notAuthorised("the token is not accepted: %v", err)
-	case c.Subject == "":
-		return notAuthorised("the token has no subject")
 	}
-	return nil
+	return notAuthorised("the token is not accepted: %v", err)
 }
 
-// mayOpen reports whether a pattern of j or of the token matches a session id.
-func (j JWT) mayOpen(c *claims, id string) bool {
-	return slices.ContainsFunc(slices.Concat(j.Sessions, c.Sessions), func(pattern string) bool {
-		text, isPrefix := strings.CutSuffix(pattern, "*") // cut first, so that a * in the subject is not a wildcard
-		text = strings.ReplaceAll(text, "{sub}", c.Subject)
+// user returns the user's name from a claim. An integer gives its digits.
+func (c *claims) user(claim string) (string, error) {
+	var all map[string]json.RawMessage
+	_ = json.Unmarshal(c.text, &all) // parse has read it
+	var name string
+	if json.Unmarshal(all[claim], &name) != nil && len(bytes.Trim(all[claim], "0123456789")) == 0 {
+		name = string(all[claim])
+	}
+	if name == "" {
+		return "", notAuthorised("the token names no user: its claim %q must be a string or an integer", claim)
+	}
+	return name, nil
+}
+
+// mayOpen reports whether one of the patterns matches a session id.
+func mayOpen(patterns []string, user, id string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		text, isPrefix := strings.CutSuffix(pattern, "*") // cut first, so that a * in the name is not a wildcard
+		text = strings.ReplaceAll(text, "{sub}", user)
 		return id == text || isPrefix && strings.HasPrefix(id, text)
 	})
 }
@@ -147,21 +176,23 @@ func notAuthorised(format string, args ...any) error {
 	return wire.Errorf(wire.Code_NOT_AUTHORISED, format, args...)
 }
 
-// keys returns a function that looks up the verification keys for a request's
-// token, in the file or at the URL that j.Keys names.
-func (j JWT) keys(ctx context.Context) (func(context.Context, server.AuthRequest) jwt.Keyfunc, error) {
+// verifier calls parse with the keys for the token of r, and returns its error. It may call parse again with newer keys.
+type verifier func(ctx context.Context, r server.AuthRequest, parse func(jwt.Keyfunc) error) error
+
+// openKeys returns a verifier with the keys in the file, or at the URL, that j.Keys names.
+func (j JWT) openKeys(ctx context.Context) (verifier, error) {
 	log := j.Log
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
 	if !strings.HasPrefix(j.Keys, "https://") && !strings.HasPrefix(j.Keys, "http://") {
 		file, err := livefile.Open(func() (jwt.VerificationKeySet, error) { return readKeys(j.Keys) }, log, j.Keys)
-		return func(context.Context, server.AuthRequest) jwt.Keyfunc {
-			return func(*jwt.Token) (any, error) { return file.Get(), nil }
+		return func(_ context.Context, _ server.AuthRequest, parse func(jwt.Keyfunc) error) error {
+			return parse(func(*jwt.Token) (any, error) { return file.Get(), nil })
 		}, err
 	}
-	set, err := openKeySet(ctx, j.Keys, log)
-	return set.keyfunc, err
+	set, err := openKeySet(ctx, j.Keys, http.DefaultClient, log)
+	return set.verify, err
 }
 
 // readKeys reads the public keys in a PEM file.

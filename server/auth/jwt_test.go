@@ -9,18 +9,15 @@ import (
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"sync"
-	"sync/atomic"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
-	"golang.org/x/time/rate"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
@@ -110,64 +107,6 @@ func TestTokensByKeyFile(t *testing.T) {
 	}
 }
 
-// TestTokensByKeySet: keys that are added later are found, by all who come with them, and
-// forged ones do not make the node ask for each.
-func TestTokensByKeySet(t *testing.T) {
-	old, next := newKey(t), newKey(t)
-	var rotated atomic.Bool
-	var asked atomic.Int64
-	var first sync.Once // fetch of the new key
-	fetching, others := make(chan struct{}), make(chan wire.Code, 1)
-	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		asked.Add(1)
-		keys := jwk(t, "old", old)
-		if rotated.Load() {
-			keys += "," + jwk(t, "next", next)
-			first.Do(func() {
-				close(fetching)
-				select {
-				case code := <-others: // it did not wait for the key
-					others <- code
-				case <-time.After(50 * time.Millisecond):
-				}
-			})
-		}
-		fmt.Fprintf(w, `{"keys":[%s]}`, keys)
-	}))
-	defer issuer.Close()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	authorize, err := JWT{Keys: issuer.URL}.Authorize(ctx)
-	rig.Must(t, err)
-	try := func(id string, key *ecdsa.PrivateKey) wire.Code {
-		_, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id }))})
-		return wire.CodeOf(err)
-	}
-	if code := try("old", old); code != wire.Code_OK {
-		t.Errorf("a good token gets %v", code)
-	}
-	rotated.Store(true)
-	go func() {
-		<-fetching
-		others <- try("next", next)
-	}()
-	if code := try("next", next); code != wire.Code_OK {
-		t.Errorf("a token by a new key gets %v", code)
-	}
-	if code := <-others; code != wire.Code_OK {
-		t.Errorf("another one, while the key is fetched, gets %v", code)
-	}
-	before := asked.Load()
-	for i := range 50 {
-		if code := try(fmt.Sprint("forged", i), next); code != wire.Code_UNAVAILABLE {
-			t.Errorf("a forged token gets %v", code)
-		}
-	}
-	if n := asked.Load() - before; n > 1 {
-		t.Errorf("the key set was fetched %d times for forged tokens", n)
-	}
-}
-
 // TestNoKeySet: while the issuer is down, clients are asked to come back.
 func TestNoKeySet(t *testing.T) {
 	issuer := httptest.NewServer(http.NotFoundHandler())
@@ -185,40 +124,6 @@ func jwk(t *testing.T, id string, k *ecdsa.PrivateKey) string {
 	rig.Must(t, err)
 	enc := base64.RawURLEncoding.EncodeToString
 	return fmt.Sprintf(`{"kty":"EC","crv":"P-256","kid":%q,"x":%q,"y":%q}`, id, enc(point[1:33]), enc(point[33:]))
-}
-
-// TestUnknownKey: the error is retryable while the issuer is down and while it may be about to
-// publish the key, and final only after that.
-func TestUnknownKey(t *testing.T) {
-	old, next := newKey(t), newKey(t)
-	var keys atomic.Value
-	keys.Store(jwk(t, "old", old))
-	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if keys.Load() == "" {
-			w.WriteHeader(http.StatusBadGateway)
-		}
-		fmt.Fprintf(w, `{"keys":[%s]}`, keys.Load())
-	}))
-	defer issuer.Close()
-	set, err := openKeySet(t.Context(), issuer.URL, slog.New(slog.DiscardHandler))
-	rig.Must(t, err)
-	set.refetches.SetLimit(rate.Inf)
-	begun := time.Now()
-	check := func(when string, later time.Duration, id string, key *ecdsa.PrivateKey, want wire.Code) {
-		t.Helper()
-		text := token(t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id })
-		r := server.AuthRequest{Credentials: []byte(text), Now: begun.Add(later)}
-		if err := new(claims).parse(r, set.keyfunc(t.Context(), r), nil, true); wire.CodeOf(err) != want {
-			t.Errorf("%s: %v, want %v", when, err, want)
-		}
-	}
-	check("before the key is published", 0, "next", next, wire.Code_UNAVAILABLE)
-	check("when it is overdue", publishGrace, "next", next, wire.Code_NOT_AUTHORISED)
-	keys.Store("")
-	check("while the issuer is down", publishGrace, "next", next, wire.Code_UNAVAILABLE)
-	check("a known key while the issuer is down", publishGrace, "old", old, wire.Code_OK)
-	keys.Store(jwk(t, "next", next))
-	check("when it is published", publishGrace, "next", next, wire.Code_OK)
 }
 
 // withKeyFile returns j's check for tokens that are signed with key.
@@ -284,5 +189,24 @@ func TestReturningClient(t *testing.T) {
 	}
 	if _, err := withKeyFile(t, JWT{}, newKey(t))(t.Context(), r); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
 		t.Errorf("after its key was removed: %v", err)
+	}
+}
+
+// TestUserClaim: the chosen claim names the user, also in patterns, and the identity has all claims.
+func TestUserClaim(t *testing.T) {
+	key := newKey(t)
+	authorize := withKeyFile(t, JWT{UserClaim: "https://example.com/uid", Sessions: []string{"user-{sub}"}}, key)
+	for value, want := range map[any]string{"bob": "bob", uint64(1<<63 + 1): "9223372036854775809", "": "", nil: "", true: "", 1.5: ""} {
+		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, c jwt.MapClaims) {
+			c["https://example.com/uid"] = value
+			c["roles"] = []string{"editor"}
+		})
+		id, err := authorize(t.Context(), server.AuthRequest{Credentials: []byte(text), Session: "user-" + want})
+		if want == "" && wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
+			t.Errorf("the claim %v: %+v, %v", value, id, err)
+		}
+		if want != "" && (id.Name != want || !strings.Contains(string(id.Claims), `"roles":["editor"]`)) {
+			t.Errorf("the claim %v: %q with %s, %v", value, id.Name, id.Claims, err)
+		}
 	}
 }

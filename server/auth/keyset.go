@@ -2,130 +2,190 @@ package auth
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"log/slog"
+	"net/http"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/MicahParks/keyfunc/v3"
 	"github.com/cespare/xxhash/v2"
 	"github.com/golang-jwt/jwt/v5"
-	"golang.org/x/time/rate"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
 )
 
 const (
-	// refetchInterval is the minimum time between fetches for tokens with unknown
-	// keys. fetchTimeout bounds one fetch.
+	// refetchInterval is the minimum time between a fetch and the next one that a token causes.
 	refetchInterval = 2 * time.Second
-	fetchTimeout    = 3 * time.Second
 	// publishGrace is how long an issuer may sign with a key before its key set has that key.
 	publishGrace = time.Minute
 	// unknownKeysMax bounds the unknown key ids that are remembered.
 	unknownKeysMax = 4096
 )
 
-// keySet is a JSON Web Key Set (RFC 7517) at a URL. A token that names an unknown key gets a
-// retryable error while the set cannot be fetched, and while the key may be about to appear.
-type keySet struct {
-	remote keyfunc.Keyfunc
-	failed atomic.Bool // the last fetch failed
+var (
+	errNoKeys      = wire.Errorf(wire.Code_UNAVAILABLE, "the token verification keys cannot be fetched: retry")
+	errKeyIsNew    = wire.Errorf(wire.Code_UNAVAILABLE, "the issuer's key set does not have the token's key yet: retry")
+	errKeyNotInSet = errors.New("its key is not in the issuer's key set")
+)
 
-	// fetching is a lock with a cancellable wait, held while a request may fetch
-	// the set.
-	fetching  chan struct{}
-	refetches *rate.Limiter
+// keySet keeps the key set at a URL up to date. A token that no key verifies gets a retryable error while the set
+// cannot be fetched, and while a key with a new id may be about to appear.
+type keySet struct {
+	ctx    context.Context // ends all fetches
+	url    string
+	client *http.Client
+	log    *slog.Logger
+
+	last atomic.Pointer[fetchResult]
+	// fetching is a lock with a cancellable wait, held during a fetch.
+	fetching chan struct{}
+	fetched  chan struct{} // tells refresh that last has changed
 
 	mu      sync.Mutex
 	unknown map[uint64]time.Time // when a key id was first seen, by its hash
 }
 
-func openKeySet(ctx context.Context, url string, log *slog.Logger) (*keySet, error) {
-	s := &keySet{fetching: make(chan struct{}, 1), refetches: rate.NewLimiter(rate.Every(refetchInterval), 1), unknown: map[uint64]time.Time{}}
-	var err error
-	s.remote, err = keyfunc.NewDefaultOverrideCtx(ctx, []string{url}, keyfunc.Override{
-		RefreshUnknownKID: rate.NewLimiter(rate.Inf, 0), RateLimitWaitMax: fetchTimeout, HTTPTimeout: fetchTimeout,
-		RefreshErrorHandlerFunc: func(url string) func(context.Context, error) {
-			return func(_ context.Context, err error) {
-				s.failed.Store(true)
-				log.Error("the key set cannot be fetched", "url", url, "err", err)
-			}
-		},
-	})
-	if err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %w", url, err)
+type fetchResult struct {
+	*jwks  // the previous one if the fetch has failed
+	began  time.Time
+	failed bool
+}
+
+func openKeySet(ctx context.Context, address string, client *http.Client, log *slog.Logger) (*keySet, error) {
+	if _, err := url.ParseRequestURI(address); err != nil {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the key set at %s cannot be used: %w", address, err)
 	}
-	livefile.Register(s, url, (*keySet).reload)
+	s := &keySet{
+		ctx: ctx, url: address, client: client, log: log,
+		fetching: make(chan struct{}, 1), fetched: make(chan struct{}, 1), unknown: map[uint64]time.Time{},
+	}
+	s.last.Store(&fetchResult{jwks: &jwks{}})
+	_ = s.reload() // a node starts also while the issuer is down
+	go s.refresh()
+	livefile.Register(s, address, (*keySet).reload)
 	return s, nil
+}
+
+// refresh fetches the set whenever it is older than its max-age, and retries a failed fetch.
+func (s *keySet) refresh() {
+	for {
+		last := s.last.Load()
+		wait := last.maxAge
+		if last.failed {
+			wait = maxAgeMin
+		}
+		select {
+		case <-s.ctx.Done():
+			return
+		case <-s.fetched:
+		case <-time.After(time.Until(last.began.Add(wait))):
+			_ = s.reload()
+		}
+	}
 }
 
 // reload fetches the set now.
 func (s *keySet) reload() error {
 	s.fetching <- struct{}{}
 	defer func() { <-s.fetching }()
-	s.failed.Store(false)
-	_, _ = s.remote.Storage().KeyRead(context.Background(), rand.Text()) // reading a missing key makes the storage fetch the set
-	if s.failed.Load() {
-		return errors.New("the key set cannot be fetched")
-	}
-	return nil
+	return s.fetch()
 }
 
-// keyfunc returns the function that finds the key for the token of a request.
-func (s *keySet) keyfunc(ctx context.Context, r server.AuthRequest) jwt.Keyfunc {
-	return func(t *jwt.Token) (any, error) {
-		id, named := t.Header["kid"].(string)
-		known, empty := s.has(ctx, id)
-		if known || !named && !empty {
-			return s.remote.KeyfuncCtx(ctx)(t)
-		}
-		current := s.refetch(ctx, id)
-		if known, empty = s.has(ctx, id); known || !named && !empty {
-			return s.remote.KeyfuncCtx(ctx)(t)
-		}
-		switch {
-		case s.failed.Load() || empty:
-			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the token verification keys cannot be fetched: retry")
-		case !current, r.Previous == nil && s.mayAppear(id, requestClock(r)()): // a returning client's unknown key is retired, not new
-			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the issuer's key set does not have the token's key yet: retry")
-		}
-		return nil, errors.New("its key is not in the issuer's key set")
+// fetch replaces the keys, or keeps them if it fails. s.fetching is held.
+func (s *keySet) fetch() error {
+	previous := s.last.Load()
+	result := &fetchResult{jwks: previous.jwks, began: time.Now()}
+	set, err := fetchJWKS(s.ctx, s.client, s.url)
+	if err != nil {
+		result.failed = true
+		s.log.Error("the key set cannot be fetched; its former keys stay in use", "url", s.url, "err", err)
+	} else {
+		result.jwks = set
 	}
+	if result.unusable > previous.unusable {
+		s.log.Info("the key set has keys that cannot verify tokens", "url", s.url, "usable", len(result.keys), "unusable", result.unusable)
+	}
+	s.last.Store(result)
+	select {
+	case s.fetched <- struct{}{}:
+	default:
+	}
+	return err
 }
 
-// has reports whether the set has a key, and whether it has none at all, without fetching it.
-func (s *keySet) has(ctx context.Context, id string) (known, empty bool) {
-	all, _ := s.remote.Storage().KeyReadAll(ctx)
-	for _, key := range all {
-		if id != "" && key.Marshal().KID == id {
-			return true, false
-		}
-	}
-	return false, len(all) == 0
-}
-
-// refetch fetches the set, unless that was done within refetchInterval.
-// Concurrent requests share the first request's fetch. It reports false if ctx
-// ended first.
-func (s *keySet) refetch(ctx context.Context, id string) bool {
+// refetch makes sure that a fetch has begun after since. Concurrent requests share that fetch. If the last one began
+// within refetchInterval, refetch waits for the rest of it, or returns at once if wait is false. It fails if ctx ends.
+func (s *keySet) refetch(ctx context.Context, since time.Time, wait bool) error {
 	select {
 	case s.fetching <- struct{}{}:
 		defer func() { <-s.fetching }()
 	case <-ctx.Done():
-		return false
+		return ctx.Err()
 	}
-	if known, _ := s.has(ctx, id); !known && s.refetches.Allow() {
-		s.failed.Store(false)
-		// Reading a missing key makes the storage fetch the set. The fetch serves
-		// all clients, so this request's cancellation must not end it.
-		_, _ = s.remote.Storage().KeyRead(context.WithoutCancel(ctx), id)
+	began := s.last.Load().began
+	rest := time.Until(began.Add(refetchInterval))
+	if began.After(since) || rest > 0 && !wait {
+		return nil
 	}
-	return true
+	if rest > 0 {
+		if err := env.Sleep(ctx, env.OSClock{}, rest); err != nil {
+			return err
+		}
+	}
+	_ = s.fetch() // the caller reads s.last
+	return nil
+}
+
+// verify is a verifier. If the signature does not fit the key with the token's id, the issuer may have replaced that key.
+// Only a set that was fetched after the token had arrived tells that from a forgery.
+func (s *keySet) verify(ctx context.Context, r server.AuthRequest, parse func(jwt.Keyfunc) error) error {
+	arrived := time.Now()
+	hasKeys := false // otherwise the token has failed before its signature was checked
+	keys := func(t *jwt.Token) (any, error) {
+		id, _ := t.Header["kid"].(string)
+		set, err := s.withKey(ctx, r, id, arrived)
+		if err != nil {
+			return nil, err
+		}
+		hasKeys = true
+		found := set.keysFor(id, t.Method.Alg())
+		if len(found.Keys) == 0 {
+			return nil, jwt.ErrTokenSignatureInvalid
+		}
+		return found, nil
+	}
+	err := parse(keys)
+	if !hasKeys || !errors.Is(err, jwt.ErrTokenSignatureInvalid) {
+		return err
+	}
+	if s.refetch(ctx, arrived, true) != nil || s.last.Load().failed {
+		return errNoKeys
+	}
+	return parse(keys)
+}
+
+// withKey returns a set that has a key with this id.
+func (s *keySet) withKey(ctx context.Context, r server.AuthRequest, id string, arrived time.Time) (*jwks, error) {
+	if last := s.last.Load(); last.has(id) {
+		return last.jwks, nil
+	}
+	// The refusal of a returning client is final, so it needs a fresh set.
+	err := s.refetch(ctx, arrived, r.Previous != nil)
+	switch last := s.last.Load(); {
+	case last.has(id):
+		return last.jwks, nil
+	case last.failed || len(last.keys) == 0:
+		return nil, errNoKeys
+	case err != nil, r.Previous == nil && s.mayAppear(id, requestClock(r)()): // a returning client's unknown key is retired, not new
+		return nil, errKeyIsNew
+	}
+	return nil, errKeyNotInSet
 }
 
 // mayAppear reports whether an unknown key was first seen within publishGrace.

@@ -32,4 +32,28 @@ var logins = []Mutant{
 		Name: "user-lists-all-sessions", Fault: "a user's list has the sessions of other users", Package: "internal/gateway/httpapi", Tests: "TestAPI",
 		Edits: []Edit{{"internal/gateway/httpapi/backends.go", "\t\to.Identity = user\n", ""}},
 	},
+	{
+		Name: "answer-shared-by-tokens", Fault: "one token gets the cached permission of another", Package: "internal/worker", Tests: "TestAnswerIsCachedByClaims",
+		Edits: []Edit{{"internal/worker/login/limits.go", `sha256.Sum256(req.GetClaims())`, `sha256.Sum256(nil)`}},
+	},
+	{
+		Name: "hook-runs-without-claims", Fault: "authorize decides on a pass, which has no claims", Package: "internal/worker", Tests: "TestAnswerIsCachedByClaims",
+		Edits: []Edit{{"internal/worker/login/login.go", `len(g.GetClaimsHash()) > 0 && len(g.GetClaims()) == 0`, `false`}},
+	},
+	{
+		Name: "answer-outlives-claims", Fault: "a new token keeps the permission of the former one", Package: "internal/node/access", Tests: "TestAnswerBelongsToItsClaims",
+		Edits: []Edit{{"internal/node/access/authorize.go", `if bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) {`, `if true {`}},
+	},
+	{
+		Name: "revocation-returns-early", Fault: "a token that is issued after a revocation is refused", Package: "internal/node/access", Tests: "TestTokensAroundARevocation",
+		Edits: []Edit{{"internal/node/access/access.go", `out.Revoked && wait > 0`, `wait > time.Hour`}},
+	},
+	{
+		Name: "key-set-ignores-max-age", Fault: "a withdrawn key stays valid", Package: "server/auth", Tests: "TestWithdrawnKey",
+		Edits: []Edit{{"server/auth/keyset.go", `wait := last.maxAge`, `wait := maxAgeMax`}},
+	},
+	{
+		Name: "key-for-encryption-verifies", Fault: "a key for another use verifies tokens", Package: "server/auth", Tests: "TestUnusableKeys",
+		Edits: []Edit{{"server/auth/jwks.go", `use != "" && use != jwkset.UseSig ||`, `use == "?" ||`}},
+	},
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/admission"
@@ -43,6 +44,7 @@ type Config struct {
 	// CommitTimeout bounds the wait for the result of a command.
 	CommitTimeout time.Duration
 	Wall          func() time.Time
+	Clock         env.Clock
 	Log           *slog.Logger
 }
 
@@ -102,10 +104,13 @@ func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (
 		return admin.Disconnected{}, err
 	}
 	out := admin.Disconnected{Clients: before.Total - before.Tokens, Revoked: f.Client == ""}
+	var newSecond time.Duration // on s.cfg.Clock
 	if out.Revoked {
 		// Also cover the credentials in use: their issuer's clock may be ahead of
 		// this node's.
-		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(s.cfg.Wall().UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
+		now := s.cfg.Wall()
+		newSecond = s.cfg.Clock.Now() + untilNewSecond(now, before.NewestUS)
+		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(now.UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
 		if _, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
 			return admin.Disconnected{}, err
 		}
@@ -116,7 +121,20 @@ func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (
 		lagging = s.cfg.Cells.Labels(s.cfg.Cells.SpreadSettings(ctx))
 	}
 	out.Unreachable = append(s.enforce(ctx, f), lagging...)
+	if wait := newSecond - s.cfg.Clock.Now(); out.Revoked && wait > 0 {
+		_ = env.Sleep(ctx, s.cfg.Clock, wait) // the revocation holds, also if its caller gives up
+	}
 	return out, nil
+}
+
+// untilNewSecond returns how long a revocation waits, so that credentials which are issued after it has returned are
+// valid. A token's time of issue has whole seconds (RFC 7519, iat), and a revocation must cover all of its own second.
+// newestUS is the latest time of issue in use. If it is in the future, the issuer's seconds do not begin with the node's.
+func untilNewSecond(now time.Time, newestUS int64) time.Duration {
+	if newestUS > now.UnixMicro() {
+		return time.Second
+	}
+	return now.Truncate(time.Second).Add(time.Second).Sub(now)
 }
 
 func checkDisconnect(req admin.DisconnectRequest) error {

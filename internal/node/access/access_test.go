@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -89,7 +90,7 @@ func (w *fakeWorker) Enforce(string, string, []byte)         { w.enforced++ }
 func (p *parts) newService(w Worker) *Service {
 	s := New(Config{
 		Name: "n1", Worker: w, Gate: p.gate, View: p.log.View, Roster: p.roster, Cells: p.cells,
-		CatchUp: func(context.Context) error { return nil }, CommitTimeout: time.Minute, Wall: wall, Log: quiet,
+		CatchUp: func(context.Context) error { return nil }, CommitTimeout: time.Minute, Wall: wall, Clock: env.OSClock{}, Log: quiet,
 	})
 	s.RegisterPeerCalls(p.services)
 	return s
@@ -165,4 +166,29 @@ func TestSessionIsNotUnusedWhileANodeIsSilent(t *testing.T) {
 	p.register("n2")
 	_, err = c.FindUnused(t.Context(), []string{"s"})
 	wantCode(t, err, wire.Code_RETRY)
+}
+
+// TestTokensAroundARevocation: tokens have whole seconds. Those from before a revocation stay refused, and those from
+// after its return are accepted, also if the issuer's clock is ahead and the user is connected.
+func TestTokensAroundARevocation(t *testing.T) {
+	pkitest.Dir()
+	valid := time.Now().Truncate(time.Second) // for the certificates
+	for _, ahead := range []time.Duration{0, 5700 * time.Millisecond} {
+		for _, phase := range []time.Duration{0, 400 * time.Millisecond, time.Second - time.Microsecond} {
+			synctest.Test(t, func(t *testing.T) {
+				issue := func() int64 { return time.Now().Add(ahead).Truncate(time.Second).UnixMicro() }
+				time.Sleep(time.Until(valid) + phase)
+				p, earlier := newParts(t), issue()
+				s := p.newService(&fakeWorker{clients: []worker.Client{{Grant: &wire.Grant{Identity: "ada", IssuedUs: earlier}}}})
+				s.cfg.Wall = time.Now
+				_, err := s.Disconnect(t.Context(), admin.DisconnectRequest{Identity: "ada"})
+				wantCode(t, err, wire.Code_OK)
+				p.log.View(func(st *store.Reader) {
+					if before, after := st.Revoked("", "ada", earlier), st.Revoked("", "ada", issue()); !before || after {
+						t.Errorf("at %v with an issuer %v ahead, the earlier token is revoked: %t, the later: %t", phase, ahead, before, after)
+					}
+				})
+			})
+		}
+	}
 }

@@ -1,7 +1,10 @@
 package access
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"runtime/debug"
@@ -48,6 +51,7 @@ type Identity struct {
 	Permission baton.Permission
 	IssuedAt   time.Time
 	Expires    time.Time
+	Claims     json.RawMessage
 }
 
 // ValidIdentity reports whether a client may have this name.
@@ -151,7 +155,7 @@ func (a *Authorizer) admitAttach(ctx context.Context, r AuthRequest, f *wire.Att
 	}
 	if f.GetStandby() && err == nil {
 		pass = proto.CloneOf(pass) // the worker changes who.Grant
-		who.Renew = func() (*wire.Grant, error) { return a.renew(ctx, r, pass) }
+		who.Renew = func() (*wire.Grant, error) { return a.renewWithAnswer(ctx, r, pass) }
 	}
 	return who, err
 }
@@ -184,8 +188,27 @@ func (a *Authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 		}
 	}
 	g.Requested, g.Address = wire.Permission(r.Permission), admission.Address(r.Remote)
-	g.FirstEpoch, g.SecretVersion, g.Login = last.GetFirstEpoch(), last.GetSecretVersion(), last.GetLogin()
+	g.FirstEpoch = last.GetFirstEpoch()
+	g.SecretVersion = last.GetSecretVersion()
 	g.LockOut = last.GetLockOut()
+	if bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) { // otherwise the session's type decides again (L6)
+		g.Login = last.GetLogin()
+	}
+	return g, nil
+}
+
+var errOtherClaims = wire.Errorf(wire.Code_RETRY, "the credentials have other claims than before: attach again")
+
+// renewWithAnswer is renew for a move and for a standby, where the session's type is not asked again.
+func (a *Authorizer) renewWithAnswer(ctx context.Context, r AuthRequest, last *wire.Grant) (*wire.Grant, error) {
+	g, err := a.renew(ctx, r, last)
+	if err != nil {
+		return nil, err
+	}
+	if r.Login && !bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) {
+		return nil, errOtherClaims
+	}
+	g.Claims = nil
 	return g, nil
 }
 
@@ -200,11 +223,11 @@ func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 	ctx, cancel := context.WithTimeout(ctx, moveAuthorizeTime)
 	defer cancel()
 	r.Permission = baton.Permission(last.GetRequested())
-	g, err := a.renew(ctx, r, last)
+	g, err := a.renewWithAnswer(ctx, r, last)
 	switch {
 	case err == nil && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN:
 		return g
-	case !wire.CodeOf(err).Retryable():
+	case err == errOtherClaims, !wire.CodeOf(err).Retryable():
 		last.ExpiresUs = 1
 	}
 	return last
@@ -253,8 +276,21 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 	case !ValidIdentity(id.Name) || id.Permission > baton.PermitInternal:
 		a.cfg.Log.Error("Config.Authorize returned an invalid name or permission: the client was refused", "session", r.Session, "max_bytes", wire.IdentityBytesMax)
 		return nil, errAuthorizeFailed
+	case len(id.Claims) > 0 && !validClaims(id.Claims):
+		a.cfg.Log.Error("Config.Authorize returned claims that are too large, or no JSON object: the client was refused", "session", r.Session, "max_bytes", wire.CredentialsBytesMax)
+		return nil, errAuthorizeFailed
 	case !id.Expires.IsZero() && !id.Expires.After(a.cfg.Wall()):
 		return nil, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the credentials have expired: log in again")
 	}
-	return &wire.Grant{Identity: id.Name, Allowed: wire.Permission(id.Permission), IssuedUs: unixMicro(id.IssuedAt), ExpiresUs: unixMicro(id.Expires)}, nil
+	g := &wire.Grant{Identity: id.Name, Allowed: wire.Permission(id.Permission), IssuedUs: unixMicro(id.IssuedAt), ExpiresUs: unixMicro(id.Expires)}
+	if r.Login && len(id.Claims) > 0 {
+		hash := sha256.Sum256(id.Claims)
+		g.Claims = id.Claims
+		g.ClaimsHash = hash[:]
+	}
+	return g, nil
+}
+
+func validClaims(text []byte) bool {
+	return len(text) <= wire.CredentialsBytesMax && utf8.Valid(text) && json.Valid(text) && bytes.TrimSpace(text)[0] == '{'
 }

@@ -36,6 +36,7 @@ func TestAuthorizeFails(t *testing.T) {
 		"a name that is long":    {returns(Identity{Name: strings.Repeat("a", wire.IdentityBytesMax+1)}, nil), wire.Code_NOT_AUTHORISED},
 		"a name that is no text": {returns(Identity{Name: "\xff"}, nil), wire.Code_NOT_AUTHORISED},
 		"an unknown permission":  {returns(Identity{Permission: baton.PermitInternal + 1}, nil), wire.Code_NOT_AUTHORISED},
+		"claims that are a list": {returns(Identity{Claims: []byte("[]")}, nil), wire.Code_NOT_AUTHORISED},
 		"expired credentials":    {returns(Identity{Name: "ada", Expires: wall()}, nil), wire.Code_TOKEN_EXPIRED},
 		"a panic":                {func(context.Context, AuthRequest) (Identity, error) { panic("bad input") }, wire.Code_NOT_AUTHORISED},
 	} {
@@ -82,5 +83,32 @@ func TestAuthorizationStopsNoMove(t *testing.T) {
 		if g.GetIdentity() != "ada" || g.GetExpiresUs() != wantExpiresUS {
 			t.Errorf("after %v the grant is %v", code, g)
 		}
+	}
+}
+
+// TestAnswerBelongsToItsClaims: a client that returns with other claims keeps no permission, on any route.
+func TestAnswerBelongsToItsClaims(t *testing.T) {
+	a := newTestAuthorizer(t, func(_ context.Context, r AuthRequest) (Identity, error) {
+		return Identity{Name: "ada", Claims: r.Credentials}, nil
+	})
+	editor := AuthRequest{Credentials: []byte(`{"role":"editor"}`), Resume: true, Login: true}
+	guest := AuthRequest{Credentials: []byte(`{"role":"guest"}`), Resume: true, Login: true}
+	who, err := a.CheckCredentials(t.Context(), editor)
+	wantCode(t, err, wire.Code_OK)
+	pass := func() *wire.Grant {
+		return &wire.Grant{Identity: "ada", ClaimsHash: who.Grant.GetClaimsHash(), Login: &wire.Login{Permission: wire.Permission_PERMISSION_CALL}}
+	}
+
+	if g, err := a.renew(t.Context(), editor, pass()); g.GetLogin() == nil {
+		t.Errorf("the same claims have lost their answer: %v, %v", g, err)
+	}
+	if g, err := a.renew(t.Context(), guest, pass()); g.GetLogin() != nil || len(g.GetClaims()) == 0 {
+		t.Errorf("other claims get the grant %v, %v", g, err)
+	}
+	if g := a.renewForMove(t.Context(), editor, pass()); g.GetLogin() == nil || g.GetExpiresUs() != 0 || g.GetClaims() != nil {
+		t.Errorf("the same claims move with the grant %v", g)
+	}
+	if g := a.renewForMove(t.Context(), guest, pass()); g.GetExpiresUs() != 1 {
+		t.Errorf("other claims move with the grant %v", g)
 	}
 }

@@ -17,7 +17,7 @@ func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permissi
 	var answer struct {
 		Permission string `json:"permission"`
 	}
-	if err := r.ask(v, &request{Kind: kindAuthorize, Name: "authorize", Opener: s.Opener}, &answer); err != nil {
+	if err := r.ask(v, &request{Kind: kindAuthorize, Name: "authorize", Opener: s.Opener, Claims: string(s.Claims)}, &answer); err != nil {
 		return 0, err
 	}
 	for permission := wire.Permission_PERMISSION_LISTEN; permission <= wire.Permission_PERMISSION_CLOSE; permission++ {
@@ -32,8 +32,8 @@ func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permissi
 }
 
 // AuthorizeOpen implements handler.Authorizer.
-func (r Router) AuthorizeOpen(v *handler.View) (time.Duration, error) {
-	ttl, err := r.Application.AuthorizeOpen(v)
+func (r Router) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, error) {
+	ttl, err := r.Application.AuthorizeOpen(v, claims)
 	if err != handler.ErrNoAuthorizer || !r.isServedByApps(v.Session()) {
 		return ttl, err
 	}
@@ -41,7 +41,7 @@ func (r Router) AuthorizeOpen(v *handler.View) (time.Duration, error) {
 		TTLMS   float64 `json:"ttl_ms"`
 		Forever bool    `json:"forever"`
 	}
-	if err := r.ask(v, &request{Kind: kindAuthorizeOpen, Name: "authorizeOpen"}, &answer); err != nil {
+	if err := r.ask(v, &request{Kind: kindAuthorizeOpen, Name: "authorizeOpen", Claims: string(claims)}, &answer); err != nil {
 		return 0, err
 	}
 	if answer.Forever {

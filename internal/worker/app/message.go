@@ -54,6 +54,7 @@ type request struct {
 	Task        *endedTask      `json:"task,omitempty"`
 	Identity    string          `json:"identity,omitempty"`
 	Opener      string          `json:"opener,omitempty"`
+	Claims      string          `json:"claims,omitempty"` // as text, so that claims which an app cannot parse fail only their run
 	Epoch       uint64          `json:"epoch,string"`
 	Request     string          `json:"request"`
 	Traceparent string          `json:"traceparent,omitempty"`

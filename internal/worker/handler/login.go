@@ -14,13 +14,14 @@ type Authorizer interface {
 	// Authorize returns the user's permission in a session, or PERMISSION_UNSPECIFIED.
 	Authorize(v *View, s SessionInfo) (wire.Permission, error)
 	// AuthorizeOpen returns the TTL with which the user may open a session, or 0. The view is empty.
-	AuthorizeOpen(v *View) (time.Duration, error)
+	AuthorizeOpen(v *View, claims []byte) (time.Duration, error)
 }
 
 // SessionInfo holds what an Authorizer cannot read from its view.
 type SessionInfo struct {
 	Opener       string
 	StateVersion uint32
+	Claims       []byte // of the user's credentials: a JSON object, or empty
 }
 
 // ErrNoAuthorizer is the error of an Authorizer that has no hook for a session.

@@ -2,6 +2,7 @@ package login
 
 import (
 	"context"
+	"crypto/sha256"
 	"sync"
 	"time"
 
@@ -24,9 +25,17 @@ const (
 
 var errBusy = wire.Errorf(wire.Code_RETRY, "too many logins are being authorized, of this user or of all: retry")
 
-type key struct{ session, user string }
+// key names the requests that get the same answer (L6).
+type key struct {
+	session, user string
+	claims        [sha256.Size]byte
+}
 
-// turns lets one request of a user for a session run at a time. The zero value is ready to use.
+func keyOf(req *wire.LoginReq) key {
+	return key{req.GetSession(), req.GetUser(), sha256.Sum256(req.GetClaims())}
+}
+
+// turns lets one request with the same key run at a time. The zero value is ready to use.
 type turns struct {
 	mu      sync.Mutex
 	running map[key]chan struct{} // closed when the turn ends

@@ -10,22 +10,22 @@ func TestUserHasAShare(t *testing.T) {
 	var ts turns
 	var ends []func()
 	for i := range pendingOfUserMax {
-		end, err := ts.await(t.Context(), key{fmt.Sprint(i), "eve"})
+		end, err := ts.await(t.Context(), key{session: fmt.Sprint(i), user: "eve"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		ends = append(ends, end)
 	}
-	if _, err := ts.await(t.Context(), key{"another", "eve"}); err != errBusy {
+	if _, err := ts.await(t.Context(), key{session: "another", user: "eve"}); err != errBusy {
 		t.Fatalf("a request beyond the user's share has got %v", err)
 	}
-	end, err := ts.await(t.Context(), key{"0", "ada"})
+	end, err := ts.await(t.Context(), key{session: "0", user: "ada"})
 	if err != nil {
 		t.Fatalf("another user has got %v", err)
 	}
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := ts.await(ended, key{"0", "ada"}); err != errBusy {
+	if _, err := ts.await(ended, key{session: "0", user: "ada"}); err != errBusy {
 		t.Fatalf("a request that has given up its turn has got %v", err)
 	}
 	for _, end := range append(ends, end) {

@@ -16,9 +16,15 @@ import (
 // Hooks runs the application's authorization on the local replica. Its errors are those of handler.Authorizer, with
 // the codes NO_APP, RETRY, APPLICATION_ERROR or HANDLER_ERROR.
 type Hooks interface {
-	Authorize(ctx context.Context, session, user string) (Answer, error)
+	Authorize(ctx context.Context, session string, user User) (Answer, error)
 	// AuthorizeOpen returns the TTL with which a user may open a session, or 0.
-	AuthorizeOpen(ctx context.Context, session, user string) (time.Duration, error)
+	AuthorizeOpen(ctx context.Context, session string, user User) (time.Duration, error)
+}
+
+// User is what verified credentials say.
+type User struct {
+	Name   string
+	Claims string // a JSON object, or empty
 }
 
 // Answer is the result of Hooks.Authorize, with the state that it has read.
@@ -76,7 +82,7 @@ type Request struct {
 }
 
 // Admit returns the location of a session in which the user has the needed permission, and sets Login and FirstEpoch
-// of the grant. It wakes no session, and a refusal costs no log entry. It does not check revocations.
+// of the grant in place of its claims. It wakes no session, and a refusal costs no log entry. It does not check revocations.
 //
 // Errors: NOT_AUTHORISED without an identity; PERMISSION_DENIED; those of a missing session, of an Open, and of Hooks.
 func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) {
@@ -84,7 +90,10 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	if g.GetIdentity() == "" {
 		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "without a ticket, a client needs credentials that name its user: log in, and check the nodes' --auth")
 	}
-	req := &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Needs: r.Needs}
+	if len(g.GetClaimsHash()) > 0 && len(g.GetClaims()) == 0 {
+		return nil, errClaimsDropped
+	}
+	req := &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Claims: g.GetClaims(), Needs: r.Needs}
 	req.Open = r.Opener != nil && g.GetFirstEpoch() == 0 && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN
 	resp, err := s.ask(ctx, req)
 	opens := err == nil && resp.GetTtlUs() != 0
@@ -94,7 +103,7 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	// An admitted user may know a later session of the id than a node that lags.
 	lags := resp.GetLogin().GetPermission() >= r.Needs && resp.GetLocation().GetFirstEpoch() < g.GetFirstEpoch()
 	if err == nil && (opens || lags) {
-		resp, err = s.ask(ctx, &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Needs: r.Needs, Current: true})
+		resp, err = s.ask(ctx, &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Claims: g.GetClaims(), Needs: r.Needs, Current: true})
 	}
 	if err == nil {
 		err = r.checkAnswer(resp, req.GetOpen())
@@ -103,8 +112,13 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 		return nil, err
 	}
 	g.Login, g.FirstEpoch = resp.GetLogin(), resp.GetLocation().GetFirstEpoch()
+	g.Claims = nil
 	return resp.GetLocation(), nil
 }
+
+// errClaimsDropped is for a grant from a pass or a relay whose answer has become void. The hook must not decide without
+// the claims, which the client's next attempt brings again.
+var errClaimsDropped = wire.Errorf(wire.Code_RETRY, "the user's access may have changed: attach again")
 
 func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {
 	loc, known, user := resp.GetLocation(), r.Grant.GetFirstEpoch(), r.Grant.GetIdentity()

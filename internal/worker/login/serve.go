@@ -19,7 +19,7 @@ func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginRes
 	if resp := s.recall(req); resp != nil && mayLag {
 		return resp, nil
 	}
-	end, err := s.turns.await(ctx, key{req.GetSession(), req.GetUser()})
+	end, err := s.turns.await(ctx, keyOf(req))
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +44,7 @@ func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginRes
 // recall returns a recent answer that gives the needed permission, or nil. The local replica may lag, so the answer may
 // be that of a user who has just been expelled. The session's owner and the log check it again.
 func (s *Service) recall(req *wire.LoginReq) *wire.LoginResp {
-	a := s.answers.get(s.cfg.Clock.Now(), key{req.GetSession(), req.GetUser()})
+	a := s.answers.get(s.cfg.Clock.Now(), keyOf(req))
 	if a.Login.GetPermission() < max(req.GetNeeds(), wire.Permission_PERMISSION_LISTEN) {
 		return nil
 	}
@@ -65,7 +65,7 @@ func (s *Service) read(session string) (loc *wire.Location, sum store.Summary) {
 
 // answerHere runs this node's hooks, unless they have just answered on the same state.
 func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
-	key, now := key{req.GetSession(), req.GetUser()}, s.cfg.Clock.Now()
+	key, now := keyOf(req), s.cfg.Clock.Now()
 	loc, sum := s.read(key.session)
 	resp := &wire.LoginResp{Location: loc}
 	if !loc.GetFound() && (!req.GetOpen() || loc.GetGone() == wire.Code_OTHER_CELL) {
@@ -78,12 +78,13 @@ func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.Log
 	if err := s.answers.charge(now, key.user, sum.Bytes-sum.ItemBytes); err != nil {
 		return nil, err
 	}
+	user := User{req.GetUser(), string(req.GetClaims())}
 	if !loc.GetFound() {
-		ttl, err := s.cfg.Hooks.AuthorizeOpen(ctx, key.session, key.user)
+		ttl, err := s.cfg.Hooks.AuthorizeOpen(ctx, key.session, user)
 		resp.TtlUs = uint64(ttl / time.Microsecond)
 		return resp, err
 	}
-	a, err := s.cfg.Hooks.Authorize(ctx, key.session, key.user)
+	a, err := s.cfg.Hooks.Authorize(ctx, key.session, user)
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@ export type { AlarmOptions, Caller, FailedWork, Fence, Live, Member, NewSession,
 export { call, defineSession, query, task } from './define.js'
 export type { SessionType } from './define.js'
 export { AppError, PermanentError } from './errors.js'
-export type { Applicant, Login, LoginHooks, Permission } from './login.js'
+export type { Applicant, Claims, Login, LoginHooks, Permission } from './login.js'
 export { type Schema, shape } from './schema.js'
 export { serve } from './serve.js'
 export type { App, Logger, ServeOptions } from './serve.js'

@@ -10,12 +10,16 @@ import { Draft } from './state.js'
 /** Each permission includes those before it: read pushes and run queries; also call; also close the session. */
 export type Permission = 'listen' | 'call' | 'close'
 
+export type Claims = Readonly<Record<string, any>>
+
 /** A logged-in user who wants a session. */
 export interface Applicant {
   /** The session's id, such as `doc:7`. */
   readonly id: string
   /** The user's identity, which the node has verified. It is never empty. */
   readonly user: string
+  /** The claims of the user's JSON Web Token, such as roles. The node has verified them. Other credentials may have none. */
+  readonly claims: Claims
   /** Aborts when the node no longer waits, after two seconds at most. */
   readonly signal: AbortSignal
 }
@@ -36,7 +40,7 @@ export interface LoginHooks<S, C> {
   /**
    * Returns what a logged-in user without a ticket may do in an existing session, or false. Without this hook a login
    * gives nothing. It must change nothing, and may run several times. Nodes use a permission again for up to five seconds,
-   * and a page that was admitted stays until `tx.expel` or a revocation. An AppError refuses the user with that error.
+   * and a page that was admitted stays until `tx.expel`, a revocation or its next token. An AppError refuses the user with that error.
    */
   authorize?: (login: Login<S, C>) => Answer<Permission>
   /**
@@ -65,7 +69,7 @@ export function isLogin(run: RunMessage): boolean { return run.kind === 'authori
  * runLogin resolves to undefined if the hook has tried that, and `run` has none.
  */
 export async function runLogin(type: SessionType, run: RunMessage, cancellation: Cancellation, fetch: Fetch): Promise<object | undefined> {
-  const applicant = { id: run.session, user: run.identity!, signal: cancellation.signal }
+  const applicant = { id: run.session, user: run.identity!, claims: JSON.parse(run.claims ?? '{}'), signal: cancellation.signal }
   if (run.kind === 'authorize_open') return openReply(await type.logins.authorizeOpen?.(applicant))
 
   let state: object | undefined, lacksState = false
@@ -77,6 +81,8 @@ export async function runLogin(type: SessionType, run: RunMessage, cancellation:
       return state ??= type.shape.createObject(new Draft(toState(run.state!)))
     },
   }
+  // A collection with the name claims takes the place of the token's claims.
+  if ('claims' in type.collections) delete (login as { claims?: Claims }).claims
   addCollections(login, type.collections, {
     edit() { throw new TypeError('authorize cannot change the session') },
     read: (selection, convert) => reads.read(selection, convert),

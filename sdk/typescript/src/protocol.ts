@@ -13,6 +13,8 @@ export interface RunMessage extends Work {
   type: 'run'
   kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'load' | 'save' | 'authorize' | 'authorize_open'
   opener?: string
+  /** The text of a JSON object. */
+  claims?: string
   member?: string
   tab?: string
   members?: string[]

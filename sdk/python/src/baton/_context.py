@@ -1,8 +1,9 @@
 """What handlers get: View, Tx, Task and Login."""
 
+import json
 import math
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, overload
 
@@ -374,6 +375,13 @@ class Applicant:
     session: str
     #: The user's identity, which the node has verified. It is never empty.
     user: str
+    #: The claims of the user's JSON Web Token, such as roles. The node has verified them. Other credentials may have none.
+    claims: Mapping[str, Any] = field(default_factory=dict, hash=False)
+
+
+def claims_of(message: Message) -> Mapping[str, Any]:
+    claims: Mapping[str, Any] = json.loads(message.get("claims", "{}"))
+    return claims
 
 
 class Login(Reader, Generic[S]):
@@ -389,6 +397,11 @@ class Login(Reader, Generic[S]):
     def user(self) -> str:
         """The user's identity, which the node has verified. It is never empty."""
         return str(self._message["identity"])
+
+    @property
+    def claims(self) -> Mapping[str, Any]:
+        """The claims of the user's JSON Web Token, such as roles. The node has verified them. Other credentials may have none."""
+        return claims_of(self._message)
 
     @property
     def opener(self) -> str:

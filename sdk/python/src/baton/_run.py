@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from ._context import Applicant, Login, StateNeeded, Task, Tx, View
+from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of
 from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Outcome
 from ._json import encode_plain
@@ -70,7 +70,7 @@ async def run_login(definition: Definition, run: Message, exchange: Exchange) ->
     """Returns the message result, or miss. The node sends the state only to a hook that has tried to read it."""
     hook = definition.hooks[run["kind"]]
     if run["kind"] == "authorize_open":
-        reply = _open_reply(await hook(Applicant(run["session"], run["identity"])))
+        reply = _open_reply(await hook(Applicant(run["session"], run["identity"], claims_of(run))))
     else:
         login: Login[Any] = Login(definition, run, exchange)
         try:

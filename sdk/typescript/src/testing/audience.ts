@@ -1,11 +1,12 @@
 import { randomBytes } from 'node:crypto'
 import type { Caller } from '../context.js'
-import type { Permission } from '../login.js'
+import type { Claims, Permission } from '../login.js'
 
 /** A client of a session, with what it has received. */
 export interface Attached extends Caller {
   permission: Permission
-  readonly isLogin: boolean
+  /** The claims of a client that has come by a login. */
+  readonly login: Claims | undefined
   readonly pushes: { topic: string; value: any }[]
   /** `from` is present if the node has relayed the signal. */
   readonly signals: { name: string; value: any; from?: Caller }[]
@@ -23,9 +24,9 @@ export class Audience {
   /** The ids of the members, sorted. */
   get members(): string[] { return [...new Set(this.callers.map(caller => caller.id))].sort() }
 
-  attach(identity: string, permission: Permission, isLogin: boolean): Attached {
+  attach(identity: string, permission: Permission, login?: Claims): Attached {
     const tab = `~${randomBytes(12).toString('hex')}`, id = identity.startsWith('~') ? `~${identity}` : identity || tab
-    const client: Attached = { id, identity, tab, permission, isLogin, pushes: [], signals: [] }
+    const client: Attached = { id, identity, tab, permission, login, pushes: [], signals: [] }
     this.#all.add(client)
     return client
   }

@@ -1,6 +1,7 @@
 import { BatonError } from '../client.js'
 import type { SessionType } from '../define.js'
 import type { TestOptions } from './hosted.js'
+import type { Claims } from '../login.js'
 import { authorizeOpen } from './logins.js'
 import { TestApp, TestSession } from './session.js'
 import type { TestTab } from './tab.js'
@@ -47,12 +48,12 @@ export class TestCluster<All extends Types> extends TestApp {
   }
 
   /** Attaches a new tab of a user who has no ticket. With `open`, `authorizeOpen` decides on a session that does not exist. */
-  async login<Id extends string>(id: Id, user: string, options?: { open?: boolean }): Promise<TestTab<TypeOf<All, Id>>> {
+  async login<Id extends string>(id: Id, user: string, options?: { open?: boolean, claims?: Claims }): Promise<TestTab<TypeOf<All, Id>>> {
     if (options?.open && !this.#world.find(id)) {
-      await authorizeOpen(this.#world.typeOf(id), id, user)
+      await authorizeOpen(this.#world.typeOf(id), id, user, options.claims)
       if (!this.#world.find(id)) this.#world.open(id, { identity: user })
     }
-    return this.session(id).login(user)
+    return this.session(id).login(user, options)
   }
 
   /** With `types`, the new app is another version, which takes over the sessions' states. */

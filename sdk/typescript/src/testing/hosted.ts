@@ -1,6 +1,6 @@
 import type { SessionType } from '../define.js'
 import { AppError } from '../errors.js'
-import type { Permission } from '../login.js'
+import type { Claims, Permission } from '../login.js'
 import { Memory } from '../memory.js'
 import { Room } from '../room.js'
 import type { Effects } from '../transaction.js'
@@ -68,8 +68,8 @@ export class HostedSession {
     this.room!.tick()
   }
 
-  attach(identity: string, permission: Permission, isLogin: boolean): Attached {
-    const before = this.audience.members, client = this.audience.attach(identity, permission, isLogin)
+  attach(identity: string, permission: Permission, login?: Claims): Attached {
+    const before = this.audience.members, client = this.audience.attach(identity, permission, login)
     this.host.background.start(this.#followMembers(before, client))
     return client
   }
@@ -92,7 +92,7 @@ export class HostedSession {
   /** An expelled client keeps what has arrived since only if it is admitted again. */
   async #authorizeAgain(client: Attached): Promise<void> {
     const pushes = client.pushes.length, signals = client.signals.length
-    const permission = await authorize(this.stored, client.identity).catch(() => undefined), before = this.audience.members
+    const permission = await authorize(this.stored, client.identity, client.login).catch(() => undefined), before = this.audience.members
     if (permission) {
       client.permission = permission
       return this.#followMembers(before, client)
@@ -130,7 +130,7 @@ export class HostedSession {
 
   #passOn({ expel = [], pushes = [], signals = [], messages = [] }: Effects): void {
     for (const client of this.audience.all) {
-      if (client.isLogin && expel.includes(JSON.stringify(client.identity))) this.host.background.start(this.#authorizeAgain(client))
+      if (client.login && expel.includes(JSON.stringify(client.identity))) this.host.background.start(this.#authorizeAgain(client))
     }
     for (const text of pushes) this.push(JSON.parse(text))
     this.#sendSignals(signals)

@@ -2,7 +2,7 @@ import { type Arguments, type Calls, type Queries, type Reply } from '../client.
 import type { Collection, ListPage, MapPage } from '../collections.js'
 import type { Member } from '../context.js'
 import type { SessionType } from '../define.js'
-import type { Permission } from '../login.js'
+import type { Claims, Permission } from '../login.js'
 import { memberOf } from '../members.js'
 import type { HostedSession, TestMessage, TestPush } from './hosted.js'
 import { authorize } from './logins.js'
@@ -95,12 +95,13 @@ export class TestSession<T extends SessionType> extends TestApp {
 
   /** Attaches a new tab that has a ticket: of a user, or anonymous. `onJoin` runs if it is its member's first. */
   join(identity = '', options?: { permission?: Permission }): Promise<TestTab<T>> {
-    return this.#attach(identity, options?.permission ?? 'call', false)
+    return this.#attach(identity, options?.permission ?? 'call')
   }
 
   /** Attaches a new tab of a user who has no ticket. It fails with `permission_denied` unless `authorize` admits the user. */
-  async login(user: string): Promise<TestTab<T>> {
-    return this.#attach(user, await authorize(this.#session.stored, user), true)
+  async login(user: string, options?: { claims?: Claims }): Promise<TestTab<T>> {
+    const claims = options?.claims ?? {}
+    return this.#attach(user, await authorize(this.#session.stored, user, claims), claims)
   }
 
   /** Runs a number of ticks, each after the calls of the one before, while the clock stands still. The session needs a member. */
@@ -117,11 +118,11 @@ export class TestSession<T extends SessionType> extends TestApp {
     return this.#world.background.step(() => stored.run({ kind: findHandler(stored.type, method, name).kind, name, input, identity }))
   }
 
-  #attach(identity: string, permission: Permission, isLogin: boolean): Promise<TestTab<T>> {
+  #attach(identity: string, permission: Permission, login?: Claims): Promise<TestTab<T>> {
     const session = this.#session, { background } = this.#world
     return background.step(() => {
       session.stored.checkOpen()
-      return new TestTab(session.attach(identity, permission, isLogin), session, background)
+      return new TestTab(session.attach(identity, permission, login), session, background)
     })
   }
 }

@@ -3,7 +3,7 @@
 import json
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Generic, TypeVar, overload
 
@@ -150,14 +150,15 @@ class TestSession(_Requests, Generic[S]):
 
     async def join(self, identity: str = "", permission: Permission = "call") -> "TestTab":
         """Attaches a tab that has a ticket: of a user, or anonymous. `on_join` runs if it is its member's first."""
-        return await self._attach(TestTab(self._stored, self._tabs, identity, permission, is_login=False))
+        return await self._attach(TestTab(self._stored, self._tabs, identity, permission, claims=None))
 
-    async def login(self, user: str) -> "TestTab":
+    async def login(self, user: str, claims: Mapping[str, Any] | None = None) -> "TestTab":
         """Attaches a tab of a user who has no ticket. Raises AccessError unless `authorize` admits the user."""
-        return await self._attach(TestTab(self._stored, self._tabs, user, await self._authorize(user), is_login=True))
+        text = json.dumps(dict(claims or {}))
+        return await self._attach(TestTab(self._stored, self._tabs, user, await self._authorize(user, text), claims=text))
 
-    async def _authorize(self, user: str) -> Permission:
-        answer = await _run_hook(self._stored, "authorize", identity=user, opener=self._stored.identity)
+    async def _authorize(self, user: str, claims: str | None) -> Permission:
+        answer = await _run_hook(self._stored, "authorize", identity=user, claims=claims, opener=self._stored.identity)
         if not answer:
             raise AccessError("permission_denied", f"authorize does not admit {user!r}")
         permission: Permission = answer["permission"]
@@ -170,9 +171,9 @@ class TestSession(_Requests, Generic[S]):
 
     async def _authorize_again(self, users: list[str], pushes: list[TestPush]) -> None:
         """An expelled tab gets the `pushes` of its expulsion only if it is admitted again."""
-        for tab in [tab for tab in self._tabs if tab._is_login and tab.identity in users]:
+        for tab in [tab for tab in self._tabs if tab._claims is not None and tab.identity in users]:
             try:
-                tab.permission = await self._authorize(tab.identity)
+                tab.permission = await self._authorize(tab.identity, tab._claims)
             except BatonError:
                 tab._hidden_pushes += pushes
                 await tab.leave()
@@ -185,8 +186,9 @@ class TestTab(_Requests):
 
     __test__ = False
 
-    def __init__(self, stored: Stored, tabs: list["TestTab"], identity: str, permission: Permission, is_login: bool) -> None:
-        self._stored, self._tabs, self._is_login = stored, tabs, is_login
+    def __init__(self, stored: Stored, tabs: list["TestTab"], identity: str, permission: Permission, claims: str | None) -> None:
+        self._stored, self._tabs = stored, tabs
+        self._claims = claims  # as JSON, if the tab has come by a login
         self._hidden_pushes = list(stored.pushes)
         self._final_pushes: list[TestPush] | None = None
         self.id, self.identity, self.permission = "~" + secrets.token_hex(12), identity, permission
