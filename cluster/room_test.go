@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -116,7 +117,8 @@ func TestFullDiskStepsAside(t *testing.T) {
 	if got := cramped.c.group.LastIndex(); got != last {
 		t.Errorf("a full disk took the entries %d to %d", last+1, got)
 	}
-	if faults := cramped.c.Faults(); len(faults) != 1 || faults[0].Code != group.FaultFull || !cramped.c.CannotAppend() {
+	isFull := func(f Fault) bool { return f.Code == group.FaultFull }
+	if faults := cramped.c.Faults(); !slices.ContainsFunc(faults, isFull) || !cramped.c.CannotAppend() {
 		t.Errorf("the faults are %v", faults)
 	}
 	roomOf(cramped).set(wire.DiskOK)

@@ -115,6 +115,8 @@ func TestFullVoterCountsAsDown(t *testing.T) {
 			t.Error("a subscriber stays at a node that gets no messages")
 		}
 		time.Sleep(4 * replaceAfter)
+		rig.Must(t, s.admin.Close())
+		s.admin = s.adminOf(spare) // a full node stores no entry, so it does not learn of the new votes
 		if s.find(full).Voter || !s.find(spare).Voter {
 			t.Errorf("the vote of %s has not gone to %s", full.name, spare.name)
 		}

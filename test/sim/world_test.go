@@ -172,9 +172,12 @@ func (w *world) story() string {
 const adminIP = "127.0.1.200"
 
 // admin asks all nodes, from a host of its own.
-func (w *world) admin() *admin.Client {
+func (w *world) admin() *admin.Client { return w.adminOf(w.machines...) }
+
+// adminOf asks only some nodes.
+func (w *world) adminOf(machines ...*machine) *admin.Client {
 	var addrs []string
-	for _, m := range w.machines {
+	for _, m := range machines {
 		addrs = append(addrs, m.mgmt())
 	}
 	a, err := admin.Dial(context.Background(), admin.Config{
