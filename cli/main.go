@@ -35,11 +35,10 @@ func Main(mux *server.Mux, opts ...Option) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	p := &program{
-		options:          o,
-		console:          console{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: os.LookupEnv},
-		Signals:          signals,
-		Prepare:          prepareProcess,
-		AdjustProcessors: adjustProcessors,
+		options: o,
+		console: console{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Env: os.LookupEnv},
+		Signals: signals,
+		Prepare: prepareProcess,
 	}
 	os.Exit(p.Run(context.Background(), os.Args[1:]))
 }

@@ -25,10 +25,7 @@ type program struct {
 	// second closes secondSignal.
 	Signals <-chan os.Signal
 	// Prepare, if set, sets up this process for running a node; see prepareProcess.
-	Prepare func(tuneScheduler, supervise bool)
-	// AdjustProcessors, if set, adapts GOMAXPROCS to the node's load until ctx ends; see
-	// adjustProcessors.
-	AdjustProcessors func(ctx context.Context, disk func() (writes uint64, took time.Duration))
+	Prepare func(supervise bool)
 
 	secondSignal chan struct{}
 	unknown      []string // BATON_* environment variables that match no flag

@@ -38,7 +38,7 @@ type startFlags struct {
 	confirmedReads, spread                       bool
 	lease, handlerTimeout, taskGrace, sleepAfter time.Duration
 	joinTokenFile                                string
-	tuneScheduler, supervise                     bool
+	supervise                                    bool
 	web                                          bool
 	webCert, webKey, webPage, webURL             string
 	trace                                        traceFlags
@@ -155,7 +155,8 @@ func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 	f.DurationVar(&s.sleepAfter, "sleep-after", server.SleepAfterDefault, "how long a session is idle before it sleeps without an owner (negative: never)")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
-	f.BoolVar(&s.tuneScheduler, "tune-scheduler", true, "restart this process once with GODEBUG=schedtrace, which saves a sixth of its processor time")
+	f.Bool("tune-scheduler", false, "has no effect") // the command lines and files of release 0.2 may have it
+	_ = f.MarkHidden("tune-scheduler")
 	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
 }
 
@@ -308,7 +309,7 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 		return err
 	}
 	if p.Prepare != nil {
-		p.Prepare(s.tuneScheduler, s.supervise)
+		p.Prepare(s.supervise)
 	}
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP) // early: the default action would end the process
@@ -408,9 +409,6 @@ func (p *program) serveNode(ctx context.Context, s startFlags, node *server.Node
 	})
 	if p.started != nil {
 		p.started(node)
-	}
-	if p.AdjustProcessors != nil {
-		go p.AdjustProcessors(ctx, node.DiskWrites)
 	}
 	if s.init {
 		printJoinCommand(ctx, &p.console, s, node)

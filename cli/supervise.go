@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"os"
 	"runtime"
 
 	"github.com/spf13/cobra"
@@ -11,16 +10,9 @@ import (
 	"github.com/baton-cluster/baton/server"
 )
 
-// prepareProcess sets up this process for running a node: it tunes the scheduler and starts a
-// supervisor. It may execute the program again, either in this process or, as PID 1 of a container,
-// in a child process.
-func prepareProcess(tuneScheduler, supervised bool) {
-	if supervised && os.Getpid() == 1 {
-		_ = server.Supervise() // first, because this process becomes the supervisor and needs no tuning
-	}
-	if tuneScheduler {
-		restartWithSchedTrace()
-	}
+// prepareProcess sets up this process for running a node: it starts a supervisor. It may execute
+// the program again, either in this process or, as PID 1 of a container, in a child process.
+func prepareProcess(supervised bool) {
 	if supervised {
 		_ = server.Supervise() // a failure only makes failovers slower
 	}

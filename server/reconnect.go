@@ -29,8 +29,7 @@ const (
 	spreadMax = time.Minute
 )
 
-// processors is GOMAXPROCS at the start of the program, which may lower the
-// setting while idle.
+// processors is GOMAXPROCS at the start of the program.
 var processors = runtime.GOMAXPROCS(0)
 
 // reconnectSpread returns the time over which this node's clients should spread
