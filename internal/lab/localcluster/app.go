@@ -16,6 +16,8 @@ import (
 const (
 	// appStopTimeout is how long an app may take to exit after SIGTERM.
 	appStopTimeout = 5 * time.Second
+	// appLeaveTimeout is the further time that the old process gets in a deploy. It is the SDKs' default period of grace.
+	appLeaveTimeout = 90 * time.Second
 	// An app that exits by itself starts again after appRestartDelay. After appExitsMax exits in a row,
 	// each within appStableAfter of its start, it waits for a change of its files.
 	appRestartDelay = 200 * time.Millisecond
@@ -31,8 +33,9 @@ type AppRunner struct {
 	// Output gets the app's standard output, and a line for each restart. Errors gets its standard error.
 	Output, Errors io.Writer
 
-	once   sync.Once
-	orders chan order
+	once    sync.Once
+	orders  chan order
+	leaving sync.WaitGroup // the old processes of deploys
 }
 
 // order asks Run to kill the app, or to deploy it if countApps is set.
@@ -66,6 +69,9 @@ func (a *AppRunner) Deploy(ctx context.Context, countApps func(context.Context) 
 func (a *AppRunner) Run(ctx context.Context) error {
 	spawn := newSpawner()
 	defer spawn.close()
+	ctx, cancel := context.WithCancel(ctx)
+	defer a.leaving.Wait()
+	defer cancel()
 	for exits := 0; ctx.Err() == nil; {
 		p, err := a.start(spawn)
 		if err != nil {
@@ -86,15 +92,16 @@ func (a *AppRunner) Run(ctx context.Context) error {
 				}
 			case o := <-a.orderQueue():
 				if running = o.countApps != nil; running {
-					p, err = a.replace(ctx, spawn, p, o)
+					p = a.replace(ctx, spawn, p, o)
 				} else {
-					exits, err = 1, syscall.Kill(-p.PID(), syscall.SIGKILL)
+					exits = 1
+					err := syscall.Kill(-p.PID(), syscall.SIGKILL)
 					<-p.Done
+					o.done <- err
 				}
-				o.done <- err
 			}
 		}
-		stopProcessGroup(p)
+		stopProcessGroup(ctx, p, 0)
 		if exits > 0 && ctx.Err() == nil && a.awaitRestart(ctx, p, exits) {
 			exits = 0
 		}
@@ -109,12 +116,13 @@ func (a *AppRunner) start(spawn *spawner) (*Process, error) {
 	return spawn.startCommand(cmd)
 }
 
-// replace carries out a deploy, and returns the process that remains.
-func (a *AppRunner) replace(ctx context.Context, spawn *spawner, old *Process, o order) (*Process, error) {
+// replace carries out a deploy, and returns the process that remains. It does not wait for the old process, whose end completes the order.
+func (a *AppRunner) replace(ctx context.Context, spawn *spawner, old *Process, o order) *Process {
 	before := max(o.countApps(o.ctx), 1) // the old process may still be connecting
 	next, err := a.start(spawn)
 	if err != nil {
-		return old, err
+		o.done <- err
+		return old
 	}
 	for err == nil && o.countApps(o.ctx) <= before {
 		select {
@@ -128,12 +136,16 @@ func (a *AppRunner) replace(ctx context.Context, spawn *spawner, old *Process, o
 		}
 	}
 	if err != nil {
-		stopProcessGroup(next)
-		return old, err
+		stopProcessGroup(ctx, next, 0)
+		o.done <- err
+		return old
 	}
 	fmt.Fprintf(a.Output, "deploying the app: pid %d has connected, and pid %d leaves\n", next.PID(), old.PID())
-	stopProcessGroup(old)
-	return next, nil
+	a.leaving.Go(func() {
+		stopProcessGroup(ctx, old, appLeaveTimeout)
+		o.done <- nil
+	})
+	return next
 }
 
 // awaitRestart waits before an app that has exited starts again. It reports whether a file has changed.
@@ -152,9 +164,15 @@ func (a *AppRunner) awaitRestart(ctx context.Context, p *Process, exits int) boo
 	return false
 }
 
-// stopProcessGroup ends a process and its children, such as the program that `npm start` runs.
-func stopProcessGroup(p *Process) {
+// stopProcessGroup ends a process and its children, such as the program that `npm start` runs. The process has
+// appStopTimeout to exit, after a grace that ctx cuts short.
+func stopProcessGroup(ctx context.Context, p *Process, grace time.Duration) {
 	_ = syscall.Kill(-p.PID(), syscall.SIGTERM)
+	select {
+	case <-p.Done:
+	case <-ctx.Done():
+	case <-time.After(grace):
+	}
 	select {
 	case <-p.Done:
 	case <-time.After(appStopTimeout):
