@@ -75,7 +75,7 @@ func (st *Status) LeaderOf(n NodeStatus) string {
 
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, not_committing, not_joined, no_lease, stalled,
-// certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low and no_app.
+// certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app and no_handler.
 type Fault struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -83,6 +83,9 @@ type Fault struct {
 
 // FaultNoApp is the code of a node that lacks an app: other nodes have that app, or the node has sessions for it.
 const FaultNoApp = "no_app"
+
+// FaultNoHandler is the code of a node at which an alarm or a task waits for a handler that none of the connected apps has.
+const FaultNoHandler = "no_handler"
 
 // FaultDiskLow is the code of a node whose free disk is below its reserve. The node still votes and serves.
 const FaultDiskLow = "disk_low"

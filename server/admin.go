@@ -72,6 +72,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
+		l.MissingHandlers = n.apps.MissingHandlers()
 	}
 	if n.serves.Load() {
 		l.Backup = n.backups.Status()

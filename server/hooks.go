@@ -52,7 +52,8 @@ func membersOf(v *handler.View) []Member {
 // client's calls. An error does not refuse the member; Config.Authorize does that.
 //
 // For each member, OnJoin and OnLeave alternate. Neither runs because a session moves or its owner
-// crashes, nor for a client that left again before the hook's turn.
+// crashes, nor for a client that left again before the hook's turn. If OnJoin fails, [Tx.Members] does
+// not list the member, and OnLeave does not run for it.
 func (m *Mux) OnJoin(hook func(tx *Tx, member Member) error) {
 	mustBeNew("OnJoin", m.onJoin != nil)
 	m.onJoin = hook

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 
@@ -100,9 +101,15 @@ func (s signalHandlers) Occupied(r *room.Room) {
 	}
 }
 
-func (s signalHandlers) Suspend(session string) (resume func()) {
+func (s signalHandlers) Suspend(ctx context.Context, session string) (resume func(), err error) {
 	if s.apps == nil {
-		return func() {}
+		return func() {}, nil
 	}
-	return s.apps.Suspend(session)
+	return s.apps.Suspend(ctx, session)
+}
+
+func (s signalHandlers) Release(session string, epoch uint64, hasEnded bool) {
+	if s.apps != nil {
+		s.apps.Release(session, epoch, hasEnded)
+	}
 }

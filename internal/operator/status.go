@@ -30,6 +30,8 @@ type LocalStatus struct {
 	Backup   admin.BackupStatus `json:"backup,omitzero"`
 	CallRate float64            `json:"calls_per_s,omitempty"`
 	Expected int                `json:"expected_nodes,omitempty"`
+	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
+	MissingHandlers []string `json:"missing_handlers,omitempty"`
 }
 
 // nodeReport is one node's contribution to a Status.
@@ -128,6 +130,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
 	out.SurvivesZoneLoss, out.CriticalZones = judgeZones(out.Nodes, out.Quorum)
 	addAppFaults(&out, missingApps)
+	addHandlerFaults(&out, reports)
 	addDiskFaults(&out)
 	return out
 }
@@ -173,6 +176,19 @@ func addAppFaults(st *admin.Status, missing map[string][]string) {
 			st.Healthy, n.Faults = false, append(n.Faults, admin.Fault{Code: admin.FaultNoApp, Message: fmt.Sprintf(
 				"no app is connected for the sessions %s (no_app): start the app, and let it reach the web port (--web) of each node",
 				wire.Clip(strings.Join(missing[n.ID], "*, ")+"*", 200))})
+		}
+	}
+}
+
+// addHandlerFaults adds the faults of the nodes at which work waits for a handler.
+func addHandlerFaults(st *admin.Status, reports map[string]nodeReport) {
+	for i := range st.Nodes {
+		n := &st.Nodes[i]
+		if missing := reports[n.ID].MissingHandlers; len(missing) > 0 {
+			st.Healthy = false
+			n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultNoHandler, Message: fmt.Sprintf(
+				"no connected app has a handler for %s (no_handler): deploy an app that has it, or the work that waits for it fails",
+				wire.Clip(strings.Join(missing, ", "), 200))})
 		}
 	}
 }

@@ -11,6 +11,9 @@ import "github.com/baton-cluster/baton/internal/wire"
 // the replies that r acknowledges. s.mu is held.
 func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
 	replies := s.act.windows[q.att.name].replies
+	if s.isHosted() && !r.cancel && bytesFrom(replies, r.ack) > hostedReplyBytesMax {
+		return false
+	}
 	kept := len(batched) + len(replies)
 	if kept < wire.RepliesMax || r.cancel {
 		return true
@@ -26,6 +29,20 @@ func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
 		}
 	}
 	return kept < wire.RepliesMax
+}
+
+// hostedReplyBytesMax bounds a client's unacknowledged replies while an app hosts the session's room. If the log refused a Write
+// for its reply, the app would lose the memory that the handler has changed. So the client must acknowledge before the handler runs.
+const hostedReplyBytesMax = wire.SharedReplyBytesMax / 8
+
+// bytesFrom returns the size of the replies whose seq is at least first.
+func bytesFrom(replies map[uint64]*wire.Reply, first uint64) (bytes int) {
+	for seq, reply := range replies {
+		if seq >= first {
+			bytes += replySize(reply)
+		}
+	}
+	return bytes
 }
 
 // refuseCacheFull refuses a request, before it runs, because its reply could

@@ -15,7 +15,8 @@ import (
 // response. The handler's context ends when it stops waiting.
 //
 // If the caller stops waiting before the handler returns, the handler's outcome
-// is dropped: a cancelled call changes nothing later.
+// is dropped: a cancelled call changes nothing later. The exception is a protected run, for which the
+// caller is too late, as if the handler had returned.
 type caller struct {
 	expires time.Duration // the request's deadline on the worker's clock; 0 if it has none
 	span    trace.Span    // the handler's span, or nil; set before the handler runs
@@ -23,11 +24,12 @@ type caller struct {
 	methodExists bool
 	appHandler   atomic.Pointer[string] // see View.ConfirmMethod
 
-	mu       sync.Mutex
-	ctx      context.Context // nil until the handler requests it
-	end      context.CancelCauseFunc
-	gone     error // why the caller stopped waiting
-	returned bool
+	mu        sync.Mutex
+	ctx       context.Context // nil until the handler requests it
+	end       context.CancelCauseFunc
+	gone      error // why the caller stopped waiting
+	returned  bool
+	protected bool
 }
 
 var (
@@ -52,7 +54,7 @@ func (c *caller) context(w *Worker) context.Context {
 		ctx = trace.ContextWithSpan(ctx, c.span)
 	}
 	c.ctx, c.end = ctx, end
-	if c.expires > 0 {
+	if c.expires > 0 && !c.protected {
 		timed, stop := context.WithTimeoutCause(ctx, c.expires-w.cfg.Clock.Now(), errTooLate)
 		c.ctx, c.end = timed, func(why error) { end(why); stop() }
 	}
@@ -66,11 +68,11 @@ func (c *caller) context(w *Worker) context.Context {
 }
 
 // abandon records that the caller has stopped waiting, and cancels the context.
-// It reports false if the handler has already returned.
+// It reports false if the handler has already returned, or its run is protected.
 func (c *caller) abandon(why error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.returned {
+	if c.returned || c.protected && why != errNotServed {
 		return false
 	}
 	if c.gone == nil {
@@ -80,6 +82,21 @@ func (c *caller) abandon(why error) bool {
 		}
 	}
 	return true
+}
+
+// protect lets the run go on whatever the caller does. It returns an error if the caller has stopped waiting already.
+func (c *caller) protect(now time.Duration) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if why := c.errLocked(now); why != nil || c.protected {
+		return why
+	}
+	c.protected = true
+	if c.end != nil { // that context has the caller's deadline
+		c.end(context.Canceled)
+		c.ctx, c.end = nil, nil
+	}
+	return nil
 }
 
 // err returns why the caller has stopped waiting, or nil.
@@ -106,11 +123,12 @@ func (c *caller) markHandlerReturned(now time.Duration) error {
 func (c *caller) resetForRerun() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.returned, c.ctx, c.end = false, nil, nil
+	c.returned, c.protected = false, false
+	c.ctx, c.end = nil, nil
 }
 
 func (c *caller) errLocked(now time.Duration) error {
-	if c.gone == nil && c.expires > 0 && (now >= c.expires || c.ctx != nil && context.Cause(c.ctx) == errTooLate) {
+	if c.gone == nil && !c.protected && c.expires > 0 && (now >= c.expires || c.ctx != nil && context.Cause(c.ctx) == errTooLate) {
 		c.gone = errTooLate
 	}
 	return c.gone

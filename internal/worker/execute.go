@@ -129,8 +129,11 @@ func (b *batch) runHandlers() {
 			}}})
 			continue
 		}
-		var w *wire.Write
-		if w, b.err = r.work.run(b, r); b.err != nil {
+		w, err := r.work.run(b, r)
+		if err != nil {
+			if err != errNotFirst {
+				b.err = err
+			}
 			return
 		}
 		b.addWrite(r, w)

@@ -25,6 +25,17 @@ type handlerRun struct {
 func (run *handlerRun) Context() context.Context  { return run.req.caller.context(run.w) }
 func (run *handlerRun) ConfirmMethod(name string) { run.req.caller.appHandler.Store(&name) }
 
+// errNotFirst ends a batch before a request, which then runs in a later batch.
+var errNotFirst error = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the handler waits for the commit of earlier requests")}
+
+// Protect implements handler.Caller.
+func (run *handlerRun) Protect(first bool) error {
+	if first && len(run.before.cmds) > 0 {
+		return errNotFirst
+	}
+	return run.req.caller.protect(run.w.cfg.Clock.Now())
+}
+
 // handlerRequest returns the request as its handler sees it.
 func (run *handlerRun) handlerRequest() handler.Request {
 	return handler.Request{Fence: run.fence, Internal: run.req.internal, Tab: run.req.tab, Caller: run}

@@ -158,5 +158,6 @@ type loginCaller struct{ ctx context.Context }
 
 func (c loginCaller) Context() context.Context   { return c.ctx }
 func (loginCaller) Interrupted() <-chan struct{} { return nil }
+func (loginCaller) Protect(bool) error           { return nil }
 func (loginCaller) Traceparent() string          { return "" }
 func (loginCaller) ConfirmMethod(string)         {}

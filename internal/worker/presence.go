@@ -15,6 +15,9 @@ import (
 // member, whatever crashes. An earlier commit marks the hook as pending, so that all runs of the hook have one cause.
 // A session with members is activated by every new owner, and does not expire before their leave hooks have run.
 //
+// A member whose join hook has failed stays in the record as joining, without a cause. Handlers do not see it as a member, and it
+// gets no leave hook.
+//
 // An app's hooks are known only while it is connected. While it is away the record stays as it is, and when it returns, or a
 // deploy adds or drops the hooks, the owner compares again.
 
@@ -25,6 +28,8 @@ const (
 	ReconnectGrace = 3 * time.Second
 	// appAwayPoll is how often a session with members checks whether its app is still expected to return.
 	appAwayPoll = 10 * time.Second
+	// savePoll is how often the leave hooks of an empty room check whether its app has saved the memory.
+	savePoll = 10 * time.Millisecond
 )
 
 func compareMembers(a, b handler.Member) int { return cmp.Compare(a.ID, b.ID) }
@@ -114,7 +119,9 @@ func (src presenceSource) offer(b *batch) {
 			}
 			// Nothing waits while its member is attached, because the member's calls must follow the join.
 			l := presenceLane{mayWait: !joining && !slices.Contains(attached, handler.MemberOf(m))}
-			if s.isReady(l) {
+			if !joining && s.isSavingMemory() {
+				s.wakeAfter(savePoll)
+			} else if s.isReady(l) {
 				b.add(s.newHookRequest(m, l, apps))
 				return
 			}
@@ -153,13 +160,18 @@ func (s *session) updateMissingMembers(attached []handler.Member) {
 	}
 }
 
-// markPendingHooks returns the changes that give a cause to each leave and join that the recorded members lack.
+// markPendingHooks returns the changes that give a cause to each leave and join that the recorded members lack. A member whose
+// join has failed is removed without a hook.
 func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
 		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}})
 	}
 	for _, e := range recorded.members {
-		if m := handler.MemberOf(e); e.Cause == 0 && !slices.Contains(attached, m) && p.missing[m] == 0 {
+		switch m := handler.MemberOf(e); {
+		case e.Cause != 0 || slices.Contains(attached, m) || p.missing[m] != 0:
+		case e.Joining:
+			changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID}, Delete: true})
+		default:
 			mark(m, false)
 		}
 	}
@@ -197,10 +209,21 @@ type memberChanges []*wire.MemberChange
 func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
 	b.over.ChangeMember(c[0])
 	w, err := b.invokeHandler(r, "member "+r.event.member.ID, r.event.member.Identity)
-	if err == nil {
-		w.Members = c
+	if err != nil {
+		return nil, err
 	}
-	return w, err
+	w.Members = c
+	if r.origin == handler.FromJoin && r.outcome == nil && w.GetReply().GetCode() != wire.Code_OK && b.s.w.recordsFailedJoins() {
+		w.Members = memberChanges{{Member: &wire.Member{Id: r.event.member.ID, Identity: r.event.member.Identity, Joining: true}}}
+	}
+	return w, nil
+}
+
+// recordsFailedJoins reports whether all owners understand the record of a failed join. For an owner of feature level 1, the
+// member's calls would wait for ever.
+func (w *Worker) recordsFailedJoins() (ok bool) {
+	w.cfg.View(func(st *store.Reader) { ok = st.FeatureLevel() >= 2 })
+	return ok
 }
 
 func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {

@@ -473,7 +473,7 @@ func (s *session) replaceActivation(res *wire.Result) {
 		act.presence.missing = s.act.presence.missing
 	} else {
 		s.dismissListeners()
-		s.closeRoom()
+		s.closeRoom(wire.Code_MOVED)
 		s.recordServedInterval()
 		s.w.streams.EndEarlierEpochs(s.id, act.epoch)
 	}
@@ -519,7 +519,7 @@ func (s *session) deactivateAfterRefusal(code wire.Code) {
 
 // deactivate ends the activation and all its streams. s.mu is held.
 func (s *session) deactivate(code wire.Code, message string) {
-	s.closeRoom()
+	s.closeRoom(code)
 	s.disconnectAllClients(code, message)
 	s.w.streams.HandleDeactivation(s.id, code, message)
 	s.recordServedInterval()

@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"context"
+
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/room"
 )
@@ -11,7 +13,9 @@ type noSignalHandlers struct{}
 func (noSignalHandlers) Route(string, string, []byte) (room.Route, error) { return room.Refused, nil }
 func (noSignalHandlers) Handle(*room.Room, *wire.Signal)                  {}
 func (noSignalHandlers) Occupied(*room.Room)                              {}
-func (noSignalHandlers) Suspend(string) func()                            { return func() {} }
+func (noSignalHandlers) Release(string, uint64, bool)                     {}
+
+func (noSignalHandlers) Suspend(context.Context, string) (func(), error) { return func() {}, nil }
 
 // SignalCounts returns the counts of all rooms.
 func (w *Worker) SignalCounts() *room.Counts { return &w.rooms.Counts }
@@ -42,8 +46,8 @@ func (s *session) leaveRoom(att *attachment) {
 	if att.peer == nil {
 		return
 	}
-	if !att.listens && s.room != nil && s.room.IsHosted() {
-		s.keepActive() // the app commits its memory, which is valid only for this activation
+	if !att.listens && s.isHosted() {
+		s.keepActive() // the member may return, and the app's memory is valid only for this activation
 	}
 	if s.freeze != nil {
 		att.peer.LingerInPresence()
@@ -51,11 +55,22 @@ func (s *session) leaveRoom(att *attachment) {
 	att.peer.Leave()
 }
 
-// closeRoom ends the room of an epoch that is no longer served. s.mu is held.
-func (s *session) closeRoom() {
+// isHosted reports whether an app has the session's room, or one is sought. s.mu is held.
+func (s *session) isHosted() bool { return s.room != nil && s.room.IsHosted() }
+
+// isSavingMemory reports whether the last member is gone, and the room's app has yet to stop. s.mu is held.
+func (s *session) isSavingMemory() bool { return s.isHosted() && !s.room.HasMembers() }
+
+// closeRoom ends the room of an activation that is no longer served, and lets the apps free their memory of it. why is the
+// code that its clients get. s.mu is held.
+func (s *session) closeRoom(why wire.Code) {
 	if s.room != nil {
 		s.room.Close()
 		s.room = nil
+	}
+	if s.act != nil {
+		hasEnded := why == wire.Code_SESSION_CLOSED || why == wire.Code_SESSION_EXPIRED || why == wire.Code_UNKNOWN_SESSION
+		s.w.rooms.Handlers.Release(s.id, s.act.epoch, hasEnded)
 	}
 }
 

@@ -93,7 +93,11 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	if err := src.awaitMigrationBegun(ctx, m); err != nil {
 		return nil, err
 	}
-	defer src.w.rooms.Handlers.Suspend(m.GetSession())()
+	resume, err := src.w.rooms.Handlers.Suspend(ctx, m.GetSession())
+	if err != nil {
+		return nil, err
+	}
+	defer resume()
 	if err := src.w.streams.StopHandlers(m); err != nil {
 		return nil, err
 	}

@@ -47,6 +47,30 @@ func TestJoinAndLeave(t *testing.T) {
 	})
 }
 
+func TestMemberWhoseJoinFailsDoesNotLeave(t *testing.T) {
+	run(t, func(mux *server.Mux) {
+		mux.OnJoin(func(tx *server.Tx, m server.Member) error {
+			if m.Identity == "bob" {
+				return errors.New("no seat")
+			}
+			return nil
+		})
+		mux.OnLeave(func(tx *server.Tx, m server.Member) error { return note(tx, "-%s", m.Identity) })
+	}, func(t *testing.T, a *app) {
+		ada := a.open("room")
+		bob := a.Join("bob", ada)
+		a.CrashOwner("room")
+		a.do(bob, func(tx *server.Tx) error { return note(tx, "%s", listMembers(tx)) })
+		bob.Leave()
+		ada.Leave()
+		a.wantJournal("room", "ada", "-ada")
+		a.Advance(2 * time.Hour)
+		if a.Owner("room") != "" {
+			t.Error("the empty room does not expire")
+		}
+	})
+}
+
 // The member's client goes away while the owner is busy, and the owner crashes before it notices.
 func TestMemberThatIsLostWithTheOwnerLeaves(t *testing.T) {
 	run(t, registerPresence, func(t *testing.T, a *app) {

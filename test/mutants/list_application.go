@@ -73,6 +73,6 @@ var application = []Mutant{
 	},
 	{
 		Name: "leave-at-failover", Fault: "members leave when the session gets another owner", Package: "test/application", Tests: "TestMemberThatIsLostWithTheOwnerLeaves",
-		Edits: []Edit{{"internal/worker/presence.go", " && p.missing[m] == 0", ""}},
+		Edits: []Edit{{"internal/worker/presence.go", " || p.missing[m] != 0", ""}},
 	},
 }

@@ -81,7 +81,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricCallers, metricCallerRefusals, metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
-		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricSignals, metricToSpread,
+		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
 		metricBackupLast, metricBackupInterval, metricBackupFailures,

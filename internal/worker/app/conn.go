@@ -191,6 +191,15 @@ func (c *conn) reportIfDrained() {
 // notify queues a message. It blocks while the queue is full.
 func (c *conn) notify(n notice) { c.send(c.ctx, encodeNotice(n)) }
 
+// notifyLater is notify without blocking. While the queue is full, later messages may overtake n.
+func (c *conn) notifyLater(n notice) {
+	select {
+	case c.out <- encodeNotice(n):
+	default:
+		go c.notify(n)
+	}
+}
+
 func encodeNotice(n notice) []byte {
 	data, _ := encode(n) // a notice has no raw JSON
 	return data

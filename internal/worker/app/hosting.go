@@ -13,8 +13,9 @@ import (
 )
 
 const (
-	// stopTimeout bounds the time in which an app commits a room's memory. A move waits for that long.
-	stopTimeout = 2 * time.Second
+	// stopTimeout bounds the wait for an app that has been told to stop, while none of its calls is under way. A call may
+	// wait for a running handler, which has its own limit.
+	stopTimeout = 5 * time.Second
 	// roomCallsMax bounds the calls of a room that have no reply.
 	roomCallsMax = 32
 	// roomSignalsMax bounds the messages with signals that wait for the node. Further ones are dropped.
@@ -28,9 +29,16 @@ type hosting struct {
 	host  *room.Host
 	woken chan struct{}
 
-	suspensions atomic.Int32
-	serving     chan struct{} // has an element during an exchange
-	token       atomic.Uint64 // of that exchange, or 0
+	handover    handover
+	isSuspended atomic.Bool
+	serving     chan struct{}        // has an element during an exchange
+	token       atomic.Uint64        // of that exchange, or 0
+	app         atomic.Pointer[conn] // of that exchange, or nil
+}
+
+// mustGiveUp reports whether the room is to leave the app that hosts it.
+func (h *hosting) mustGiveUp(host *conn) bool {
+	return host.leaving.Load() || h.isSuspended.Load() || h.handover.waitsForHost()
 }
 
 func (h *hosting) wake() {
@@ -61,8 +69,9 @@ func (h *hosting) serveOrWait() {
 func (h *hosting) serve() bool {
 	h.serving <- struct{}{}
 	defer func() { <-h.serving }()
+	h.handover.complete()
 	app, err := h.pool.choose(h.room.Session, kindRoom, "")
-	if err != nil || h.suspensions.Load() > 0 {
+	if heir := h.handover.heir(); err != nil || h.isSuspended.Load() || heir != nil && heir != app.conn {
 		return false
 	}
 	ctx, cancel := context.WithCancel(app.conn.ctx)
@@ -72,6 +81,9 @@ func (h *hosting) serve() bool {
 		return true
 	}
 	defer x.close()
+	h.pool.freeMemory(notice{Type: "free", Session: h.room.Session, Epoch: h.room.Epoch, Reason: "replaced"}, app.conn)
+	h.app.Store(app.conn)
+	defer h.app.Store(nil)
 	h.token.Store(rand.Uint64() | 1)
 	defer h.token.Store(0)
 	h.pool.hosted.Add(1)
@@ -89,6 +101,8 @@ type roomExchange struct {
 	calls   chan *message
 	// stopBy is set once the app has been told to stop.
 	stopBy <-chan time.Time
+	// isCalling is set during a call of the app. hasCalled is set after it, until stopBy fires.
+	isCalling, hasCalled atomic.Bool
 }
 
 // roomUpdate is a message "update" to an app.
@@ -125,6 +139,7 @@ func (e *roomExchange) run(ctx context.Context) bool {
 		select {
 		case m := <-e.in:
 			if !h.pool.checkToken(e.conn) {
+				e.recordLostApp()
 				return true
 			}
 			if m.Type == "result" || m.Type == "busy" {
@@ -138,24 +153,53 @@ func (e *roomExchange) run(ctx context.Context) bool {
 		case <-watch.C:
 			if e.conn.pulse.isSilent() {
 				if _, err := h.pool.choose(h.room.Session, kindRoom, ""); err == nil {
+					e.recordLostApp()
 					return true
 				}
 			}
 		case <-e.stopBy:
-			h.pool.unsaved.Add(1)
-			e.conn.log.Warn("an app has not saved a session's memory in time", "session", h.room.Session, "after", stopTimeout)
-			return true
+			if !e.isCalling.Load() && !e.hasCalled.Swap(false) {
+				e.recordFailedSave("it has not responded for " + stopTimeout.String())
+				return true
+			}
+			e.stopBy = time.After(stopTimeout)
 		case <-ctx.Done():
+			e.handleDisconnect()
 			return true
 		}
 	}
 	return true
 }
 
-// sendUpdate tells the app what has happened, and whether to stop. It reports false if the room is closed.
+// handleDisconnect ends the exchange with an app that is gone. The app may have saved the memory just before.
+func (e *roomExchange) handleDisconnect() {
+	for len(e.in) > 0 {
+		if m := <-e.in; m.Type == "result" || m.Type == "busy" {
+			e.judgeEnd(m)
+			return
+		}
+	}
+	e.recordLostApp()
+}
+
+// recordLostApp records that the room has left its app without a save.
+func (e *roomExchange) recordLostApp() {
+	p, session := e.hosting.pool, e.hosting.room.Session
+	if typ, _ := typeOf(session); e.conn.types[typ].Memory == memoryLive && p.ctx.Err() == nil {
+		p.memoryLosses.record(e.conn.log, session, lossAppLost)
+	}
+}
+
+func (e *roomExchange) recordFailedSave(why string) {
+	p := e.hosting.pool
+	p.unsaved.Add(1)
+	p.memoryLosses.record(e.conn.log.With("err", why), e.hosting.room.Session, lossSaveFailed)
+}
+
+// sendUpdate tells the app what has happened, and whether to stop. It reports false if the room is closed, or the app does not read.
 func (e *roomExchange) sendUpdate(ctx context.Context, isFirst bool) bool {
 	h := e.hosting
-	stop := e.stopBy == nil && (e.conn.leaving.Load() || h.suspensions.Load() > 0 || !h.room.HasMembers())
+	stop := e.stopBy == nil && (h.mustGiveUp(e.conn) || !h.room.HasMembers())
 	news := h.host.Poll(isFirst, e.stopBy == nil && e.window.IsOpen())
 	if news.Closed {
 		return false
@@ -181,7 +225,10 @@ func (e *roomExchange) sendUpdate(ctx context.Context, isFirst bool) bool {
 		ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		e.conn.send(ctx, data)
-		return ctx.Err() == nil
+		if ctx.Err() != nil {
+			e.handleDisconnect()
+			return false
+		}
 	}
 	return true
 }
@@ -194,8 +241,7 @@ func (e *roomExchange) judgeEnd(m *message) bool {
 		p.recordPostponed(session, "memory", wire.Errorf(wire.Code_NO_APP, "the app has no memory left for the session: raise its memoryBytes, or start more apps"))
 		e.conn.fullAt.Store(time.Now().UnixNano())
 	case m.Error != nil:
-		p.unsaved.Add(1)
-		e.conn.log.Warn("an app has failed to save a session's memory", "session", session, "err", wire.Clip(m.Error.Message, 200))
+		e.recordFailedSave(wire.Clip(m.Error.Message, 200))
 	}
 	return e.stopBy != nil
 }
@@ -251,7 +297,10 @@ func (e *roomExchange) runCalls(ctx context.Context, token uint64) {
 		select {
 		case m := <-e.calls:
 			payload, _ := json.Marshal(roomCall{Token: token, Kind: m.Kind, Name: m.Name, Input: m.Value})
+			e.isCalling.Store(true)
 			reply, err := e.hosting.pool.cfg.Call(ctx, e.hosting.room.Session, wire.RoomCallMethod, payload)
+			e.hasCalled.Store(true)
+			e.isCalling.Store(false)
 			if ctx.Err() == nil {
 				e.conn.send(ctx, encodeReply(e.id, reply, err))
 			}
@@ -270,7 +319,7 @@ func (p *Pool) roomRequest(tx *handler.Tx, payload []byte) (*request, error) {
 	if call.Kind != kindLoad && call.Kind != kindSave {
 		call.Kind = kindCall
 	}
-	return &request{Kind: call.Kind, Name: call.Name, Input: call.Input}, nil
+	return &request{Kind: call.Kind, Name: call.Name, Input: call.Input, isFromRoom: true}, nil
 }
 
 // isHost reports whether token is that of the exchange in which an app hosts a session's room now.

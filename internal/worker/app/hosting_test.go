@@ -28,10 +28,14 @@ type scriptedMessage struct {
 	Type    string
 	ID      uint64
 	Stop    bool
+	Reason  string
 	Signals []roomSignal
 }
 
-func (p *testPool) connectGame() *scriptedApp {
+func (p *testPool) connectGame() *scriptedApp { return p.connectVersion("score") }
+
+// connectVersion connects an app whose only call and only alarm have the given name.
+func (p *testPool) connectVersion(name string) *scriptedApp {
 	a := &scriptedApp{t: p.t, ws: p.dial(), got: make(chan scriptedMessage, 1000)}
 	go func() {
 		defer a.ws.CloseNow()
@@ -45,7 +49,7 @@ func (p *testPool) connectGame() *scriptedApp {
 			}
 		}
 	}()
-	a.send(`{"type":"hello","types":{"game":{"room":true,"calls":{"score":{}},"signals":{"steer":{}}}}}`)
+	a.send(`{"type":"hello","types":{"game":{"room":true,"memory":"live","calls":{%q:{}},"alarms":{%[1]q:{}},"signals":{"steer":{}}}}}`, name)
 	return a
 }
 
@@ -74,6 +78,7 @@ func (a *scriptedApp) want(want ...string) {
 			a.room, got = m.ID, append(got, m.Type)
 		case m.Stop:
 			got = append(got, "stop")
+		case m.Reason == "replaced": // each start of a room sends it to the other apps
 		case m.Type != "nodes" && m.Type != "update":
 			got = append(got, m.Type)
 		}
@@ -91,8 +96,11 @@ type game struct {
 	frames chan string
 }
 
-func (g *game) Occupied(r *room.Room)    { g.Pool.Occupied(r) }
-func (g *game) Suspend(id string) func() { return g.Pool.Suspend(id) }
+func (g *game) Occupied(r *room.Room)                          { g.Pool.Occupied(r) }
+func (g *game) Release(id string, epoch uint64, hasEnded bool) { g.Pool.Release(id, epoch, hasEnded) }
+func (g *game) Suspend(ctx context.Context, id string) (func(), error) {
+	return g.Pool.Suspend(ctx, id)
+}
 func (g *game) Route(session, name string, payload []byte) (room.Route, error) {
 	return g.RouteSignal(session, name, payload)
 }
@@ -166,8 +174,7 @@ func TestReplacedAppHasNoEffect(t *testing.T) {
 			var call roomCall
 			_ = json.Unmarshal(payload, &call)
 			calls <- call
-			<-ctx.Done()
-			return nil, ctx.Err()
+			return nil, nil
 		}
 		old.signal(1)
 		old.send(`{"type":"call","id":%d,"name":"score"}`, old.room)
@@ -177,12 +184,12 @@ func TestReplacedAppHasNoEffect(t *testing.T) {
 		}
 		next := g.connectGame()
 		old.send(`{"type":"leaving"}`)
-		time.Sleep(stopTimeout) // and it ticks on
+		time.Sleep(2 * stopTimeout) // and it ticks on
 		next.want("room")
 		old.signal(2)
 		next.signal(3)
 		g.wantFrames("1", "3")
-		if g.isHost("game:1", 1, late.Token) || g.Stats().Unsaved != 1 {
+		if g.isHost("game:1", 1, late.Token) || g.Stats().Unsaved != 1 || g.Stats().MemoryLosses[lossSaveFailed] != 1 {
 			t.Errorf("the former app's call would run, or its lost memory is not counted: %+v", g.Stats())
 		}
 	})
@@ -191,7 +198,10 @@ func TestReplacedAppHasNoEffect(t *testing.T) {
 func TestMoveWaitsForTheSave(t *testing.T) {
 	runGame(t, func(g *game, a *scriptedApp) {
 		suspended := make(chan func(), 1)
-		go func() { suspended <- g.Suspend("game:1") }()
+		go func() {
+			resume, _ := g.Suspend(g.t.Context(), "game:1")
+			suspended <- resume
+		}()
 		a.want("stop")
 		if len(suspended) > 0 {
 			t.Fatal("the move has not waited")

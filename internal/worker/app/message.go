@@ -75,6 +75,9 @@ type request struct {
 	Suspect    bool            `json:"suspect,omitempty"`
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
+
+	isFromClient bool
+	isFromRoom   bool // the app that hosts the room has made the call
 }
 
 // endedTask holds the arguments of a result handler that has failed.
@@ -98,6 +101,9 @@ type notice struct {
 	Error   *failure `json:"error,omitempty"`
 	Code    string   `json:"code,omitempty"`
 	Message string   `json:"message,omitempty"`
+	Session string   `json:"session,omitempty"`
+	Epoch   uint64   `json:"epoch,string,omitempty"`
+	Reason  string   `json:"reason,omitempty"`
 	Self    string   `json:"self,omitempty"`
 	Nodes   []Node   `json:"nodes,omitempty"`
 }
@@ -141,6 +147,7 @@ type message struct {
 	Value  json.RawMessage `json:"value"`
 	Select json.RawMessage `json:"select"`
 	Edits  json.RawMessage `json:"edits"`
+	Load   bool            `json:"load"` // the read builds a memory
 
 	Reply    json.RawMessage `json:"reply"`
 	Error    *failure        `json:"error"`
@@ -157,6 +164,7 @@ type message struct {
 	Advance bool            `json:"advance"`
 	Kind    string          `json:"kind"`
 	Mark    uint64          `json:"mark"`
+	Losses  json.RawMessage `json:"losses"`
 }
 
 // parseFrame decodes a WebSocket message from an app. It fails with BAD_REQUEST.

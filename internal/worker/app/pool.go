@@ -64,6 +64,8 @@ type Stats struct {
 	// Rooms is the number of rooms that apps host now. Unsaved counts the rooms that have stopped without a commit of their memory.
 	Rooms   int
 	Unsaved uint64
+	// MemoryLosses counts the memories that were lost with unsaved changes. It has an entry for each reason.
+	MemoryLosses map[string]uint64
 }
 
 // Pool holds the connections of the apps to one node, and chooses the app for each run.
@@ -81,6 +83,8 @@ type Pool struct {
 	ok, failed, missed, lost, crashed, postponed, unsaved atomic.Uint64
 	hosted                                                atomic.Int64
 	hostings                                              hostings
+	memoryLosses                                          memoryLosses
+	absences                                              absences
 
 	mu        sync.Mutex
 	conns     []*conn // replaced, never modified
@@ -106,7 +110,7 @@ func (p *Pool) Close() {
 // Stats returns the counts since the Pool was made.
 func (p *Pool) Stats() Stats {
 	return Stats{len(p.connections()), p.ok.Load(), p.failed.Load(), p.missed.Load(), p.lost.Load(), p.crashed.Load(), p.postponed.Load(),
-		int(p.hosted.Load()), p.unsaved.Load()}
+		int(p.hosted.Load()), p.unsaved.Load(), p.memoryLosses.byReason()}
 }
 
 // connections returns the connected apps.
@@ -293,7 +297,7 @@ var errNoHandler = errors.New("no app has the handler")
 
 // choose returns the app for a run. A session stays with one app while the set of apps is unchanged, so
 // that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). The app that hosts its room
-// comes first. choose fails with errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
+// comes first, and for a room the app that has requested it. choose fails with errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
 // that have the handler are silent.
 func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 	typ, _ := typeOf(session)
@@ -311,6 +315,8 @@ func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 			weight = math.MaxUint64
 		} else if kind == kindRoom && c.isFull() {
 			weight = 0
+		} else if kind == kindRoom && c == p.hostings.heirOf(session) {
+			weight = math.MaxUint64
 		}
 		if !ok {
 			err = errNoHandler

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"context"
 	"sync"
 	"time"
 
@@ -20,6 +21,27 @@ type hostings struct {
 	of map[*room.Room]*hosting
 	// bySession has the latest hosting of each session. An earlier one is about to end.
 	bySession map[string]*hosting
+	// suspensions counts the calls of Suspend that have not been resumed, by session.
+	suspensions map[string]int
+}
+
+// addSuspension adds n to the suspensions of a session, and returns its hosting, which may be nil.
+func (hs *hostings) addSuspension(session string, n int) *hosting {
+	hs.mu.Lock()
+	defer hs.mu.Unlock()
+	if hs.suspensions == nil {
+		hs.suspensions = map[string]int{}
+	}
+	hs.suspensions[session] += n
+	if hs.suspensions[session] == 0 {
+		delete(hs.suspensions, session)
+	}
+	h := hs.bySession[session]
+	if h != nil {
+		h.isSuspended.Store(hs.suspensions[session] > 0)
+		h.wake()
+	}
+	return h
 }
 
 func (hs *hostings) find(session string) *hosting {
@@ -71,6 +93,7 @@ func (p *Pool) Occupied(r *room.Room) {
 		hs.of, hs.bySession = map[*room.Room]*hosting{}, map[string]*hosting{}
 	}
 	h := &hosting{pool: p, room: r, host: r.Host(), woken: make(chan struct{}, 1), serving: make(chan struct{}, 1)}
+	h.isSuspended.Store(hs.suspensions[r.Session] > 0)
 	hs.of[r], hs.bySession[r.Session] = h, h
 	go func() {
 		defer p.serving.Done()
@@ -119,20 +142,21 @@ func (p *Pool) offerRooms(c *conn) {
 	}
 }
 
-// Suspend has the app that hosts a session's room commit its memory, and stop. It waits for that up to stopTimeout. The
-// room has no host until resume is called.
-func (p *Pool) Suspend(session string) (resume func()) {
-	h := p.hostings.find(session)
+// Suspend has the app that hosts a session's room commit its memory, and stop. The room has no host until resume is called.
+// Suspend fails if ctx ends first, as it may behind a slow handler. The room then goes on.
+func (p *Pool) Suspend(ctx context.Context, session string) (resume func(), err error) {
+	resume = func() { p.hostings.addSuspension(session, -1) }
+	h := p.hostings.addSuspension(session, 1)
 	if h == nil {
-		return func() {}
+		return resume, nil
 	}
-	h.suspensions.Add(1)
-	h.wake()
-	h.serving <- struct{}{}
-	<-h.serving
-	return func() {
-		h.suspensions.Add(-1)
-		h.wake()
+	select {
+	case h.serving <- struct{}{}:
+		<-h.serving
+		return resume, nil
+	case <-ctx.Done():
+		resume()
+		return nil, wire.Errorf(wire.Code_OVERLOADED, "the session's app has not saved its memory before the move's deadline, because a handler is slow")
 	}
 }
 

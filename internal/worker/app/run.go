@@ -37,6 +37,9 @@ func (r *run) execute() ([]byte, error) {
 			return nil, r.failAsCrashed()
 		}
 		app, err := r.chooseApp()
+		if err == nil {
+			err = r.protectMemory(app)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -81,6 +84,8 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, handler.ErrNoAuthorizer
 	case err == errNoHandler && req.Kind == kindFailure:
 		return app, handler.ErrNoFailureHook
+	case err == errNoHandler && r.pool.absences.noteWait(req.Session, req.Kind, req.Name):
+		return app, errMissingHandler(req.Name)
 	case err != nil && r.tx != nil:
 		r.pool.recordPostponed(req.Session, req.Name, err)
 		return app, handler.NotRunError{Err: err}
@@ -91,6 +96,8 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal, which the tokens of back ends have", req.Name)
 	case app.kind == kindCall && r.tx == nil:
 		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
+	case r.tx != nil && app.kind != kindQuery && !r.pool.admitRun(req, app.conn):
+		return app, errRoomChangesHands(req)
 	case req.Tab != "" && app.kind == kindCall && app.conn.tracksMembers(req.Session) && r.tx.AwaitsJoin():
 		return app, errAwaitsJoin
 	}
@@ -124,13 +131,18 @@ func (r *run) send(c *conn) (*message, error) {
 		return nil, err
 	}
 	defer x.close()
-	if timeout := r.pool.cfg.HandlerTimeout; timeout > 0 {
-		timer := time.NewTimer(timeout)
+	var timer *time.Timer
+	timeout := r.pool.cfg.HandlerTimeout
+	if timeout > 0 {
+		timer = time.NewTimer(timeout)
 		defer timer.Stop()
 		l.timeIsUp = timer.C
 	}
 	m, err := r.pool.receive(ctx, x, l)
 	for err == nil && m.Type == "read" {
+		if timer != nil && r.isLoad(m) {
+			timer.Reset(timeout)
+		}
 		if err = r.serveRead(ctx, c, m); err == nil {
 			m, err = r.pool.receive(ctx, x, l)
 		}
@@ -138,8 +150,12 @@ func (r *run) send(c *conn) (*message, error) {
 	if err != nil {
 		return nil, r.judgeFailure(x, silences, err)
 	}
+	r.pool.recordReportedLosses(c, m.Losses)
 	return m, nil
 }
+
+// isLoad reports whether a read builds the session's memory. The app bounds such reads, and they restart the run's time limit.
+func (r *run) isLoad(read *message) bool { return read.Load && !r.req.onlyReads() }
 
 // judgeFailure returns the error of a run that has ended with err, or nil if the request must run again. It counts a loss
 // against a request that may have killed or blocked its app, even if its caller has given up: the caller may repeat it.
@@ -166,8 +182,12 @@ func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 	if !r.req.onlyReads() {
 		err = applyEdits(r.tx, m.Edits)
 	}
+	from := handler.Reader(r.view)
+	if r.isLoad(m) {
+		from = r.view.Unbounded()
+	}
 	if err == nil {
-		page, err = serveRead(r.view, m)
+		page, err = serveRead(from, m)
 	}
 	switch {
 	case wire.CodeOf(err) == wire.Code_BAD_REQUEST:

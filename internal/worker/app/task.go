@@ -17,7 +17,7 @@ import (
 func (p *Pool) TaskPolicy(session, task string) *handler.TaskPolicy {
 	_, name, _ := strings.Cut(task, ":")
 	app, err := p.choose(session, kindTask, name)
-	if err != nil {
+	if err != nil && !(err == errNoHandler && p.absences.noteWait(session, kindTask, name)) { // else RunTask fails the attempt
 		p.recordPostponed(session, name, err)
 		return nil
 	}
@@ -34,6 +34,9 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 		Suspect: losses.GetCount() > 0, Isolate: losses.needIsolation(),
 	}
 	app, err := p.choose(a.Session, kindTask, name)
+	if err == errNoHandler && p.absences.noteWait(a.Session, kindTask, name) {
+		return nil, errMissingHandler(name)
+	}
 	if err != nil {
 		return nil, task.PostponedError{After: time.Millisecond} // the owner waits for an app
 	}

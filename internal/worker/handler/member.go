@@ -22,19 +22,19 @@ func MemberOfTab(t wire.Tab) Member { return Member{ID: t.MemberID(), Identity: 
 // Tab returns the caller of a call or a query. It is zero for a back end, a node, and work without a caller.
 func (v *View) Tab() wire.Tab { return v.req.Tab }
 
-// AwaitsJoin reports whether the caller of a call is attached, and the session has no record that it has joined.
+// AwaitsJoin reports whether the caller of a call is attached, and the session has no record that its join hook has run.
 func (tx *Tx) AwaitsJoin() bool {
 	caller, base := MemberOfTab(tx.req.Tab), tx.over.base
 	for m := range base.RecordedMembers() {
 		if m.GetId() == caller.ID {
-			return m.GetJoining()
+			return m.GetJoining() && m.GetCause() != 0
 		}
 	}
 	return slices.Contains(base.AttachedMembers(), caller)
 }
 
 // Members returns the session's members, sorted by ID. If the application has a join or leave hook, they are those
-// whose join hook has run and whose leave hook has not. Otherwise they are the attached members.
+// whose join hook has succeeded and whose leave hook has not run. Otherwise they are the attached members.
 func (v *View) Members() (members []Member) {
 	base, change, tracks := v.state, (*wire.MemberChange)(nil), v.guard.TracksMembers(v.Session())
 	if tx := v.tx; tx != nil {

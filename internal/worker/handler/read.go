@@ -43,7 +43,23 @@ func (b *readBudget) readPage(l *wire.Collection, from state.Ordered, r *wire.Re
 // or TOO_MANY_ITEMS. After any other error the run has no outcome, and the handler runs again.
 //
 // Keys are not paged, because all of them are no larger than wire.StateBytesMax.
-func (v *View) Read(r *wire.Read) (page *wire.Page, err error) {
+func (v *View) Read(r *wire.Read) (*wire.Page, error) {
+	if v.tx != nil {
+		return v.read(r, &v.tx.reads)
+	}
+	return v.read(r, &v.reads)
+}
+
+// Unbounded returns a Reader whose reads do not count against ReadItemsMax and ReadBytesMax.
+func (v *View) Unbounded() Reader { return unboundedReader{v} }
+
+type unboundedReader struct{ view *View }
+
+func (u unboundedReader) Read(r *wire.Read) (*wire.Page, error) {
+	return u.view.read(r, new(readBudget))
+}
+
+func (v *View) read(r *wire.Read, budget *readBudget) (page *wire.Page, err error) {
 	id := CollectionID{r.GetCollection(), r.GetList()}
 	switch {
 	case r.GetKey() == "" && r.GetLimit() == 0:
@@ -54,7 +70,7 @@ func (v *View) Read(r *wire.Read) (page *wire.Page, err error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "only a list is read in reverse")
 	case v.tx != nil:
 		err = v.tx.withItems(id, func(l *wire.Collection, items state.Ordered) error {
-			page, err = v.tx.reads.readPage(l, items, r)
+			page, err = budget.readPage(l, items, r)
 			return err
 		})
 		return page, err
@@ -66,7 +82,7 @@ func (v *View) Read(r *wire.Read) (page *wire.Page, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return v.reads.readPage(l, items, r)
+	return budget.readPage(l, items, r)
 }
 
 // describeCollections describes all collections, and checks id if it has a name.

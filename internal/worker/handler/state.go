@@ -46,6 +46,8 @@ type Caller interface {
 	Context() context.Context
 	// Interrupted returns the channel of Tx.Interrupted, which may be nil.
 	Interrupted() <-chan struct{}
+	// Protect is called by Tx.Protect.
+	Protect(first bool) error
 	// Traceparent returns the parent for the spans of the handler's messages and tasks, or "".
 	Traceparent() string
 	// ConfirmMethod is called by View.ConfirmMethod.

@@ -67,6 +67,10 @@ func HoldsSession(ctx context.Context) bool { return ctx.Value(holdsSessionKey{}
 // that only waits for another process should then return a NotRunError: the next owner runs it.
 func (tx *Tx) Interrupted() <-chan struct{} { return tx.req.Caller.Interrupted() }
 
+// Protect is for a handler whose changes cannot all be undone. From now on its caller can no longer cancel it. With first, its
+// Write also follows no other of its batch, whose refusal would drop it. After an error the handler must return that error.
+func (tx *Tx) Protect(first bool) error { return tx.req.Caller.Protect(first) }
+
 // Get returns a copy of the value at key, and whether there is one.
 func (tx *Tx) Get(key string) ([]byte, bool) {
 	tx.mu.Lock()

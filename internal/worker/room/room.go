@@ -10,6 +10,7 @@ package room
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -40,8 +41,11 @@ type Handlers interface {
 	// Occupied is called when a room without members gets one. It must be quick.
 	Occupied(*Room)
 	// Suspend commits what the application keeps in memory for a session that is about to move, and keeps it from changing
-	// until resume is called. It returns within a few seconds.
-	Suspend(session string) (resume func())
+	// until resume is called. It waits for the running handler, and fails if ctx ends first.
+	Suspend(ctx context.Context, session string) (resume func(), err error)
+	// Release is called when an activation has ended, with or without a room. hasEnded is set if the session no longer exists.
+	// It must be quick.
+	Release(session string, epoch uint64, hasEnded bool)
 }
 
 // Config is shared by the rooms of a worker. All fields but Counts are required.

@@ -1,6 +1,7 @@
 package room
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,7 +33,8 @@ type testRoom struct {
 func (r *testRoom) Route(_, name string, _ []byte) (Route, error) { return r.routes[name], nil }
 func (r *testRoom) Handle(_ *Room, s *wire.Signal)                { r.handle(s) }
 func (*testRoom) Occupied(*Room)                                  {}
-func (*testRoom) Suspend(string) func()                           { return nil }
+func (*testRoom) Suspend(context.Context, string) (func(), error) { return nil, nil }
+func (*testRoom) Release(string, uint64, bool)                    {}
 
 func runRoom(t *testing.T, test func(*testRoom)) {
 	synctest.Test(t, func(t *testing.T) {

@@ -143,5 +143,6 @@ type patientCaller struct{}
 
 func (patientCaller) Context() context.Context     { return context.Background() }
 func (patientCaller) Interrupted() <-chan struct{} { return nil }
+func (patientCaller) Protect(bool) error           { return nil }
 func (patientCaller) Traceparent() string          { return "" }
 func (patientCaller) ConfirmMethod(string)         {}
