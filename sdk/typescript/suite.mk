@@ -9,5 +9,5 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-sdk-slow
-test-sdk-slow: ## make test-sdk, with the scenarios that wait for the nodes' retries and expiry
+test-sdk-slow: ## make test-sdk, with the scenarios that wait for the nodes' retries and expiry, and long random histories
 	BATON_SLOW=1 $(MAKE) test-sdk

@@ -47,7 +47,7 @@ var features = []feature{
 	{"handle signals", "Mux.HandleSignal", "onSignal", ""},
 	{"send signals", "Tx.SendSignal Tx.SendSignalTo Room.SendSignal Room.SendSignalTo", "tx.sendSignal live.sendSignal live.to", ""},
 	{"give [presence](../guides/signals.md#presence) a type; it works without one", "", "presence", ""},
-	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory tx.memory tx.peekMemory", ""},
+	{"keep memory beside the state", "Mux.OnFreeze Mux.OnResume Mux.OnEnd", "memory saveMemory freeMemory tx.memory tx.peekMemory", ""},
 	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
 	{"serve byte streams", "Mux.HandleStream", "", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},

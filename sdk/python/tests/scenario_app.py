@@ -56,6 +56,8 @@ TRANSACTION_ACTIONS = {
     "expel": lambda tx, user: tx.expel(user),
     "onFailure": lambda tx, program: tx.state.hooks.update(failure=program),
     "onExpiry": lambda tx, program: tx.state.hooks.update(expiry=program),
+    "onJoin": lambda tx, program: tx.state.hooks.update(join=program),
+    "logMembers": lambda tx, _: tx.state.log.append("members: " + " ".join(member.id for member in tx.members)),
     "close": lambda tx, _: tx.close(),
 }
 
@@ -148,6 +150,7 @@ async def expire(tx):
 @hooked.on_join
 async def join(tx, member):
     tx.state.log.append(f"{member.id} joins")
+    await run(tx, tx.state.hooks.get("join"))
 
 
 @hooked.on_leave

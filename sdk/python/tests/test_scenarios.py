@@ -1,5 +1,6 @@
 """The test kit follows the same scenarios as real nodes; see sdk/testdata/README.md."""
 
+import contextlib
 import json
 import uuid
 from pathlib import Path
@@ -30,10 +31,12 @@ class OnKit:
         await self.tabs[step["as"]].call(step["query"])
 
     async def login(self, step):
-        self.tabs[step["login"]] = await self.session.login(step["login"])
+        with pytest.raises(baton.BatonError) if step.get("hookFails") else contextlib.nullcontext():
+            self.tabs[step["login"]] = await self.session.login(step["login"])
 
     async def leave(self, step):
-        await self.tabs[step["leave"]].leave()
+        if tab := self.tabs.get(step["leave"]):
+            await tab.leave()
 
     async def advance(self, step):
         """The kit raises where a node keeps a failure, and retries the failure when it is asked again."""

@@ -80,6 +80,7 @@ export class Connection {
       case 'task': return this.#dispatcher.startTask(message)
       case 'room': return this.#dispatcher.startRoom(message)
       case 'update': return this.#dispatcher.rooms.update(message)
+      case 'free': return this.#dispatcher.freeMemory(message)
       case 'reply': return this.#dispatcher.deliverReply(message.id, message.reply, message.error)
       case 'ack': return this.#dispatcher.acknowledge(message.id, message.error)
       case 'page': return this.#dispatcher.deliverPage(message.id, message)

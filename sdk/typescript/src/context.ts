@@ -56,7 +56,7 @@ export interface ViewMembers<S, D extends Declared = Undeclared> {
   /** Who has made the call or query. It is undefined for a back end, a message, an alarm, a task and a hook. */
   readonly member: Caller | undefined
   /**
-   * The session's members, sorted by id. With `onJoin` or `onLeave` they are those that have joined and not left. Otherwise they
+   * The session's members, sorted by id. With `onJoin` or `onLeave` they are those whose join has succeeded, and that have not left. Otherwise they
    * are those that are attached at this moment.
    */
   readonly members: readonly Member[]
@@ -133,7 +133,7 @@ export type Tx<S, C = {}, D extends Declared = Undeclared> = TxMembers<S, D> & W
 export interface TxMembers<S, D extends Declared = Undeclared> extends ViewMembers<S, D>, Pusher<D['topics']>, Signaller<D['signals']> {
   /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
   readonly state: S
-  /** The session's memory, for a change. If this run then throws or is not committed, the memory is built again from the state. */
+  /** The session's memory, for a change. If this run then throws or exceeds a limit, the memory is built again from the state. */
   readonly memory: D['memory']
   /** Returns the memory for reading. Use it for the checks before a handler may throw. */
   peekMemory(): D['memory']

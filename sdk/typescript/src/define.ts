@@ -88,15 +88,15 @@ export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The `shape` of the presence of a tab. Presence does not pass through the app, so nothing checks its values. */
   presence?: Presence
   /**
-   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. It runs again after
-   * a crash, a move, or a change that was not committed. Put it before the handlers, so that the compiler knows its type in them.
+   * Builds an object that the app keeps for the session, and that handlers get as `tx.memory` and `live.memory`. It runs when the
+   * object is first used, and again after a crash, a deploy, a move or an idle time. Put it before the handlers, so that the compiler knows its type in them.
    */
   memory?: (view: View<Or<S, {}>, Or<C, {}>>) => M | Promise<M>
 }
 
 /** The hooks of a definition, whose transactions have the type `Context`. Each takes effect once. */
 export interface Hooks<Context> {
-  /** Runs when a member's first tab attaches, before its calls. If it throws, nothing is changed, but the member has joined. */
+  /** Runs when a member's first tab attaches, before its calls. If it throws, nothing is changed, and `onLeave` will not run for that member. */
   onJoin?: (tx: Context, member: Member) => unknown
   /** Runs when a member's last tab has detached, or has been without a connection for three seconds. */
   onLeave?: (tx: Context, member: Member) => unknown
@@ -128,8 +128,13 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   onSignal?: { [Name in keyof Signals]?: SignalHandler<Live<D>, Parsed<Signals[Name]>> }
   /** `run` is called `hz` times a second, at most 120. */
   tick?: { hz: number; run: (live: Live<D>) => unknown }
-  /** Copies the memory into the state. It runs before a planned move, before the app leaves, and after the last member has left. */
+  /**
+   * Copies the memory into the state. It runs before a planned move, before the app leaves, and before the last member's `onLeave`.
+   * In a session without members, it runs at the end of each handler that has used `tx.memory`.
+   */
   saveMemory?: (tx: Tx<S, C, D>) => unknown
+  /** Releases what a memory holds, such as timers and native objects. It runs once for each result of `memory`, when the app drops it. */
+  freeMemory?: (memory: D['memory']) => unknown
 }
 
 type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> =
@@ -164,6 +169,7 @@ export class SessionType<T extends Types = Types> {
   readonly signalHandlers: ReadonlyMap<string, SignalHandler<Live, unknown>>
   readonly memory: ((view: View<any>) => unknown) | undefined
   readonly saveMemory: ((tx: Tx<any>) => unknown) | undefined
+  readonly freeMemory: ((memory: unknown) => unknown) | undefined
   readonly tick: { hz: number; run: (live: Live) => unknown } | undefined
   readonly logins: LoginHooks<any, any>
 
@@ -184,6 +190,7 @@ export class SessionType<T extends Types = Types> {
     this.signalHandlers = indexHandlers('signal', definition.onSignal)
     this.memory = definition.memory
     this.saveMemory = definition.saveMemory
+    this.freeMemory = definition.freeMemory
     this.tick = definition.tick
     this.logins = loginHooksOf(definition)
     this.#checkNames()
@@ -191,9 +198,10 @@ export class SessionType<T extends Types = Types> {
   }
 
   #checkLiveCode(): void {
-    const { memory, saveMemory, tick } = this
+    const { memory, saveMemory, freeMemory, tick } = this
     if (memory !== undefined && typeof memory !== 'function') throw new TypeError('memory is not a function')
     if (saveMemory !== undefined && (typeof saveMemory !== 'function' || !memory)) throw new TypeError('saveMemory must be a function, and needs memory')
+    if (freeMemory !== undefined && (typeof freeMemory !== 'function' || !memory)) throw new TypeError('freeMemory must be a function, and needs memory')
     if (tick !== undefined && !(tick.hz > 0 && tick.hz <= 120 && typeof tick.run === 'function')) throw new TypeError('tick needs a function run, and hz of up to 120')
     for (const name of this.signalHandlers.keys()) {
       const schema = this.signals.get(name)

@@ -5,9 +5,10 @@ import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
 import { isLogin, runLogin } from './login.js'
-import type { Memories } from './memory.js'
+import type { Lease, Memories } from './memories.js'
+import type { Memory } from './memory.js'
 import type { Outbox } from './outbox.js'
-import { type Failure, maxMessageBytes, type Page, type RoomMessage, type RunMessage, type TaskMessage } from './protocol.js'
+import { type Failure, type FreeMessage, maxMessageBytes, type Page, type RoomMessage, type RunMessage, type TaskMessage } from './protocol.js'
 import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger } from './serve.js'
@@ -32,6 +33,7 @@ const noState = toState({})
 export class Dispatcher {
   readonly rooms: Rooms
   readonly #active = new Map<number, Cancellation>()
+  readonly #leases = new Map<number, Lease>() // of the active runs that may use a memory
   // A run or a task waits for at most one ack, page or reply.
   readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
 
@@ -71,6 +73,8 @@ export class Dispatcher {
 
   startRoom(message: RoomMessage): void { this.rooms.start(message, this.#typeOf(message)) }
 
+  freeMemory(message: FreeMessage): void { this.runtime.memories.free(message) }
+
   acknowledge(id: number, failure: Failure | undefined): void {
     this.#settle(id, failure && new AppError(failure.code, failure.message))
   }
@@ -94,6 +98,7 @@ export class Dispatcher {
   cancelAll(why: string): void {
     this.rooms.endAll()
     for (const id of this.#active.keys()) this.cancel(id, why)
+    this.runtime.memories.orphan(this.outbox)
   }
 
   async #attempt(message: TaskMessage, cancellation: Cancellation): Promise<void> {
@@ -130,7 +135,13 @@ export class Dispatcher {
         this.runtime.cache.set(run.session, run.next, applyChanges(state, outcome.changes))
       }
       onEnd?.()
-    }, type.memory && run.kind !== 'query' ? this.runtime.memories.get(run) : undefined)
+    }, type.memory && run.kind !== 'query' ? this.#leaseMemory(type, run) : undefined)
+  }
+
+  #leaseMemory(type: SessionType, run: RunMessage): Memory {
+    const lease = this.runtime.memories.lease(type, run, this.outbox)
+    this.#leases.set(run.id, lease)
+    return lease.memory
   }
 
   #executeLogin(type: SessionType, run: RunMessage, cancellation: Cancellation): Promise<unknown> {
@@ -158,8 +169,7 @@ export class Dispatcher {
       this.#fail(work, new RangeError(`the reply, changes and pushes exceed ${maxMessageBytes} bytes`))
       return false
     }
-    this.outbox.send(result)
-    this.#end(work.id)
+    this.#sendResult(work, result)
     return true
   }
 
@@ -169,19 +179,27 @@ export class Dispatcher {
       const kind = work.type === 'task' ? 'task' : work.kind
       this.runtime.log.error(`baton: ${kind} ${work.name} of ${JSON.stringify(work.session)} threw:`, thrown)
     }
-    this.outbox.send(JSON.stringify({ type: 'result', id: work.id, error: toFailure(thrown) }))
+    this.#sendResult(work, JSON.stringify({ type: 'result', id: work.id, error: toFailure(thrown) }))
+  }
+
+  // The result of a run also tells the node of the memories that were lost, if it has room for them.
+  #sendResult(work: RunMessage | TaskMessage, result: string): void {
+    const losses = work.type === 'run' && result.length < maxMessageBytes / 4 && this.runtime.memories.takeLosses()
+    this.outbox.send(losses ? `${result.slice(0, -1)},"losses":${losses}}` : result)
     this.#end(work.id)
   }
 
   #end(id: number): void {
     this.#active.delete(id)
+    this.#leases.get(id)?.release()
+    this.#leases.delete(id)
     if (this.idle) this.onIdle()
   }
 
   #fetchFor(id: number, cancellation: Cancellation): Fetch {
-    return (selection, edits) => {
+    return (selection, edits, isLoad) => {
       if (cancellation.cancelled) throw cancellation.signal.reason
-      return this.#ask(id, `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`)
+      return this.#ask(id, `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${isLoad ? ',"load":true' : ''}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`)
     }
   }
 

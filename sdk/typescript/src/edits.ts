@@ -1,7 +1,7 @@
 import type { Page, Selection } from './protocol.js'
 
-/** Sends a run's new edits, as JSON texts, with a read, and resolves to the node's response. */
-export type Fetch = (selection: Selection, edits: readonly string[]) => Promise<Page>
+/** Sends a run's new edits, as JSON texts, with a read, and resolves to the node's response. `isLoad` marks a read that builds a memory. */
+export type Fetch = (selection: Selection, edits: readonly string[], isLoad?: boolean) => Promise<Page>
 
 // The node takes 3 MiB of values from a handler, which is 4 MiB in base64.
 const maxEditBytes = 6 << 20

@@ -3,25 +3,97 @@ import type { RunMessage } from './protocol.js'
 // The node may drop the results of a whole batch of runs, and then continues from the version before them.
 const maxVersions = 64
 
+// Parsed values take several times the length of their JSON.
+const bytesPerCharacter = 4
+export const minBytes = 64 << 10
+
+/** Estimates the size of a memory from the length of the JSON from which it is built. */
+export function estimateBytes(sourceLength: number): number { return minBytes + bytesPerCharacter * sourceLength }
+
+/** Why a memory was dropped before its changes were saved; see docs/reference/rooms.md. */
+export type LossReason = 'handler_failed' | 'not_committed' | 'state_changed' | 'owner_lost' | 'replaced'
+
+/** Whoever keeps a memory. */
+export interface Keeper {
+  /** Bounds the estimate of a memory that is being built. */
+  readonly maxBytes: number
+  /** Is called with each change of `bytes`. */
+  resized(bytes: number): void
+  lost(reason: LossReason): void
+  /** Is called once for each value that was built, when it is no longer used. */
+  free(value: unknown): void
+}
+
 /**
- * The object that a session keeps in this process. It is a cache of the state, and valid only for certain versions of it: the
- * one from which it was built, and those that runs on it have produced. A run that changes it leaves only its own version.
+ * The object that a session keeps in this process. It is valid only for certain versions of the state: the one from which it was
+ * built, and those that runs on it have produced. A run that changes it leaves only its own version.
  */
 export class Memory {
   value: unknown
   /** An estimate from the data that has gone into the value. */
   bytes = 0
+  /** The value may have changes that the state lacks. */
+  isUnsaved = false
   #versions: string[] = []
+  /** The versions for which the value was valid before its latest changes. */
+  #formerVersions: string[] = []
+  /** The key of the latest run that has changed the value, until a later run shows that it was committed. */
+  #unconfirmed: string | undefined
+  /** The key of a run whose change was taken for committed without such proof. */
+  #presumed: string | undefined
   #isBuilt = false
   #generation = 0
+  #room: object | undefined
+  #isRoomStopping = false
+  /** A run has found the value valid since the room began. From then on the node lets no other app change the session. */
+  #isExclusive = false
 
-  /** `onResize` is called with each change of `bytes`. */
-  constructor(private readonly onResize: (bytes: number) => void = () => {}) {}
+  constructor(readonly keeper: Keeper) {}
 
   /** Reports whether there is a value. It may include changes whose commit is pending. */
   get isBuilt(): boolean { return this.#isBuilt }
 
+  /** Reports whether a room runs on the value, and will save it when it stops. */
+  get hasRoom(): boolean { return this.#room !== undefined && !this.#isRoomStopping }
+
+  /** Reports whether the room may run its ticks and signal handlers. */
+  get isReadyForRoom(): boolean { return this.#isBuilt && this.#isExclusive }
+
   isValidFor(version: string): boolean { return this.#versions.includes(version) }
+
+  attachRoom(room: object): void {
+    this.#room = room
+    this.#isRoomStopping = this.#isExclusive = false
+  }
+
+  /** Is called when the room begins its last save. */
+  stopRoom(room: object): void {
+    if (this.#room === room) this.#isRoomStopping = true
+  }
+
+  detachRoom(room: object): void {
+    if (this.#room !== room) return
+    this.#room = undefined
+    this.#isExclusive = false
+  }
+
+  /**
+   * Is called before each run, and discards a value that the run must not use. `leadsState` is true if the value is saved to the
+   * state. While a room has such a value to itself, an unknown version is only the node's new name for the state.
+   */
+  prepareFor(run: RunMessage, leadsState: boolean): void {
+    if (!this.#isBuilt) return
+    if (run.request !== undefined && run.request === this.#presumed) return this.discard('not_committed')
+    if (!this.isValidFor(run.version)) {
+      if (this.#versions.length === 0 || this.#formerVersions.includes(run.version)) return this.discard('not_committed')
+      if (!leadsState || !this.#isExclusive) return this.discard('state_changed')
+      if (run.request !== undefined && run.request === this.#unconfirmed) return this.discard('not_committed')
+      this.#presumed = this.#unconfirmed ?? this.#presumed
+      this.#versions = [run.version]
+    }
+    this.#unconfirmed = undefined
+    this.#isExclusive = this.#room !== undefined
+  }
 
   /** `sourceLength` is the length of the JSON from which the value was built. */
   set(value: unknown, version: string, sourceLength: number): void {
@@ -29,15 +101,23 @@ export class Memory {
     this.value = value
     this.#versions = [version]
     this.#isBuilt = true
-    this.#grow(minBytes + bytesPerCharacter * sourceLength)
+    this.#isExclusive = this.#room !== undefined
+    this.#grow(estimateBytes(sourceLength))
   }
 
-  discard(): void {
+  /** With a `reason`, unsaved changes count as a loss. */
+  discard(reason?: LossReason): void {
+    if (!this.#isBuilt) return
+    const { value } = this
+    if (reason && this.isUnsaved) this.keeper.lost(reason)
     this.value = undefined
+    this.isUnsaved = this.#isBuilt = false
     this.#versions = []
-    this.#isBuilt = false
+    this.#formerVersions = []
+    this.#unconfirmed = this.#presumed = undefined
     this.#generation++
     this.#grow(-this.bytes)
+    this.keeper.free(value)
   }
 
   /** Lends the value to a run for whose version it is valid. */
@@ -47,12 +127,16 @@ export class Memory {
       value,
       isChanged: false,
       change: () => {
-        if (generation === this.#generation) this.#versions = []
+        if (generation === this.#generation && !loan.isChanged) {
+          this.#formerVersions = [...this.#formerVersions.slice(-maxVersions), ...this.#versions]
+          this.#versions = []
+          this.#unconfirmed = run.request
+        }
         loan.isChanged = true
       },
-      end: (succeeded, writtenLength) => {
-        if (generation !== this.#generation || !loan.isChanged && !(succeeded && this.isValidFor(run.version))) return
-        if (!succeeded) return this.discard()
+      fail: reason => { if (generation === this.#generation && loan.isChanged) this.discard(reason) },
+      succeed: writtenLength => {
+        if (generation !== this.#generation || !loan.isChanged && !this.isValidFor(run.version)) return
         // The node takes the next version only from a run that has changed something.
         this.#versions = [...this.#versions.filter((version, i, all) => version === run.version || i > all.length - maxVersions), run.next ?? run.version]
         if (loan.isChanged) this.#grow(bytesPerCharacter * writtenLength)
@@ -63,13 +147,9 @@ export class Memory {
 
   #grow(bytes: number): void {
     this.bytes += bytes
-    if (bytes !== 0) this.onResize(bytes)
+    if (bytes !== 0) this.keeper.resized(bytes)
   }
 }
-
-// Parsed values take several times the length of their JSON.
-const bytesPerCharacter = 4
-const minBytes = 64 << 10
 
 /** A run's use of a memory. */
 export interface Loan {
@@ -78,53 +158,6 @@ export interface Loan {
   /** Is called before the handler may change the value. */
   change(): void
   /** `writtenLength` is the length of the JSON by which the run has grown the session. */
-  end(succeeded: boolean, writtenLength: number): void
-}
-
-/** Holds the memories of all sessions within a number of bytes. It drops those without a room, least recently used first. */
-export class Memories {
-  readonly #all = new Map<string, { memory: Memory; rooms: number }>()
-  #bytes = 0
-
-  constructor(readonly maxBytes: number) {}
-
-  /** Each owner of a session has its own memory, so that a former owner cannot disturb the present one. */
-  get(work: { session: string; epoch?: string }): Memory { return this.#use(work).memory }
-
-  /** Returns a memory that stays until `release` is called, or undefined if those that stay have used up the bytes. */
-  hold(work: { session: string; epoch?: string }): { memory: Memory; release(): void } | undefined {
-    const entry = this.#use(work)
-    if (this.#bytes - entry.memory.bytes >= this.maxBytes) return undefined
-    entry.rooms++
-    this.#bytes += minBytes // for a memory that is yet to be built
-    return {
-      memory: entry.memory,
-      release: () => {
-        entry.rooms--
-        this.#bytes -= minBytes
-      },
-    }
-  }
-
-  #use({ session, epoch }: { session: string; epoch?: string }): { memory: Memory; rooms: number } {
-    const key = `${epoch} ${session}`
-    const memory: Memory = this.#all.get(key)?.memory ?? new Memory(bytes => { if (this.#all.get(key)?.memory === memory) this.#bytes += bytes })
-    const entry = this.#all.get(key) ?? { memory, rooms: 0 }
-    this.#all.delete(key)
-    this.#evict()
-    this.#all.set(key, entry)
-    return entry
-  }
-
-  // A memory whose build has failed has no bytes, so the number of entries is bounded too.
-  #evict(): void {
-    const isFull = () => this.#bytes >= this.maxBytes || this.#all.size > this.maxBytes / minBytes
-    if (!isFull()) return
-    for (const [key, { memory, rooms }] of this.#all) {
-      if (rooms > 0) continue
-      this.#bytes -= memory.bytes
-      this.#all.delete(key)
-      if (!isFull()) return
-    }
-  }
+  succeed(writtenLength: number): void
+  fail(reason: LossReason): void
 }

@@ -34,6 +34,8 @@ export interface TaskMessage extends Work { type: 'task'; attempt: number; check
 
 export interface RoomMessage { type: 'room'; id: number; session: string; epoch: string }
 
+export interface FreeMessage { type: 'free'; session: string; epoch: string; reason: 'ended' | 'released' | 'replaced' }
+
 interface RoomMember { id: string; identity: string; tab: string }
 export interface RoomSignal { name: string; value: unknown; from: RoomMember }
 export interface RoomUpdate { type: 'update'; id: number; members?: RoomMember[]; version?: string; signals?: RoomSignal[]; mark?: number; stop?: boolean }
@@ -65,6 +67,7 @@ export type NodeMessage =
   | NodesMessage
   | RoomMessage
   | RoomUpdate
+  | FreeMessage
   | { type: 'reply'; id: number; reply?: unknown; error?: Failure }
   | { type: 'cancel'; id: number }
   | { type: 'ack'; id: number; error?: Failure }

@@ -35,12 +35,17 @@ export class Room {
   #loadTimer: ReturnType<typeof setTimeout> | undefined
   #failedLoads = 0
   #isStopped = false
+  #isCutOff = false
 
   constructor(readonly type: SessionType, readonly session: string, private readonly memory: Memory, private readonly link: RoomLink) {
     const room = this
+    memory.attachRoom(this)
     this.#live = {
       session,
-      get memory() { return memory.value },
+      get memory() {
+        if (!room.#isStopped && memory.isBuilt) memory.isUnsaved = true
+        return memory.value
+      },
       get members() { return room.#members },
       sendSignal: (name: string, value?: unknown) => this.#sendSignal(undefined, name, value),
       to: (recipient: Recipient) => {
@@ -54,7 +59,7 @@ export class Room {
   update({ members, version, signals = [] }: Pick<RoomUpdate, 'members' | 'version' | 'signals'>): void {
     this.#members = members ?? this.#members
     this.#version = version ?? this.#version
-    if (version !== undefined) this.#loadIfNeeded(this.memory.isBuilt ? doubtMs : 0)
+    if (version !== undefined) this.#loadIfNeeded(this.memory.isReadyForRoom ? doubtMs : 0)
     if (this.#isReady()) for (const signal of signals) this.#handle(signal)
     else for (const signal of signals) this.#waiting.set(`${signal.from.tab} ${signal.name}`, signal)
     this.#flush()
@@ -67,20 +72,31 @@ export class Room {
 
   /** Ends ticks and signals, and commits the memory after the pending calls. */
   async stop(): Promise<void> {
-    this.end()
+    this.#halt()
     await Promise.allSettled(this.#calls)
-    if (this.type.saveMemory && this.memory.isBuilt) await this.link.call('save', 'saveMemory', 'null')
+    try {
+      if (this.type.saveMemory && this.memory.isBuilt) await this.link.call('save', 'saveMemory', 'null')
+    } finally {
+      if (!this.#isCutOff) this.memory.isUnsaved = false // the node counts a save that has failed
+    }
   }
 
-  /** Ends ticks and signals at once. */
+  /** Ends ticks and signals at once. No later save takes effect. */
   end(): void {
+    this.#isCutOff = true
+    this.#halt()
+    this.memory.detachRoom(this)
+  }
+
+  #halt(): void {
     this.#isStopped = true
+    this.memory.stopRoom(this)
     clearTimeout(this.#loadTimer)
   }
 
   /** Reports whether handlers may run. If so, it first passes on the signals that have waited. */
   #isReady(): boolean {
-    if (this.#isStopped || this.type.memory && !this.memory.isBuilt) return false
+    if (this.#isStopped || this.type.memory && !this.memory.isReadyForRoom) return false
     for (const signal of this.#waiting.values()) this.#handle(signal)
     this.#waiting.clear()
     return true
@@ -92,7 +108,7 @@ export class Room {
 
   // The memory is built by a run, because only a run sees the state with no commit in between.
   #loadIfNeeded(delayMs: number): void {
-    const isValid = () => !this.type.memory || this.memory.isValidFor(this.#version!)
+    const isValid = () => !this.type.memory || this.memory.isReadyForRoom && this.memory.isValidFor(this.#version!)
     if (this.#loadTimer || this.#isStopped || isValid()) return
     this.#loadTimer = setTimeout(async () => {
       try {

@@ -22,7 +22,7 @@ export class Rooms {
   constructor(private readonly runtime: Runtime, private readonly outbox: Outbox) {}
 
   start(message: RoomMessage, type: SessionType | undefined): void {
-    const { id, session } = message, { memories, ticker, log } = this.runtime, held = type && memories.hold(message)
+    const { id, session } = message, { memories, ticker, log } = this.runtime, held = type && memories.leaseForRoom(type, message, this.outbox)
     if (!held) return this.outbox.send(`{"type":"busy","id":${id}}`)
     const calls: Hosted['calls'] = []
     let loggedAt = -Infinity

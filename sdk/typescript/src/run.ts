@@ -6,7 +6,8 @@ import { Edits, type Fetch } from './edits.js'
 import { AppError } from './errors.js'
 import { encode } from './json.js'
 import { memberOf } from './members.js'
-import type { Loan, Memory } from './memory.js'
+import { type Attempt, type MemoryAccess, MemoryRun } from './memory-run.js'
+import type { Memory } from './memory.js'
 import type { Failure, RunMessage } from './protocol.js'
 import { describeIssues, type Issue, type Validation } from './schema.js'
 import { Draft } from './state.js'
@@ -22,51 +23,15 @@ const noChanges: Changes = new Map()
 /**
  * Runs a handler on its own copy of `base`, and passes the outcome to `finish`, once. If schema and handler
  * are synchronous, that happens before runHandler returns, and no promise is created.
- * `memory` is that of the session, if its type has one and the run is no query. It is built first if necessary.
+ * `memory` is that of the session, if its type has one and the run is no query.
  */
 export function runHandler(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, memory?: Memory): void {
   if (!memory) return runOnState(type, run, base, cancellation, fetch, finish)
-  const runOnMemory = () => {
-    const loan = memory.lend(run)
-    runOnState(type, run, base, cancellation, fetch, outcome => {
-      if (outcome.ok && loan.isChanged) outcome.effects.advance = true
-      loan.end(outcome.ok && !cancellation.cancelled, outcome.ok ? growthOf(base, outcome) : 0)
-      finish(outcome)
-    }, loan)
-  }
-  if (memory.isValidFor(run.version)) runOnMemory()
-  else buildMemory(type, run, base, cancellation, fetch, memory).then(runOnMemory, thrown => finish({ ok: false, thrown }))
+  const attempt: Attempt = (read, end, access) => runOnState(type, run, base, cancellation, read, end, access)
+  new MemoryRun(type, run, base, cancellation, fetch, memory, attempt, finish).start()
 }
 
-async function buildMemory(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, memory: Memory): Promise<void> {
-  let length = lengthOf(base.values())
-  const reads = new Edits(async (selection, edits) => {
-    const page = await fetch(selection, edits)
-    length += JSON.stringify(page).length
-    return page
-  })
-  memory.discard()
-  try {
-    const value = await type.memory!(new Transaction(type, { ...run, kind: 'query', member: undefined }, new Draft(base), {}, cancellation, reads))
-    if (cancellation.cancelled) throw cancellation.signal.reason // another run may have begun
-    memory.set(value, run.version, length)
-  } finally {
-    reads.end()
-  }
-}
-
-function lengthOf(texts: Iterable<string | undefined>): number {
-  let length = 0
-  for (const text of texts) length += text?.length ?? 0
-  return length
-}
-
-/** Returns the length of the JSON that a result adds to the state and the collections. */
-function growthOf(base: State, { changes, effects }: Success): number {
-  return lengthOf(effects.edits ?? []) + lengthOf(changes.values()) - lengthOf([...changes.keys()].map(key => base.get(key)))
-}
-
-function runOnState(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, loan?: Loan): void {
+function runOnState(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, memory?: MemoryAccess): void {
   const draft = new Draft(base)
   const effects: Effects = {}
   const edits = type.collections.size + type.tasks.size > 0 ? new Edits(fetch) : undefined
@@ -89,7 +54,9 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
 
   let value: unknown
   try {
-    value = invoke(type, run, new Transaction(type, run, draft, effects, cancellation, edits, loan))
+    const tx = new Transaction(type, run, draft, effects, cancellation, edits, memory)
+    value = invoke(type, run, tx)
+    if (memory && type.saveMemory) value = andThen(value, reply => memory.needsSave && !effects.close ? andThen(type.saveMemory!(tx), () => reply) : reply)
   } catch (thrown) {
     return fail(thrown)
   }

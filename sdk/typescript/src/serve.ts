@@ -5,7 +5,7 @@ import { StateCache } from './cache.js'
 import { Connection } from './connection.js'
 import { SessionType } from './define.js'
 import type { Runtime } from './dispatcher.js'
-import { Memories } from './memory.js'
+import { Memories } from './memories.js'
 import { checkName, type NodesMessage } from './protocol.js'
 import { Ticker } from './ticker.js'
 
@@ -30,7 +30,8 @@ export interface ServeOptions {
   cacheBytes?: number
   /**
    * Bounds the `memory` of all sessions. Each counts as 64 KiB and four times the JSON from which it was built, or that its handlers
-   * have written since. At the bound, the app takes no further session with members. The default is 512 MiB.
+   * have written since. At the bound, the app takes no further session with members, and a single memory beyond it cannot be built.
+   * The default is 512 MiB.
    */
   memoryBytes?: number
   /** How long a leaving app lets its runs and tasks finish. The default is 90 seconds. */
@@ -64,7 +65,7 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
   const runtime: Runtime = {
     types: new Map(Object.entries(types)),
     cache: new StateCache(options.cacheBytes ?? 128 << 20),
-    memories: new Memories(options.memoryBytes ?? 512 << 20),
+    memories: new Memories(options.memoryBytes ?? 512 << 20, options.log ?? console),
     ticker: new Ticker(),
     log: options.log ?? console,
     isolated: Promise.resolve(),
@@ -78,7 +79,11 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
     void close().then(() => process.exit())
   }
   const removeListeners = () => { process.off('SIGTERM', onSignal).off('SIGINT', onSignal) }
-  const close = () => pool.close(options.graceMs ?? 90_000).then(removeListeners)
+  const close = async () => {
+    await pool.close(options.graceMs ?? 90_000)
+    runtime.memories.freeAll()
+    removeListeners()
+  }
   if (options.handleSignals ?? true) process.on('SIGTERM', onSignal).on('SIGINT', onSignal)
 
   await pool.start(seeds)
@@ -108,6 +113,7 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
         tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
         ...type.signals.size > 0 && { signals: describeSignals(type) },
         ...(type.memory || type.tick || type.signalHandlers.size > 0) && { room: true },
+        ...type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' },
         ...type.logins.authorize && { authorize: true },
         ...type.logins.authorizeOpen && { authorize_open: true },
         ...type.hooks.onJoin && { on_join: true },

@@ -5,7 +5,7 @@ import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
 import { encode } from './json.js'
 import { memberOf, recipientId } from './members.js'
-import type { Loan } from './memory.js'
+import type { MemoryAccess } from './memory-run.js'
 import { messagesTo } from './messages.js'
 import { checkName, type RunMessage, type TaskEntry } from './protocol.js'
 import { parse } from './schema.js'
@@ -23,13 +23,13 @@ export class Transaction implements TxMembers<object> {
   readonly #effects: Effects
   readonly #cancellation: Cancellation
   readonly #channel: Channel | undefined
-  readonly #loan: Loan | undefined
+  readonly #memory: MemoryAccess | undefined
   #state: object | undefined
   #members: readonly Member[] | undefined
   #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
 
-  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined, loan?: Loan) {
-    this.#loan = loan
+  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined, memory?: MemoryAccess) {
+    this.#memory = memory
     this.#type = type
     this.#run = run
     this.#draft = draft
@@ -71,15 +71,15 @@ export class Transaction implements TxMembers<object> {
 
   get memory(): unknown {
     const value = this.peekMemory()
-    if (this.#run.kind !== 'save') this.#loan!.change()
+    if (this.#run.kind !== 'save') this.#memory!.change()
     return value
   }
 
   peekMemory(): unknown {
-    if (!this.#loan) throw new TypeError(this.#type.memory ? 'a query has no memory: read the state, or declare the handler in calls' : 'the session type has no memory')
+    if (!this.#memory) throw new TypeError(this.#type.memory ? 'a query has no memory: read the state, or declare the handler in calls' : 'the session type has no memory')
     this.#draft.checkOpen()
     if (this.#cancellation.cancelled) throw this.signal.reason
-    return this.#loan.value
+    return this.#memory.peek()
   }
 
   send(...args: unknown[]): any {

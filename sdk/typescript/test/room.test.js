@@ -33,7 +33,7 @@ const run = (peer, name, version, next, fields) => peer.exchange(name, { epoch: 
 test('memory lasts while the changes to it are committed', async t => {
   const builds = [], { peer } = await connectApp(t, counter(builds))
   assert.deepEqual(peer.hello.types.s.signals, { cursor: { relay: true }, add: {} })
-  assert.deepEqual(await run(peer, 'add', 'v1', 'v2'), { type: 'result', id: 1, reply: 6, advance: true })
+  assert.deepEqual(await run(peer, 'add', 'v1', 'v2'), { type: 'result', id: 1, reply: 6, put: { n: 6 }, advance: true })
   assert.equal((await peer.exchange('add', { epoch: '1', version: 'v2', next: 'v3' })).reply, 7)
   assert.deepEqual(await run(peer, 'peek', 'v3', 'v4'), { type: 'result', id: 3, reply: 7 })
   assert.equal((await run(peer, 'refuse', 'v3', 'v5')).error.message, '7')
@@ -80,8 +80,8 @@ test('memory is built from collections', async t => {
     memory: async view => (await view.words.get(1)).toUpperCase(),
     calls: { peek: tx => tx.peekMemory() },
   }))
-  const { id, select } = await run(peer, 'peek', 'v1', 'v2')
-  assert.deepEqual(select, { list: 'words', number: 1 })
+  const { id, select, load } = await run(peer, 'peek', 'v1', 'v2')
+  assert.deepEqual([select, load], [{ list: 'words', number: 1 }, true])
   peer.send({ type: 'page', id, items: [{ number: 1, value: 'a' }] })
   assert.equal((await peer.receive()).reply, 'A')
 })
@@ -139,4 +139,118 @@ test('the memory of all sessions is bounded', async t => {
   assert.deepEqual(await host(peer, 104, 's:104'), { type: 'busy', id: 104 })
   peer.send({ type: 'cancel', id: 101 })
   assert.equal(await host(peer, 105, 's:105'), undefined)
+})
+
+/** Lets a hosted counter gain an unsaved change, and returns its value. */
+async function addBySignal(peer, value) {
+  peer.send({ type: 'update', id: 100, signals: [add(value)] })
+  return (await peer.receive()).signals[0].value
+}
+
+test('a handler saves the memory that it changes, unless a room will', async t => {
+  const { peer } = await connectApp(t, counter([]))
+  assert.equal(peer.hello.types.s.memory, 'live')
+  await host(peer)
+  assert.equal((await run(peer, 'add', 'v1', 'v2')).put, undefined)
+  peer.send({ type: 'update', id: 100, stop: true })
+  assert.equal((await peer.receive()).kind, 'save')
+  assert.deepEqual((await run(peer, 'add', 'v2', 'v3')).put, { n: 7 })
+})
+
+test('a room keeps its memory when the node renames the state', async t => {
+  const builds = [], { peer } = await connectApp(t, counter(builds))
+  await host(peer)
+  await addBySignal(peer, 10)
+  assert.equal((await run(peer, 'add', 'renamed', 'v2', { request: 'first' })).reply, 16)
+  assert.equal((await run(peer, 'peek', 'renamed again', 'v3', { request: 'second' })).reply, 16)
+  assert.equal((await run(peer, 'add', 'renamed again', 'v4', { request: 'first' })).reply, 6, 'a change that runs again was not committed')
+})
+
+test('a room does not begin on a memory that another app has overtaken', async t => {
+  const { peer } = await connectApp(t, counter([]))
+  await run(peer, 'peek', 'v1', 'v2')
+  peer.send({ type: 'room', id: 100, session: 's:1', epoch: '1' }, { type: 'update', id: 100, members: [ada], version: 'v1', signals: [add(1)] })
+  assert.equal((await peer.receive()).kind, 'load')
+  await run(peer, 'memory', 'elsewhere', 'v3', { kind: 'load', state: { n: 50 } })
+  assert.equal(await addBySignal(peer, 0), 51)
+})
+
+test('each loss of unsaved changes is logged and reported, with its reason', async t => {
+  const { peer, lines } = await connectApp(t, counter([]))
+  assert.equal((await run(peer, 'fail', 'v1', 'v2')).losses, undefined, 'nothing was unsaved')
+  await host(peer)
+  await addBySignal(peer, 1)
+  assert.deepEqual((await run(peer, 'fail', 'v1', 'v3')).losses, [{ session: 's:1', reason: 'handler_failed' }])
+  assert.match(lines.at(-1), /the memory of "s:1" has lost .*handler_failed/)
+  await run(peer, 'add', 'v1', 'dropped')
+  assert.deepEqual((await run(peer, 'peek', 'v1', 'v4')).losses, [{ session: 's:1', reason: 'not_committed' }])
+  await addBySignal(peer, 1)
+  peer.send({ type: 'cancel', id: 100 }, { type: 'free', session: 's:1', epoch: '1', reason: 'released' })
+  assert.deepEqual((await run(peer, 'peek', 'v1', 'v5', { epoch: '2' })).losses, [{ session: 's:1', reason: 'owner_lost' }])
+})
+
+test('each memory is freed once, when nothing uses it any more', async t => {
+  const freed = [], { peer, app, lines } = await connectApp(t, counter([], { freeMemory(memory) { freed.push(memory.n) } }))
+  await host(peer)
+  await addBySignal(peer, 1)
+  peer.send({ type: 'free', session: 's:1', epoch: '1', reason: 'ended' })
+  await run(peer, 'peek', 'v1', 'v2', { session: 's:2' })
+  assert.deepEqual(freed, [], 'the room still runs')
+  peer.send({ type: 'cancel', id: 100 })
+  await run(peer, 'peek', 'other', 'v2', { session: 's:2', state: { n: 9 } })
+  assert.deepEqual(freed, [6, 5])
+  assert.ok(!lines.some(line => line.includes('has lost')), 'a closed session loses nothing')
+  await app.close()
+  assert.deepEqual(freed, [6, 5, 9])
+})
+
+/** A list, and a memory that is built from its first page. */
+const board = () => defineSession({
+  collections: { words: list() },
+  memory: async view => (await view.words.read()).items.map(item => item.value),
+  calls: {
+    erase(tx) { tx.words.clear() },
+    draw(tx) {
+      tx.words.append('b')
+      return tx.memory.push('b')
+    },
+    async count(tx) {
+      tx.words.append('b')
+      await tx.words.size()
+      return tx.peekMemory().length
+    },
+  },
+})
+
+test('the memory is built only for a handler that uses it', async t => {
+  const { peer } = await connectApp(t, board())
+  assert.deepEqual(await run(peer, 'erase', 'v1', 'v2'), { type: 'result', id: 1, edits: [{ op: 'clear', list: 'words' }], advance: true })
+  const read = await run(peer, 'draw', 'v2', 'v3')
+  assert.deepEqual([read.load, read.edits], [true, undefined])
+  peer.send({ type: 'page', id: read.id, items: [{ number: 1, value: 'a' }] })
+  const { reply, edits } = await peer.receive()
+  assert.deepEqual([reply, edits.length], [2, 1])
+})
+
+test('the memory is built before the node gets an edit', async t => {
+  const { peer } = await connectApp(t, board())
+  const { id, load, edits } = await run(peer, 'count', 'v1', 'v2')
+  assert.deepEqual([load, edits], [true, undefined])
+  peer.send({ type: 'page', id })
+  assert.equal((await peer.receive()).edits.length, 1)
+  peer.send({ type: 'page', id, count: 1 })
+  assert.equal((await peer.receive()).reply, 0)
+})
+
+test('memoryBytes bounds the build of a memory, after a warning', async t => {
+  const { peer, lines } = await connectApp(t, board(), { memoryBytes: 1 << 20 })
+  async function drawAfter(version, length) {
+    const { id } = await run(peer, 'draw', version, 'next')
+    peer.send({ type: 'page', id, items: [{ number: 1, value: 'a'.repeat(length) }] })
+    return peer.receive()
+  }
+  assert.equal((await drawAfter('v1', 150_000)).reply, 2)
+  assert.match(lines.at(-1), /warning: the memory of "s:1" has more than half/)
+  assert.match((await drawAfter('v2', 300_000)).error.message, /cannot be built within the 1048576 bytes of memoryBytes/)
+  assert.equal((await run(peer, 'erase', 'v2', 'v3')).error, undefined)
 })

@@ -9,6 +9,7 @@ npm run --silent minify | cmp -s - ../../internal/gateway/web/jsclient/baton.mjs
 npm test
 node --test --test-reporter=spec test/e2e.js
 node --test --test-reporter=spec test/e2e-scenarios.js
+node --test --test-reporter=spec test/e2e-memory.js
 cd ../../examples/chat
 ./install.sh
 npm test

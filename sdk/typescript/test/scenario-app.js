@@ -36,6 +36,8 @@ const transactionActions = {
   expel: (tx, user) => tx.expel(user),
   onFailure: (tx, program) => tx.state.hooks.failure = program,
   onExpiry: (tx, program) => tx.state.hooks.expiry = program,
+  onJoin: (tx, program) => tx.state.hooks.join = program,
+  logMembers: tx => tx.state.log.push(`members: ${tx.members.map(member => member.id).join(' ')}`),
   close: tx => tx.close(),
 }
 
@@ -83,7 +85,10 @@ export const types = {
       return transact(tx, tx.state.hooks.failure)
     },
     onExpiry: tx => transact(tx, tx.state.hooks.expiry),
-    onJoin: (tx, member) => tx.state.log.push(`${member.id} joins`),
+    onJoin(tx, member) {
+      tx.state.log.push(`${member.id} joins`)
+      return transact(tx, tx.state.hooks.join)
+    },
     onLeave: (tx, member) => tx.state.log.push(`${member.id} leaves`),
     authorizeOpen: ({ user }) => user === 'olga',
     authorize({ user, opener, state }) {

@@ -1,4 +1,5 @@
 // The test kit follows the same scenarios as real nodes; see sdk/testdata/README.md.
+import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatonError } from 'baton-sdk/client'
 import { testCluster } from 'baton-sdk/testing'
@@ -24,8 +25,12 @@ function onKit({ id, open = true }) {
   return {
     call: (user, method, program) => (user ? tabs[user] : session()).call(method, program),
     query: (user, method) => tabs[user].query(method),
-    login: async user => tabs[user] = await cluster.login(id, user, { open: true }),
-    leave: user => tabs[user].leave(),
+    async login(user, hookFails) {
+      const tab = cluster.login(id, user, { open: true })
+      if (hookFails) await assert.rejects(tab)
+      else tabs[user] = await tab
+    },
+    leave: user => tabs[user]?.leave(),
     advance,
     retry: () => advance(0),
     expire: () => session().expire(),

@@ -98,7 +98,7 @@ class SessionType(Generic[S]):
         return declare
 
     def on_join(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
-        """Runs when a member's first tab attaches, before its calls. If it raises, nothing is changed, but the member has joined."""
+        """Runs when a member's first tab attaches, before its calls. If it raises, nothing is changed, and `on_leave` will not run for it."""
         return self._hook("join", hook)
 
     def on_leave(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:

@@ -1,7 +1,6 @@
 import type { SessionType } from '../define.js'
 import { AppError } from '../errors.js'
 import type { Claims, Permission } from '../login.js'
-import { Memory } from '../memory.js'
 import { Room } from '../room.js'
 import type { Effects } from '../transaction.js'
 import { type Attached, Audience } from './audience.js'
@@ -46,6 +45,7 @@ export class HostedSession {
     this.stored = new StoredSession(type, id, options.identity ?? '', options.state ?? {}, {
       nowMs: () => host.nowMs,
       members: () => this.audience.members,
+      fail: thrown => host.background.fail(thrown),
       ran: (request, effects) => {
         if (effects) this.#passOn(effects)
         if (request.kind !== 'load') this.#loadMemory()
@@ -86,7 +86,10 @@ export class HostedSession {
     const joined = hooks.onJoin && length > before.length && stored.run({ kind: 'join', name: 'onJoin', member, identity })
     if (length > 0) this.#updateRoom()
     await (length > 0 ? joined : this.#stopRoom())
-    if (hooks.onLeave && length < before.length && !stored.closed) await stored.run({ kind: 'leave', name: 'onLeave', member, identity })
+    if (length >= before.length) return
+    await stored.idle // the member's join may still be running
+    const hasJoined = !stored.failedJoins.delete(member)
+    if (hooks.onLeave && hasJoined && !stored.closed) await stored.run({ kind: 'leave', name: 'onLeave', member, identity })
   }
 
   /** An expelled client keeps what has arrived since only if it is admitted again. */
@@ -112,8 +115,8 @@ export class HostedSession {
     await this.stored.idle
     if (!hasCrashed) await this.#stopRoom()
     this.#endRoom()
+    this.stored.memory.discard()
     this.stored.type = type
-    this.stored.memory = new Memory()
     this.#updateRoom()
   }
 

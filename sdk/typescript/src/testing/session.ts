@@ -66,7 +66,7 @@ export class TestSession<T extends SessionType> extends TestApp {
   /** All messages that the session has sent. A test may empty the list. */
   get messages(): TestMessage[] { return this.#session.messages }
 
-  get members(): Member[] { return this.#session.audience.members.map(memberOf) }
+  get members(): Member[] { return this.#session.audience.members.filter(id => !this.#session.stored.failedJoins.has(id)).map(memberOf) }
 
   /** The alarms that are set, earliest first. `dueMs` counts from the start of the test. */
   get alarms(): TestAlarm[] { return this.#session.stored.alarms.map(({ request, kept, ...alarm }) => structuredClone(alarm)) }

@@ -6,6 +6,7 @@ import type { SessionType } from '../define.js'
 import type { Fetch } from '../edits.js'
 import { AppError, toFailure } from '../errors.js'
 import { decode, encode } from '../json.js'
+import { callFreeMemory } from '../memories.js'
 import { Memory } from '../memory.js'
 import type { Failure, RunMessage } from '../protocol.js'
 import { type Outcome, runHandler, type Success } from '../run.js'
@@ -37,6 +38,8 @@ export type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 
 export interface Surroundings {
   nowMs(): number
   members(): string[]
+  /** Is called with an error that an app would log. */
+  fail(thrown: unknown): void
   /** Is called after each run, with its effects if it was committed. */
   ran(request: Request, effects: Effects | undefined): void
 }
@@ -52,9 +55,16 @@ export class StoredSession {
   /** Earliest first. */
   alarms: AlarmRecord[] = []
   tasks: TaskRecord[] = []
+  /** The attached members whose `onJoin` has failed. Handlers do not see them as members. */
+  readonly failedJoins = new Set<string>()
   /** The code with which requests fail, once the session has ended. */
   #end: 'session_closed' | 'session_expired' | undefined
-  memory = new Memory()
+  readonly memory = new Memory({
+    maxBytes: Infinity,
+    resized() {},
+    lost() {},
+    free: value => callFreeMemory(this.type, value, thrown => this.around.fail(thrown)),
+  })
   /** Resolves when all runs that were requested have ended. */
   idle: Promise<unknown> = Promise.resolve()
   #state: State
@@ -72,19 +82,21 @@ export class StoredSession {
     if (this.#end) throw new BatonError(this.#end, 'the session has ended')
   }
 
-  get lacksMemory(): boolean { return this.type.memory !== undefined && !this.memory.isValidFor(this.#version) }
+  get lacksMemory(): boolean { return this.type.memory !== undefined && !(this.memory.isReadyForRoom && this.memory.isValidFor(this.#version)) }
 
   /** Resolves to a handler's reply. `beforeCommit` runs if the handler has succeeded. */
   run(request: Request, beforeCommit?: () => void): Promise<any> {
-    const input = decode(encode(request.input, 'the input')) ?? null, members = this.around.members()
+    const input = decode(encode(request.input, 'the input')) ?? null
+    const attached = this.around.members()
     const reply = this.idle.then(async () => {
       this.checkOpen()
       let effects: Effects | undefined
       try {
-        const outcome = await this.#transact({ ...request, input }, members, beforeCommit)
+        const outcome = await this.#transact({ ...request, input }, attached.filter(id => !this.failedJoins.has(id)), beforeCommit)
         effects = outcome.effects
         return decode(outcome.reply) ?? null
       } finally {
+        if (request.kind === 'join' && !effects) this.failedJoins.add(request.member!)
         this.around.ran(request, effects)
       }
     })
@@ -124,6 +136,7 @@ export class StoredSession {
     this.#end ??= end
     this.alarms = []
     this.#setTasks([])
+    this.memory.discard()
   }
 
   async #transact(request: Request, members: string[], beforeCommit?: () => void): Promise<Success> {

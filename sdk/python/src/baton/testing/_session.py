@@ -212,9 +212,18 @@ class TestTab(_Requests):
     async def _update_members(self) -> None:
         """Runs `on_join` or `on_leave` if this tab has changed the members."""
         before = self._stored.members
-        self._stored.members = sorted({tab.member for tab in self._tabs if tab.permission != "listen"})
-        if self._stored.members != before:
+        attached = {tab.member for tab in self._tabs if tab.permission != "listen"}
+        self._stored.failed_joins &= attached
+        self._stored.members = sorted(attached - self._stored.failed_joins)
+        if self._stored.members == before:
+            return
+        try:
             await _run_hook(self._stored, "leave" if self.member in before else "join", member=self.member, identity=self.identity)
+        except BatonError:
+            if self.member not in before:
+                self._stored.failed_joins.add(self.member)
+                self._stored.members = [member for member in self._stored.members if member != self.member]
+            raise
 
     def _admit(self, kind: str, options: Message) -> Message:
         if self not in self._tabs:

@@ -98,6 +98,8 @@ class Stored:
         self.alarms: dict[tuple[str, str], Alarm] = {}
         self.tasks: dict[tuple[str, str], StoredTask] = {}
         self.members: list[str] = []
+        #: The attached members whose `on_join` has failed. They are not in `members`.
+        self.failed_joins: set[str] = set()
         self.pushes: list[TestPush] = []
         self.messages: list[Message] = []
         #: Is awaited after a commit that expels users, with their identities and the pushes of that commit.

@@ -1,0 +1,162 @@
+import type { SessionType } from './define.js'
+import { type LossReason, Memory, minBytes } from './memory.js'
+import type { FreeMessage } from './protocol.js'
+import type { Logger } from './serve.js'
+
+/** How long a memory outlives the connection to its node, which may have been only interrupted. */
+const orphanMs = 30_000
+/** The node takes so many losses with one result. */
+const maxUnreportedLosses = 256
+
+const lossReasons = { ended: undefined, released: 'owner_lost', replaced: 'replaced' } as const
+
+interface Work { session: string; epoch?: string }
+
+interface Entry {
+  readonly key: string
+  readonly session: string
+  readonly memory: Memory
+  /** The room and the runs that use the memory now. */
+  users: number
+  /** Stands for the connection that has used the memory last. */
+  link: object
+  /** Is set if the memory is to be freed when it has no user. */
+  end?: { reason: LossReason | undefined } | undefined
+}
+
+/** A memory that stays until `release` is called. */
+export interface Lease { readonly memory: Memory; release(): void }
+
+/** Holds the memories of all sessions within a number of bytes. It drops those without a user, least recently used first. */
+export class Memories {
+  readonly #all = new Map<string, Entry>()
+  /** The memories whose connection has ended, by session. */
+  readonly #orphans = new Map<string, Entry>()
+  readonly #losses: { session: string; reason: LossReason }[] = []
+  #bytes = 0
+
+  constructor(readonly maxBytes: number, private readonly log: Logger) {}
+
+  /** Returns the memory for a run. Each owner of a session has its own, so that a former owner cannot disturb the present one. */
+  lease(type: SessionType, work: Work, link: object): Lease {
+    const entry = this.#use(type, work, link)
+    entry.users++
+    return {
+      memory: entry.memory,
+      release: () => {
+        entry.users--
+        this.#dropIfEnded(entry)
+      },
+    }
+  }
+
+  /** Is `lease` for a room. It returns undefined if the memories that are in use have used up the bytes. */
+  leaseForRoom(type: SessionType, work: Work, link: object): Lease | undefined {
+    const { memory, release } = this.lease(type, work, link)
+    if (this.#bytes - memory.bytes >= this.maxBytes) return void release()
+    this.#bytes += minBytes // for a memory that is yet to be built
+    return {
+      memory,
+      release: () => {
+        this.#bytes -= minBytes
+        release()
+      },
+    }
+  }
+
+  /** Frees a memory for which its node has no further use. */
+  free(message: FreeMessage): void {
+    const entry = this.#all.get(keyOf(message))
+    if (!entry) return
+    entry.end = { reason: lossReasons[message.reason] }
+    this.#dropIfEnded(entry)
+  }
+
+  /** Frees the memories of a connection that has ended, unless their node uses them again soon. */
+  orphan(link: object): void {
+    const entries = [...this.#all.values()].filter(entry => entry.link === link)
+    if (entries.length === 0) return
+    for (const entry of entries) this.#orphans.set(entry.session, entry)
+    setTimeout(() => {
+      for (const entry of entries) if (entry.link === link) this.#drop(entry, 'owner_lost')
+    }, orphanMs).unref()
+  }
+
+  freeAll(): void {
+    for (const entry of this.#all.values()) this.#drop(entry, undefined)
+  }
+
+  /** Returns the losses of which no node knows yet as a JSON text, or undefined if there are none. */
+  takeLosses(): string | undefined {
+    return this.#losses.length === 0 ? undefined : JSON.stringify(this.#losses.splice(0))
+  }
+
+  #use(type: SessionType, work: Work, link: object): Entry {
+    const key = keyOf(work), orphan = this.#orphans.get(work.session)
+    if (orphan && orphan.key !== key) this.#drop(orphan, 'owner_lost')
+    this.#orphans.delete(work.session)
+    const entry = this.#all.get(key) ?? this.#newEntry(type, key, work.session, link)
+    entry.link = link
+    entry.end = undefined
+    this.#all.delete(key)
+    this.#evict()
+    this.#all.set(key, entry)
+    return entry
+  }
+
+  #newEntry(type: SessionType, key: string, session: string, link: object): Entry {
+    const name = JSON.stringify(session)
+    const logFailure = (thrown: unknown) => this.log.error(`baton: freeMemory of ${name} threw:`, thrown)
+    const memory: Memory = new Memory({
+      maxBytes: this.maxBytes,
+      resized: bytes => {
+        this.#bytes += bytes
+        const half = this.maxBytes / 2
+        if (memory.bytes <= half || memory.bytes - bytes > half) return
+        this.log.error(`baton: warning: the memory of ${name} has more than half of the ${this.maxBytes} bytes that memoryBytes allows. ` +
+          'Beyond that limit it cannot be built again: raise memoryBytes, or keep less in the memory')
+      },
+      lost: reason => this.#recordLoss(session, reason),
+      free: value => callFreeMemory(type, value, logFailure),
+    })
+    return { key, session, memory, users: 0, link }
+  }
+
+  #recordLoss(session: string, reason: LossReason): void {
+    this.log.error(`baton: the memory of ${JSON.stringify(session)} has lost the changes since its last save (${reason})`)
+    // A node that replaces an app counts that loss itself.
+    if (reason !== 'replaced' && this.#losses.length < maxUnreportedLosses) this.#losses.push({ session, reason })
+  }
+
+  #dropIfEnded(entry: Entry): void {
+    if (entry.end && entry.users === 0) this.#drop(entry, entry.end.reason)
+  }
+
+  #drop(entry: Entry, reason: LossReason | undefined): void {
+    if (this.#all.get(entry.key) === entry) this.#all.delete(entry.key)
+    if (this.#orphans.get(entry.session) === entry) this.#orphans.delete(entry.session)
+    entry.memory.discard(reason)
+  }
+
+  // A memory that is not built has no bytes, so the number of entries is bounded too.
+  #evict(): void {
+    const isFull = () => this.#bytes >= this.maxBytes || this.#all.size > this.maxBytes / minBytes
+    if (!isFull()) return
+    for (const entry of this.#all.values()) {
+      if (entry.users > 0) continue
+      this.#drop(entry, 'owner_lost') // only a room that has ended without a save leaves unsaved changes
+      if (!isFull()) return
+    }
+  }
+}
+
+function keyOf({ session, epoch }: Work): string { return `${epoch} ${session}` }
+
+/** Calls the hook `freeMemory` of a type, if it has one. */
+export function callFreeMemory(type: SessionType, value: unknown, onError: (thrown: unknown) => void): void {
+  try {
+    Promise.resolve(type.freeMemory?.(value)).catch(onError)
+  } catch (thrown) {
+    onError(thrown)
+  }
+}

@@ -1,0 +1,164 @@
+import type { State } from './cache.js'
+import type { Cancellation } from './cancellation.js'
+import type { SessionType } from './define.js'
+import { Edits, type Fetch } from './edits.js'
+import { estimateBytes, type Loan, type Memory } from './memory.js'
+import type { Page, RunMessage, Selection } from './protocol.js'
+import type { Outcome, Success } from './run.js'
+import { Draft } from './state.js'
+import { Transaction } from './transaction.js'
+
+/** A handler's way to its session's memory. */
+export interface MemoryAccess {
+  /** Returns the value, and builds it if necessary. */
+  peek(): unknown
+  /** Is called after `peek`, before the handler may change the value. */
+  change(): void
+  /** Reports whether the handler has changed a memory that no room will save. */
+  readonly needsSave: boolean
+}
+
+/** Runs the handler once. */
+export type Attempt = (fetch: Fetch, finish: (outcome: Outcome) => void, access: MemoryAccess) => void
+
+/** The handlers that have used the memory, by type. It is built before they begin. */
+const memoryUsers = new WeakMap<SessionType, Set<string>>()
+
+/**
+ * One run in a session whose type has memory. The memory is built only if the handler uses it. A handler cannot wait for that, so
+ * if the build is asynchronous, `peek` ends the attempt, and the handler runs again after the build.
+ */
+export class MemoryRun {
+  #loan: Loan | undefined
+  #failure: { thrown: unknown } | undefined
+  /** Is set once an asynchronous build has begun. It does not reject. */
+  #building: Promise<void> | undefined
+  #lastRead: Promise<unknown> = Promise.resolve()
+
+  constructor(
+    private readonly type: SessionType, private readonly run: RunMessage, private readonly base: State,
+    private readonly cancellation: Cancellation, private readonly fetch: Fetch, private readonly memory: Memory,
+    private readonly attempt: Attempt, private readonly finish: (outcome: Outcome) => void,
+  ) {}
+
+  start(): void {
+    const { type, run, memory } = this
+    memory.prepareFor(run, type.saveMemory !== undefined)
+    if (memory.isBuilt) this.#loan = memory.lend(run)
+    else if (run.kind === 'load' || memoryUsers.get(type)?.has(this.#handlerName)) this.#build()
+    else return this.#attemptWithoutMemory()
+    if (this.#building) void this.#building.then(() => this.#attemptAfterBuild(this.fetch))
+    else this.#attemptAfterBuild(this.fetch)
+  }
+
+  get #handlerName(): string { return `${this.run.kind} ${this.run.name}` }
+
+  // A build that has failed fails only a handler that uses the memory.
+  #attemptAfterBuild(fetch: Fetch): void {
+    if (this.cancellation.cancelled) return this.finish({ ok: false, thrown: this.cancellation.signal.reason })
+    if (this.#failure && this.run.kind === 'load') return this.finish({ ok: false, thrown: this.#failure.thrown })
+    this.attempt(fetch, outcome => this.#end(outcome), this.#accessBy(() => this.#builtValue()))
+  }
+
+  #attemptWithoutMemory(): void {
+    let mustRepeat = false
+    let lastRead: Promise<unknown> | undefined
+    const peek = () => {
+      memoryUsers.set(this.type, (memoryUsers.get(this.type) ?? new Set<string>()).add(this.#handlerName))
+      this.#build()
+      mustRepeat ||= !this.#loan && !this.#failure
+      if (mustRepeat) throw repeatError()
+      return this.#builtValue()
+    }
+    // The node cannot take edits back. So the memory, which must not see them, is built before it gets any.
+    const read = async (selection: Selection, edits: readonly string[]) => {
+      if (edits.length > 0) {
+        this.#build()
+        await this.#building
+      }
+      if (mustRepeat) throw repeatError()
+      return this.#fetchInTurn(selection, edits)
+    }
+    const end = (outcome: Outcome) => mustRepeat ? this.#attemptAfterBuild(this.fetch) : this.#end(outcome)
+    this.attempt((selection, edits) => lastRead = read(selection, edits), outcome => {
+      if (this.#building || lastRead) void Promise.allSettled([this.#building, lastRead]).then(() => end(outcome))
+      else end(outcome)
+    }, this.#accessBy(peek))
+  }
+
+  #accessBy(peek: () => unknown): MemoryAccess {
+    const needsSave = () => this.#loan?.isChanged === true && !this.memory.hasRoom
+    return { peek, change: () => this.#loan!.change(), get needsSave() { return needsSave() } }
+  }
+
+  #builtValue(): unknown {
+    if (this.#failure) throw this.#failure.thrown
+    return this.#loan!.value
+  }
+
+  #end(outcome: Outcome): void {
+    const loan = this.#loan
+    if (this.cancellation.cancelled) loan?.fail('not_committed')
+    else if (!outcome.ok) loan?.fail('handler_failed')
+    else {
+      // A memory that is built later, or that another app has, must be able to tell that the collections have changed.
+      if (loan ? loan.isChanged : outcome.effects.edits?.length) outcome.effects.advance = true
+      if (loan?.isChanged && this.memory.hasRoom && this.type.saveMemory) this.memory.isUnsaved = true
+      loan?.succeed(growthOf(this.base, outcome))
+    }
+    this.finish(outcome)
+  }
+
+  /** Begins the build, unless it has begun before. It ends by setting `#loan` or `#failure`. */
+  #build(): void {
+    if (this.#loan || this.#failure || this.#building) return
+    const { type, run, base, cancellation, memory } = this, { keeper } = memory
+    let length = lengthOf(base.values())
+    const reads = new Edits(async selection => {
+      const page = await this.#fetchInTurn(selection, [], true)
+      length += JSON.stringify(page).length
+      if (estimateBytes(length) <= keeper.maxBytes) return page
+      throw new RangeError(`the memory cannot be built within the ${keeper.maxBytes} bytes of memoryBytes: raise that limit, or delete items in a handler that does not use the memory`)
+    })
+    const fail = (thrown: unknown) => {
+      reads.end()
+      this.#failure = { thrown }
+    }
+    const keep = (value: unknown) => {
+      reads.end()
+      if (cancellation.cancelled) { // another run may have begun
+        keeper.free(value)
+        return fail(cancellation.signal.reason)
+      }
+      memory.set(value, run.version, length)
+      this.#loan = memory.lend(run)
+    }
+    try {
+      const value = type.memory!(new Transaction(type, { ...run, kind: 'query', member: undefined }, new Draft(base), {}, cancellation, reads))
+      if (typeof (value as PromiseLike<unknown> | undefined)?.then === 'function') this.#building = Promise.resolve(value).then(keep, fail)
+      else keep(value)
+    } catch (thrown) {
+      fail(thrown)
+    }
+  }
+
+  // The handler and the build may read at the same time, but a run has one read at a time.
+  #fetchInTurn(selection: Selection, edits: readonly string[], isLoad = false): Promise<Page> {
+    const page = this.#lastRead.then(() => this.fetch(selection, edits, isLoad))
+    this.#lastRead = page.catch(() => {})
+    return page
+  }
+}
+
+function repeatError(): Error { return new Error('the memory is being built; the handler runs again afterwards') }
+
+function lengthOf(texts: Iterable<string | undefined>): number {
+  let length = 0
+  for (const text of texts) length += text?.length ?? 0
+  return length
+}
+
+/** Returns the length of the JSON that a result adds to the state and the collections. */
+function growthOf(base: State, { changes, effects }: Success): number {
+  return lengthOf(effects.edits ?? []) + lengthOf(changes.values()) - lengthOf([...changes.keys()].map(key => base.get(key)))
+}
