@@ -394,7 +394,7 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.leaveRoom(att)
+	s.leaveRoom(att, ReconnectGrace)
 	// Cancel the client's running queries: their responses cannot be delivered.
 	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
@@ -412,6 +412,7 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 		if q := s.queues[att.name]; q != nil && q.att == att {
 			q.leaving = true
 		}
+		s.leaveRoom(att, 0)
 	}
 	s.disconnectClient(att, why)
 	s.enqueueOp(detachOp(att, false))
@@ -423,7 +424,7 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	att.streamToken = nil
-	s.leaveRoom(att)
+	s.leaveRoom(att, ReconnectGrace)
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
 		s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
 	}

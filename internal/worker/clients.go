@@ -22,7 +22,7 @@ func (s *session) removeClient(client string) {
 		delete(s.queues, client)
 		s.order.Remove(q.place)
 		s.w.access.removeClient(q.att)
-		s.leaveRoom(q.att)
+		s.leaveRoom(q.att, ReconnectGrace)
 	}
 }
 

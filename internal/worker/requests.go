@@ -101,7 +101,7 @@ func (s *session) enqueueLeave(q *queue, o op) {
 		return
 	}
 	q.leaving = true
-	s.leaveRoom(q.att)
+	s.leaveRoom(q.att, detachGrace)
 	// Cancel the running handlers: the client has already failed its pending calls.
 	for _, r := range q.bySeq {
 		s.abandonRequest(q, r)

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/room"
@@ -41,18 +42,19 @@ func (s *session) joinRoom(att *attachment) {
 	att.peer = s.room.Join(att.link, wire.Tab{ID: att.tab, Identity: att.grant.GetIdentity()}, !att.listens)
 }
 
-// leaveRoom ends a client's presence and signals. It does not wait for the actor. s.mu is held.
-func (s *session) leaveRoom(att *attachment) {
+// detachGrace is how long the presence of a tab outlasts its detach, so that a tab that returns at once does not blink.
+const detachGrace = 500 * time.Millisecond
+
+// leaveRoom ends a client's signals. Its presence ends after grace, unless its tab returns. Only the first call for a client
+// counts. It does not wait for the actor. s.mu is held.
+func (s *session) leaveRoom(att *attachment, grace time.Duration) {
 	if att.peer == nil {
 		return
 	}
 	if !att.listens && s.isHosted() {
 		s.keepActive() // the member may return, and the app's memory is valid only for this activation
 	}
-	if s.freeze != nil {
-		att.peer.LingerInPresence()
-	}
-	att.peer.Leave()
+	att.peer.Leave(grace)
 }
 
 // isHosted reports whether an app has the session's room, or one is sought. s.mu is held.

@@ -17,6 +17,18 @@ var rooms = []Mutant{
 		Edits: []Edit{{"internal/worker/room/feed.go", "return w.sent-w.handled < windowBytes", "return true"}},
 	},
 	{
+		Name: "presence-ends-with-its-stream", Fault: "a presence ends at once when its tab reconnects", Package: "internal/worker/room", Tests: "TestPresenceOutlastsItsStream",
+		Edits: []Edit{{"internal/worker/room/presence.go", "case grace == 0 || lingering", "case grace >= 0 || lingering"}},
+	},
+	{
+		Name: "former-stream-ends-presence", Fault: "a tab's former stream ends the presence that its new stream has set", Package: "internal/worker/room", Tests: "TestFormerStreamLeavesThePresenceOfItsTab",
+		Edits: []Edit{{"internal/worker/room/presence.go", "		switch v.peer {\n", "		if v.Tab == p.tab.ID {\n			own = v\n		}\n		switch v.peer {\n"}},
+	},
+	{
+		Name: "lingering-presence-is-unbounded", Fault: "a client that attaches in a loop piles up presence", Package: "internal/worker/room", Tests: "TestLingeringPresenceIsBounded",
+		Edits: []Edit{{"internal/worker/room/presence.go", "lingering >= lingeringMax", "lingering < 0"}},
+	},
+	{
 		Name: "move-skips-the-save", Fault: "a move does not wait until the app has saved its memory", Package: "internal/worker/app", Tests: "TestMoveWaitsForTheSave",
 		Edits: []Edit{{"internal/worker/app/rooms.go", "	if h == nil {\n		return resume, nil", "	if true {\n		return resume, nil"}},
 	},

@@ -212,7 +212,7 @@ func TestMoveWaitsForTheSave(t *testing.T) {
 		a.want()
 		resume() // the move was aborted
 		a.want("room")
-		g.player.Leave()
+		g.player.Leave(0)
 		a.want("stop")
 	})
 }

@@ -55,6 +55,8 @@ type receiver struct {
 	seen  uint64 // the seq of the last entry that it has had
 	// isBehind is set if it is new, or its window was closed during a flush. It gets all presence with its next frame.
 	isBehind bool
+	// isNew is set until its first frame. That frame is sent even if it is empty, because it tells the client that it hears.
+	isNew bool
 }
 
 // feed holds the signals and changes of presence that some receiver has yet to get. The room's mutex guards it.
@@ -72,20 +74,9 @@ type feed struct {
 }
 
 func (f *feed) add(p *Peer) {
-	p.receiver = &receiver{place: f.receivers.PushBack(p), seen: f.seq, isBehind: true}
+	p.receiver = &receiver{place: f.receivers.PushBack(p), seen: f.seq, isBehind: true, isNew: true}
 	r := p.room
 	if wait := f.completeAt - r.cfg.Clock.Now(); wait > 0 && f.completion == nil {
-		r.completePresenceAfter(wait)
-	}
-}
-
-// completePresenceAfter sends all presence to all receivers after wait, and not at the time of an earlier call. r.mu is held.
-func (r *Room) completePresenceAfter(wait time.Duration) {
-	f := &r.feed
-	if f.completion != nil {
-		f.completion.Stop()
-	}
-	if !r.closed {
 		f.completion = r.cfg.Clock.AfterFunc(wait, func() {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -212,14 +203,16 @@ func (r *Room) frameFor(p *Peer, knowsAllPresence bool) *wire.Signals {
 	}
 	allPresence := to.isBehind && knowsAllPresence
 	if to.isBehind {
-		for _, m := range r.members {
-			if m.presence != nil && m.tab.ID != p.tab.ID {
-				signals = append(signals, m.presence)
+		for _, v := range r.presence {
+			if v.Tab != p.tab.ID {
+				signals = append(signals, v.Signal)
 			}
 		}
 	}
-	to.seen, to.isBehind = r.feed.seq, false
-	if len(signals) == 0 && !allPresence {
+	wasNew := to.isNew
+	to.seen = r.feed.seq
+	to.isBehind, to.isNew = false, false
+	if len(signals) == 0 && !allPresence && !wasNew {
 		return nil
 	}
 	return &wire.Signals{Signals: signals, AllPresence: allPresence, Mark: to.Charge(signals)}

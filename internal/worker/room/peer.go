@@ -30,15 +30,14 @@ type Peer struct {
 
 	// The room's mutex guards the other fields.
 	hasLeft   bool
-	presence  *wire.Signal   // nil if it has none
 	paidUntil time.Duration  // when the allowance is full again
 	held      []*wire.Signal // beyond the allowance; a timer runs while there are any
 	refusedAt time.Duration  // when the client was last told of a refusal
 	receiver  *receiver      // nil until the client wants signals
 }
 
-// Leave removes the client, and ends its presence. It may be called again.
-func (p *Peer) Leave() {
+// Leave removes the client. Its presence ends after grace, unless its tab has returned by then. Only the first call counts.
+func (p *Peer) Leave(grace time.Duration) {
 	r := p.room
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,33 +47,11 @@ func (p *Peer) Leave() {
 	p.hasLeft, p.held = true, nil
 	r.feed.remove(p)
 	if p.isMember {
-		p.setPresence(&wire.Signal{Tab: p.tab.ID, Identity: p.tab.Identity})
+		r.releasePresence(p, grace)
 		r.members = slices.DeleteFunc(r.members, func(other *Peer) bool { return other == p })
 		r.roster++
 		r.notifyHost()
 	}
-}
-
-// LingerInPresence makes the others learn of the next Leave only after returnGrace, if the room is still open then. It is
-// for a session that moves, whose clients leave the former owner one by one.
-func (p *Peer) LingerInPresence() {
-	p.room.mu.Lock()
-	defer p.room.mu.Unlock()
-	if p.presence != nil {
-		p.presence = nil
-		p.room.completePresenceAfter(returnGrace)
-	}
-}
-
-func (p *Peer) setPresence(s *wire.Signal) {
-	if len(s.Payload) == 0 && p.presence == nil {
-		return
-	}
-	p.presence = s
-	if len(s.Payload) == 0 {
-		p.presence = nil
-	}
-	p.room.publish(Addressed{Signal: s})
 }
 
 // Receive handles a signal or a presence of the client. It keeps only the name and the payload of f.

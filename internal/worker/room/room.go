@@ -81,6 +81,7 @@ type Room struct {
 	mu       sync.Mutex
 	closed   bool
 	members  []*Peer
+	presence []*presence
 	roster   uint64           // counts the changes of members
 	version  uint64           // see Settle
 	settled  uint64           // counts the calls of Settle
@@ -101,7 +102,12 @@ func New(cfg *Config, session string, epoch, version uint64) *Room {
 func (r *Room) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.closed, r.members = true, nil
+	r.closed = true
+	r.members = nil
+	for _, v := range r.presence {
+		v.stopExpiry()
+	}
+	r.presence = nil
 	r.feed.close()
 	r.notifyHost()
 }
@@ -178,7 +184,7 @@ func CheckName(name string) error {
 // dispatch passes on a member's signal that its allowance has admitted. r.mu is held.
 func (r *Room) dispatch(from *Peer, s *wire.Signal) {
 	if s.Name == "" {
-		from.setPresence(s)
+		r.setPresence(from, s)
 		return
 	}
 	switch r.routes[s.Name] {

@@ -54,6 +54,8 @@ type client struct {
 	got      []string
 	bytes    int
 	presence map[string]string
+	frames   int
+	blinks   int // frames after which it saw fewer tabs
 }
 
 func (r *testRoom) join(identity string, isMember bool) *client {
@@ -67,6 +69,8 @@ func (c *client) Send(frame *wire.ServerFrame) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f := frame.GetSignals()
+	c.frames++
+	before := len(c.presence)
 	if f.AllPresence {
 		clear(c.presence)
 	}
@@ -82,6 +86,9 @@ func (c *client) Send(frame *wire.ServerFrame) error {
 		default:
 			c.presence[s.Identity] = string(s.Payload)
 		}
+	}
+	if len(c.presence) < before {
+		c.blinks++
 	}
 	c.mark = max(c.mark, f.Mark)
 	if f.Mark != 0 && !c.isSlow {
@@ -149,7 +156,7 @@ func TestRefusals(t *testing.T) {
 		}
 		ada.say("cursor", strings.Repeat("x", wire.SignalBytesMax+1))
 		r.want(ada, "value_too_large")
-		ada.Leave()
+		ada.Leave(0)
 		ada.say("cursor", 1)
 		r.want(viewer)
 		r.wantPresence(ada, "")
@@ -197,7 +204,7 @@ func TestSlowReceiverGetsTheNewest(t *testing.T) {
 			ada.say("", i)
 			time.Sleep(50 * time.Millisecond)
 		}
-		gone.Leave()
+		gone.Leave(0)
 		if got := bob.take(); len(got) != 1000 {
 			t.Errorf("another receiver has got %d of 1000 signals", len(got))
 		}
@@ -244,7 +251,7 @@ func TestPresence(t *testing.T) {
 		bob.say("", 3)
 		newcomer := r.join("eve", false)
 		r.wantPresence(newcomer, "ada:2 bob:3")
-		ada.Leave()
+		ada.Leave(0)
 		r.wantPresence(newcomer, "bob:3")
 		bob.say("", "")
 		r.wantPresence(newcomer, "")
@@ -269,20 +276,60 @@ func TestLargeAudienceIsPaced(t *testing.T) {
 	})
 }
 
-func TestLingeringPresenceEndsIfTheRoomStays(t *testing.T) {
+func TestPresenceOutlastsItsStream(t *testing.T) {
 	runRoom(t, func(r *testRoom) {
 		ada, bob := r.join("ada", true), r.join("bob", true)
-		ada.Receive(&wire.Signal{Payload: []byte("here")})
 		time.Sleep(time.Minute)
-		ada.LingerInPresence()
-		ada.Leave()
-		for _, want := range []int{1, 0} {
-			time.Sleep(returnGrace * 2 / 3)
-			bob.mu.Lock()
-			if len(bob.presence) != want {
-				r.t.Errorf("Bob sees %v, want %d members", bob.presence, want)
-			}
-			bob.mu.Unlock()
+		ada.say("", 1)
+		ada.Leave(3 * time.Second)
+		r.wantPresence(bob, "ada:1")
+		r.wantPresence(r.join("eve", false), "ada:1")
+		ada = r.join("ada", true)
+		ada.say("", 2)
+		time.Sleep(time.Minute)
+		r.wantPresence(bob, "ada:2")
+		if bob.blinks > 0 {
+			r.t.Error("Bob has seen Ada leave")
+		}
+		ada.Leave(3 * time.Second)
+		r.join("ada", true) // without a presence
+		time.Sleep(3 * time.Second)
+		r.wantPresence(bob, "")
+	})
+}
+
+func TestFormerStreamLeavesThePresenceOfItsTab(t *testing.T) {
+	runRoom(t, func(r *testRoom) {
+		former, ada, bob := r.join("ada", true), r.join("ada", true), r.join("bob", true)
+		former.say("", 1)
+		ada.say("", 2)
+		former.Leave(0)
+		r.wantPresence(bob, "ada:2")
+	})
+}
+
+func TestLingeringPresenceIsBounded(t *testing.T) {
+	runRoom(t, func(r *testRoom) {
+		for i := range 3 * lingeringMax {
+			eve := r.join(fmt.Sprint(i), true)
+			eve.say("", 1)
+			eve.Leave(time.Minute)
+		}
+		bob := r.join("bob", false)
+		bob.take()
+		if len(bob.presence) != lingeringMax {
+			r.t.Errorf("Bob sees %d tabs, want %d", len(bob.presence), lingeringMax)
+		}
+	})
+}
+
+// A page waits for this frame before it does anything that its listeners must hear.
+func TestNewReceiverGetsAFrame(t *testing.T) {
+	runRoom(t, func(r *testRoom) {
+		bob := r.join("bob", false)
+		bob.take()
+		if bob.frames != 1 {
+			r.t.Errorf("Bob has got %d frames in an empty room, want 1", bob.frames)
 		}
 	})
 }
