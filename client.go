@@ -45,9 +45,10 @@ type ClientConfig struct {
 	NoStandby bool
 	// Credentials, if set, returns the input of the cluster's authorization, for example
 	// a JSON Web Token. It is called for each Open, Resume, Listen and Join, again if a node replaces a
-	// generated id, and again when a node refuses the credentials of a session that returns after a
-	// move, a crash or an expiry. The session ends if that call fails, or if its result is refused
-	// too. See also [Token].
+	// generated id, and again when a node refuses expired credentials, or those of a session that
+	// returns after a move or a crash. If that later call fails, it is repeated after a pause of up
+	// to five seconds, and requests wait. The session ends if the new credentials are refused too,
+	// or if the function returns a refusal such as [ErrNotAuthorised]. See also [Token].
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Log         *slog.Logger // nil: silent
 	// Network and Clock replace the operating system's network and clock, for tests.

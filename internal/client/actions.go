@@ -33,6 +33,7 @@ type action struct {
 	route   int
 	addr    string
 	storm   time.Duration // actDial: the reconnect window of a storm
+	delay   time.Duration // actRenew: the pause before it
 	silent  bool          // actDrop: no response arrived, do not reuse the connection
 	frame   *wire.ClientFrame
 	call    *call

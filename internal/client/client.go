@@ -62,7 +62,7 @@ type ClientConfig struct {
 	Standby bool
 	// Credentials, if set, returns the credentials for the cluster's
 	// authorization. It is called for each Open, Resume and Listen, and when a
-	// node refuses the credentials of a client that was attached.
+	// node refuses expired credentials, or those of a client that was attached.
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Hooks       Hooks
 }

@@ -158,6 +158,8 @@ func describe(a *action) string {
 			return fmt.Sprintf("attempt %s %s", a.attempt.Addr, wire.CodeOf(a.attempt.Err).Label())
 		}
 		return fmt.Sprintf("attempt %s ok", a.attempt.Addr)
+	case actRenew:
+		return fmt.Sprint("renew after ", a.delay)
 	case actHello:
 		return "greet " + a.addr
 	case actReady:

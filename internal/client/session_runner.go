@@ -256,7 +256,7 @@ func (r *runner) runAction(a *action) {
 		addr := a.addr
 		r.client.wg.Go(func() { r.client.probeNode(addr) })
 	case actRenew:
-		go r.renewCredentials() // as with callbacks, Close does not wait for the application
+		go r.renewCredentials(a.delay) // as with callbacks, Close does not wait for the application
 	case actReady:
 		close(r.ready)
 	case actEnd:
@@ -264,11 +264,21 @@ func (r *runner) runAction(a *action) {
 	}
 }
 
-// renewCredentials fetches new credentials from the application, and hands them to the machine.
-func (r *runner) renewCredentials() {
+// renewCredentials fetches new credentials from the application after a delay, and hands them to the machine.
+func (r *runner) renewCredentials(delay time.Duration) {
+	due := make(chan struct{})
+	defer r.cfg.Clock.AfterFunc(delay, func() { close(due) }).Stop()
+	select {
+	case <-due:
+	case <-r.ctx.Done():
+		return
+	}
 	ctx, cancel := context.WithTimeout(r.ctx, r.cfg.RequestTimeout)
 	defer cancel()
 	b, err := r.client.fetchCredentials(ctx, r.self.id)
+	if err != nil && r.ctx.Err() == nil {
+		r.client.log.Warn("cannot renew the credentials", "session", r.self.id, "err", err)
+	}
 	r.do(func(now time.Duration) { r.machine.setCredentials(now, b, err) })
 }
 
