@@ -1,3 +1,5 @@
+import asyncio
+from contextlib import aclosing
 from itertools import islice
 
 import pytest
@@ -5,6 +7,7 @@ import pytest
 import baton
 from baton._cluster import Cluster
 from baton._pushes import PushReader
+from baton._starts import Starts
 
 
 def test_pushes_continue_a_snapshot_until_the_close(session):
@@ -69,3 +72,30 @@ def test_connection_ends_at_any_byte():
         after = int(reader.begin_connection().headers["Last-Event-ID"])
         events += reader.feed(b"".join(blocks[after - 3 :]))
         assert events == [baton.Push("5", None, "é\u2028"), baton.Push("6", None, b"plain"), baton.Push("7", None, b"\xff")]
+
+
+def test_stream_gets_the_push_of_the_next_call(cluster, session_id):
+    async def run():
+        async with baton.AsyncClient(cluster.urls, cluster.token) as client:
+            session = client.session(session_id)
+            await session.open()
+            for count in range(1, 40, 2):
+                async with aclosing(session.pushes()) as events:
+                    first = asyncio.ensure_future(anext(events))
+                    await session.call("add", 1)
+                    await session.call("add", 1)
+                    assert (await first).value == count
+
+    asyncio.run(run())
+
+
+def test_request_waits_for_a_stream_of_its_session():
+    starts = Starts()
+    with starts.add("a", has_position=False) as started, starts.add("b", has_position=True):
+        starts.wait("b", 0)
+        with pytest.raises(baton.RetryableError):
+            starts.wait("a", 0)
+        with pytest.raises(baton.RetryableError):
+            asyncio.run(starts.wait_async("a", 0))
+        started()
+        starts.wait("a", 0)

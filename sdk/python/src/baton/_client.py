@@ -4,9 +4,9 @@ import asyncio
 import functools
 import ssl
 import time
-from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Sequence
-from contextlib import aclosing, closing
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
+from contextlib import aclosing, closing, contextmanager
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
 import httpx
 
@@ -47,8 +47,11 @@ class _SessionBase(Generic[HTTP]):
         self._connections: Connections[HTTP] = connections
         self._operations = SessionOperations(cluster, id)
 
-    def _new_reader(self, after: Position | None) -> PushReader:
-        return PushReader(self._operations.cluster, self._operations.path, after, self._operations.headers)
+    @contextmanager
+    def _reader(self, after: Position | None) -> Iterator[PushReader]:
+        cluster = self._operations.cluster
+        with cluster.starts.add(self.id, has_position=after is not None) as started:
+            yield PushReader(cluster, self._operations.path, after, self._operations.headers, started)
 
 
 def _run(connections: Connections[httpx.Client], operation: Operation[T]) -> T:
@@ -90,6 +93,8 @@ def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) 
 
     @functools.wraps(begin)
     def run(session: "Session", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        cluster = session._operations.cluster
+        cluster.starts.wait(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
         return _run(session._connections, begin(session._operations, *args, **kwargs))
 
     return run
@@ -102,6 +107,8 @@ def _awaitable(
 
     @functools.wraps(begin)
     async def run(session: "AsyncSession", /, *args: P.args, **kwargs: P.kwargs) -> T:
+        cluster = session._operations.cluster
+        await cluster.starts.wait_async(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
         return await _run_async(session._connections, begin(session._operations, *args, **kwargs))
 
     return run
@@ -128,27 +135,27 @@ class Session(_SessionBase[httpx.Client]):
         """Yields the pushes after a position, each once and in order, and a Gap for lost pushes.
 
         `after` is the id of a Push or a Gap, the `last_push` of a snapshot, or 0 for the session's beginning.
-        Without `after`, it begins with the first push after the iteration has connected. It reconnects
-        at any node, without a time limit. It ends when the session is closed, and raises BatonError if
-        the session is unknown or expires, or if the access ends.
+        Without `after`, it begins with the iteration: the client's later requests to the session first wait,
+        for up to their timeout, until the stream has connected. It reconnects at any node, without a time limit.
+        It ends when the session is closed, and raises BatonError if the session is unknown or expires, or if the access ends.
         """
-        reader = self._new_reader(after)
-        delay: float | None = 0
-        while delay is not None:
-            time.sleep(delay)
-            try:
-                with borrow(self._connections) as http, closing(http.send(reader.begin_connection(), stream=True)) as response:
-                    if not is_event_stream(response):
-                        response.read()
-                        raise error_from_response(response)
-                    for chunk in response.iter_bytes():
-                        yield from reader.feed(chunk)
-                        if not self._connections.has(http):
-                            break  # the caller has forked, and this is the child
-            except (BatonError, httpx.RequestError) as error:
-                delay = reader.end_connection(error)
-            else:
-                delay = reader.end_connection(None)
+        with self._reader(after) as reader:
+            delay: float | None = 0
+            while delay is not None:
+                time.sleep(delay)
+                try:
+                    with borrow(self._connections) as http, closing(http.send(reader.begin_connection(), stream=True)) as response:
+                        if not is_event_stream(response):
+                            response.read()
+                            raise error_from_response(response)
+                        for chunk in response.iter_bytes():
+                            yield from reader.feed(chunk)
+                            if not self._connections.has(http):
+                                break  # the caller has forked, and this is the child
+                except (BatonError, httpx.RequestError) as error:
+                    delay = reader.end_connection(error)
+                else:
+                    delay = reader.end_connection(None)
 
 
 class AsyncSession(_SessionBase[httpx.AsyncClient]):
@@ -170,22 +177,22 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
 
     async def pushes(self, after: Position | None = None) -> AsyncGenerator[Push | Gap, None]:
         """Is Session.pushes for `async for`. With contextlib.aclosing, a `break` closes the connection at once."""
-        reader = self._new_reader(after)
-        delay: float | None = 0
-        while delay is not None:
-            await asyncio.sleep(delay)
-            try:
-                async with borrow_async(self._connections) as http, aclosing(await http.send(reader.begin_connection(), stream=True)) as response:
-                    if not is_event_stream(response):
-                        await response.aread()
-                        raise error_from_response(response)
-                    async for chunk in response.aiter_bytes():
-                        for event in reader.feed(chunk):
-                            yield event
-            except (BatonError, httpx.RequestError) as error:
-                delay = reader.end_connection(error)
-            else:
-                delay = reader.end_connection(None)
+        with self._reader(after) as reader:
+            delay: float | None = 0
+            while delay is not None:
+                await asyncio.sleep(delay)
+                try:
+                    async with borrow_async(self._connections) as http, aclosing(await http.send(reader.begin_connection(), stream=True)) as response:
+                        if not is_event_stream(response):
+                            await response.aread()
+                            raise error_from_response(response)
+                        async for chunk in response.aiter_bytes():
+                            for event in reader.feed(chunk):
+                                yield event
+                except (BatonError, httpx.RequestError) as error:
+                    delay = reader.end_connection(error)
+                else:
+                    delay = reader.end_connection(None)
 
 
 class Client(_ClientBase[httpx.Client]):

@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeVar
 import httpx
 
 from ._errors import BatonError, RetryableError, error_from_network, error_from_response
+from ._starts import Starts
 
 log = logging.getLogger("baton")
 
@@ -45,6 +46,7 @@ class Cluster:
         self._access = _access_headers(token, credentials)
         self._timeout = _check_timeout("timeout", timeout)
         self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
+        self.starts = Starts()
         #: The URL of the node that gets the next request.
         self.node = random.choice(self._nodes)
 
@@ -53,6 +55,10 @@ class Cluster:
         log.info("retrying after a failure at %s: %s", node, error)
         if node == self.node:
             self.node = self._nodes[(self._nodes.index(node) + 1) % len(self._nodes)]
+
+    def time_limit(self, timeout: float | None) -> float:
+        """Returns the seconds that a request with this argument may take."""
+        return self._timeout if timeout is None else _check_timeout("timeout", timeout)
 
     def retry_delay(self, failures: int) -> float:
         """Returns 0 until each node has failed, and then up to 0.5 seconds, with jitter."""
@@ -66,7 +72,7 @@ class Cluster:
 
     def send(self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None) -> Operation[tuple[str, httpx.Response]]:
         """Repeats a request until it succeeds, fails permanently or times out. Returns the node and its response."""
-        deadline = time.monotonic() + (self._timeout if timeout is None else _check_timeout("timeout", timeout))
+        deadline = time.monotonic() + self.time_limit(timeout)
         attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
         reported = RetryableError("deadline_exceeded", "the deadline has passed")
         while (remaining := deadline - time.monotonic() - delay) > 0:

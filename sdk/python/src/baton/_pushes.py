@@ -2,7 +2,7 @@
 
 import base64
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -43,7 +43,10 @@ class Gap:
 class PushReader:
     """Follows the pushes of one session over successive connections."""
 
-    def __init__(self, cluster: Cluster, session_path: str, after: Position | None, headers: dict[str, str] | None = None) -> None:
+    def __init__(self, cluster: Cluster, session_path: str, after: Position | None, headers: dict[str, str] | None = None,
+                 started: Callable[[], None] = lambda: None) -> None:
+        """`started` is called whenever the reader has a new position."""
+        self._started = started
         self._cluster = cluster
         self._headers = headers or {}
         self._path = session_path
@@ -99,6 +102,7 @@ class PushReader:
         if b"id" not in fields:
             return None
         self._after = position = fields[b"id"].decode()
+        self._started()
         if name == b"gap":
             return Gap(position, data["missed"])
         return Push(position, data.get("topic"), _decode_value(data)) if name is None else None
