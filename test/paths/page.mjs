@@ -2,7 +2,7 @@
 import { createInterface } from 'node:readline'
 import { connect } from '../../sdk/typescript/dist/client.js'
 
-const clients = new Map(), sessions = new Map(), running = new Map(), seen = new Map()
+const clients = new Map(), sessions = new Map(), running = new Map(), seen = new Map(), refusals = new Map()
 const write = message => process.stdout.write(JSON.stringify(message) + '\n')
 
 const operations = {
@@ -19,7 +19,14 @@ const operations = {
     for await (const push of sessions.get(session).pushes({ signal })) write({ id, more: true, gap: push.type === 'gap', value: { n: push.value } })
     throw Object.assign(new Error('the pushes have ended'), { code: 'session_closed' })
   },
-  signal: ({ session, name, input }) => name ? sessions.get(session).sendSignal(name, input) : sessions.get(session).setPresence(input),
+  // As in Go, the next signal reports the refusal of an earlier signal.
+  signal({ session, name, input }) {
+    const handle = sessions.get(session), refusal = refusals.get(session)
+    handle.onerror = error => refusals.set(session, error)
+    if (refusals.delete(session)) throw refusal
+    if (name) handle.sendSignal(name, input)
+    else handle.setPresence(input)
+  },
   seen({ session, input: names }) {
     if (!seen.has(session)) {
       const got = { signals: '', presence: '' }

@@ -1,12 +1,16 @@
 // The client for pages and back ends. The build bundles it into one file without imports, which a page can load as it is.
 import { Connection } from './client/connection.js'
 import { HTTPTransport } from './client/http.js'
+import { type Credentials, Login } from './client/login.js'
 import { type OpenOptions, type RequestOptions, type Revoked, type RevokeOptions, Session, type Shared } from './client/session.js'
+import { Starts } from './client/starts.js'
 import type { AnyType } from './client/types.js'
 import { readTicket } from './client/values.js'
 
 export type { State } from './client/attachment.js'
 export { BatonError } from './client/errors.js'
+export type { Credentials } from './client/login.js'
+export type { Membership } from './client/page.js'
 export { type OpenOptions, type RequestOptions, type Revoked, type RevokeOptions, Session, type WriteOptions } from './client/session.js'
 export type { Presence, Sender } from './client/signals.js'
 export type { Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals, TaskOutput } from './client/types.js'
@@ -21,10 +25,10 @@ export interface ConnectOptions {
   /** A back end's API token. The default is BATON_TOKEN, unless there are `credentials`. Never give it to a page. */
   token?: string
   /**
-   * A page's credentials, such as a JWT or an open token; under `baton dev` a user's name. A function gets the session's id, or '' for `list`. It is called when the page
-   * attaches, again if a node then refuses its result, and for each request over HTTP.
+   * A page's credentials, such as a JWT or an open token; under `baton dev` a user's name. A function gets the session's id, or '' for `list`.
+   * A handle calls it once when it begins to connect, again if a node refuses the token, and again after a pause if the function fails.
    */
-  credentials?: Shared['credentials']
+  credentials?: Credentials
   /** The time limit of a request, with all retries. The default is 15 seconds. */
   timeoutMs?: number
   /** After this time without a response, a request over HTTP is also sent to the next node. It then doubles. The default is one second. */
@@ -36,7 +40,7 @@ export function connect(options: ConnectOptions = {}): Client { return new Clien
 
 /** Handles with an API token use HTTP. All other handles of a client share one WebSocket. */
 export class Client {
-  readonly #shared: Shared
+  #shared: Shared
   readonly #token: string | undefined
 
   constructor({ nodes, token, credentials, timeoutMs = 15_000, attemptTimeoutMs = 1000 }: ConnectOptions) {
@@ -47,11 +51,23 @@ export class Client {
       throw new TypeError('set nodes or BATON_NODES to URLs such as http://127.0.0.1:7400')
     }
     const http = new HTTPTransport(urls, attemptTimeoutMs)
-    this.#shared = { http, connection: new Connection(urls, url => http.prefer(url)), timeoutMs, credentials }
+    this.#shared = { http, connection: new Connection(urls, url => http.prefer(url)), timeoutMs, starts: new Starts(), login: new Login(credentials) }
     this.#token = (token ?? (credentials ? '' : env?.BATON_TOKEN)) || undefined
   }
 
   get [Symbol.toStringTag](): string { return 'Client' }
+
+  /**
+   * Ends all handles for good, at once: their requests and `pushes` fail with `logged_out`, and their listeners get nothing more.
+   * So do the handles that you get before the next `logIn`. It resolves when the page has left its sessions, and never fails.
+   */
+  logOut(): Promise<void> { return this.#shared.login.end() }
+
+  /** Changes the user. It logs the former user out, and gives these credentials to the handles that you get from now on. */
+  logIn(credentials?: Credentials): void {
+    void this.logOut()
+    this.#shared = { ...this.#shared, login: new Login(credentials) }
+  }
 
   /**
    * Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`.
@@ -68,10 +84,14 @@ export class Client {
    */
   async *list(type = '', options: RequestOptions & { identity?: string; after?: string } = {}): AsyncGenerator<{ id: string }, void> {
     let { identity = '', after = '' } = options
+    const shared = this.#shared
     do {
       const query = new URLSearchParams({ prefix: type.replace(/^[^:]+$/, '$&:'), identity, after })
-      const page = await Session.request(this.#shared, this.#token, `/v1/sessions?${query}`, options)
-      yield* page.sessions
+      const page = await Session.request(shared, this.#token, `/v1/sessions?${query}`, options)
+      for (const session of page.sessions) {
+        shared.login.check()
+        yield session
+      }
       after = page.next
     } while (after)
   }

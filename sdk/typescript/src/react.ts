@@ -1,5 +1,7 @@
-// React hooks for the handles of baton-sdk/client. It imports only the client's types, so handles from /baton.js work too.
+// React hooks for the handles of baton-sdk/client. It does not import the client itself, so handles from /baton.js work too.
 import { useMemo, useSyncExternalStore } from 'react'
+import { fingerprint } from './client/integers.js'
+import type { Membership } from './client/page.js'
 import type { Session } from './client/session.js'
 import type { Presence } from './client/signals.js'
 import type { AnyType, Arguments, PresenceOf, Queries, Reply } from './client/types.js'
@@ -10,7 +12,7 @@ export interface QueryOptions {
 }
 
 export interface QueryResult<Data> {
-  /** The latest reply, or undefined before the first. It stays during an error, and keeps its identity while replies are equal. */
+  /** The latest reply, or undefined before the first. It stays during an error other than `logged_out`, and keeps its identity while replies are equal. */
   data: Data | undefined
   /** Why the latest run has failed, or why the pushes have ended: usually a BatonError. */
   error: Error | undefined
@@ -36,81 +38,165 @@ const nobody: readonly never[] = Object.freeze([])
 export function usePresence<T extends AnyType>(session: Session<T> | undefined): readonly Presence<PresenceOf<T>>[] {
   const presence = useMemo(() => {
     let others: readonly Presence<PresenceOf<T>>[] = nobody
-    const subscribe = (notify: () => void) => session?.onPresence(list => {
-      others = list
-      notify()
-    }) ?? (() => {})
+    const subscribe = (notify: () => void) => {
+      const stop = session?.onPresence(list => {
+        others = list
+        notify()
+      })
+      return () => {
+        stop?.()
+        others = nobody
+      }
+    }
     return { subscribe, read: () => others }
   }, [session])
   return useSyncExternalStore(presence.subscribe, presence.read, presence.read)
 }
 
-/** The pause before a query runs again after a retryable error. The client has already retried it until its time limit. */
-const retryMs = 1000
+const noMember: Membership = Object.freeze({ isMember: false, error: undefined })
 
-/** The store of one `useQuery`. It runs at most one query at a time, so a burst of pushes costs two runs. */
+/**
+ * Makes the page a member of the session while the component is mounted. Several components may do so with one handle. A viewer
+ * gets the error `permission_denied`, and can use the other hooks. `session` is as for `useQuery`.
+ */
+export function useMembership<T extends AnyType>(session: Session<T> | undefined): Membership {
+  const membership = useMemo(() => {
+    let last = noMember
+    const subscribe = (notify: () => void) => {
+      const stops = session ? [session.watch(notify), session.join()] : []
+      return () => stops.forEach(stop => stop())
+    }
+    const read = () => {
+      const next = session?.membership ?? noMember
+      if (next.isMember !== last.isMember || next.error !== last.error) last = next
+      return last
+    }
+    return { subscribe, read }
+  }, [session])
+  return useSyncExternalStore(membership.subscribe, membership.read, () => noMember)
+}
+
+/** The pause before a query that has failed runs again. It doubles with each failure. */
+const retryMsMin = 1000, retryMsMax = 15_000
+
+/** The store of one `useQuery`. */
 class FollowedQuery {
-  #isStale = false
-  #wake = () => {}
-  #result: QueryResult<any> = { data: undefined, error: undefined, refresh: () => this.#refresh() }
+  #run: QueryRun | undefined
+  #result: QueryResult<any> = { data: undefined, error: undefined, refresh: () => this.#run?.revive() }
 
   constructor(readonly session: Session | undefined, readonly name: string, readonly input: unknown, readonly pollMs: number | undefined) {}
 
   read = () => this.#result
 
   subscribe = (notify: () => void) => {
-    const stop = new AbortController()
-    if (this.session) void this.#run(this.session, stop.signal, notify)
-    return () => {
-      stop.abort()
-      this.#wake()
-    }
+    const run = this.#run = this.session && new QueryRun(this.session, this, (value, error) => this.#update(value, error) && notify())
+    return () => run?.stop()
   }
+
+  /** Reports whether the result has changed. `value` is undefined if there is no new reply. */
+  #update(value: unknown, error: any): boolean {
+    const last = this.#result, isSame = value === undefined || fingerprint(value) === fingerprint(last.data)
+    const data = error?.code === 'logged_out' ? undefined : isSame ? last.data : value
+    if (data === last.data && error === last.error) return false
+    this.#result = { ...last, data, error }
+    return true
+  }
+}
+
+/** Keeps a query current while its component is mounted. It runs at most one query at a time, so a burst of pushes costs two runs. */
+class QueryRun {
+  readonly #stopped = new AbortController()
+  readonly #unwatch: () => void
+  #isStale = false
+  #isFollowing = false
+  #followedAt = -Infinity
+  /** Why the pushes have ended. */
+  #lost: { error?: any } | undefined
+  #wake = () => {}
+
+  constructor(
+    private readonly session: Session,
+    private readonly query: { name: string; input: unknown; pollMs: number | undefined },
+    private readonly show: (value: unknown, error: unknown) => void,
+  ) {
+    let seen = session.state
+    this.#unwatch = session.watch(() => {
+      const { state } = session
+      if (state === seen) return
+      seen = state
+      if (state.is === 'ended' && (state.error as any)?.code === 'logged_out') show(undefined, state.error)
+      if (state.is === 'live' && this.#lost && !this.#lost.error?.retryable) this.revive() // the user was admitted again
+    })
+    void this.#run()
+  }
+
+  stop(): void {
+    this.#stopped.abort()
+    this.#unwatch()
+    this.#wake()
+  }
+
+  /** Runs the query again, also after a revocation. */
+  revive(): void {
+    if (this.#isRevoked) this.#lost = {}
+    this.#refresh()
+  }
+
+  /** The next query would ask for a new token, and so might undo the revocation. */
+  get #isRevoked(): boolean { return this.#lost?.error?.code === 'revoked' }
 
   #refresh(): void {
     this.#isStale = true
     this.#wake()
   }
 
-  async #run(session: Session, signal: AbortSignal, notify: () => void): Promise<void> {
-    let isFollowing = false, lost: Error | undefined
-    const follow = async (after: string | undefined) => {
-      isFollowing = true
-      try {
-        for await (const _ of session.pushes({ after, signal })) this.#refresh()
-      } catch (error) {
-        lost = error as Error
-      }
-      isFollowing = false
-      if (!signal.aborted) this.#refresh()
-    }
-    while (!signal.aborted) {
+  async #run(): Promise<void> {
+    const { signal } = this.#stopped, { name, input, pollMs = Infinity } = this.query
+    for (let failures = 0; !signal.aborted;) {
       this.#isStale = false
-      const hasLostPushes = lost !== undefined
-      const { value, lastPush, error }: { value?: unknown; lastPush?: string; error?: any } = await session.snapshot(this.name, this.input, { signal }).catch(error => ({ error }))
+      if (this.#isRevoked) {
+        await this.#pause(Infinity)
+        continue
+      }
+      const { value, lastPush, error }: { value?: unknown; lastPush?: string; error?: any } = await this.session.snapshot(name, input, { signal }).catch(error => ({ error }))
       if (signal.aborted) return
-      this.#update(error ? this.#result.data : value, error ?? lost, notify)
-      // A query that the app refuses may succeed after the next push. Pushes that have failed start again after a pause.
-      if (hasLostPushes) lost = undefined
-      else if (!isFollowing && !lost && (!error || error.code === 'application_error')) void follow(lastPush)
-      await this.#pause(error?.retryable || hasLostPushes && !error ? retryMs : this.pollMs)
+      const lost = this.#lost, isAppError = error?.code === 'application_error'
+      this.show(value, error ?? (lost?.error?.retryable || this.#isRevoked ? lost?.error : undefined))
+      if (error?.code === 'revoked') this.#lost = { error }
+      else if (!this.#isFollowing && !this.#isRevoked && (!lost || !error || this.session.state.is === 'live')) void this.#follow(lastPush, isAppError)
+      // After an AppError only a push is a reason to run the query again. After a refusal, the pushes end too.
+      const isTransient = error?.retryable || error && this.#isFollowing && !isAppError
+      failures = isTransient ? failures + 1 : 0
+      await this.#pause(Math.min(pollMs, isTransient ? Math.min(retryMsMin * 2 ** (failures - 1), retryMsMax) : Infinity))
     }
   }
 
-  #update(value: unknown, error: Error | undefined, notify: () => void): void {
-    const last = this.#result, data = JSON.stringify(value) === JSON.stringify(last.data) ? last.data : value
-    if (data === last.data && error === last.error) return
-    this.#result = { ...last, data, error }
-    notify()
+  /** A query that has failed gives no position. With `queriesAgain` it then runs again, because the session may change before the pushes begin. */
+  async #follow(after: string | undefined, queriesAgain: boolean): Promise<void> {
+    const { signal } = this.#stopped, lost = this.#lost
+    this.#isFollowing = true
+    if (performance.now() < this.#followedAt + retryMsMin) await new Promise(resolve => setTimeout(resolve, retryMsMin))
+    this.#followedAt = performance.now()
+    this.#lost = undefined
+    if (queriesAgain || lost?.error?.retryable) this.#refresh()
+    try {
+      for await (const _ of this.session.pushes({ after, signal })) this.#refresh()
+      this.#lost = {}
+    } catch (error) {
+      this.#lost = { error }
+      if (this.#isRevoked && !signal.aborted) this.show(undefined, error)
+    }
+    this.#isFollowing = false
+    this.#refresh()
   }
 
   /** Waits for a reason to run the query again, or for at most `ms`. */
-  async #pause(ms: number | undefined): Promise<void> {
+  async #pause(ms: number): Promise<void> {
     if (this.#isStale) return
     let timer: ReturnType<typeof setTimeout> | undefined
     await new Promise<void>(resolve => {
       this.#wake = resolve
-      if (ms !== undefined) timer = setTimeout(resolve, ms)
+      if (ms < Infinity) timer = setTimeout(resolve, ms)
     })
     clearTimeout(timer)
   }

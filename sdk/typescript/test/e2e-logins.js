@@ -94,6 +94,7 @@ export async function checkLogins(t, cluster, baton) {
   await t.test('a viewer who is promoted can show a presence at once', async t => {
     const ada = handle(t, 'ada', 'doc:ada-3'), bob = handle(t, 'bob', 'doc:ada-3')
     await ada.call('share', 'bob')
+    bob.onerror = () => {}
     bob.setPresence('early')
     await assert.rejects(bob.call('note', 'early'), { code: 'permission_denied' })
     await ada.call('promote', 'bob')

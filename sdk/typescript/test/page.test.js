@@ -75,6 +75,7 @@ test('all sessions share one WebSocket, and all return on the next one at once',
   net.refusing.add(all[0].a.host)
   const lost = clock
   all[0].a.socket.drop()
+  await new Promise(setImmediate)
   for (const _ of all) (await accept(ATTACH)).send(attached('b', 6))
   await until(() => all.every(({ session }) => session.state.node === 'b'))
   assert.deepEqual([net.sockets.length, clock], [2, lost])
@@ -390,11 +391,10 @@ test('refused credentials are fetched again, once, and no call is lost', async (
     return channel
   }
   a.end(bye('token_expired'))
-  ;(await expect('s 1')).end(bye('token_expired'))
-  ;(await expect('s 2')).end(attached('a', 5), reply(1, 5, '1'), bye('token_expired'))
+  ;(await expect('s 2')).end(attached('a', 5), reply(1, 5, '1'), bye('retry'))
   assert.equal(await call, 1)
-  for (const credentials of ['s 2', 's 3']) (await expect(credentials)).end(bye('token_expired'))
-  await until(() => session.state.error?.code === 'token_expired')
+  for (const credentials of ['s 2', 's 3']) (await expect(credentials)).end(bye('not_authorised'))
+  await until(() => session.state.error?.code === 'not_authorised')
 
   const denied = connect({ nodes }).resume(session.ticket).call('m')
   ;(await accept(ATTACH)).end(bye('not_authorised'))

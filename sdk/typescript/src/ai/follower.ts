@@ -1,9 +1,12 @@
 import type { AbstractChat, UIMessage } from 'ai'
+import type { BatonError } from '../client.js'
 import { type Entry, toMessage } from './chunks.js'
 import type { BatonTransport } from './transport.js'
 
 /** While a chat has a request of its own, the follower looks so often whether that has ended. */
 const idlePollMs = 50
+/** The pause after a query that has run out of time. */
+const retryMs = 1000
 
 /** Keeps the messages of a chat equal to those of its session, whichever tab or device changes them. */
 export class ChatFollower<M extends UIMessage = UIMessage> {
@@ -19,12 +22,12 @@ export class ChatFollower<M extends UIMessage = UIMessage> {
 
   /** Loads the latest messages, and follows the session until `signal` aborts or the session is closed. It rejects if the access ends. */
   async follow(signal: AbortSignal): Promise<void> {
-    const after = await this.#refresh(signal), failed = new AbortController()
+    const after = await this.#refreshUntilDone(signal), failed = new AbortController()
     let isDue = false, refreshing: Promise<void> | undefined
     const refreshWhileDue = async () => {
       while (isDue) {
         isDue = false
-        await this.#refresh(signal)
+        await this.#refreshUntilDone(signal)
       }
       refreshing = undefined
     }
@@ -58,6 +61,18 @@ export class ChatFollower<M extends UIMessage = UIMessage> {
     this.#entries = []
     this.transport.reader.forget()
     this.transport.shown.clear()
+  }
+
+  /** Is `#refresh`, and outlasts a lost network, an app that is away, and a function for credentials that fails. */
+  async #refreshUntilDone(signal: AbortSignal): Promise<string> {
+    for (;;) {
+      try {
+        return await this.#refresh(signal)
+      } catch (error) {
+        if (signal.aborted || !(error as BatonError)?.retryable) throw error
+        await new Promise(resolve => setTimeout(resolve, retryMs))
+      }
+    }
   }
 
   /** Brings the chat up to date once it has no request of its own, and returns the last push that it then includes at least. */

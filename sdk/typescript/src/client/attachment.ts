@@ -1,9 +1,11 @@
 import { randomBytes } from './bytes.js'
 import type { Connection, ConnectionUser } from './connection.js'
-import { BatonError, endCodes, errorOf, goneCodes, hasCode } from './errors.js'
+import { BatonError, endCodes, errorOf, goneCodes, hasCode, refusalCodes } from './errors.js'
 import type { Fields, Frame } from './frames.js'
 import type { Channel, ChannelUser, Socket } from './socket.js'
+import type { Starts } from './starts.js'
 import { after, now, Pause, roundDelayMs } from './time.js'
+import { type Tokens, TokenUse } from './tokens.js'
 
 /** How a page is connected to a session. */
 export type State =
@@ -31,22 +33,28 @@ export interface Access {
   known?: string
   /** The secret that shows which attachments belong to one handle. */
   readonly tab: Uint8Array
-  credentials(): Promise<string | undefined>
+  readonly tokens: Tokens
+  readonly starts: Starts
 }
 
 /** A session that is yet to be opened. Without `isNamed` a node may choose another id. */
 export interface Opening { nonce: Uint8Array; isNamed: boolean; fields: Fields<'open'> }
 
+export interface AttachmentOptions {
+  opening?: Opening
+  /** The first attempt waits for it. */
+  ready?: Promise<void>
+  /** See TokenUse. */
+  trustsToken?: boolean
+}
+
 /** A node has so long to respond to a first frame, and up to four times as long when it is asked again. */
 const responseMs = 2500
 /** The old owner's stream often ends before the new owner's has begun. */
 const pivotMs = 1000
-/** If new credentials are refused within this time too, the access has ended. */
-const renewalMs = 30_000
 /** The nodes belong to another cluster if they all say so, for this long. */
 const strangerMs = 3000
 
-const deniedCodes = ['application_error', 'token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised', 'permission_denied']
 const hopelessCodes = ['session_exists', 'open_too_late', 'bad_request', 'bad_session_id', 'frame_too_large', 'wrong_version']
 /** The session, the connection or the user has no place for another client. */
 export const noPlaceCodes = ['too_many', 'connection_full', 'quota_exceeded']
@@ -64,9 +72,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   /** The highest that this instance has seen. */
   epoch = 0
   readonly #pause = new Pause()
+  readonly #token: TokenUse
+  #opening: Opening | undefined
   #instance = randomBytes(16)
-  #credentials: { value: string | undefined } | undefined
-  #renewedAt = -Infinity
   #openCopies = 0
   #strangers = 0
   #isHunting = false
@@ -76,9 +84,11 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #frozenAt: number | undefined
   #lostAt: number | undefined
 
-  constructor(private readonly access: Access, private opening?: Opening) {
+  constructor(protected readonly access: Access, { opening, ready, trustsToken }: AttachmentOptions = {}) {
+    this.#opening = opening
+    this.#token = new TokenUse(access.tokens, trustsToken)
     access.connection.add(this)
-    queueMicrotask(() => this.#hunt(0)) // after the constructor of the subclass
+    void Promise.resolve(ready).then(() => this.#hunt(0)) // after the constructor of the subclass
   }
 
   abstract isWaiting(): boolean
@@ -105,6 +115,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     this.#set(error === undefined ? { is: 'idle' } : { is: 'ended', error })
     this.#dropChannels()
     this.access.connection.remove(this)
+    this.#token.end()
     this.ended(error)
   }
 
@@ -141,6 +152,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** Handles the errors that end the session or the instance, and reports whether `error` is one. */
   protected handleFinal(error: BatonError): boolean {
+    if (error.code === 'revoked') this.access.tokens.forget()
     if (endCodes.includes(error.code)) this.end(error)
     else if (goneCodes.includes(error.code)) this.#replaceInstance(error)
     else return false
@@ -173,31 +185,46 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   async #hunt(delayMs: number): Promise<void> {
     if (this.#isHunting) return
     this.#isHunting = true
+    if (delayMs > 0) await this.#pause.wait(delayMs)
     try {
-      if (delayMs > 0) await this.#pause.wait(delayMs)
       for (let round = 0, relayTo; !this.#serving && !this.isEnded; round++) {
         this.#set({ is: 'away' })
-        this.#credentials ??= { value: await this.access.credentials() }
+        if (!await this.#getToken()) {
+          if (!this.#serving && !this.isEnded) await this.#pause.wait(roundDelayMs(round))
+          continue
+        }
         const socket = await this.access.connection.socket()
         if (!socket?.isOpen || this.#serving || this.isEnded) continue
         const last = await this.#try(socket, relayTo, responseMs * 2 ** (round % 3))
         if (this.#serving || this.isEnded) break
         relayTo = last?.kind === 'redirect' ? last.owner.id : undefined
-        if (relayTo) this.opening = undefined // the session is open
+        if (relayTo) this.#opening = undefined // the session is open
         if (last?.kind === 'bye') this.#onRefusal(socket, last)
         // A node sends the first `retry` after a crash when it has learned of the fence, so the next owner is at hand.
         if (this.isEnded || relayTo && round < 4 || round === 0 && last?.kind === 'bye' && errorOf(last).code === 'retry') continue
         await this.#pause.wait(Math.max(roundDelayMs(round), last?.kind === 'bye' ? last.retryAfterUs / 1000 : 0))
       }
-    } catch (error) { // of the application's function for credentials
-      this.end(error ?? new TypeError('the function for credentials has failed'))
+    } catch (error) { // the user has logged out, or the platform has no WebSocket
+      this.end(error)
     }
     this.#isHunting = false
   }
 
+  /** Reports whether the function for credentials has delivered. */
+  async #getToken(): Promise<boolean> {
+    try {
+      await this.#token.get(this.access.id, !this.access.secret)
+      return true
+    } catch (error) {
+      if (!(error as BatonError).retryable) throw error
+      this.unreachable(error as BatonError)
+      return false
+    }
+  }
+
   /** Sends a first frame, and resolves when it has succeeded or failed: to the node's last frame, if there is one. */
   #try(socket: Socket, relayTo: string | undefined, timeoutMs: number): Promise<Frame | undefined> {
-    const { opening, access: { secret, open, known } } = this
+    const opening = this.#opening, { secret, open, known } = this.access
     const channel = opening
       ? socket.open(this, 'open', { ...this.#commonFields(), ...opening.fields, secret, nonce: opening.nonce, again: this.#openCopies++ > 0 })
       : socket.open(this, 'attach', { ...this.#commonFields(), secret, relayTo, login: !secret, open, known })
@@ -216,19 +243,17 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #commonFields(): Fields<'attach'> {
     const { clusterId, recovery, pass } = this.attached ?? {}
     return {
-      version: 1, session: this.access.id, instance: this.#instance, tab: this.access.tab, credentials: this.#credentials?.value, relay: true,
+      version: 1, session: this.access.id, instance: this.#instance, tab: this.access.tab, credentials: this.#token.value, relay: true,
       fresh: !this.attached, epoch: this.epoch, clusterId, recovery, pass, ...this.role(),
     }
   }
 
   #onRefusal(socket: Socket, bye: Frame<'bye'>): void {
-    const error = errorOf(bye), { code } = error, { opening, attached } = this
+    const error = errorOf(bye), { code } = error, opening = this.#opening, { attached } = this
     this.#strangers = code === 'wrong_cluster' ? this.#strangers + 1 : 0
     if (this.handleFinal(error)) return
-    if (deniedCodes.includes(code)) {
-      if (!attached || now() - this.#renewedAt < renewalMs) return this.end(error)
-      this.#renewedAt = now()
-      this.#credentials = undefined
+    if (refusalCodes.includes(code)) {
+      if (!this.#token.renews(error)) this.end(error)
     } else if (hopelessCodes.includes(code) || !attached && this.#givesUpAt(code)) {
       this.end(error)
     } else if (code === 'wrong_cluster') {
@@ -236,7 +261,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     } else if (opening && !opening.isNamed && bye.otherSession) { // the id belongs to a cell that is down
       this.access.id = bye.otherSession
       opening.nonce = bye.otherNonce
-      this.#credentials = undefined
+      this.access.tokens.forget()
     } else {
       this.#judgeNode(socket, error)
       if (!hasCode(error, 'retry', 'frozen', 'moved', 'not_owner')) this.unreachable(error)
@@ -245,7 +270,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** Reports whether a refusal ends the first attempt to attach. */
   #givesUpAt(code: string): boolean {
-    return noPlaceCodes.includes(code) || this.opening !== undefined && code === 'budget_exceeded'
+    return noPlaceCodes.includes(code) || this.#opening !== undefined && code === 'budget_exceeded'
   }
 
   /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */
@@ -273,8 +298,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     this.#dropWarm()
     this.#trying?.settle()
     this.#pause.wake()
-    this.#frozenAt = this.#lostAt = this.opening = undefined
-    this.#renewedAt = -Infinity
+    this.#frozenAt = this.#lostAt = this.#opening = undefined
+    this.#token.accept()
     this.attached = frame
     this.access.known ??= frame.lastPush
     this.hasBeenLive = true
@@ -301,6 +326,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         const error = errorOf(frame)
         if (this.handleFinal(error)) return
         if (error.code === 'ok') return this.end() // the response to a detach
+        if (error.code === 'token_expired') this.#token.renews(error)
         this.#judgeNode(channel.socket, error)
         return this.reattach(frame.retryAfterUs / 1000)
       }

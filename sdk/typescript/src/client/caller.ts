@@ -1,4 +1,4 @@
-import { type Access, Attachment, type Opening } from './attachment.js'
+import { type Access, Attachment, type AttachmentOptions } from './attachment.js'
 import { againCodes, BatonError, elsewhereCodes, errorOf, fullCodes } from './errors.js'
 import type { Fields, Frame } from './frames.js'
 import type { Channel } from './socket.js'
@@ -6,8 +6,6 @@ import { after, backoff, type Limit, now, Pause, watchLimit } from './time.js'
 
 /** So many requests are on their way at most: half of the replies that a session keeps for a client. */
 const inFlightMax = 32
-/** A caller that is not pinned leaves its session after so long without a request, and so frees its place. */
-const idleMs = 10_000
 const detachMs = 2000
 
 export interface Request extends Limit { method: string; payload: Uint8Array; writes: boolean; traceparent?: string }
@@ -22,6 +20,8 @@ interface Call extends Request {
   waitsSince?: number
   /** The owner's deadline. It is a little earlier than the page's, so that its reason, such as no_app, arrives in time. */
   dueAt: number
+  /** It waits for listeners that have begun before it. */
+  isHeld?: boolean
   refusals: number
   refusal?: BatonError
   isCancelled?: boolean
@@ -42,13 +42,16 @@ export class Caller extends Attachment {
   #queue: Call[] = []
   #seq = 0
   #lastWrite = 0
-  #isPinned = false
   #reportsPauseOn: Channel | undefined
   #stopRetry: (() => void) | undefined
-  #stopIdle = (): void => {}
 
-  /** `onIdle` is called when the caller has had no request for a while, unless it is pinned. */
-  constructor(access: Access, private readonly listens: boolean, private readonly onIdle: () => void, opening?: Opening) { super(access, opening) }
+  /** A guest joins after the listeners that have begun, so they hear its `onJoin`. */
+  constructor(access: Access, private readonly listens: boolean, options: AttachmentOptions) {
+    super(access, { ...options, ready: listens || options.opening ? undefined : access.starts.of(access.id) })
+  }
+
+  /** Somebody waits for an outcome. */
+  get isBusy(): boolean { return this.#outcomes.size > 0 }
 
   isWaiting(): boolean { return this.#sent.size > 0 || !this.outlet }
 
@@ -60,6 +63,7 @@ export class Caller extends Attachment {
       stopLimit = watchLimit(request, aborted => this.#giveUp(call, aborted ? signal!.reason : this.#timeoutError(timeoutMs, call)))
       stopEarly = after(ownerMs, () => call.refusal && !call.isCancelled && this.#refuse(call))
       this.#queue.push(call)
+      this.#holdForListeners(call)
       this.#number()
       call.waitsSince = now()
     }), () => {
@@ -68,15 +72,10 @@ export class Caller extends Attachment {
     })
   }
 
-  /** Resolves when the caller is attached. From then on it stays. */
-  pin(limit: Limit): Promise<void> {
+  whenAttached(limit: Limit): Promise<void> {
     let stopLimit: (() => void) | undefined, settle: (error?: unknown) => void
     return this.#track(new Promise<void>((resolve, reject) => {
-      settle = error => {
-        if (error !== undefined) return reject(error)
-        this.#isPinned = true
-        resolve()
-      }
+      settle = error => error === undefined ? resolve() : reject(error)
       if (this.attached) return settle()
       this.#attachWaiters.add(settle)
       stopLimit = watchLimit(limit, aborted => reject(aborted ? limit.signal!.reason : this.#timeoutError(limit.timeoutMs)))
@@ -84,13 +83,6 @@ export class Caller extends Attachment {
       stopLimit?.()
       this.#attachWaiters.delete(settle)
     })
-  }
-
-  /** Keeps the caller from leaving when it is idle. */
-  stay(): this {
-    this.#isPinned = true
-    this.#stopIdle()
-    return this
   }
 
   /** Resolves when all earlier requests have an outcome. */
@@ -106,13 +98,26 @@ export class Caller extends Attachment {
     this.end()
   }
 
+  /** Fails all requests at once, and then leaves the session. */
+  abandon(error: unknown): Promise<void> {
+    this.#rejectAll(error)
+    return this.leave()
+  }
+
+  #holdForListeners(call: Call): void {
+    const started = this.access.starts.of(this.access.id)
+    call.isHeld = started !== undefined
+    void started?.then(() => {
+      call.isHeld = false
+      this.#number()
+    })
+  }
+
   #track<T>(outcome: Promise<T>, cleanUp: () => void): Promise<T> {
-    this.#stopIdle()
     this.#outcomes.add(outcome)
     return outcome.finally(() => {
       cleanUp()
       this.#outcomes.delete(outcome)
-      if (this.#outcomes.size === 0 && !this.#isPinned && !this.isEnded) this.#stopIdle = after(this.attached ? idleMs : 0, this.onIdle)
     })
   }
 
@@ -127,7 +132,7 @@ export class Caller extends Attachment {
   get #unanswered(): number { return this.#sent.keys().next().value ?? this.#seq + 1 }
 
   #number(): void {
-    for (let call; this.#sent.size < inFlightMax && this.outlet && (call = this.#queue.shift());) {
+    for (let call; this.#sent.size < inFlightMax && this.outlet && !this.#queue[0]?.isHeld && (call = this.#queue.shift());) {
       call.seq = ++this.#seq
       if (call.writes) {
         call.prev = this.#lastWrite
@@ -158,8 +163,10 @@ export class Caller extends Attachment {
   /** A write that has a number must still be settled, because later writes name it. */
   #giveUp(call: Call, error: unknown): void {
     call.reject(error)
-    if (this.#sent.get(call.seq) !== call) this.#queue = this.#queue.filter(other => other !== call)
-    else if (call.writes) this.#cancel(call)
+    if (this.#sent.get(call.seq) !== call) {
+      this.#queue = this.#queue.filter(other => other !== call)
+      this.#number()
+    } else if (call.writes) this.#cancel(call)
     else {
       this.outlet?.send('pushAck', { query: call.seq })
       this.#settle(call)
@@ -228,11 +235,15 @@ export class Caller extends Attachment {
   }
 
   protected ended(error: unknown = new BatonError('not_attached', 'the page has left the session')): void {
-    this.#stopIdle()
     this.#stopRetry?.()
     this.#left.wake()
+    this.#rejectAll(error)
+  }
+
+  #rejectAll(error: unknown): void {
     for (const settle of this.#attachWaiters) settle(error)
     const unknown = error instanceof BatonError ? new BatonError(error.code, `${error.message}; the call has taken effect once or never`) : error
-    for (const call of [...this.#sent.values(), ...this.#queue]) call.reject(call.writes && call.attempt > 0 ? unknown : error)
+    for (const call of [...this.#sent.values(), ...this.#queue.splice(0)]) call.reject(call.writes && call.attempt > 0 ? unknown : error)
+    this.#sent.clear()
   }
 }

@@ -48,6 +48,10 @@ const names = new Map(Object.entries(codes).flatMap(([first, run]) => run.split(
 
 /** The session has ended for the client. */
 export const endCodes = ['unknown_session', 'session_closed', 'session_expired', 'bad_secret', 'revoked', 'state_too_new']
+/** A node does not accept the token. */
+export const tokenCodes = ['token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised']
+/** A node or the application refuses the user. */
+export const refusalCodes = [...tokenCodes, 'permission_denied', 'application_error']
 /** The session no longer knows the client's instance, and so the outcome of its calls. */
 export const goneCodes = ['client_gone', 'displaced']
 /** A request needs another attachment. */

@@ -27,12 +27,15 @@ export class Follower extends Attachment {
   /** After the last event in #unread. It is undefined while the follower is to begin with the next push. */
   #position: Position | undefined
 
-  private constructor(access: Access, position: Position | undefined) {
+  private constructor(access: Access, position: Position | undefined, private readonly started: () => void) {
     super(access)
     this.#position = position
   }
 
-  static start(access: Access, after: string | 0 | undefined): Follower { return new Follower(access, after === undefined ? undefined : parsePosition(after)) }
+  /** `started` is called when the follower has its position. */
+  static start(access: Access, after: string | 0 | undefined, started: () => void): Follower {
+    return new Follower(access, after === undefined ? undefined : parsePosition(after), started)
+  }
 
   /** The position after all events that have arrived. */
   get position(): string | undefined { return this.#position && `${this.#position.seq}${this.#position.life ?? ''}` }
@@ -54,6 +57,7 @@ export class Follower extends Attachment {
 
   protected resume(): void {
     const last = parsePosition(this.attached!.lastPush), from = this.#position ??= last
+    this.started()
     const firstEpoch = (position: Position) => position.life!.split('-')[1]
     if ((from.life ??= last.life) === last.life) this.#skipTo(this.attached!.pushFirst)
     else if (firstEpoch(from) === firstEpoch(last)) { // it was recovered, and the page may have any of its pushes already

@@ -1,9 +1,19 @@
 // The transport of back ends: Baton's HTTP API, with retries at other nodes.
 import { BatonError, hasCode } from './errors.js'
+import { parseExactly } from './integers.js'
 import type { Limit } from './time.js'
 import type { PushEvent } from './values.js'
 
 export interface Answer { body: Uint8Array; headers: Headers; node: string }
+
+/** What an event stream needs from its handle. */
+export interface StreamOwner {
+  headers(): Promise<Headers>
+  /** Is called when a node serves the stream, and the stream has its position. */
+  started(): void
+  /** Reports whether new headers may help after an error. */
+  renews(error: unknown): boolean
+}
 
 /** Sends requests to the node that has last responded, and retries them at the others. */
 export class HTTPTransport {
@@ -39,12 +49,12 @@ export class HTTPTransport {
   }
 
   /** Yields the events of a session's stream, and reconnects as Session.pushes describes. */
-  async *pushes(path: string, headers: () => Promise<Headers>, after: string | 0 | undefined, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
+  async *pushes(path: string, owner: StreamOwner, after: string | 0 | undefined, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
     const position = { after }
     for (let failures = 0; !signal?.aborted; failures++) {
       const node = this.node
       try {
-        for await (const event of readPushes(node + path, await headers(), position, signal)) {
+        for await (const event of readPushes(node + path, await owner.headers(), position, signal, owner.started)) {
           failures = 0
           this.#hasReachedNode = true
           if (signal?.aborted) return
@@ -52,7 +62,7 @@ export class HTTPTransport {
         }
       } catch (error) {
         if (signal?.aborted || hasCode(error, 'session_closed')) return
-        if (!(error instanceof BatonError && this.#mayPass(error))) throw error
+        if (!(error instanceof BatonError && this.#mayPass(error)) && !owner.renews(error)) throw error
       }
       this.avoid(node)
       await new Promise(resolve => setTimeout(resolve, this.retryDelayMs(failures)))
@@ -141,7 +151,7 @@ async function readError(response: Response): Promise<BatonError> {
 
 function parseJSON(text: string): any {
   try {
-    return JSON.parse(text)
+    return parseExactly(text)
   } catch (cause) {
     throw new BatonError('bad_response', 'the response is not JSON: check the URLs of the nodes', { cause })
   }
@@ -159,7 +169,7 @@ const streamOpenTimeoutMs = 5000
 const streamSilenceMs = 10_000
 
 // Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
-async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
+async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined, started: () => void): AsyncGenerator<PushEvent, void> {
   const stream = new AbortController()
   const abort = () => stream.abort()
   const within = <V>(ms: number, promise: Promise<V>) => {
@@ -189,6 +199,7 @@ async function* readPushes(sessionURL: string, headers: Headers, position: { aft
         }
         if (id === undefined) continue
         position.after = id
+        started()
         if (event === 'gap') yield { type: 'gap', id, missed: parseJSON(data).missed }
         else if (data && !event) yield { ...parseJSON(data), type: 'push', id }
       }

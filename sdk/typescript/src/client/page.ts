@@ -1,30 +1,80 @@
 import { type Access, type Attachment, noPlaceCodes, type Opening, type State } from './attachment.js'
 import { Caller, type Request, type Response } from './caller.js'
-import { hasCode } from './errors.js'
+import { errorOf, hasCode } from './errors.js'
 import { Follower } from './follower.js'
+import { Listeners } from './listeners.js'
+import type { Login } from './login.js'
 import { type Listener, SignalReceiver, SignalSender } from './signals.js'
-import { type Limit, now } from './time.js'
+import { after, type Limit, now } from './time.js'
 import type { PushEvent } from './values.js'
 
-/** After a refusal for lack of a place, requests go over HTTP for so long. */
+/** After a refusal for lack of a place, requests go over HTTP for so long, and then the page tries again. */
 const noPlaceMs = 10_000
+/** A request or a signal keeps its attachment for so long. Then the page frees its place. */
+const idleMs = 10_000
+/** A page that was refused as a member tries again at most so often, and only for a reason. */
+const rejoinMs = 1000
 
-/** The attachments of one handle over the WebSocket: a guest for calls, a listener for queries, one for signals, and one for each `pushes`. */
+/** Whether the page is a member of its session. */
+export interface Membership {
+  /** It stays true while the page reconnects. */
+  isMember: boolean
+  /** Why the page was refused, or is a member no longer: usually a BatonError. */
+  error: Error | undefined
+}
+
+export interface PageOwner {
+  /** Is called when `state` or `membership` may have changed. */
+  changed(state: State): void
+  /** A signal or a presence was refused. */
+  refused(error: unknown): void
+}
+
+/** A guest calls, and makes the page a member. A reader only queries. */
+type Role = 'guest' | 'reader'
+
+/**
+ * Holds what the page wants from one session: listeners, a presence and membership. The attachments beneath it hold none of that,
+ * and come and go as it needs them. They begin at once, but end only in a later turn of the event loop, so a page that leaves
+ * and returns at once changes nothing. Each `pushes` has an attachment of its own.
+ */
 export class Page {
+  readonly #login: Login
+  readonly #listeners: Listeners
+  readonly #sender = new SignalSender(() => this.#callers.guest, () => this.access.starts.of(this.access.id) !== undefined)
+  /** The reasons to be a member, beside a presence: `attach`, each `join`, and each call or `attach` that is under way. */
+  readonly #reasons = new Set<object>()
+  #detaches = 0
+  readonly #usedUntil = { guest: 0, reader: 0 }
+
+  /** All that have not ended, also those that are leaving. */
+  readonly #attachments = new Set<Attachment>()
   readonly #followers = new Set<Follower>()
   readonly #callers: { guest?: Caller; reader?: Caller } = {}
-  readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
-  readonly #sender = new SignalSender()
+  readonly #leaving = new Set<Promise<void>>()
   #receiver: SignalReceiver | undefined
-  #reported: State | undefined
+  #opener: Caller | undefined
+  /** When an attachment that has failed may be tried again. After a refusal that is never, until something revives it. */
+  readonly #retryAt = { guest: 0, receiver: 0 }
+  readonly #noPlaceAt = { guest: -Infinity, reader: -Infinity }
+  #refusal: { error: unknown; at: number } | undefined
+  #state = idle
+  #stopTimer = (): void => {}
+  #unwatchLogin = (): void => {}
 
-  constructor(readonly access: Access, private readonly onstate: (state: State) => void) {}
+  constructor(public access: Access, private readonly owner: PageOwner) {
+    this.#login = access.tokens.login
+    this.#listeners = new Listeners(this.#login)
+  }
+
+  get membership(): Membership { return { isMember: this.#callers.guest?.hasBeenLive ?? false, error: this.#refusal?.error as Error | undefined } }
 
   /** Resolves to undefined, and the request has had no effect, if there is no place for the page. */
   async request(request: Request): Promise<Response | undefined> {
-    const role = request.writes || this.#callers.guest ? 'guest' : 'reader' // a query follows the calls before it
+    const role = request.writes || this.#callers.guest && this.#wantsGuest ? 'guest' : 'reader' // a query follows the calls before it
     if (!this.#callers[role] && now() - this.#noPlaceAt[role] < noPlaceMs) return undefined
-    const caller = this.#caller(role)
+    const caller = this.#caller(role), detaches = this.#detaches
+    if (request.writes) this.#reasons.add(request)
     try {
       return await caller.request(request)
     } catch (error) {
@@ -33,36 +83,122 @@ export class Page {
       if (!hasCode(error, ...noPlaceCodes)) throw error
       this.#noPlaceAt[role] = now()
       return undefined
+    } finally {
+      this.#reasons.delete(request)
+      const keepsCaller = caller.hasBeenLive && detaches === this.#detaches && (request.writes || role === 'reader')
+      if (keepsCaller) this.#usedUntil[role] = now() + idleMs
+      if (!caller.isBusy) this.#reconcileIn(0)
     }
   }
 
-  attach(limit: Limit, opening?: Opening): Promise<void> { return this.#caller('guest', opening).pin(limit) }
+  async attach(limit: Limit): Promise<void> {
+    const detaches = this.#detaches
+    this.#reasons.add(limit)
+    this.#revive()
+    try {
+      await this.#caller('guest').whenAttached(limit)
+      if (detaches === this.#detaches) this.#reasons.add(attached)
+    } finally {
+      this.#reasons.delete(limit)
+      this.#reconcileIn(0)
+    }
+  }
 
-  async detach(): Promise<void> { await Promise.all([this.#leave('guest'), this.#leave('reader')]) }
+  /** Opens a session, and goes on as its member with this access. */
+  async open(access: Access, limit: Limit, opening: Opening): Promise<void> {
+    const guest = this.#add(this.#opener = new Caller(access, false, { opening }))
+    try {
+      await guest.whenAttached(limit)
+    } catch (error) {
+      guest.end()
+      throw error
+    } finally {
+      this.#opener = undefined
+    }
+    this.#reasons.add(attached)
+    this.use(access, guest)
+  }
+
+  /** Moves what the page wants to another access. */
+  use(access: Access, guest?: Caller): void {
+    this.#receiver?.end()
+    this.#leave('guest')
+    this.#leave('reader')
+    this.access = access
+    if (guest) {
+      this.#callers.guest = guest
+      this.#onState(guest)
+    }
+    this.#revive()
+  }
+
+  /** Makes the page a member until the returned function is called. */
+  join(): () => void {
+    const reason = {}
+    this.#reasons.add(reason)
+    this.#revive()
+    return () => {
+      this.#reasons.delete(reason)
+      this.#reconcileIn(0)
+    }
+  }
+
+  async detach(): Promise<void> {
+    this.#detaches++
+    this.#reasons.delete(attached)
+    this.#usedUntil.guest = this.#usedUntil.reader = 0
+    this.clearPresence()
+    do {
+      await Promise.all([this.settled(), this.#callers.reader?.settled()])
+      await new Promise<void>(resolve => after(0, resolve))
+    } while (this.#callers.guest?.isBusy && !this.#wantsGuest)
+    this.#reconcile()
+    await Promise.all(this.#leaving)
+  }
 
   async settled(): Promise<void> { await this.#callers.guest?.settled() }
 
-  sendSignal(name: string, payload: Uint8Array): void { this.#sender.send(name, payload, () => this.#caller('guest').stay()) }
+  /** Sends a signal or, with an empty name, a presence. */
+  sendSignal(name: string, payload: Uint8Array): void {
+    this.#sender.send(name, payload)
+    if (name) this.#usedUntil.guest = now() + idleMs
+    if (this.#callers.guest) return
+    if (hasCode(this.#refusal?.error, 'permission_denied', 'application_error', 'unknown_session')) this.#rejoin()
+    if (this.#retryAt.guest > now() + rejoinMs) this.#sender.dropUnsent()
+    this.#beginNow()
+  }
+
+  clearPresence(): void {
+    this.#sender.clearPresence()
+    this.#reconcileIn(0)
+  }
 
   /** Returns a function that removes the listener. */
   listen(listener: Listener): () => void {
-    if (this.#receiver) this.#receiver.emit('', this.#receiver.others)
-    else this.#watch(this.#receiver = new SignalReceiver(this.access, () => this.#callers.guest?.epoch ?? 0), () => { this.#receiver = undefined })
-    const receiver = this.#receiver, { listeners } = receiver
-    listeners.add(listener)
-    return () => { if (listeners.delete(listener) && listeners.size === 0) receiver.end() }
+    this.#listeners.add(listener)
+    if (this.#receiver) this.#listeners.emit('', this.#receiver.others, undefined, listener)
+    this.#retryAt.receiver = 0
+    this.#beginNow()
+    return () => {
+      this.#listeners.delete(listener)
+      this.#reconcileIn(0)
+    }
   }
 
-  /** Yields the pushes. If the connection has no place for them, it returns the position from which HTTP must go on. */
-  async *pushes(after: string | 0 | undefined, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, { after: string | undefined } | undefined> {
-    const follower = Follower.start(this.access, after), stop = () => follower.end()
+  /**
+   * Yields the pushes, and calls `started` when a node serves them. If the connection has no place for them, it returns the
+   * position from which HTTP must go on.
+   */
+  async *pushes(after: string | 0 | undefined, signal: AbortSignal | undefined, started: () => void): AsyncGenerator<PushEvent, { after: string | undefined } | undefined> {
+    const follower = Follower.start(this.access, after, started), stop = () => follower.end()
     this.#followers.add(follower)
-    this.#watch(follower, () => this.#followers.delete(follower))
+    this.#add(follower)
     signal?.addEventListener('abort', stop)
     try {
-      for (let event; (event = await follower.next()) && !signal?.aborted;) yield event
-      const { state } = follower
-      if (state.is !== 'ended' || signal?.aborted || hasCode(state.error, 'session_closed')) return undefined
+      for (let event; (event = await follower.next()) && !signal?.aborted && !this.#login.ended;) yield event
+      if (signal?.aborted) return undefined
+      const state = this.#login.ended ?? follower.state
+      if (state.is !== 'ended' || hasCode(state.error, 'session_closed')) return undefined
       // An event stream would meet the same quota.
       if (hasCode(state.error, ...noPlaceCodes) && !hasCode(state.error, 'quota_exceeded')) return { after: follower.position }
       throw state.error
@@ -72,38 +208,153 @@ export class Page {
     }
   }
 
-  #caller(role: 'guest' | 'reader', opening?: Opening): Caller {
-    if (this.#callers[role]) return this.#callers[role]
-    if (role === 'guest') void this.#leave('reader') // the guest takes the queries too
-    const isCurrent = () => this.#callers[role] === caller
-    const caller: Caller = this.#callers[role] = new Caller(this.access, role === 'reader', () => isCurrent() && this.#leave(role), opening)
-    caller.onsignals = frame => this.#sender.receive(frame)
-    this.#watch(caller, () => isCurrent() && delete this.#callers[role])
-    return caller
+  get #wantsGuest(): boolean { return this.#reasons.size > 0 || this.#sender.hasPresence || now() < this.#usedUntil.guest }
+
+  /** Lets the attachments that were refused try again at once. */
+  #revive(): void {
+    this.#retryAt.receiver = 0
+    this.#retryAt.guest = 0
+    this.#refusal = undefined
+    this.#beginNow()
   }
 
-  async #leave(role: 'guest' | 'reader'): Promise<void> {
-    const caller = this.#callers[role]
-    delete this.#callers[role]
-    await caller?.leave()
+  /** Lets a guest that was refused try again soon, because the user's permission may have changed. */
+  #rejoin(): void {
+    if (this.#refusal && this.#retryAt.guest === Infinity) this.#retryAt.guest = this.#refusal.at + rejoinMs
   }
 
-  #watch(attachment: Attachment, forget: () => void): void {
-    attachment.onstate = () => {
-      const { state } = attachment
-      this.#sender.follow(attachment, attachment === this.#callers.guest)
-      if (state.is === 'ended' || state.is === 'idle') forget()
-      this.#report(state.is === 'ended' && !hasCode(state.error, ...noPlaceCodes) ? state : undefined)
+  #beginNow(): void {
+    this.#beginAttachments()
+    this.#reconcileIn(0)
+  }
+
+  #beginAttachments(): void {
+    const retryAt = this.#retryAt
+    if (this.#login.ended) return
+    if (!this.#receiver && this.#listeners.size > 0 && now() >= retryAt.receiver) {
+      this.#add(this.#receiver = new SignalReceiver(this.access, this.#listeners, () => this.#callers.guest?.epoch ?? 0))
     }
+    if (this.#wantsGuest && now() >= retryAt.guest) this.#caller('guest', retryAt.guest > 0)
+  }
+
+  /** Ends the attachments that the page no longer needs, begins those that it lacks, and plans the next look. */
+  #reconcile(): void {
+    this.#stopTimer()
+    if (this.#login.ended) return
+    const time = now(), usedUntil = this.#usedUntil, { guest, reader } = this.#callers
+    const guestTakesQueries = guest?.hasBeenLive && this.#wantsGuest
+    if (this.#listeners.size === 0) this.#receiver?.end()
+    if (!this.#wantsGuest && !guest?.isBusy) this.#leave('guest')
+    if (!reader?.isBusy && (time >= usedUntil.reader || guestTakesQueries)) this.#leave('reader')
+    this.#beginAttachments()
+    this.#sender.flush()
+    const dueAt = Math.min(...[
+      this.#listeners.size > 0 ? this.#retryAt.receiver : 0,
+      this.#wantsGuest ? this.#retryAt.guest : 0,
+      this.#callers.guest ? usedUntil.guest : 0,
+      this.#callers.reader ? usedUntil.reader : 0,
+    ].filter(dueAt => dueAt > time))
+    if (dueAt < Infinity) this.#reconcileIn(dueAt - time)
+  }
+
+  #reconcileIn(ms: number): void {
+    this.#stopTimer()
+    this.#stopTimer = after(ms, () => this.#reconcile())
+  }
+
+  #caller(role: Role, trustsToken = false): Caller {
+    if (!this.#callers[role]) this.#add(this.#callers[role] = new Caller(this.access, role === 'reader', { trustsToken }))
+    return this.#callers[role]!
+  }
+
+  #leave(role: Role): void {
+    const caller = this.#callers[role]
+    if (role === 'guest') this.#sender.dropUnsent()
+    if (!caller) return
+    delete this.#callers[role]
+    const left: Promise<void> = caller.leave().then(() => void this.#leaving.delete(left))
+    this.#leaving.add(left)
+  }
+
+  #add<A extends Attachment>(attachment: A): A {
+    if (this.#attachments.size === 0) this.#unwatchLogin = this.#login.watch(this.#logOut)
+    this.#attachments.add(attachment)
+    attachment.onstate = () => this.#onState(attachment)
+    if (attachment instanceof Caller) attachment.onsignals = ({ signals: [refused] }) => refused?.code && this.owner.refused(errorOf(refused))
     this.#report()
+    return attachment
+  }
+
+  #onState(attachment: Attachment): void {
+    const { state } = attachment
+    if (state.is === 'live') this.#onLive(attachment)
+    else if (state.is !== 'away') this.#onEnd(attachment, state.is === 'ended' ? state.error : undefined)
+    this.#report(state.is === 'ended' && !hasCode(state.error, ...noPlaceCodes) ? state : undefined)
+  }
+
+  /** A node has admitted the user, so what was refused before gets another try. */
+  #onLive(attachment: Attachment): void {
+    if (attachment === this.#callers.guest) {
+      this.#refusal = undefined
+      this.#retryAt.guest = 0
+      this.#sender.restorePresence()
+    }
+    this.#rejoin()
+    if (this.#retryAt.receiver === Infinity) this.#retryAt.receiver = 0
+    this.#reconcileIn(0)
+  }
+
+  #onEnd(attachment: Attachment, error: unknown): void {
+    const retryAt = error === undefined ? 0 : hasCode(error, ...noPlaceCodes) ? now() + noPlaceMs : Infinity
+    const isRevoked = hasCode(error, 'revoked')
+    this.#attachments.delete(attachment)
+    this.#followers.delete(attachment as Follower)
+    if (this.#attachments.size === 0) this.#unwatchLogin()
+    if (attachment === this.#opener) this.#opener = undefined
+    if (attachment === this.#callers.reader) delete this.#callers.reader
+    if (attachment === this.#receiver) {
+      this.#receiver = undefined
+      this.#retryAt.receiver = retryAt
+      this.#listeners.blind()
+    }
+    if (attachment === this.#callers.guest) {
+      delete this.#callers.guest
+      this.#usedUntil.guest = 0
+      this.#refuseGuest(error, retryAt)
+    }
+    if (isRevoked) { // An attachment that is away would return with a new token.
+      for (const other of this.#attachments) other.end(error)
+      this.#retryAt.guest = this.#retryAt.receiver = Infinity
+      this.#refusal = { error, at: now() }
+    }
+    this.#reconcileIn(0)
+  }
+
+  #refuseGuest(error: unknown, retryAt: number): void {
+    this.#retryAt.guest = retryAt
+    this.#refusal = error === undefined ? undefined : { error, at: now() }
+    const hadUnsent = this.#sender.dropUnsent()
+    if (hadUnsent && error && !this.#login.ended) this.owner.refused(error)
+  }
+
+  /** Fails all that waits at once, and resolves when the members have said goodbye. */
+  readonly #logOut = async (): Promise<void> => {
+    const { error } = this.#login.ended!
+    this.#stopTimer()
+    this.#sender.clearPresence()
+    this.#sender.dropUnsent()
+    await Promise.all([...this.#attachments].map(attachment => attachment instanceof Caller ? attachment.abandon(error) : attachment.end(error)))
   }
 
   /** Reports the state of the attachment that matters most. One that is just beginning yields to one that is live. */
   #report(end?: State): void {
-    const all = [this.#callers.guest, ...this.#followers, this.#receiver, this.#callers.reader].filter(attachment => attachment !== undefined)
-    const state = (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ?? end ?? (this.#reported?.is === 'ended' ? this.#reported : idle)
-    if (state !== this.#reported) this.onstate(this.#reported = state)
+    const { guest, reader } = this.#callers
+    const all = [guest, ...this.#followers, this.#receiver, reader, this.#opener].filter(attachment => attachment !== undefined)
+    this.#state = (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ?? end ?? (this.#state.is === 'ended' ? this.#state : idle)
+    this.owner.changed(this.#state)
   }
 }
 
 const idle: State = { is: 'idle' }
+/** The reason that `attach` and `open` give. */
+const attached = {}

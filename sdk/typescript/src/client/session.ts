@@ -3,9 +3,14 @@ import { noBytes, randomBytes, sha256, toBase64, toBytes, toHex, toText } from '
 import type { Connection } from './connection.js'
 import { BatonError, hasCode } from './errors.js'
 import type { Answer, HTTPTransport } from './http.js'
-import { Page } from './page.js'
+import { HTTPUser } from './http-user.js'
+import { notify } from './listeners.js'
+import type { Login } from './login.js'
+import { type Membership, Page } from './page.js'
 import type { Presence, Sender } from './signals.js'
+import type { Starts } from './starts.js'
 import type { Limit } from './time.js'
+import { Tokens } from './tokens.js'
 import type { AnyType, Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals } from './types.js'
 import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, readTicket, type Ticket, unpackValue, writeTicket } from './values.js'
 
@@ -56,7 +61,8 @@ export interface Shared {
   http: HTTPTransport
   connection: Connection
   timeoutMs: number
-  credentials?: string | ((session: string) => string | Promise<string>)
+  starts: Starts
+  login: Login
 }
 
 /** A request in its two forms: as a method for the WebSocket, and as a route of the HTTP API. */
@@ -79,7 +85,11 @@ const ttlNeverUs = 7884e12
 export class Session<T extends AnyType = AnyType> {
   /** Is called after each change of `state`. */
   onstate: ((state: State) => void) | null = null
+  /** Is called when a node has refused a signal or a presence, such as with `unknown_method`. The default is `console.warn`. */
+  onerror: ((error: BatonError) => void) | null = null
   readonly #shared: Shared
+  readonly #tokens: Tokens
+  readonly #watchers = new Set<() => void>()
   readonly #token: string | undefined
   #id: string
   #ticket: string | undefined
@@ -90,10 +100,11 @@ export class Session<T extends AnyType = AnyType> {
   constructor(shared: Shared, id: string, access: { token?: string; ticket?: string; open?: boolean }) {
     pathSegment(id)
     this.#shared = shared
+    this.#tokens = new Tokens(shared.login)
     this.#id = id
     this.#token = access.token
     if (access.ticket) this.#useTicket(access.ticket)
-    else if (!access.token && shared.credentials) this.#page = this.#newPage({ id, open: access.open })
+    else if (!access.token && shared.login.credentials) this.#page = this.#newPage(this.#newAccess({ id, open: access.open }))
   }
 
   /** Opens a session whose id is derived from a nonce. No other user can rely on such an id, so each may open it. */
@@ -118,7 +129,22 @@ export class Session<T extends AnyType = AnyType> {
   /** The ticket from `open` or `resume`. It gives access to the session: see `narrow`. */
   get ticket(): string | undefined { return this.#ticket }
   /** How a page is connected to the session. With an API token it is always idle. */
-  get state(): State { return this.#state }
+  get state(): State { return this.#shared.login.ended ?? this.#state }
+
+  get membership(): Membership {
+    const { ended } = this.#shared.login
+    return this.#page && !ended ? this.#page.membership : { isMember: false, error: ended?.error }
+  }
+
+  /** Calls `watcher` whenever `state` or `membership` may have changed, until the returned function is called. */
+  watch(watcher: () => void): () => void {
+    const own = () => watcher(), unwatchLogin = this.#shared.login.watch(() => queueMicrotask(own))
+    this.#watchers.add(own)
+    return () => {
+      this.#watchers.delete(own)
+      unwatchLogin()
+    }
+  }
 
   /**
    * Creates the session, and returns its ticket. It fails with `session_exists` if the id is in use. A handle
@@ -128,12 +154,22 @@ export class Session<T extends AnyType = AnyType> {
 
   /**
    * Makes the page a member of the session until `detach`: the session does not expire, and its hooks see the page join
-   * and leave. Without this, a page is a member from a call until ten seconds after its last request. It needs a ticket
-   * or a login with the permission `call`, and fails with `too_many` if the session has 64 members.
+   * and leave. Without this, a page is a member from a call until ten seconds after its last call. It needs a ticket
+   * or a login with the permission `call`, and fails with `too_many` if the session has 64 members. After a refusal it also
+   * revives the handle's listeners and presence.
    */
   async attach(options: RequestOptions = {}): Promise<void> { await this.#needPage().attach(this.#limit(options)) }
 
-  /** Waits for the outcome of all earlier requests, and then leaves the session. `pushes` goes on, and so may later requests. */
+  /**
+   * Makes the page a member until the returned function is called. Each `join` counts by itself, so several parts of a page
+   * can share a handle. It does not wait: `membership` has the outcome.
+   */
+  join(): () => void { return this.#needPage().join() }
+
+  /**
+   * Undoes `attach` and `setPresence`, waits for the outcome of all earlier requests, and then leaves the session, unless
+   * something else keeps the page a member by then. It never fails. Listeners go on, and so may later requests.
+   */
   async detach(): Promise<void> { await this.#page?.detach() }
 
   /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
@@ -185,19 +221,25 @@ export class Session<T extends AnyType = AnyType> {
 
   /**
    * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`,
-   * or 0 for the session's beginning. The default is the start of the iteration.
+   * or 0 for the session's beginning. The default is the start of the iteration: the client's later requests to the session wait
+   * until the loop listens.
    * It reconnects at any node, without a time limit. It ends when the session is closed or the
    * signal aborts, and throws a BatonError if the session expires or the access ends.
    */
   async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<EventOf<T>, void> {
-    const rest = this.#page && !signal?.aborted ? yield* this.#page.pushes(after, signal) as AsyncGenerator<any, { after?: string } | undefined> : { after }
-    if (rest) yield* this.#shared.http.pushes(this.#path, () => this.#headers(), rest.after, signal) as AsyncGenerator<any>
+    const started = after === undefined ? this.#shared.starts.add(this.#id) : () => {}
+    try {
+      const rest = this.#page && !signal?.aborted ? yield* this.#page.pushes(after, signal, started) as AsyncGenerator<any, { after?: string } | undefined> : { after }
+      if (rest) yield* this.#httpUser().pushes(this.#path, rest.after, signal, started) as AsyncGenerator<any>
+    } finally {
+      started()
+    }
   }
 
   /**
    * Sends a signal of up to 4 KiB to its handler or, if it is relayed, to the other clients. It is not durable: it arrives once or
-   * never, and under load a newer signal of this name replaces it. The page becomes a member, as with `attach`. If the node has
-   * refused an earlier signal, this throws that BatonError, such as `unknown_method` or `permission_denied`.
+   * never, and under load a newer signal of this name replaces it. The page becomes a member, as with a call. It throws only for
+   * invalid arguments: a node's refusal goes to `onerror`.
    */
   sendSignal<Name extends keyof Signals<T> & string>(name: Name, value?: Signals<T>[Name]): void { this.#needPage().sendSignal(pathSegment(name), encodeJSON(value)) }
 
@@ -207,10 +249,13 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /**
-   * Shows a value of up to 4 KiB to the other clients, until the page leaves or passes undefined. It is not durable, but the page
-   * restores it after a move or a crash. Otherwise it is like `sendSignal`.
+   * Shows a value of up to 4 KiB to the other clients, and makes the page a member, until `detach` or until the page passes undefined.
+   * The page restores the value whenever it has reconnected. Otherwise it is like `sendSignal`.
    */
-  setPresence(value: PresenceOf<T> | undefined): void { this.#needPage().sendSignal('', encodeJSON(value)) }
+  setPresence(value: PresenceOf<T> | undefined): void {
+    if (value === undefined) this.#page?.clearPresence()
+    else this.#needPage().sendSignal('', encodeJSON(value))
+  }
 
   /** Calls `listener` with the presence of all other tabs, soon and after each change, until the returned function is called. */
   onPresence(listener: (others: readonly Presence<PresenceOf<T>>[]) => void): () => void { return this.onSignal('' as any, listener as any) }
@@ -235,8 +280,9 @@ export class Session<T extends AnyType = AnyType> {
     return (await this.#run({ ...keyOperation('delete', key, [], 'DELETE'), decode: isTrue }, options)).value
   }
 
-  /** Adds an integer to a key, which starts at 0, and returns the sum. */
+  /** Adds an integer to a key, which starts at 0, and returns the sum. A sum that a number would round is a bigint. */
   async incr(key: string, by = 1, options: WriteOptions = {}): Promise<number> {
+    if (Math.abs(by) > Number.MAX_SAFE_INTEGER) throw new TypeError(`${by} may have been rounded: add at most 2 ** 53 - 1 at a time`)
     return (await this.#run(keyOperation('incr', key, [String(by)], 'POST', '/incr', encodeJSON({ by })), options)).value
   }
 
@@ -257,12 +303,12 @@ export class Session<T extends AnyType = AnyType> {
       await this.#page?.attach(this.#limit(options))
       return ticket
     }
-    const page = this.#newPage({ id: this.#id, secret: randomBytes(32) })
+    const access = this.#newAccess({ id: this.#id, secret: randomBytes(32) }), page = this.#page ?? this.#newPage(access)
     const ttlUs = ttlSeconds === 'never' ? ttlNeverUs : Math.min((ttlSeconds ?? 0) * 1e6, ttlNeverUs / 2)
-    await page.attach(this.#limit(options), { nonce, isNamed, fields: { ttlUs, shared, disposable } })
+    await page.open(access, this.#limit(options), { nonce, isNamed, fields: { ttlUs, shared, disposable } })
     this.#page = page
-    this.#id = page.access.id
-    return this.#ticket = writeTicket(page.access as Ticket)
+    this.#id = access.id
+    return this.#ticket = writeTicket(access as Ticket)
   }
 
   #needPage(): Page {
@@ -272,15 +318,27 @@ export class Session<T extends AnyType = AnyType> {
 
   #useTicket(ticket: string): void {
     this.#ticket = ticket
-    if (!this.#token) this.#page = this.#newPage(readTicket(ticket))
+    if (this.#token) return
+    const access = this.#newAccess(readTicket(ticket))
+    if (this.#page) this.#page.use(access)
+    else this.#page = this.#newPage(access)
   }
 
-  #newPage(ticket: Pick<Access, 'id' | 'secret' | 'open'>): Page {
-    const access = { ...ticket, tab: randomBytes(16), connection: this.#shared.connection, credentials: () => this.#credentials(access.id) }
-    return new Page(access, state => {
-      this.#state = state
-      const { onstate } = this
-      queueMicrotask(() => onstate?.(state)) // so that the client goes on if it throws
+  #newAccess(ticket: Pick<Access, 'id' | 'secret' | 'open'>): Access {
+    const { connection, starts } = this.#shared
+    return { ...ticket, tab: this.#page?.access.tab ?? randomBytes(16), connection, starts, tokens: this.#tokens }
+  }
+
+  // The callbacks run in microtasks, so that the client goes on if one throws.
+  #newPage(access: Access): Page {
+    return new Page(access, {
+      changed: pageState => {
+        const state = this.#shared.login.ended ?? pageState, { onstate } = this
+        if (state !== this.#state) queueMicrotask(() => onstate?.(state))
+        this.#state = state
+        notify(this.#watchers, watcher => watcher())
+      },
+      refused: error => queueMicrotask(() => (this.onerror ?? console.warn)(error as BatonError)),
     })
   }
 
@@ -308,33 +366,21 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   async #send({ verb, path, body = noBytes, isRaw }: Route, options: RequestOptions, key?: string): Promise<Answer> {
-    const headers = await this.#headers()
-    if (key !== undefined) headers.set('idempotency-key', key)
-    if (options.traceparent) headers.set('traceparent', options.traceparent)
-    if (isRaw || body.length > 0) headers.set('content-type', isRaw ? 'application/octet-stream' : 'application/json')
-    const answer = await this.#shared.http.send(this.#path + path, { method: verb, headers, body: body.length > 0 ? body : undefined }, this.#limit(options))
+    const headers: Record<string, string> = {}
+    if (key !== undefined) headers['idempotency-key'] = key
+    if (options.traceparent) headers.traceparent = options.traceparent
+    if (isRaw || body.length > 0) headers['content-type'] = isRaw ? 'application/octet-stream' : 'application/json'
+    const answer = await this.#httpUser().send(this.#path + path, { method: verb, headers, body: body.length > 0 ? body : undefined }, this.#limit(options))
     if (this.#page) this.#page.access.known ??= answer.headers.get('baton-life') ?? undefined
     return answer
   }
 
-  async #headers(): Promise<Headers> {
-    const headers = new Headers(), bearer = this.#token ?? this.#ticket, credentials = await this.#credentials(this.#id), known = this.#page?.access.known
-    if (bearer) headers.set('authorization', `Bearer ${bearer}`)
-    if (credentials) headers.set('baton-credentials', credentials)
-    if (this.#page) headers.set('baton-tab', toHex(this.#page.access.tab))
-    if (known) headers.set('baton-life', known)
-    return headers
-  }
-
-  async #credentials(id: string): Promise<string | undefined> {
-    const { credentials } = this.#shared, value = typeof credentials === 'function' ? await credentials(id) : credentials
-    if (value != null && typeof value !== 'string') throw new TypeError('credentials are a string')
-    return value ?? undefined
-  }
+  #httpUser(): HTTPUser { return new HTTPUser(this.#shared, this.#tokens, this.#id, this.#token ?? this.#ticket, this.#page?.access) }
 
   #limit({ timeoutMs = this.#shared.timeoutMs, signal }: RequestOptions): Limit {
     if (typeof timeoutMs !== 'number' || !(timeoutMs >= 0)) throw new TypeError('timeoutMs is a number of milliseconds')
     signal?.throwIfAborted()
+    this.#shared.login.check()
     return { timeoutMs, signal }
   }
 

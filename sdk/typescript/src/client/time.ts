@@ -49,6 +49,18 @@ export class Pause {
 
 export interface Limit { timeoutMs: number; signal?: AbortSignal }
 
+/** Returns the outcome of a promise, unless the limit is reached first. Then it throws `timeoutError()`, or the signal's reason. */
+export function within<T>(limit: Limit, promise: Promise<T>, timeoutError: () => unknown): Promise<T> {
+  return new Promise((resolve, reject) => {
+    const stop = watchLimit(limit, aborted => {
+      stop()
+      reject(aborted ? limit.signal!.reason : timeoutError())
+    })
+    void promise.then(resolve, reject).finally(stop)
+    limit.signal?.throwIfAborted()
+  })
+}
+
 /** Calls `giveUp` at the timeout, or with `aborted` when the signal aborts. It returns a function that cancels both. */
 export function watchLimit({ timeoutMs, signal }: Limit, giveUp: (aborted: boolean) => void): () => void {
   const onAbort = () => giveUp(true), cancel = after(timeoutMs, () => giveUp(false))

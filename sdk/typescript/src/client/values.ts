@@ -1,5 +1,6 @@
 // The encodings of inputs, replies, pushes and tickets.
 import { fromBase64, join, noBytes, Reader, sha256, toBase64, toBytes, toText, varint } from './bytes.js'
+import { parseExactly } from './integers.js'
 
 /**
  * A push, or the notice that `missed` pushes are lost. `missed` is 0 if their number is not known: the position was of
@@ -32,7 +33,7 @@ export function copyBytes(value: ArrayBufferLike | ArrayBufferView): Uint8Array 
 
 function tryJSON(text: string | undefined): { value: any } | undefined {
   try {
-    return { value: JSON.parse(text ?? '') }
+    return { value: parseExactly(text ?? '') }
   } catch {
     return undefined
   }

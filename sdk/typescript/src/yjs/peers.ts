@@ -1,5 +1,6 @@
 import type { Awareness } from 'y-protocols/awareness'
 import type { Presence } from '../client.js'
+import { fingerprint } from '../client/integers.js'
 
 /** The presence of a tab with a provider. */
 export interface Shown { clientID: number; state: Record<string, unknown> }
@@ -30,7 +31,7 @@ export class Peers {
     this.#shown = new Map()
     for (const { identity, tab, value: { clientID, state } } of valid) {
       const id = claims.get(clientID) === 1 ? clientID : substitutes.get(tab) ?? ++this.#lastSubstitute
-      const text = JSON.stringify(state), former = before.get(id)
+      const text = fingerprint(state)!, former = before.get(id)
       this.#shown.set(id, { identity, tab, text })
       if (former?.text === text && former.tab === tab) continue
       if (former) updated.push(id)

@@ -1,7 +1,8 @@
-// The page's side of a Yjs document. It imports only types from the client, so it also works with /baton.js.
+// The page's side of a Yjs document. It does not import the client itself, so it also works with /baton.js.
 import { Awareness } from 'y-protocols/awareness'
 import * as Y from 'yjs'
 import type { BatonError, Client, Session } from '../client.js'
+import { notify } from '../client/listeners.js'
 import type { AnyType } from '../client/types.js'
 import { Outbox } from './outbox.js'
 import { Peers } from './peers.js'
@@ -28,7 +29,7 @@ export interface ProviderOptions {
 }
 
 /** The session, or the page's access to it, has ended. */
-const finalCodes = /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
+const finalCodes = /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
 
 /** Keeps a Y.Doc equal to the document of a session whose type comes from `defineYDoc`. `T` is `typeof` that type. */
 export class BatonProvider<T extends AnyType = AnyType> {
@@ -75,7 +76,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
   // Vue wraps untagged objects in proxies, which have no private fields.
   get [Symbol.toStringTag](): string { return 'BatonProvider' }
 
-  /** The handle for the application's own calls. Leave its `onstate` and its presence to the provider. */
+  /** The handle for the application's own calls. Leave its `onstate`, its `onerror` and its presence to the provider. */
   get session(): Session<T> { return this.#session as Session<any> }
 
   get status(): Status { return !this.#connection ? 'disconnected' : this.#isSynced && this.#session.state.is !== 'away' ? 'connected' : 'connecting' }
@@ -122,6 +123,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#end = this.#refusal = undefined
     this.#session.onPresence(() => {})() // throws unless the handle is a page's
     this.#session.onstate = () => this.#report()
+    this.#session.onerror = error => this.#onFailedPresence(error)
     this.#connection = new AbortController()
     void this.#stayConnected(this.#connection.signal)
     this.#report()
@@ -159,7 +161,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
         if (signal.aborted) continue
         failures = this.#isSynced ? 0 : failures + 1
         this.#isSynced = false
-        if (finalCodes.test(codeOf(error))) this.#endWith(error)
+        if (finalCodes.test(codeOf(error)) && !(error as BatonError).retryable) this.#endWith(error)
         else this.#emit('error', error)
         this.#report()
         await pause(failures, connection)
@@ -263,8 +265,13 @@ export class BatonProvider<T extends AnyType = AnyType> {
       this.#session.setPresence(text && JSON.parse(text)) // bindings put instances of classes into the state
       this.#presence = text
     } catch (error) { // It must not reach the editor that has moved its cursor.
-      if (!/^(permission_denied|too_many)$/.test(codeOf(error))) this.#emit('error', error)
+      this.#onFailedPresence(error)
     }
+  }
+
+  /** The end of the access is reported when the pushes end. */
+  #onFailedPresence(error: unknown): void {
+    if (!finalCodes.test(codeOf(error)) && codeOf(error) !== 'too_many') this.#emit('error', error)
   }
 
   /** Emits the events of the properties that have changed. */
@@ -279,7 +286,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   // Listeners run later, so the provider goes on if one throws, and no listener runs inside a transaction of the document.
   #emit<Name extends keyof ProviderEvents>(name: Name, value: Parameters<ProviderEvents[Name]>[0]): void {
-    queueMicrotask(() => [...this.#listeners.get(name) ?? []].forEach(listener => listener(value)))
+    queueMicrotask(() => notify(this.#listeners.get(name) ?? new Set<(value: any) => void>(), listener => listener(value)))
   }
 }
 

@@ -1,0 +1,89 @@
+import type { Access } from './attachment.js'
+import { toHex } from './bytes.js'
+import { BatonError, hasCode } from './errors.js'
+import type { Answer } from './http.js'
+import type { Shared } from './session.js'
+import { after, type Limit, now, roundDelayMs, within } from './time.js'
+import { type Tokens, TokenUse } from './tokens.js'
+import type { PushEvent } from './values.js'
+
+/** A handle over HTTP. It follows the rules of an attachment: it renews tokens, waits for listeners that begin, and ends at a logout. */
+export class HTTPUser {
+  /** `bearer` is an API token or a ticket. A back end has no `access`. */
+  constructor(
+    private readonly shared: Shared, private readonly tokens: Tokens, private readonly id: string,
+    private readonly bearer: string | undefined, private readonly access: Access | undefined,
+  ) {}
+
+  async send(path: string, request: { method: string; headers: Record<string, string>; body: Uint8Array | undefined }, limit: Limit): Promise<Answer> {
+    const { token, signal, end } = this.#begin(limit.signal), deadline = now() + limit.timeoutMs
+    const left = () => ({ signal, timeoutMs: Math.max(Math.round(deadline - now()), 0) })
+    let failure: BatonError | undefined
+    const wait = <T>(promise: Promise<T>) => within(left(), promise, () =>
+      failure ?? new BatonError('deadline_exceeded', `no token, or no start of a listener, within ${limit.timeoutMs} ms`, { retryable: true }))
+    try {
+      const started = this.shared.starts.of(this.id)
+      if (started) await wait(started)
+      for (let round = 0; ; round++) {
+        try {
+          const pending = this.#headers(token, request.headers)
+          const headers = await (this.tokens.canRenew ? wait(pending) : pending)
+          const answer = await this.shared.http.send(path, { ...request, headers }, left())
+          token.accept()
+          return answer
+        } catch (error) {
+          const hasNoToken = hasCode(error, 'no_credentials', 'token_expired') && (error as BatonError).retryable
+          if (hasNoToken) failure = error as BatonError
+          // A handler's AppError has the same code as that of `authorize`, and the handler must not run again.
+          else if (hasCode(error, 'application_error') || !token.renews(error)) throw error
+        }
+        await wait(new Promise<void>(resolve => after(roundDelayMs(round), resolve)))
+      }
+    } finally {
+      end()
+    }
+  }
+
+  /** See Session.pushes. `started` is called when a node serves the stream. */
+  async *pushes(path: string, after: string | 0 | undefined, given: AbortSignal | undefined, started: () => void): AsyncGenerator<PushEvent, void> {
+    const { token, signal, end } = this.#begin(given)
+    const owner = {
+      headers: () => this.#headers(token),
+      renews: (error: unknown) => token.renews(error),
+      started() {
+        token.accept()
+        started()
+      },
+    }
+    try {
+      yield* this.shared.http.pushes(path, owner, after, signal)
+      if (!given?.aborted) this.shared.login.check()
+    } finally {
+      end()
+    }
+  }
+
+  /** Returns a use of the handle's tokens, and a signal that aborts with `given` and at a logout. */
+  #begin(given: AbortSignal | undefined): { token: TokenUse; signal: AbortSignal; end(): void } {
+    const { login } = this.shared, token = new TokenUse(this.tokens), stopped = new AbortController()
+    const stop = () => stopped.abort(login.ended?.error ?? given!.reason), unwatch = login.watch(stop)
+    given?.addEventListener('abort', stop)
+    if (given?.aborted) stop()
+    const end = () => {
+      given?.removeEventListener('abort', stop)
+      unwatch()
+      token.end()
+    }
+    return { token, signal: stopped.signal, end }
+  }
+
+  async #headers(token: TokenUse, given?: Record<string, string>): Promise<Headers> {
+    const { bearer, access } = this
+    const headers = new Headers(given), credentials = await token.get(this.id, !bearer)
+    if (bearer) headers.set('authorization', `Bearer ${bearer}`)
+    if (credentials) headers.set('baton-credentials', credentials)
+    if (access) headers.set('baton-tab', toHex(access.tab))
+    if (access?.known) headers.set('baton-life', access.known)
+    return headers
+  }
+}

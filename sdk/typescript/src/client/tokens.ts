@@ -1,0 +1,145 @@
+import { BatonError, hasCode, refusalCodes, tokenCodes } from './errors.js'
+import { type Answer, answerMs, type Login } from './login.js'
+import { after, backoff, now, Pause } from './time.js'
+
+interface Token {
+  value: string | undefined
+  /** The session for which the function was called. */
+  id: string
+  /** Counts the tokens of the handle. */
+  serial: number
+  /** It replaces a token that a node has refused, and not for its age. */
+  isSecondTry: boolean
+}
+
+/** Holds the token of one handle, which all its attachments and requests share. It forgets the token when the last of them has ended. */
+export class Tokens {
+  serial = 0
+  readonly #answered = new Pause()
+  #token: Token | undefined
+  #fetching: Promise<Token> | undefined
+  #users = 0
+  #failures = 0
+  #failure: { error: BatonError; until: number } | undefined
+  #patienceMs = answerMs
+  #isSecondTry = false
+  #needsOwn = false
+  #hadValue = false
+
+  constructor(readonly login: Login) {}
+
+  get canRenew(): boolean { return typeof this.login.credentials === 'function' }
+
+  /** Keeps the token until the returned function is called. */
+  hold(): () => void {
+    this.#users++
+    return () => {
+      if (--this.#users === 0 && this.canRenew) after(0, () => this.#users === 0 && this.forget())
+    }
+  }
+
+  forget(): void {
+    this.#token = this.#failure = undefined
+    this.#failures = 0
+  }
+
+  /** Fails with a retryable error if the function has not delivered. Unless `isRequired`, a user who never had a token may be anonymous. */
+  async get(id: string, isRequired: boolean): Promise<Token> {
+    const { login } = this
+    login.check()
+    if (!this.canRenew) return { value: login.credentials as string | undefined, id, serial: 0, isSecondTry: true }
+    try {
+      return this.#token ?? await (this.#fetching ??= this.#fetch(id, isRequired).finally(() => { this.#fetching = undefined }))
+    } finally {
+      login.check()
+    }
+  }
+
+  accept(): void {
+    this.#failures = 0
+    this.#isSecondTry = false
+  }
+
+  /** Drops a token that a node has refused, unless a newer token has replaced it. */
+  drop(token: Token, id: string, error: BatonError): void {
+    if (token !== this.#token) return
+    this.#token = undefined
+    if (error.code !== 'token_expired') {
+      this.#isSecondTry = true
+      this.#needsOwn ||= token.id !== id
+    } else if (this.#failures++ > 0) this.#pause(error.code, error.message, error)
+  }
+
+  async #fetch(id: string, isRequired: boolean): Promise<Token> {
+    if (this.#failure && now() < this.#failure.until) throw this.#failure.error
+    const isSecondTry = this.#isSecondTry
+    let cause: unknown, hasAnswered = false
+    const take = ({ value, id }: Answer) => {
+      const isMissing = value == null || value === '' ? isRequired || this.#hadValue : typeof value !== 'string'
+      if (isMissing) throw new TypeError('it has returned no token')
+      this.#hadValue = Boolean(value)
+      this.#token ??= { value: value as string || undefined, id, serial: ++this.serial, isSecondTry }
+    }
+    // An answer that comes late serves whoever waits then.
+    void this.login.ask(id, this.#needsOwn).then(take).catch(error => { cause = error }).then(() => {
+      hasAnswered = true
+      this.#answered.wake()
+    })
+    await this.#answered.wait(this.#patienceMs)
+    if (this.#token) return this.#token
+    this.#patienceMs = hasAnswered ? answerMs : Math.min(2 * this.#patienceMs, 60_000)
+    this.#failures++
+    throw this.#pause('no_credentials', `the function for credentials has failed: ${hasAnswered ? (cause as Error)?.message : 'it does not return'}`, cause)
+  }
+
+  /** Keeps the function from being called for a while, and returns the error of that time. */
+  #pause(code: string, message: string, cause: unknown): BatonError {
+    const error = new BatonError(code, message, { retryable: true, cause })
+    this.#failure = { error, until: now() + backoff(this.#failures, 100, 5000) }
+    return error
+  }
+}
+
+/** The use of a handle's tokens by one attachment, or by one request over HTTP. */
+export class TokenUse {
+  readonly end: () => void
+  #token: Token | undefined
+  #id = ''
+  /** The tokens up to this serial are older than the attempt to get in, so they may lack a permission that the user now has. */
+  #since: number
+  #wasAccepted = false
+
+  /** With `trustsToken`, a lack of permission is no reason to ask for another token. */
+  constructor(private readonly tokens: Tokens, trustsToken = false) {
+    this.end = tokens.hold()
+    this.#since = trustsToken ? 0 : tokens.serial
+  }
+
+  /** The result of the last `get`. */
+  get value(): string | undefined { return this.#token?.value }
+
+  /** See Tokens.get. */
+  async get(id: string, isRequired: boolean): Promise<string | undefined> {
+    this.#id = id
+    this.#token = await this.tokens.get(id, isRequired)
+    return this.value
+  }
+
+  accept(): void {
+    this.tokens.accept()
+    this.#since = this.tokens.serial
+    this.#wasAccepted = true
+  }
+
+  /** Handles a node's error, and reports whether another token may help. An expired token is renewed for ever, and any other once. */
+  renews(error: unknown): boolean {
+    const { tokens } = this, token = this.#token
+    if (hasCode(error, 'revoked')) tokens.forget()
+    if (!token || !tokens.canRenew || !hasCode(error, ...refusalCodes)) return false
+    const isInvalid = hasCode(error, ...tokenCodes)
+    const isOld = token.serial <= this.#since || token.id !== this.#id
+    const renews = isOld || hasCode(error, 'token_expired') || !token.isSecondTry && (isInvalid || this.#wasAccepted)
+    if (renews || isInvalid) tokens.drop(token, this.#id, error as BatonError)
+    return renews
+  }
+}

@@ -1,0 +1,257 @@
+// What a page's handle keeps while its attachments come and go. page-histories.js has real nodes.
+import assert from 'node:assert/strict'
+import { afterEach, beforeEach, test } from 'node:test'
+import { readFileSync } from 'node:fs'
+import { connect } from 'baton-sdk/client'
+import { accept, ATTACH, DETACH, net, OPEN, pass, REQUEST, settled, until } from './fake-nodes.js'
+
+const SIGNAL = 14, SIGNALS_WANTED = 15
+const { codes } = JSON.parse(readFileSync(new URL('../../../docs/protocol.json', import.meta.url)))
+const attached = { 2: { 2: 5, 4: { 1: 'a' }, 30: '0-2a-7' } }
+const bye = code => ({ 11: { 1: codes[code], 2: code } })
+const reply = (seq, payload) => ({ 4: { 1: seq, 3: 5, 6: payload, 7: true } })
+const push = (seq, payload) => ({ 5: { 1: seq, 2: 5, 3: payload } })
+const signals = (...list) => ({ 15: { 1: 5, 2: list.map(([name, payload]) => ({ 1: name, 2: payload, 3: '~bob' })) } })
+const tokenOf = channel => String(channel.first[60])
+const ignore = promise => promise.catch(() => {})
+const refusal = (code, status = 401) => new Response(JSON.stringify({ code }), { status })
+
+let client
+const logIn = (credentials = 'ada') => (client = connect({ nodes: 'http://a:7400', credentials })).session('s')
+
+beforeEach(() => net.reset())
+afterEach(async () => {
+  await settled(client.logOut())
+  await pass(3000)
+  assert.equal(net.open.length, 0)
+})
+
+async function admit() {
+  const channel = await accept(ATTACH)
+  channel.send(attached)
+  return channel
+}
+
+async function admitReceiver() {
+  const channel = await admit()
+  await channel.receive(SIGNALS_WANTED)
+  channel.send(signals())
+  return channel
+}
+
+test('a function for credentials that does not deliver is called again', async () => {
+  const failures = [() => { throw new Error('offline') }, () => Promise.reject(), () => null, () => '', () => ({}), () => new Promise(() => {})]
+  const session = logIn(() => (failures.shift() ?? (() => 'ada'))()), call = session.call('m', 1, { timeoutMs: 60_000 })
+  await until(() => session.state.error?.code === 'no_credentials')
+  const guest = await admit()
+  guest.send(reply((await guest.receive(REQUEST))[1], '7'))
+  assert.deepEqual([tokenOf(guest), await call], ['ada', 7])
+})
+
+test('a slow token is used when it comes', async () => {
+  let asked = 0
+  logIn(() => new Promise(resolve => setTimeout(resolve, 12_000, `token ${++asked}`))).join()
+  assert.equal(tokenOf(await admit()), 'token 1')
+})
+
+test('expired tokens are renewed for ever, at a bounded rate, but a string is not', async () => {
+  let asked = 0, isDone = false
+  const session = logIn(() => `token ${++asked}`)
+  session.join()
+  const call = assert.rejects(session.call('m', 1, { timeoutMs: 60_000 }), { code: 'token_expired', retryable: true }).finally(() => { isDone = true })
+  while (!isDone) (await accept(ATTACH)).end(bye('token_expired'))
+  await call
+  assert.ok(asked > 5 && asked < 40, `${asked} tokens`)
+  await admit()
+  await until(() => session.membership.isMember)
+
+  client.logIn('fixed')
+  const fixed = client.session('s').attach()
+  ;(await accept(ATTACH)).end(bye('token_expired'))
+  await assert.rejects(fixed, { code: 'token_expired', retryable: false })
+})
+
+test('requests and event streams over HTTP renew their token too', async t => {
+  const tokens = [() => { throw new Error('offline') }, () => 'old', () => 'new'], session = logIn(() => tokens.length > 1 ? tokens.shift()() : 'new')
+  const events = () => new Response('id: 1-2a-7\ndata: {"value":9007199254740993}\n\n', { headers: { 'content-type': 'text/event-stream' } })
+  t.mock.method(globalThis, 'fetch', async (url, { headers }) =>
+    headers.get('baton-credentials') === 'old' ? refusal('token_expired') : url.includes('/pushes') ? events() : new Response('7'))
+  assert.equal(await settled(session.call('m', 1, { idempotencyKey: 'k' })), 7)
+  await pass(5)
+  tokens.unshift(() => 'old')
+  const pushes = session.pushes(), first = pushes.next()
+  ;(await accept(ATTACH)).end(bye('connection_full'))
+  assert.equal((await settled(first)).value.value, 9007199254740993n)
+  await pushes.return()
+})
+
+test('a page asks for one token, and a later use asks again', async () => {
+  let asked = 0
+  const session = logIn(() => `token ${++asked}`), leave = [session.join(), client.session('other').join()]
+  const guests = [await admit(), await admit()], stop = session.onPresence(() => {})
+  assert.deepEqual([...guests, await admitReceiver()].map(tokenOf), ['token 1', 'token 1', 'token 1'])
+  for (const undo of [...leave, stop]) undo()
+  await pass(3000)
+  session.join()
+  assert.equal(tokenOf(await admit()), 'token 2')
+})
+
+test('a function that hides its parameter gets the id of each session', async () => {
+  logIn((...args) => `for ${args[0]}`).join()
+  client.session('other').join()
+  await admit()
+  ;(await accept(ATTACH)).end(bye('token_wrong_session'))
+  assert.equal(tokenOf(await admit()), 'for other')
+})
+
+test('calls, queries, signals and joins wait for the listeners that have begun', async t => {
+  const fetch = t.mock.method(globalThis, 'fetch', async () => new Response('7'))
+  for (const listen of [session => ignore(session.pushes().next()), session => session.onSignal('pong', () => {})]) {
+    const session = logIn()
+    session.join()
+    const guest = await admit(), fetches = fetch.mock.callCount()
+    listen(session)
+    for (const request of [session.call('m'), session.query('q'), session.call('m', 1, { idempotencyKey: 'k' })]) ignore(request)
+    session.sendSignal('ping')
+    client.session('s').join()
+    const listener = await accept(ATTACH)
+    await pass(1000)
+    assert.deepEqual([guest.frames, net.waiting, fetch.mock.callCount()], [[], [], fetches])
+    listener.send(attached, signals())
+    await admit()
+    await pass(50)
+    assert.deepEqual([guest.frames.map(frame => frame.kind), fetch.mock.callCount()], [[REQUEST, REQUEST, SIGNAL], fetches + 1])
+    await settled(client.logOut())
+  }
+})
+
+test('a node of 0.2, which confirms no listener, holds calls only for a moment', async () => {
+  const session = logIn()
+  session.onPresence(() => {})
+  ignore(session.call('m'))
+  await admit()
+  await (await admit()).receive(REQUEST)
+})
+
+test('a page that leaves and returns at once sends only its new presence', async () => {
+  const session = logIn()
+  session.setPresence(1)
+  const guest = await admit()
+  await guest.receive(SIGNAL)
+  const left = session.detach(), back = session.attach()
+  session.setPresence(undefined)
+  session.onPresence(() => {})
+  session.setPresence(2)
+  await admitReceiver()
+  await settled(Promise.all([left, back]))
+  await pass(30_000)
+  assert.deepEqual(guest.frames.map(frame => [frame.kind, String(frame[2])]), [[SIGNAL, '2']])
+})
+
+test('each reason to be a member is undone by itself', async () => {
+  const session = logIn(), first = session.join(), second = session.join(), guest = await admit()
+  session.setPresence(1)
+  first()
+  first()
+  await settled(session.detach())
+  await pass(30_000)
+  assert.deepEqual(guest.frames.splice(0).map(frame => frame.kind), [SIGNAL, SIGNAL])
+  session.sendSignal('wave')
+  second()
+  await guest.receive(SIGNAL)
+  for (let seq = 1; guest.frames[0]?.kind !== DETACH; seq++) { // queries do not keep it a member
+    assert.ok(seq < 20)
+    ignore(session.query('q'))
+    await pass(1000)
+    if (guest.frames[0]?.kind === REQUEST) guest.send(reply(guest.frames.shift()[1]))
+  }
+})
+
+test('a viewer keeps its listeners, throws nothing, and joins when it is admitted again', async () => {
+  let asked = 0
+  const session = logIn(() => `token ${++asked}`), errors = []
+  session.onerror = error => errors.push(error.code)
+  session.onPresence(() => {})
+  session.setPresence(1)
+  const receiver = await admitReceiver()
+  ;(await accept(ATTACH)).end(bye('permission_denied'))
+  await until(() => session.membership.error)
+  session.sendSignal('wave')
+  ;(await accept(ATTACH)).end(bye('permission_denied'))
+  await pass(30_000)
+  assert.deepEqual([session.state.is, errors, asked, net.waiting], ['live', ['permission_denied', 'permission_denied'], 1, []])
+  receiver.end(bye('retry'))
+  await admitReceiver()
+  assert.equal(String((await (await admit()).receive(SIGNAL))[2]), '1')
+})
+
+test('a presence and a listener that find no place try again', async () => {
+  const session = logIn()
+  session.onerror = () => {}
+  session.onPresence(() => {})
+  session.setPresence(1)
+  for (const code of ['quota_exceeded', 'too_many']) (await accept(ATTACH)).end(bye(code))
+  await admitReceiver()
+  await (await admit()).receive(SIGNAL)
+})
+
+test('a revocation ends all attachments, and only attach revives them', async () => {
+  const session = logIn(() => 'ada')
+  session.onPresence(() => {})
+  session.setPresence(1)
+  const receiver = await admitReceiver(), guest = await admit()
+  guest.end(bye('revoked'))
+  await until(() => receiver.isEnded || net.open.length === 0)
+  session.setPresence(2)
+  await pass(30_000)
+  assert.deepEqual([session.state.error.code, net.waiting], ['revoked', []])
+  ignore(session.attach())
+  await admitReceiver()
+  assert.equal(String((await (await admit()).receive(SIGNAL))[2]), '2')
+})
+
+test('listeners from before an open hear the session', async () => {
+  const session = logIn(), got = []
+  session.onSignal('wave', value => got.push(value))
+  ;(await accept(ATTACH)).end(bye('unknown_session'))
+  const opening = session.open()
+  ;(await accept(OPEN)).send(attached)
+  await opening
+  ;(await admitReceiver()).send(signals(['wave', '1']))
+  await until(() => got.length > 0)
+})
+
+test('after a logout nothing arrives, not even what was received', async () => {
+  const session = logIn(), got = [], pushes = session.pushes(), first = pushes.next(), follower = await admit()
+  session.onSignal('wave', value => got.push(value))
+  const receiver = await admitReceiver(), call = session.call('m'), guest = await admit()
+  await guest.receive(REQUEST)
+  follower.send(push(1, '1'), push(2, '2'))
+  await first
+  receiver.send(signals(['wave', '1']))
+  client.logIn('bob')
+  guest.send(reply(1, '1'))
+  await Promise.all([call, pushes.next(), session.query('q'), session.attach()].map(request => assert.rejects(request, { code: 'logged_out' })))
+  session.setPresence(1)
+  await guest.receive(DETACH)
+  await settled(session.detach())
+  assert.deepEqual([got, session.state.error.code, net.waiting], [[], 'logged_out', []])
+  client.session('s').join()
+  assert.equal(tokenOf(await admit()), 'bob')
+})
+
+test('an integer that a number would round is a bigint', async () => {
+  const session = logIn()
+  session.join()
+  const guest = await admit()
+  for (const [text, want] of [
+    ['9007199254740993', 9007199254740993n],
+    ['{"a":[-9007199254740993,9007199254740992,1152921504606847000]}', { a: [-9007199254740993n, 2 ** 53, 2 ** 60] }],
+    ['["\\" 9007199254740993",0.12345678901234567891,1e400,12345678901234567890.5]', ['" 9007199254740993', 0.12345678901234568, Infinity, 12345678901234567000]],
+  ]) {
+    const call = session.call('m')
+    guest.send(reply((await guest.receive(REQUEST))[1], text))
+    assert.deepEqual(await call, want)
+  }
+  await assert.rejects(session.incr('n', 2 ** 53), TypeError)
+})
