@@ -1,5 +1,6 @@
 CHECK += test-sdk
-SOAK += test-sdk-slow
+SOAK += test-sdk-slow test-page-histories
+test-page-histories.needs = node npm
 test-sdk-slow.needs = node npm
 
 .PHONY: test-sdk
@@ -11,3 +12,7 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 .PHONY: test-sdk-slow
 test-sdk-slow: ## make test-sdk, with the scenarios that wait for the nodes' retries and expiry, and long random histories
 	BATON_SLOW=1 $(MAKE) test-sdk
+
+.PHONY: test-page-histories
+test-page-histories: build sdk ## many random histories of a page on real nodes, with new seeds and restarts; then each must fail without one of the client's fixes
+	cd sdk/typescript && BATON_LONG=10 node --test-reporter=spec test/page-histories.js

@@ -6,7 +6,7 @@ import { createSocket } from 'node:dgram'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const bin = new URL('../../bin/baton', import.meta.url).pathname
+const bin = process.env.BATON_BIN ?? new URL('../../bin/baton', import.meta.url).pathname
 
 /** Finds a port that is free for UDP and TCP, below those that outgoing connections get: one could take the port of a node that restarts. */
 export async function freePort() {

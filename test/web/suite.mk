@@ -1,9 +1,10 @@
 CHECK += check-web
-SOAK += test-web test-game test-chat test-yjs test-proxies
+SOAK += test-web test-game test-chat test-yjs test-react test-proxies
 test-web.needs = node npm
 test-game.needs = node npm
 test-chat.needs = node npm
 test-yjs.needs = node npm
+test-react.needs = node npm
 test-proxies.needs = node npm
 
 .PHONY: check-web
@@ -35,6 +36,12 @@ test-yjs: build sdk ## CodeMirror and Tiptap in Chromium edit Yjs documents thro
 	cd test/web/yjs && rm -rf node_modules/baton-sdk && npm install --install-links --no-fund --no-audit --loglevel=error # a copy, so there is one Yjs
 	node test/web/yjs/editors.mjs
 	node test/web/yjs/limits.mjs
+
+.PHONY: test-react
+test-react: build sdk ## the code of the React guide in Chromium, through mounts, a closed room, a viewer and a logout; installs what it needs
+	test/web/setup.sh chromium
+	cd test/web/react && npm install --no-fund --no-audit --loglevel=error
+	node test/web/react/guide.mjs
 
 .PHONY: test-proxies
 test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs

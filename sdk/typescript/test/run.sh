@@ -10,6 +10,7 @@ npm test
 node --test --test-reporter=spec test/e2e.js
 node --test --test-reporter=spec test/e2e-scenarios.js
 node --test --test-reporter=spec test/e2e-memory.js
+node --test --test-reporter=spec test/page-histories.js
 cd ../../examples/chat
 ./install.sh
 npm test

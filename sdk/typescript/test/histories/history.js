@@ -1,0 +1,325 @@
+// One random history of a page in a room, and the model that says what the page and its neighbour must see.
+import assert from 'node:assert/strict'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { inspect, isDeepStrictEqual } from 'node:util'
+import { sockets } from './world.js'
+
+/** The error of the listeners that throw on purpose. */
+export class ListenerBug extends Error {}
+
+/** Nodes keep a presence for three seconds. If a client was away for nearly so long, as on a busy machine, a blink is no fault. */
+const excuseMs = 2000
+
+/** What one user's page wants. It is all that the model knows. */
+class Wishes {
+  isAttached = false
+  /** The functions that undo each join. */
+  joins = []
+  presence = undefined
+  /** The page has called since its last detach, so it may be a member or not. */
+  hasCalled = false
+  /** Each has `others`, `wave` and `stop`. */
+  listeners = []
+  /** Each has `got`, `want`, `stop`, and `end` after its end. */
+  loops = []
+
+  get isMember() { return this.isAttached || this.joins.length > 0 || this.presence !== undefined }
+}
+
+/** The steps, with their weights. The choice depends only on the seed and the model, so a seed repeats its steps. */
+const weights = {
+  attach: 2, detach: 2, join: 2, unjoin: 2, show: 4, hide: 2, visit: 1, returnAtOnce: 2, listen: 3, unlisten: 1, follow: 3, unfollow: 1, call: 2, hear: 2,
+  failCredentials: 3, cut: 3, move: 1, deploy: 0.3, restart: 0.1, ban: 1.5, changeUser: 1.5,
+}
+
+export class History {
+  steps = []
+  #random
+  #number = 0
+  #sockets = new Set()
+  #faults = []
+  /** What the function for credentials does instead of its next results. */
+  #troubles = []
+  #asked = 0
+  #users = 0
+  /** How often the neighbour may still see the user go. */
+  #departures = 0
+  #isExcused = false
+  /** What the neighbour sees of the others. */
+  #seen = []
+
+  constructor(world, connect, { seed, length, patienceMs, restarts }) {
+    Object.assign(this, { world, connect, length, patienceMs, restarts, id: `room:${seed}-${crypto.randomUUID()}` })
+    this.#random = newRandom(seed)
+    this.tokenSeconds = this.#pick([2, 3600, 3600])
+    this.backEnd = world.backEnd.session(this.id)
+  }
+
+  run() { return sockets.run(this.#sockets, () => this.#run()) }
+
+  async #run() {
+    const { nodes } = this.world
+    this.client = this.connect({ nodes, timeoutMs: this.patienceMs })
+    this.neighbours = this.connect({ nodes, timeoutMs: this.patienceMs, credentials: this.world.token('bob', 3600) })
+    try {
+      await this.#startNeighbour()
+      await this.#logIn()
+      while (this.steps.length < this.length) {
+        const step = this.#chooseStep()
+        this.steps.push(step)
+        await this[step]()
+        if (this.#random() < 0.5) await this.#check()
+      }
+      await this.#check()
+      this.steps.push('close')
+      await this.#close()
+    } finally {
+      await Promise.all([this.client.logOut(), this.neighbours.logOut()])
+    }
+  }
+
+  #pick(list) { return list[Math.floor(this.#random() * list.length)] }
+
+  #chooseStep() {
+    const entries = Object.entries(weights).filter(([step]) => this.restarts || step !== 'restart')
+    let left = this.#random() * entries.reduce((sum, [, weight]) => sum + weight, 0)
+    return entries.find(([, weight]) => (left -= weight) < 0)[0]
+  }
+
+  #takeAny(list) { return list.splice(Math.floor(this.#random() * list.length), 1)[0] }
+
+  async #startNeighbour() {
+    this.neighbour = this.#excuseLongAbsence(this.neighbours.session(this.id))
+    this.neighbour.onPresence(others => {
+      const hasGone = this.#seen.some(({ tab }) => !others.some(other => other.tab === tab))
+      if (hasGone && --this.#departures < 0 && !this.#isExcused) this.#faults.push('the presence has blinked')
+      this.#seen = others
+    })
+    this.neighbour.setPresence('bob')
+    await this.neighbour.attach()
+  }
+
+  #excuseLongAbsence(session) {
+    let timer
+    session.onstate = ({ is, pauseMs }) => {
+      if (pauseMs > excuseMs) this.#isExcused = true
+      if (is === 'away') timer ??= setTimeout(() => { this.#isExcused = true }, excuseMs)
+      else timer = void clearTimeout(timer)
+    }
+    return session
+  }
+
+  /** Logs a new user in, whose page begins as one with several hooks does. */
+  async #logIn() {
+    const user = this.user = `ada${++this.#users}`, isCalm = this.#troubles.length === 0 && this.tokenSeconds > 60
+    this.client.logIn(async () => {
+      this.#asked++
+      await sleep(10)
+      return this.#troubles.length > 0 ? this.#troubles.shift()(user) : this.world.token(user, this.tokenSeconds)
+    })
+    this.#asked = 0
+    this.wishes = new Wishes()
+    this.session = this.#excuseLongAbsence(this.client.session(this.id))
+    this.session.onerror = () => {}
+    this.listen()
+    await this.follow()
+    if (isCalm) assert.equal(this.#asked, 1, 'the page has asked for more than one token')
+  }
+
+  async attach() {
+    await this.session.attach()
+    this.wishes.isAttached = true
+  }
+
+  async detach() {
+    this.#noteHidden()
+    Object.assign(this.wishes, { isAttached: false, hasCalled: false })
+    await this.session.detach()
+  }
+
+  join() { this.wishes.joins.push(this.session.join()) }
+
+  unjoin() { this.#takeAny(this.wishes.joins)?.() }
+
+  show() { this.session.setPresence(this.wishes.presence = ++this.#number) }
+
+  hide() {
+    this.#noteHidden()
+    this.session.setPresence(undefined)
+  }
+
+  #noteHidden() {
+    if (this.wishes.presence !== undefined) this.#departures++
+    this.wishes.presence = undefined
+  }
+
+  /** A component with a presence mounts and unmounts. */
+  async visit() {
+    for (const leave of this.wishes.joins.splice(0)) leave()
+    await this.detach()
+    this.show()
+    await this.#check()
+    this.hide()
+    await this.#check()
+  }
+
+  /** An effect runs again. */
+  async returnAtOnce() {
+    this.show()
+    await this.#check()
+    const requests = [this.session.query('here'), this.session.detach(), this.session.attach()]
+    this.show()
+    await Promise.all(requests)
+    Object.assign(this.wishes, { isAttached: true, hasCalled: false })
+    await this.#check()
+  }
+
+  listen() {
+    const { session, user } = this, listener = { others: [], wave: 0 }
+    const note = (name, value) => {
+      if (user !== this.user && !isDeepStrictEqual(value, [])) this.#faults.push(`a listener of ${user} has got ${inspect(value)} after the logout`)
+      listener[name] = value
+    }
+    const stops = [
+      this.#random() < 0.3 ? session.onSignal('wave', () => { throw new ListenerBug() }) : () => {},
+      session.onSignal('wave', n => note('wave', n)),
+      session.onPresence(others => note('others', others)),
+    ]
+    listener.stop = () => stops.forEach(stop => stop())
+    this.wishes.listeners.push(listener)
+  }
+
+  unlisten() { this.#takeAny(this.wishes.listeners)?.stop() }
+
+  /** Begins a loop, and calls at once. */
+  async follow() {
+    const { session, user } = this, stopped = new AbortController(), loop = { got: [], want: [], stop: () => stopped.abort() }
+    const read = async () => {
+      for await (const event of session.pushes({ signal: stopped.signal })) {
+        if (user !== this.user) this.#faults.push(`a loop of ${user} has got ${inspect(event)} after the logout`)
+        loop.got.push(event.value ?? event.type)
+      }
+    }
+    read().then(() => { loop.end = 'done' }, error => { loop.end = error.code })
+    this.wishes.loops.push(loop)
+    await this.call()
+  }
+
+  unfollow() { this.#takeAny(this.wishes.loops)?.stop() }
+
+  async call() {
+    this.wishes.hasCalled = true
+    await this.session.call('say', this.#expectPush(), this.#random() < 0.2 ? { idempotencyKey: `key-${this.#number}` } : {})
+  }
+
+  async hear() { await this.backEnd.call('whisper', { user: this.user, n: this.#expectPush() }) }
+
+  #expectPush() {
+    this.#number++
+    for (const loop of this.wishes.loops) loop.want.push(this.#number)
+    return this.#number
+  }
+
+  /** Lets the function fail when it is next called: at the next renewal, ban or login. */
+  async failCredentials() {
+    const troubles = [() => { throw new TypeError('Failed to fetch') }, () => null, user => this.world.token(user, -60)]
+    this.#troubles = [this.#pick(troubles), this.#pick(troubles)].slice(this.#pick([0, 1]))
+    if (this.tokenSeconds > 60 || this.wishes.loops.length === 0) return
+    await this.#eventually('the failures of the function that are left', () => this.#troubles.length, 0)
+  }
+
+  cut() {
+    const count = this.#pick([1, Infinity])
+    for (const socket of [...this.#sockets].slice(-count)) socket.terminate()
+  }
+
+  move() { return this.world.move(this.id, this.#pick(['n1', 'n2', 'n3'])) }
+
+  deploy() { return this.world.deploy() }
+
+  restart() { return this.world.restart(this.#pick(['n1', 'n2', 'n3'])) }
+
+  /** The user is put out, and invited again. */
+  async ban() {
+    const { session, wishes } = this
+    await this.attach()
+    await this.#check()
+    if (wishes.presence !== undefined) this.#departures++
+    await this.backEnd.call('ban', this.user)
+    await this.#eventually('the end of the handle', () => [session.state.is, session.state.error?.code], ['ended', 'permission_denied'])
+    for (const loop of wishes.loops.splice(0)) await this.#eventually('the end of a loop', () => loop.end, 'permission_denied')
+    for (const listener of wishes.listeners) await this.#eventually('what a refused listener sees', () => listener.others, [])
+    await this.backEnd.call('ban', '')
+    await this.attach()
+    await this.#check()
+  }
+
+  async changeUser() {
+    const { session, wishes, user } = this, query = session.query('here').catch(error => error.code)
+    this.#noteHidden()
+    if (this.#random() < 0.5) void this.client.logOut()
+    await this.#logIn()
+    assert.equal(await query, 'logged_out')
+    await assert.rejects(session.call('say', 0), { code: 'logged_out' })
+    await this.backEnd.call('whisper', { user, n: 'for the former user' })
+    for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'logged_out')
+    await this.#check()
+    await cleanUp(session, wishes)
+  }
+
+  async #close() {
+    const { session, wishes } = this
+    this.show()
+    await this.attach()
+    this.#isExcused = true
+    await this.backEnd.close()
+    await this.#eventually('the end of the handle', () => session.state.is, 'ended')
+    for (const loop of wishes.loops) await this.#eventually('the end of a loop', () => loop.end, 'done')
+    await cleanUp(session, wishes)
+    await assert.rejects(session.attach(), { code: 'session_closed' })
+    await assert.rejects(this.backEnd.query('here'), error => /^(session_closed|unknown_session)$/.test(error.code))
+  }
+
+  /** Waits until the page, its neighbour and the room agree with the model. */
+  async #check() {
+    const { wishes, user } = this, show = others => others.map(({ identity, value }) => [identity, value])
+    const members = async () => (await this.backEnd.query('here')).filter(name => name !== 'bob' && (name !== user || wishes.isMember || !wishes.hasCalled))
+    await this.#eventually('the members', members, wishes.isMember ? [user] : [])
+    await this.#eventually('what the neighbour sees', () => show(this.#seen), wishes.presence === undefined ? [] : [[user, wishes.presence]])
+    for (const loop of wishes.loops) await this.#eventually('the pushes of a loop', () => [loop.got, loop.end], [loop.want, undefined])
+    const wave = ++this.#number
+    for (const listener of wishes.listeners) {
+      await this.#eventually('what a listener sees', () => show(listener.others), [['bob', 'bob']])
+      await this.#eventually('the last signal', () => listener.wave === wave || this.neighbour.sendSignal('wave', wave), true) // a signal may be dropped
+    }
+    assert.ok(this.#faults.length === 0, this.#faults[0])
+    this.#departures = 0
+  }
+
+  async #eventually(what, read, want) {
+    for (const deadline = Date.now() + this.patienceMs; ; await sleep(25)) {
+      const got = await read()
+      if (isDeepStrictEqual(got, want)) return
+      assert.ok(Date.now() < deadline, `${what}: got ${inspect(got)}, want ${inspect(want)}; the handle is ${inspect(this.session?.state)}`)
+    }
+  }
+}
+
+/** Does all that a page may do when it unmounts. None of it may throw, however the handle has ended. */
+async function cleanUp(session, { joins, listeners, loops }) {
+  session.sendSignal('wave', 0)
+  session.setPresence(undefined)
+  for (const leave of joins) leave()
+  for (const { stop } of [...listeners, ...loops]) stop()
+  await session.detach()
+}
+
+/** Returns a generator of numbers from 0 to 1 (SplitMix32). */
+function newRandom(seed) {
+  return () => {
+    seed = seed + 0x9e3779b9 | 0
+    let z = Math.imul(seed ^ seed >>> 16, 0x21f0aaad)
+    z = Math.imul(z ^ z >>> 15, 0x735a2d97)
+    return ((z ^ z >>> 15) >>> 0) / 2 ** 32
+  }
+}

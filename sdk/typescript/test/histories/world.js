@@ -1,0 +1,89 @@
+// Three real nodes, an issuer of tokens, and an app, which all histories share.
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { generateKeyPairSync, sign } from 'node:crypto'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { defineSession, relay, serve } from 'baton-sdk'
+import { connect } from 'baton-sdk/client'
+import { WebSocket } from 'ws'
+import { Cluster } from '../../../../test/web/cluster.mjs'
+
+/** Holds the set to which the WebSockets of the running history are added. */
+export const sockets = new AsyncLocalStorage()
+
+globalThis.WebSocket = class extends WebSocket {
+  constructor(...args) {
+    super(...args)
+    const own = sockets.getStore()
+    own?.add(this)
+    this.on('close', () => own?.delete(this))
+  }
+}
+
+const room = defineSession({
+  state: { banned: '' },
+  authorizeOpen: () => true,
+  authorize: ({ user, state }) => user !== state.banned && 'call',
+  signals: { wave: relay() },
+  calls: {
+    say(tx, n) { tx.push('said', n) },
+    whisper(tx, { user, n }) { tx.to(user).push('said', n) },
+    ban(tx, user) {
+      tx.state.banned = user
+      if (user) tx.expel(user)
+    },
+  },
+  queries: { here: view => view.members.map(member => member.identity) },
+})
+
+/** Nodes accept a token for so many seconds after its end. */
+const leewaySeconds = 30
+
+export class World {
+  #keys = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  #dir = mkdtempSync(join(tmpdir(), 'baton-histories-'))
+  #changes = Promise.resolve()
+  #app
+  #appToken
+
+  async start() {
+    const keys = join(this.#dir, 'keys.pem')
+    writeFileSync(keys, this.#keys.publicKey.export({ type: 'spki', format: 'pem' }))
+    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', '--auth-expire'] })
+    this.nodes = this.cluster.urls()
+    const createToken = role => this.cluster.baton('token', 'create', role, '--role', role, '-q')
+    this.backEnd = connect({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })
+    this.#appToken = await createToken('app')
+    await this.deploy()
+  }
+
+  async stop() {
+    await this.#changes
+    await this.#app?.close()
+    await this.cluster?.stop()
+    rmSync(this.#dir, { recursive: true })
+  }
+
+  /** Returns a token that nodes accept for so many seconds, or for up to one less. */
+  token(user, seconds) {
+    const now = Math.floor(Date.now() / 1000), part = value => Buffer.from(JSON.stringify(value)).toString('base64url')
+    const text = `${part({ alg: 'ES256', typ: 'JWT' })}.${part({ sub: user, aud: 'test', iat: now - 3600, exp: now + seconds - leewaySeconds })}`
+    return `${text}.${sign('sha256', Buffer.from(text), { key: this.#keys.privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`
+  }
+
+  deploy() {
+    return this.#change(async () => {
+      const former = this.#app
+      this.#app = await serve({ room }, { nodes: this.nodes, token: this.#appToken, handleSignals: false, log: { info() {}, error() {} } })
+      await former?.close()
+    })
+  }
+
+  restart(node) { return this.#change(() => this.cluster.restart(node, 'SIGTERM')) }
+
+  /** The cluster refuses a move to the owner, or to a node that restarts. That is no fault. */
+  async move(id, node) { await this.cluster.baton('migrate', id, '--to', node).catch(() => {}) }
+
+  #change(change) { return this.#changes = this.#changes.then(() => sockets.exit(change)) }
+}
