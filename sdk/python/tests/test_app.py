@@ -3,8 +3,7 @@
 import asyncio
 import ssl
 import subprocess
-import uuid
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 import pytest
 from peer import connected, listen
@@ -45,21 +44,27 @@ async def test_other_fields_are_left_alone():
         assert (await peer.exchange("tag", input="c"))["put"] == {"Tags": ["c"]}
 
 
-async def test_random_default_is_stored():
+async def test_misspelled_field_is_refused():
     @dataclass
     class Named:
-        id: uuid.UUID = field(default_factory=uuid.uuid4)
-
-    async def read(tx):
-        return tx.state.id
+        id: str = ""
 
     async def misspell(tx):
         tx.state.name = 1
 
-    async with connected(declare("call", read, misspell, state=Named)) as peer:
-        result = await peer.exchange("read", state={})
-        assert result["put"] == {"id": result["reply"]}
-        assert "has no field 'name'" in (await peer.exchange("misspell"))["error"]["message"]
+    async with connected(declare("call", misspell, state=Named)) as peer:
+        assert "has no field 'name'" in (await peer.exchange("misspell", state={}))["error"]["message"]
+
+
+async def test_cached_state_keeps_unknown_fields():
+    async def move(tx, city: str):
+        tx.state.address.city = city
+
+    async with connected(declare("call", move, tag)) as peer:
+        await peer.exchange("tag", input="a", state={"address": {"city": "Oslo", "zip": 1}}, next="v2")
+        for n, city in [(2, "Rome"), (3, "Bern")]:
+            result = await peer.exchange("move", input=city, version=f"v{n}", next=f"v{n + 1}")
+            assert result["put"] == {"address": {"city": city, "zip": 1}}
 
 
 async def test_bad_values_fail_only_their_run():

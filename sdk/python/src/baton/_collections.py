@@ -1,17 +1,39 @@
 """Lists and maps. Their items stay on the nodes; see docs/guides/collections.md."""
 
 import base64
+import functools
 import operator
-from typing import Any, Generic, TypeVar, overload
+from collections.abc import Callable
+from typing import Any, Generic, TypeVar, cast, overload
 
+from ._codec import Codec
 from ._context import Page, Reader, Tx
-from ._json import Codec, encode_plain
+from ._handlers import Async
+from ._json import encode_plain
 from ._protocol import Message, check_name
+from ._unknown import UnknownFields
 
 K = TypeVar("K")
 T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Async[Any]])
 
 _PAGE_ITEMS_MAX = 1000
+
+
+def _awaited(method: F) -> F:
+    """Makes a read that is never awaited fail its run. Its coroutine would otherwise pass for an item that exists."""
+
+    @functools.wraps(method)
+    def begin(self: "Collection[Any, Any]", source: Reader, *args: Any, **options: Any) -> Async[Any]:
+        return source._exchange.expect_await(f"{self.name}.{method.__name__}()", lambda: method(self, source, *args, **options))
+
+    return cast(F, begin)
+
+
+def _transaction(context: object) -> Tx[Any]:
+    if not isinstance(context, Tx):
+        raise TypeError("only a transaction can change a collection: declare the handler as a call, or let the task make a call")
+    return context
 
 
 class Collection(Generic[K, T]):
@@ -26,18 +48,22 @@ class Collection(Generic[K, T]):
             raise ValueError(f"the name of the collection {name!r} exceeds 60 characters")
         self.name = name
         self._codec: Codec[T] | None = None if item is bytes else Codec(item, name)
+        if self._codec:
+            self._codec.check_storable()
 
+    @_awaited
     async def get(self, source: Reader, key: K) -> T | None:
         """Returns the item with a number or key, or None."""
         return next(iter((await self._select(source, {self._place: self._check(key)})).items.values()), None)
 
+    @_awaited
     async def size(self, source: Reader) -> int:
         """Returns the number of items."""
         return int((await source._read({self._kind: self.name})).get("count", 0))
 
     def set(self, tx: Tx[Any], key: K, value: T) -> None:
         """Sets an item of up to 1008 KiB. If a list does not have the number, the request fails with `bad_key`."""
-        self._edit(tx, "set", {self._place: self._check(key)}, self._encode(value))
+        self._edit(tx, "set", {self._place: self._check(key)}, self._encode(tx, key, value))
 
     def clear(self, tx: Tx[Any]) -> None:
         """Removes all items, however many there are. A list's next number is 1."""
@@ -48,19 +74,22 @@ class Collection(Generic[K, T]):
         raise NotImplementedError
 
     def _edit(self, tx: Tx[Any], op: str, fields: Message, value: bytes = b"") -> None:
-        if not isinstance(tx, Tx):
-            raise TypeError("only a transaction can change a collection: declare the handler as a call, or let the task make a call")
-        tx._edit(b"%b%b}" % (encode_plain({"op": op, self._kind: self.name, **fields})[:-1], value))
+        _transaction(tx)._edit(b"%b%b}" % (encode_plain({"op": op, self._kind: self.name, **fields})[:-1], value))
 
-    def _encode(self, value: Any) -> bytes:
-        return b',"value":' + self._codec.encode(value) if self._codec else b',"bytes":"%b"' % base64.b64encode(value)
+    def _encode(self, tx: Tx[Any], key: K | None, value: Any) -> bytes:
+        if not self._codec:
+            return b',"bytes":"%b"' % base64.b64encode(value)
+        return b',"value":' + self._codec.encode_item(value, (self.name, key), _transaction(tx)._unknown)
 
-    def _decode(self, item: Message) -> Any:
-        return self._codec.decode(item.get("value")) if self._codec else base64.b64decode(item.get("bytes", ""))
+    def _decode(self, item: Message, unknown: UnknownFields | None = None) -> Any:
+        if not self._codec:
+            return base64.b64decode(item.get("bytes", ""))
+        return self._codec.decode_item(item.get("value"), (self.name, item[self._place]), unknown)
 
     async def _select(self, source: Reader, fields: Message) -> Page[K, T]:
         page = await source._read({self._kind: self.name, **fields, **({} if self._codec else {"bytes": True})})
-        return Page({item[self._place]: self._decode(item) for item in page.get("items", ())}, page.get("more", False))
+        unknown = source._unknown_fields() if isinstance(source, Tx) else None
+        return Page({item[self._place]: self._decode(item, unknown) for item in page.get("items", ())}, page.get("more", False))
 
     async def _read_page(self, source: Reader, limit: int, **fields: object) -> Page[K, T]:
         if operator.index(limit) <= 0:
@@ -85,7 +114,7 @@ class List(Collection[int, T]):
 
     def append(self, tx: Tx[Any], value: T) -> int:
         """Adds an item to the end, and returns its number."""
-        self._edit(tx, "append", {}, self._encode(value))
+        self._edit(tx, "append", {}, self._encode(tx, None, value))
         numbers = tx._last_numbers()
         numbers[self.name] = numbers.get(self.name, 0) + 1
         return numbers[self.name]
@@ -94,10 +123,12 @@ class List(Collection[int, T]):
         """Removes the items with numbers up to `number`: at most 1,000 of them, and it stops once they have 4 MiB."""
         self._edit(tx, "trim", {"number": self._check(number)})
 
+    @_awaited
     async def last(self, source: Reader) -> int:
         """Returns the number of the last item that was appended, or 0."""
         return int((await source._read({"list": self.name})).get("last", 0))
 
+    @_awaited
     async def read(self, source: Reader, *, after: int | None = None, before: int | None = None, limit: int = _PAGE_ITEMS_MAX,
                    reverse: bool = False) -> Page[int, T]:
         """Returns up to `limit` items, and at most 1,000 or 512 KiB. With `reverse` it begins with the highest number."""
@@ -125,6 +156,7 @@ class Map(Collection[str, T]):
     def delete(self, tx: Tx[Any], key: str) -> None:
         self._edit(tx, "delete", {"key": self._check(key)})
 
+    @_awaited
     async def read(self, source: Reader, *, prefix: str = "", after: str = "", limit: int = _PAGE_ITEMS_MAX) -> Page[str, T]:
         """Returns up to `limit` items, and at most 1,000 or 512 KiB, whose keys begin with `prefix` and follow `after`."""
         return await self._read_page(source, limit, prefix=self._check(prefix) if prefix else None, after=self._check(after) if after else None)

@@ -7,11 +7,14 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, overload
 
+from ._codec import Codec, dump_input, encode_public
 from ._exchange import Exchange
-from ._handlers import Async, Definition, Function, handler_of
-from ._json import encode, encode_plain
+from ._handlers import OMITTED, Async, Definition, Function, handler_of
+from ._json import encode_plain
 from ._protocol import AppError, Caller, Member, Message, check_name, identity_of, member_of
-from ._state import Changes, State, apply_changes, to_state
+from ._shape import Draft
+from ._state import Changes, State, to_state
+from ._unknown import UnknownFields
 
 S = TypeVar("S", covariant=True)
 I = TypeVar("I")
@@ -22,6 +25,8 @@ T = TypeVar("T")
 # The node takes 3 MiB of values from a handler, which is 4 MiB in base64.
 _EDIT_BYTES_MAX = 6 << 20
 _VALUE_BYTES_MAX = 1008 << 10
+
+_CHECKPOINT: Codec[Any] = Codec(Any, "checkpoint")
 
 
 @dataclass(frozen=True)
@@ -118,7 +123,7 @@ class View(Reader, Generic[S]):
     def state(self) -> S:
         """This run's own copy of the state. A query's changes to it are dropped."""
         if self._state is None:
-            self._state = self._definition.shape.load(self._base)
+            self._state = self._definition.shape.read(self._base)
         return self._state
 
     @property
@@ -152,11 +157,12 @@ class Tx(View[S]):
     Values are encoded at once, so later changes to them have no effect.
     """
 
-    __slots__ = ("_loaded", "_effects", "_edit_bytes", "_closes")
+    __slots__ = ("_draft", "_unknown", "_effects", "_edit_bytes", "_closes")
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
-        self._state = None
+        self._draft: Draft[S] | None = None
+        self._unknown: UnknownFields | None = None
         self._effects: dict[bytes, list[bytes]] = {}  # by the field of the result
         self._edit_bytes = 0
         self._closes = False
@@ -164,12 +170,10 @@ class Tx(View[S]):
     @property
     def state(self) -> S:
         """The state. Change its fields in place, or assign them. After `del`, a field has its default in later runs."""
-        if self._state is None:
-            shape = self._definition.shape
-            self._state = shape.load(self._base)
-            self._loaded = shape.dump(self._state)
+        if self._draft is None:
+            self._draft = Draft(self._definition.shape, self._base, self._unknown_fields)
         self._exchange.check_open()
-        return self._state
+        return self._draft.value
 
     @property
     def fence(self) -> Fence:
@@ -187,14 +191,14 @@ class Tx(View[S]):
 
     def push(self, topic: str, value: object = None) -> None:
         """Sends a value to the session's clients, durably and in order. A topic has 1 to 64 letters, digits and any of `_.-`."""
-        self._add(b"pushes", b'{"topic":%b,"value":%b}' % (check_name("topic", topic), encode(value)))
+        self._add(b"pushes", b'{"topic":%b,"value":%b}' % (check_name("topic", topic), encode_public(value, "push")))
 
     def push_to(self, recipient: Member | str, topic: str, value: object = None) -> None:
         """Is push for one member with all its tabs, or for the id of a member or tab. Nobody else can read the push."""
         id = recipient.id if isinstance(recipient, Member) else recipient
         if not isinstance(id, str) or not id:  # a mistake must not reach all members
             raise ValueError(f"invalid recipient {recipient!r}: pass a member, or the id of a member or tab")
-        self._add(b"pushes", b'{"topic":%b,"value":%b,"to":%b}' % (check_name("topic", topic), encode(value), encode(id)))
+        self._add(b"pushes", b'{"topic":%b,"value":%b,"to":%b}' % (check_name("topic", topic), encode_public(value, "push"), encode_plain(id)))
 
     @overload
     def send(self, to: str, call: Callable[[Any], Async[object]], *, open: bool | NewSession = False) -> None: ...
@@ -202,7 +206,7 @@ class Tx(View[S]):
     def send(self, to: str, call: Callable[[Any, I], Async[object]], input: I, *, open: bool | NewSession = False) -> None: ...
     @overload
     def send(self, to: str, call: str, input: object = None, *, open: bool | NewSession = False) -> None: ...
-    def send(self, to: str, call: Function | str, input: object = None, *, open: bool | NewSession = False) -> None:
+    def send(self, to: str, call: Function | str, input: object = OMITTED, *, open: bool | NewSession = False) -> None:
         """Sends a message, which runs a call of the session `to`. With `open` it opens that session if it does not exist.
 
         A message takes effect once and in order, after this transaction, or else returns to `on_failure`. Its reply is dropped.
@@ -211,7 +215,7 @@ class Tx(View[S]):
             raise ValueError("send needs the receiver's id, such as lobby:main")
         new = NewSession() if open is True else open
         options = _present(ttl_s=new.ttl, identity=new.identity, shared=new.shared) if new else None
-        self._add(b"messages", _with_input(_present(to=to, name=_name_of(call), open=options), _encode_input(call, input)))
+        self._add(b"messages", _with_input(_present(to=to, name=_name_of(call), open=options), _encode_input(call, input, reveals=False)))
 
     @overload
     def set_alarm(self, alarm: Callable[[Any], Async[object]], *, after: float | None = None, at: datetime | None = None,
@@ -219,7 +223,7 @@ class Tx(View[S]):
     @overload
     def set_alarm(self, alarm: Callable[[Any, I], Async[object]], input: I, *, after: float | None = None, at: datetime | None = None,
                   every: float | None = None, key: str = "") -> None: ...
-    def set_alarm(self, alarm: Function, input: object = None, *, after: float | None = None, at: datetime | None = None,
+    def set_alarm(self, alarm: Function, input: object = OMITTED, *, after: float | None = None, at: datetime | None = None,
                   every: float | None = None, key: str = "") -> None:
         """Runs an alarm `after` some seconds or `at` a time, and then `every` so many seconds.
 
@@ -233,7 +237,7 @@ class Tx(View[S]):
         fields = _present(name=handler.name, key=key or None, after_ms=_milliseconds(after),
                           at_ms=_milliseconds(at.timestamp() if at else None), every_ms=_milliseconds(every))
         text = handler.encode_input(input)
-        self._add(b"alarms", _with_input(fields, None if input is None else text))
+        self._add(b"alarms", _with_input(fields, None if text == b"null" else text))
 
     def cancel_alarm(self, alarm: Function | str, *, key: str = "") -> None:
         self._add(b"alarms", encode_plain(_present(name=_name_of(alarm), key=key or None, cancel=True)))
@@ -242,11 +246,11 @@ class Tx(View[S]):
     def start_task(self, task: Callable[[Any], Async[object]], *, key: str = "") -> None: ...
     @overload
     def start_task(self, task: Callable[[Any, I], Async[object]], input: I, *, key: str = "") -> None: ...
-    def start_task(self, task: Function, input: object = None, *, key: str = "") -> None:
+    def start_task(self, task: Function, input: object = OMITTED, *, key: str = "") -> None:
         """Starts a task. If it is running with this key, the request fails with `task_running`."""
         handler = self._definition.find("task", task)
         entry, text = {"name": handler.name, "key": key}, handler.encode_input(input)
-        self._add(b"tasks", _with_input(entry, None if input is None else text))
+        self._add(b"tasks", _with_input(entry, None if text == b"null" else text))
         self._message.setdefault("tasks", []).append(entry)
 
     def cancel_task(self, task: Function | str, *, key: str = "") -> bool:
@@ -261,7 +265,7 @@ class Tx(View[S]):
         identity = user.identity if isinstance(user, Member) else user
         if not isinstance(identity, str) or not identity:
             raise ValueError("only a user can be expelled: pass an identity, or a member that has one")
-        self._add(b"expel", encode(identity))
+        self._add(b"expel", encode_plain(identity))
 
     def close(self) -> None:
         """Deletes the session."""
@@ -278,6 +282,11 @@ class Tx(View[S]):
             raise ValueError("a handler writes at most 3 MiB")
         self._add(b"edits", text)
 
+    def _unknown_fields(self) -> UnknownFields:
+        if self._unknown is None:
+            self._unknown = UnknownFields()
+        return self._unknown
+
     def _last_numbers(self) -> dict[str, int]:
         """Returns the number of the last item of each list, which this run's edits update."""
         numbers: dict[str, int] = self._message.setdefault("lists", {})
@@ -292,10 +301,8 @@ class Tx(View[S]):
 
     def _finish(self) -> tuple[bytes, State | None]:
         """Returns the effects as members of the message result, and the new state if it has changed."""
-        fields, state = b"", None
-        if self._state is not None and (changes := self._definition.shape.compare(self._base, self._loaded, self._state)):
-            fields, state = _encode_changes(changes), apply_changes(self._base, changes)
-            self._definition.shape.load(state)  # a state that its class rejects would fail all later runs
+        changes, state = self._draft.finish(self._unknown) if self._draft else ({}, None)
+        fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))
         return fields + b',"close":true' if self._closes else fields, state
@@ -336,16 +343,16 @@ class Task(Reader, Generic[S]):
     async def state(self) -> S:
         """Returns a copy of the session's present state."""
         page = await self._read({"state": True})
-        state: S = self._definition.shape.load(to_state(page.get("state", {})))
+        state: S = self._definition.shape.read(to_state(page.get("state", {})))
         return state
 
     async def emit(self, value: object) -> None:
         """Pushes a value of up to 1008 KiB to the session's clients. The topic is the task's name."""
-        await self._exchange.ask(b"emit", b'"value":' + _bounded(encode(value), "an output"))
+        await self._exchange.ask(b"emit", b'"value":' + _bounded(encode_public(value, "output"), "an output"))
 
     async def checkpoint(self, value: object) -> None:
-        """Saves progress of up to 1008 KiB for later attempts, and returns when it is committed."""
-        await self._exchange.ask(b"checkpoint", b'"value":' + _bounded(encode(value), "a checkpoint"))
+        """Saves up to 1008 KiB of dicts, lists and scalars for later attempts, and returns when they are committed."""
+        await self._exchange.ask(b"checkpoint", b'"value":' + _bounded(_CHECKPOINT.encode(value), "a checkpoint"))
 
     @overload
     async def call(self, call: Callable[[Any], Async[R]]) -> R: ...
@@ -353,14 +360,14 @@ class Task(Reader, Generic[S]):
     async def call(self, call: Callable[[Any, I], Async[R]], input: I) -> R: ...
     @overload
     async def call(self, call: str, input: object = None) -> Any: ...
-    async def call(self, call: Function | str, input: object = None) -> Any:
+    async def call(self, call: Function | str, input: object = OMITTED) -> Any:
         """Runs a call or a query of the task's own session, also an internal one, and returns its reply.
 
         The input has up to 1008 KiB. A failure raises an AppError. A later attempt makes its calls again.
         """
-        text = _bounded(_encode_input(call, input), "the input of a call")
+        text = _bounded(_encode_input(call, input, reveals=True), "the input of a call")
         response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
-        return response.get("reply") if isinstance(call, str) else handler_of(call).reply.decode(response.get("reply"))
+        return response.get("reply") if isinstance(call, str) else handler_of(call).reply.decode_reply(response.get("reply"))
 
 
 class StateNeeded(BaseException):
@@ -414,7 +421,7 @@ class Login(Reader, Generic[S]):
         if "state" not in self._message:
             self._lacks_state = True
             raise StateNeeded
-        state: S = self._definition.shape.load(to_state(self._message["state"]))
+        state: S = self._definition.shape.read(to_state(self._message["state"]))
         return state
 
 
@@ -425,8 +432,10 @@ def _name_of(handler: Function | str) -> str:
     return handler
 
 
-def _encode_input(call: Function | str, input: object) -> bytes:
-    return encode(input) if isinstance(call, str) else handler_of(call).encode_input(input)
+def _encode_input(call: Function | str, input: object, *, reveals: bool) -> bytes:
+    if isinstance(call, str):
+        return encode_plain(None if input is OMITTED else dump_input(input, reveals=reveals))
+    return handler_of(call).encode_input(input, reveals=reveals)
 
 
 def _present(**fields: object) -> Message:
@@ -449,7 +458,7 @@ def _bounded(text: bytes, subject: str) -> bytes:
 
 
 def _encode_changes(changes: Changes) -> bytes:
-    put = [b"%b:%b" % (encode(key), text) for key, text in changes.items() if text is not None]
+    put = [b"%b:%b" % (encode_plain(key), text) for key, text in changes.items() if text is not None]
     fields = b',"put":{%b}' % b",".join(put) if put else b""
     if len(put) < len(changes):
         fields += b',"delete":' + encode_plain([key for key, text in changes.items() if text is None])

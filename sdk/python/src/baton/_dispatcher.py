@@ -2,12 +2,13 @@
 
 import asyncio
 import logging
+import traceback
 from collections.abc import Iterable
 from typing import Any, Protocol
 
 from ._exchange import Exchange
 from ._json import encode_plain
-from ._protocol import MESSAGE_BYTES_MAX, AppError, Message, error_of
+from ._protocol import MESSAGE_BYTES_MAX, AppError, Message, error_of, leaves, quotes_input
 from ._run import LOGIN_KINDS, run_attempt, run_handler, run_login
 from ._session_type import SessionType
 from ._state import Cache, State, to_state
@@ -67,7 +68,7 @@ class Dispatcher:
     def _start_run(self, run: Message) -> None:
         exchange, cache = Exchange(run["id"], self._send), self._runtime.cache
         if run["kind"] in LOGIN_KINDS:  # a stranger's login must not displace a cached state
-            return self._start(run, exchange, {})
+            return self._start(run, exchange, State())
         if "state" in run:
             try:
                 state = to_state(run["state"])
@@ -85,7 +86,7 @@ class Dispatcher:
             if suspects and (task.get("isolate") or any(suspects.values())):
                 return self._send(b'{"type":"busy","id":%d}' % exchange.id)
             suspects[exchange] = task.get("isolate", False)
-        self._start(task, exchange, {})
+        self._start(task, exchange, State())
 
     def _start(self, work: Message, exchange: Exchange, base: State) -> None:
         execute = self._execute_isolated if work.get("isolate") else self._execute
@@ -152,6 +153,11 @@ class Dispatcher:
 
 def _failed(work: Message, raised: BaseException) -> bytes:
     """Returns the message result for an exception, and logs an unexpected one."""
-    if not isinstance(raised, AppError):
-        log.error("%s %s of %r has failed", work.get("kind", "task"), work.get("name"), work["session"], exc_info=raised)
+    if not all(isinstance(leaf, AppError) for leaf in leaves(raised)):
+        subject = work.get("kind", "task"), work.get("name"), work["session"]
+        if quotes_input(raised):
+            stacks = ["".join(traceback.format_tb(leaf.__traceback__)) + error_of(leaf)["message"] for leaf in leaves(raised)]
+            log.error("%s %s of %r has failed\n%s", *subject, "\n".join(stacks))
+        else:
+            log.error("%s %s of %r has failed", *subject, exc_info=raised)
     return encode_plain({"type": "result", "id": work["id"], "error": error_of(raised)})

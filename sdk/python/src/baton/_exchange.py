@@ -1,10 +1,14 @@
 """The requests of one run, or of one attempt of a task, to its node."""
 
 import asyncio
+import inspect
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from typing import Any, TypeVar
 
 from ._protocol import AppError, Message
+
+T = TypeVar("T")
 
 
 class Exchange:
@@ -18,6 +22,7 @@ class Exchange:
         self.cancelled = False
         self._send = send
         self._waiting: deque[tuple[bytes, asyncio.Future[Message]]] | None = None  # the first has been sent
+        self._unstarted: dict[object, tuple[str, Coroutine[Any, Any, Any]]] = {}
 
     @property
     def busy(self) -> bool:
@@ -26,6 +31,24 @@ class Exchange:
     def check_open(self) -> None:
         if self.ended:
             raise RuntimeError("the session was used after its handler had returned: await the work, or move it to a task")
+
+    def expect_await(self, name: str, begin: Callable[[], Coroutine[Any, Any, T]]) -> Coroutine[Any, Any, T]:
+        """Returns a coroutine that awaits `begin()`. If nothing starts it, check_awaited fails."""
+        token = object()
+
+        async def run() -> T:
+            del self._unstarted[token]
+            return await begin()
+
+        run.__qualname__ = name  # for Python's own warning
+        coroutine = run()
+        self._unstarted[token] = name, coroutine
+        return coroutine
+
+    def check_awaited(self) -> None:
+        for name, coroutine in self._unstarted.values():
+            if inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
+                raise RuntimeError(f"{name} was not awaited: write `await` before it")
 
     async def ask(self, type: bytes, fields: bytes) -> Message:
         """Sends a message with some further JSON members, and returns the response. Raises its error as an AppError."""

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, Generic, Literal, TypeVar
 
-from ._json import Codec
+from ._codec import Codec
 from ._protocol import AppError, Message, check_name
-from ._state import Shape
+from ._shape import Shape
 
 R = TypeVar("R")
 R_co = TypeVar("R_co", covariant=True)
@@ -17,6 +17,8 @@ R_co = TypeVar("R_co", covariant=True)
 #: What an `async def` returns.
 Async = Coroutine[Any, Any, R]
 Function = Callable[..., Async[Any]]
+#: The input of a handler was left out, which is not the same as None.
+OMITTED: Any = object()
 
 
 @dataclass(frozen=True)
@@ -94,11 +96,17 @@ class Handler:
             raise AppError("bad_payload", str(error), permanent=True) from None
         return self.function(context, value)
 
-    def encode_input(self, value: object) -> bytes:
-        """Raises ValueError unless the handler accepts the value."""
-        if value is None and (self._parameter is None or self._parameter.default is not inspect.Parameter.empty):
+    def encode_input(self, value: object, *, reveals: bool = False) -> bytes:
+        """Raises ValueError unless the handler would get this value. See Codec.encode."""
+        default = self._parameter.default if self._parameter else None
+        if (value is OMITTED and default is not inspect.Parameter.empty) or (value is None and default is None):
             return b"null"
-        return self.input.encode(value)
+        if self._parameter is None:
+            raise ValueError(f"input: {self.name} takes none: add a parameter, or leave the input out")
+        text = self.input.encode(None if value is OMITTED else value, reveals=reveals)
+        if text == b"null" and default is not inspect.Parameter.empty:
+            raise ValueError(f"input: {self.name} would get its default instead of None: make None the default, or leave the input out")
+        return text
 
     def _annotation(self, name: str) -> Any:
         return typing.get_type_hints(self.function, include_extras=True).get(name, Any)

@@ -11,11 +11,13 @@ from urllib.parse import quote, urlencode
 import httpx
 
 from ._cluster import Cluster, Operation
+from ._codec import Codec, dump_input
 from ._errors import BatonError, SessionExistsError, UnknownSessionError
-from ._json import to_plain
 
 #: As the old value of `cas`: the key must not exist. None is JSON's null.
 MISSING: Final = object()
+
+_VALUE: Codec[Any] = Codec(Any, "value")
 
 
 class Snapshot(NamedTuple):
@@ -155,6 +157,7 @@ class SessionOperations:
     def put(self, key: str, value: Any, *, idempotency_key: str | None = None, open: bool = False,
             timeout: float | None = None) -> Operation[None]:
         """Sets a key to a JSON value. The options are those of call."""
+        _VALUE.encode(value)  # refuses what `get` would not return
         return self._write("PUT", f"/keys/{_escape(key)}", _encode(value), idempotency_key, open, timeout)
 
     def delete(self, key: str, *, idempotency_key: str | None = None, open: bool = False,
@@ -174,7 +177,8 @@ class SessionOperations:
         Values are compared as JSON texts, so the order of a dict matters, and 1.0 is not 1. The
         options are those of call.
         """
-        body = _encode({"value": value} if old is MISSING else {"old": old, "value": value})
+        _VALUE.encode(value)
+        body = _encode({"value": value} if old is MISSING else {"old": dump_input(old, "old", reveals=False), "value": value})
         return self._write("POST", f"/keys/{_escape(key)}/cas", body, idempotency_key, open, timeout)
 
     def _write(self, method: str, path: str, body: bytes, key: str | None, open: bool, timeout: float | None) -> Operation[Any]:
@@ -209,11 +213,11 @@ def _escape(name: str) -> str:
 
 def _encode(value: Any) -> bytes:
     # Characters are not escaped, as in JavaScript, because cas compares texts.
-    return json.dumps(value, ensure_ascii=False, allow_nan=False, default=to_plain, separators=(",", ":")).encode()
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
 
 
 def _encode_input(value: Any) -> bytes:
-    return b"" if value is None else _encode(value)
+    return b"" if value is None else _encode(dump_input(value, reveals=True))
 
 
 def _encode_options(**options: Any) -> bytes:

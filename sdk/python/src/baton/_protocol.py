@@ -5,6 +5,10 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
+from pydantic import ValidationError
+
+from ._refusals import describe_invalid
+
 SUBPROTOCOL = "baton-app.1"
 MESSAGE_BYTES_MAX = 8 << 20
 
@@ -40,10 +44,36 @@ class PermanentError(Exception):
     """Fails an alarm or a task without a retry. Its code is `handler_error`."""
 
 
+def leaves(raised: BaseException) -> list[BaseException]:
+    """Returns the exceptions within an exception group, or else the exception itself."""
+    if not any(cls.__name__ == "BaseExceptionGroup" for cls in type(raised).__mro__):  # Python 3.10 has it only as a package
+        return [raised]
+    return [leaf for inner in getattr(raised, "exceptions") for leaf in leaves(inner)]
+
+
+def quotes_input(raised: BaseException) -> bool:
+    """Returns whether a traceback would show a ValidationError. Its text quotes the input, which may hold a secret."""
+    waiting = [raised]
+    seen = set()
+    while waiting:
+        error = waiting.pop()
+        if isinstance(error, ValidationError):
+            return True
+        if id(error) not in seen:
+            seen.add(id(error))
+            earlier = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+            waiting += [*leaves(error), earlier] if earlier else leaves(error)
+    return False
+
+
 def error_of(raised: BaseException) -> Message:
-    """Converts an exception for the node. The traceback stays in the app."""
+    """Converts an exception for the node. The traceback stays in the app. In a group, the first AppError counts."""
+    inner = leaves(raised)
+    raised = next((leaf for kind in (AppError, PermanentError) for leaf in inner if isinstance(leaf, kind)), inner[0])
     if isinstance(raised, AppError):
         code, message, permanent = raised.code, str(raised.message), raised.permanent
+    elif isinstance(raised, ValidationError):
+        code, message, permanent = "handler_error", describe_invalid(raised, raised.title), False
     else:
         code, message, permanent = "handler_error", str(raised) or type(raised).__name__, isinstance(raised, PermanentError)
     error: Message = {"code": code, "message": message[:1000].encode(errors="replace").decode()}

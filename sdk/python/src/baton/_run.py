@@ -6,7 +6,7 @@ from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of
 from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Outcome
 from ._json import encode_plain
-from ._protocol import Message, PermanentError, member_of
+from ._protocol import Message, PermanentError, leaves, member_of
 from ._state import State
 
 LOGIN_KINDS = ("authorize", "authorize_open")
@@ -19,10 +19,13 @@ async def run_handler(definition: Definition, run: Message, exchange: Exchange, 
     fields = b""
     if tx is None or kind == "call":
         handler = definition.find(kind, run["name"])
-        if (reply := await handler.start(tx or View(definition, run, exchange, base), run.get("input"))) is not None:
+        reply = await handler.start(tx or View(definition, run, exchange, base), run.get("input"))
+        exchange.check_awaited()
+        if reply is not None:
             fields = b',"reply":' + handler.reply.encode_reply(reply)
     else:
         await _run_without_reply(definition, run, tx)
+        exchange.check_awaited()
     effects, state = tx._finish() if tx else (b"", None)
     return b'{"type":"result","id":%d%b%b}' % (exchange.id, fields, effects), state
 
@@ -60,6 +63,7 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
     """Returns the message result."""
     handler = definition.find("task", task["name"])
     result = await handler.start(Task(definition, task, exchange), task.get("input"))
+    exchange.check_awaited()
     try:
         return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, handler.reply.encode(result))
     except ValueError as error:
@@ -74,9 +78,11 @@ async def run_login(definition: Definition, run: Message, exchange: Exchange) ->
     else:
         login: Login[Any] = Login(definition, run, exchange)
         try:
-            reply = _permission_reply(await hook(login))
-        except (Exception, StateNeeded):
-            if not login._lacks_state:
+            permission = await hook(login)
+            exchange.check_awaited()
+            reply = _permission_reply(permission)
+        except BaseException as raised:
+            if not login._lacks_state or not all(isinstance(leaf, (Exception, StateNeeded)) for leaf in leaves(raised)):
                 raise
         if login._lacks_state:
             return b'{"type":"miss","id":%d}' % exchange.id

@@ -7,7 +7,7 @@ from typing import Any, Concatenate, Generic, Literal, ParamSpec, Protocol, Type
 from ._context import Applicant, Login, Task, Tx, View
 from ._handlers import Async, Definition, Failure, Function, Handler, Outcome, check_async
 from ._protocol import Member, Message, check_name
-from ._state import Shape
+from ._shape import Shape
 
 S = TypeVar("S")
 C = TypeVar("C")

@@ -1,80 +1,37 @@
-"""The states of sessions: their conversion to the application's class, and their cache."""
+"""The states of sessions as JSON, and their cache."""
 
-import dataclasses
 from collections import OrderedDict
 from collections.abc import Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
-from pydantic import BaseModel
+from ._json import encode_plain
 
-from ._json import Codec, encode_plain
-
-S = TypeVar("S")
-
-#: The JSON of each key, also of the keys that no handler knows. A state never changes, so runs can share it.
-State = Mapping[str, bytes]
 #: The JSON of each key that a run has changed. None deletes a key.
 Changes = dict[str, bytes | None]
 
 
+class State(dict[str, bytes]):
+    """The JSON of each key, also of the keys that no handler knows. Its keys never change, so runs can share it."""
+
+    #: It is known that loading and dumping it gives the same JSON, so it has no unknown and no missing nested fields.
+    is_exact = False
+
+
 def to_state(values: Mapping[str, Any]) -> State:
-    return {key: encode_plain(value) for key, value in values.items()}
+    state = State()
+    for key, value in values.items():
+        state[key] = encode_plain(value)
+    return state
 
 
 def apply_changes(base: State, changes: Changes) -> State:
-    return {key: text for key, text in {**base, **changes}.items() if text is not None}
-
-
-class Shape(Generic[S]):
-    """Converts between states and the instances of a model or a dataclass. Each field is one key."""
-
-    def __init__(self, cls: type[S]) -> None:
-        if not (isinstance(cls, type) and (issubclass(cls, BaseModel) or dataclasses.is_dataclass(cls))):
-            raise TypeError(f"the state must be a Pydantic model or a dataclass, not {cls!r}")
-        self._codec: Codec[S] = Codec(cls, "state")
-        try:
-            default = self._codec.parse(b"{}")
-        except ValueError as error:
-            raise TypeError(f"give each field of {cls.__name__} a default ({error})") from None
-        self._defaults = self.dump(default)
-        self._labels = {key: encode_plain(key) + b":" for key in self._defaults}
-        described = getattr(cls, "__pydantic_fields__", {})
-        self._keys = {name: getattr(described.get(name), "serialization_alias", None) or name for name in getattr(default, "__dict__", ())}
-
-    def load(self, state: State) -> S:
-        """Returns a new object. Raises ValueError if the class rejects the state."""
-        return self._codec.parse(b"{%b}" % b",".join([label + state[key] for key, label in self._labels.items() if key in state]))
-
-    def dump(self, value: S) -> State:
-        return to_state(self._codec.to_plain(value))
-
-    def compare(self, base: State, loaded: State, value: S) -> Changes:
-        """Returns the changes to an object, whose dump was `loaded` when it was loaded from `base`.
-
-        The dump may differ from the base, which another version of the app may have written. A default that
-        differs each time, such as a random id, is a change.
-        """
-        deleted = self._restore_deleted(value)
-        changes: Changes = {}
-        for key, text in self.dump(value).items():
-            if key in deleted:
-                if key in base:
-                    changes[key] = None
-            elif text != (loaded if key in base else self._defaults).get(key):
-                changes[key] = text
-        return changes
-
-    def _restore_deleted(self, value: S) -> list[str]:
-        """Gives the fields that were removed with `del` their defaults, and returns their keys."""
-        fields = getattr(value, "__dict__", self._keys)
-        if fields.keys() == self._keys.keys():
-            return []
-        if unknown := [name for name in fields if name not in self._keys and not hasattr(type(value), name)]:
-            raise AttributeError(f"the state has no field {unknown[0]!r}: add it to {type(value).__name__}")
-        default = vars(self.load({}))
-        names = [name for name in self._keys if name not in fields]
-        fields.update({name: default[name] for name in names})
-        return [self._keys[name] for name in names]
+    state = State(base)
+    for key, text in changes.items():
+        if text is None:
+            del state[key]
+        else:
+            state[key] = text
+    return state
 
 
 # The node may drop a result, and then continues from an earlier version.

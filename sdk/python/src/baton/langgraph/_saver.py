@@ -172,7 +172,7 @@ class BatonSaver(BaseCheckpointSaver[str]):
         async with self._writing(thread) as writer:
             for channel, serialized in changed.items():
                 version = memory.values[thread, ns, channel] = await writer.add(serialized, memory.values.get((thread, ns, channel)))
-                writer.batch.entries[_value_key(thread, ns, channel, new_versions[channel])] = version.blob
+                writer.batch.entries[_value_key(thread, ns, channel, new_versions[channel])] = version.blob.model_dump()
             blob = (await writer.add(body)).blob
             writer.batch.record = Record(thread=thread, ns=ns, id=checkpoint["id"], parent=parent, channels=list(values), body=blob)
             if (latest := memory.latest.get((thread, ns))) is not None:
@@ -196,7 +196,7 @@ class BatonSaver(BaseCheckpointSaver[str]):
         async with self._writing(thread) as writer:
             for slot, data in serialized.items():
                 target = writer.batch.entries if slot or task_id == _COMMAND_TASK else writer.batch.defaults
-                target[f"{_writes_prefix(thread, ns, id)}{task_id}/{slot}"] = (await writer.add(data)).blob
+                target[f"{_writes_prefix(thread, ns, id)}{task_id}/{slot}"] = (await writer.add(data)).blob.model_dump()
             if task_id == _COMMAND_TASK:
                 self._advance(writer, thread, "updated")
             elif any(channel == RESUME for channel, _ in writes):

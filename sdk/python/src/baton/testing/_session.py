@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, Generic, TypeVar, overload
 
+from .._codec import dump_input
 from .._collections import Collection
 from .._errors import AccessError, BatonError, InvalidRequestError
 from .._handlers import Async, Function, handler_of
-from .._json import to_plain
 from .._protocol import Message
 from .._session_type import Permission, SessionType
 from .._state import to_state
@@ -47,7 +47,7 @@ class _Requests:
         if name not in handlers[kind]:
             raise InvalidRequestError("unknown_method", f"no handler {name!r}")
         with _client_errors():
-            reply = await self._stored.run(kind, name, input=to_plain(input), **self._admit(kind, handlers[kind][name].options))
+            reply = await self._stored.run(kind, name, input=dump_input(input, reveals=True), **self._admit(kind, handlers[kind][name].options))
         return reply if isinstance(handler, str) else handler_of(handler).reply.decode(reply)
 
     def _admit(self, kind: str, options: Message) -> Message:
@@ -67,7 +67,7 @@ class TestSession(_Requests, Generic[S]):
         """`id` begins with the name of the type and a colon. `identity` is the user who has opened the session."""
         if id and not id.startswith(f"{type.name}:"):
             raise ValueError(f"the id must begin with {type.name}:")
-        keys = {} if state is None else type._definition.shape.dump(state)
+        keys = {} if state is None else type._definition.shape.encode(state)
         self._stored = Stored(type, id or f"{type.name}:test", identity, {key: json.loads(text) for key, text in keys.items()}, int(time.time()))
         self._tabs: list[TestTab] = []
         self._stored.on_expel = self._authorize_again
@@ -75,7 +75,7 @@ class TestSession(_Requests, Generic[S]):
     @property
     def state(self) -> S:
         """A copy of the committed state."""
-        state: S = self._stored.definition.shape.load(to_state(self._stored.state))
+        state: S = self._stored.definition.shape.read(to_state(self._stored.state))
         return state
 
     @property

@@ -1,0 +1,239 @@
+"""The conversion of an application's values to JSON and back. A value comes back as it was written, or is refused."""
+
+import functools
+import json
+from collections.abc import Hashable, Mapping
+from typing import Any, Generic, TypeVar
+
+from pydantic import PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter, ValidationError
+from pydantic_core import to_json
+
+from ._json import SCALARS, encode_plain, to_plain
+from ._parts import SECRETS, SEQUENCES, SETS, conceal, parts, reveal, unwrap
+from ._refusals import Comparison, describe_invalid, describe_unwritable
+from ._schema import Schema, is_record
+from ._unknown import Survey, UnknownFields, drop_forbidden
+
+T = TypeVar("T")
+
+_ANY = Schema({"type": "any"})
+
+
+class Codec(Generic[T]):
+    """Converts the values of one annotation. Its methods raise ValueError, with a path that begins with `subject`."""
+
+    def __init__(self, annotation: Any, subject: str) -> None:
+        self.subject = subject
+        self._annotation = annotation
+        self._adapter: TypeAdapter[T] = TypeAdapter(annotation)
+        self._validator = self._adapter.validator
+        self._serializer = self._adapter.serializer
+        #: The types whose values need no check. An integer may have too many digits.
+        self._exact = {cls for cls in (str, bool, type(None)) if annotation is Any or annotation is cls}
+
+    @functools.cached_property
+    def schema(self) -> Schema:
+        """Is read on first use, so that the annotation may name later classes."""
+        return Schema(self._adapter.core_schema)
+
+    def check_storable(self) -> None:
+        """Raises TypeError if the annotation alone shows that values would not come back."""
+        if self._adapter.pydantic_complete and self.schema.misnamed and not (self.schema.has_validators or self.schema.has_serializers):
+            raise TypeError(f"{self.subject}: {self.schema.misnamed[0]} is written under one name and read under another: give it one `alias`")
+
+    def decode(self, plain: Any) -> T:
+        """Converts the result of json.loads. It is validated as JSON, so that a strict model accepts a date as a string."""
+        return plain if self._annotation is Any else self._parse(_to_text(plain), is_own=False)
+
+    def load(self, text: bytes) -> T:
+        """Parses stored JSON, which may have fields of another version of the app."""
+        try:
+            value: T = self._validator.validate_json(text)
+        except ValidationError as error:
+            known = None if error.errors()[0]["type"] == "json_invalid" else drop_forbidden(self.schema, text, error)
+            if known is None:
+                raise ValueError(describe_invalid(error, self.subject, self.schema)) from None
+        else:
+            return value
+        return self.load(known)
+
+    def dump(self, value: T, *, reveals: bool = True) -> Any:
+        """Returns dicts, lists and scalars, with the secrets and the excluded fields if it `reveals` them. It checks nothing."""
+        try:
+            plain = to_plain(value) if self._annotation is Any else self._serializer.to_python(
+                value, mode="json", by_alias=True, round_trip=True, warnings=False)
+            return reveal(self.schema, value, plain) if reveals and self.schema.hides else plain
+        except (ValueError, TypeError):
+            raise self.unwritable(value) from None
+
+    def unwritable(self, value: T) -> ValueError:
+        return ValueError(describe_unwritable(self.schema, value, self.subject))
+
+    def decode_item(self, stored: Any, source: Hashable, unknown: UnknownFields | None) -> T:
+        """Converts an item of a collection, and notes its fields that the type does not know."""
+        if self._annotation is Any:
+            return self.decode(stored)
+        value = self.load(_to_text(stored))
+        if self.schema.has_factories or (unknown is not None and self.schema.layouts):
+            Survey(self.schema, source, unknown).visit(value, self.dump(value), stored, (self.subject,))
+        return value
+
+    def encode_item(self, value: T, source: Hashable, unknown: UnknownFields | None) -> bytes:
+        """Encodes an item of a collection, with its secrets, its excluded fields and its unknown fields."""
+        if type(value) in self._exact:
+            return self._to_json(value, value)
+        refusal = None
+        for is_fallback in (False, True):  # a validator may make an excluded field, or use an unknown one
+            plain = self.dump(value, reveals=not is_fallback or self.schema.has_secrets)
+            if unknown:
+                unknown.restore(self.schema, source, value, plain, (self.subject,), skips_converted=is_fallback)
+            text = self._to_json(value, plain)
+            try:
+                Comparison(self.schema).check(value, self.load(text), self.subject)
+                return text
+            except ValueError as error:
+                refusal = refusal or error
+        assert refusal
+        raise refusal
+
+    def encode(self, value: T, *, reveals: bool = False) -> bytes:
+        """Encodes an input, a result or a checkpoint. What fails goes to `on_failure` as plain JSON, so only a call `reveals` secrets."""
+        if type(value) in self._exact:
+            return self._to_json(value, value)
+        return encode_plain(self.dump_checked(value, self.subject, reveals=reveals))
+
+    def dump_checked(self, value: T, path: str, *, reveals: bool, allows_json: bool = False) -> Any:
+        """Is dump, but refuses a value that would not come back."""
+        try:
+            plain = self.dump(value, reveals=reveals)
+            back = self._parse(self._to_json(value, plain))
+            is_json_of_record = type(value) is dict and is_record(back)  # as a caller would send it
+            Comparison(self.schema, revealed=reveals, allows_json=allows_json).check(value, plain if is_json_of_record else back, path)
+            return plain
+        except ValueError as refusal:
+            if not (reveals and self.schema.hides):
+                raise
+            try:  # a validator may make an excluded field
+                return self.dump_checked(value, path, reveals=False, allows_json=allows_json)
+            except ValueError:
+                raise refusal from None
+
+    def encode_reply(self, value: T) -> bytes:
+        """Encodes a value for a caller: with its computed fields, and without its secrets and its excluded fields."""
+        if self._annotation is Any:
+            return encode_public(value, self.subject)
+        if type(value) is self._annotation and type(value) in SCALARS:
+            return self._to_json(value, value)
+        plain = self._dump_public(value)
+        if self.schema.has_any:
+            conceal(self.schema, value, plain, self.subject)
+        text = self._to_json(value, plain)
+        self._check_reply(value)
+        return text
+
+    def decode_reply(self, plain: Any) -> T:
+        """Is decode for a reply that stays within the app. It refuses one that has lost a secret, or that parsing changes."""
+        value = self.decode(plain)
+        if self.schema.has_secrets:
+            _refuse_masks(self.schema, value, self.dump(value, reveals=False), self.subject)
+        if self.schema.presents and not self.schema.has_sets:
+            again = self._dump_public(value)
+            Comparison(_ANY).check(_common(plain, again), _common(again, plain), self.subject)
+        return value
+
+    def _check_reply(self, value: T) -> None:
+        schema = self.schema
+        try:
+            back = self._parse(self._to_json(value, self.dump(value)))
+        except ValueError:
+            if schema.presents or schema.hides:  # callers get JSON that need not parse
+                return
+            raise
+        if type(value) is not dict or not is_record(back):
+            Comparison(schema, allows_json=schema.has_any, allows_hidden=True, allows_changes=schema.presents).check(value, back, self.subject)
+
+    def _dump_public(self, value: T) -> Any:
+        try:
+            return self._serializer.to_python(value, mode="json", by_alias=True, warnings=False)
+        except (ValueError, TypeError):
+            raise self.unwritable(value) from None
+
+    def _to_json(self, value: T, plain: Any) -> bytes:
+        try:
+            return encode_plain(plain)
+        except ValueError:
+            raise self.unwritable(value) from None
+
+    def _parse(self, text: bytes, *, is_own: bool = True) -> T:
+        """A caller may learn all that is wrong with its input, but nothing of a value that `is_own`."""
+        try:
+            value: T = self._validator.validate_json(text)
+        except ValueError as error:
+            raise ValueError(describe_invalid(error, self.subject, self.schema if is_own else None)) from None
+        return value
+
+
+def encode_public(value: object, subject: str) -> bytes:
+    """Returns the JSON of a value without an annotation, for callers. It has no secret and no excluded field."""
+    try:
+        if type(value) in SCALARS:
+            return to_json(value)
+        plain = to_plain(value)
+        text = encode_plain(plain)
+    except (ValueError, TypeError):
+        raise ValueError(describe_unwritable(_ANY, value, subject)) from None
+    if plain == value:
+        return text
+    conceal(_ANY, value, plain, subject)
+    return encode_plain(plain)
+
+
+def dump_input(value: Any, path: str = "input", *, reveals: bool) -> Any:
+    """Converts the input of a handler whose annotation is not at hand. Each record must come back in its own class."""
+    if type(value) in SCALARS:
+        return value
+    if isinstance(value, SECRETS):
+        if not reveals:
+            raise ValueError(f"{path}: a message takes no secret: keep it in the state, and read it there")
+        return dump_input(value.get_secret_value(), path, reveals=True)
+    if isinstance(value, SEQUENCES + SETS):
+        return [dump_input(part, f"{path}.{index}", reveals=reveals) for index, part in enumerate(value)]
+    if isinstance(value, Mapping):
+        keys = to_plain(dict.fromkeys(value))
+        if len(keys) < len(value) or any(isinstance(key, SECRETS) for key in value):
+            raise ValueError(f"{path}: the keys would not come back from JSON: use strings as keys")
+        return {key: dump_input(part, f"{path}.{key}", reveals=reveals) for key, part in zip(keys, value.values())}
+    cls: type = type(value)
+    codec = _codec_of(cls) if is_record(value) else None
+    if codec is None:
+        return json.loads(encode_public(value, path))
+    return codec.dump_checked(value, path, reveals=reveals, allows_json=codec.schema.has_any)
+
+
+@functools.lru_cache(maxsize=1024)
+def _codec_of(cls: type) -> Codec[Any] | None:
+    try:
+        codec: Codec[Any] = Codec(cls, "input")
+        return codec if codec.schema else None
+    except (PydanticUserError, PydanticUndefinedAnnotation):
+        return None
+
+
+def _to_text(plain: Any) -> bytes:
+    return json.dumps(plain).encode() if type(plain) is not int else b"%d" % plain
+
+
+def _common(plain: Any, other: Any) -> Any:
+    """Returns JSON without the keys that `other` lacks. The two may be from different versions of the app."""
+    if type(plain) is dict and type(other) is dict:
+        return {key: _common(part, other[key]) for key, part in plain.items() if key in other}
+    if type(plain) is list and type(other) is list and len(plain) == len(other):
+        return list(map(_common, plain, other))
+    return plain
+
+
+def _refuse_masks(schema: Schema, value: Any, plain: Any, path: str) -> None:
+    if isinstance(getattr(value, "root", value), SECRETS) and plain and to_plain(unwrap(value)) == plain == to_plain(value):
+        raise ValueError(f"{path}: a reply carries no secret: read it from the state or from a collection")
+    for place, part in parts(schema, getattr(value, "root", value), plain):
+        _refuse_masks(schema, part, plain[place], f"{path}.{place}")

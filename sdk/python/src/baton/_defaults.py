@@ -1,0 +1,78 @@
+"""Defaults that differ each time, such as a random id or the present time."""
+
+import functools
+import sys
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from types import FrameType
+from typing import Any
+
+from pydantic import BaseModel
+
+from ._parts import fields_of, inner_values
+from ._refusals import Comparison
+from ._schema import Field, Schema, is_record
+
+# The built-in functions that read a clock, chance or the process. Two results of date.today are equal, so comparing is not enough.
+_SOURCES = frozenset("time time_ns monotonic monotonic_ns perf_counter perf_counter_ns localtime gmtime now utcnow today"
+                     " random getrandbits urandom getpid gethostname".split())
+
+ADVICE = "the default differs each time, so two runs would see two values: use a fixed default such as None, and assign the value in a call"
+
+
+def varies(schema: Schema, field: Field, record: Any) -> bool:
+    """Returns whether the default of a record's field may differ between two runs."""
+    if not field.has_factory:
+        return _is_time_of_import(field.default.get("default"))
+    factory = field.default["default_factory"]
+    arguments = [fields_of(schema, record) or record] if field.default.get("default_factory_takes_data") else []
+    first, reads_source = _watch(factory, arguments)
+    try:
+        Comparison(schema).check(first, factory(*arguments), "")
+    except ValueError:
+        return True
+    return reads_source or _has_varying_default(schema, first)
+
+
+def is_shared(default: Any, other: Any) -> bool:
+    """Returns whether the defaults of two objects are one object that can be changed."""
+    if default is not other:
+        return False
+    if isinstance(default, BaseModel):
+        return not default.model_config.get("frozen")
+    return isinstance(default, (list, dict, set)) or (is_record(default) and not default.__dataclass_params__.frozen)
+
+
+def _is_time_of_import(default: object) -> bool:
+    """Recognizes `created: datetime = datetime.now()`, which differs between processes."""
+    return isinstance(default, datetime) and default.microsecond != 0 and abs(datetime.now(default.tzinfo) - default) < timedelta(days=1)
+
+
+def _watch(factory: Callable[..., Any], arguments: list[Any]) -> tuple[Any, bool]:
+    """Returns the result of a factory, and whether it has called one of _SOURCES."""
+    inner = factory
+    while isinstance(inner, functools.partial):
+        inner = inner.func
+    called = {getattr(inner, "__name__", "")}
+
+    def note_call(frame: FrameType, event: str, function: Any) -> None:
+        if event == "c_call":
+            called.add(function.__name__)
+
+    if sys.getprofile() is not None:  # a profiler could not be put back
+        return factory(*arguments), bool(called & _SOURCES)
+    sys.setprofile(note_call)
+    try:
+        result = factory(*arguments)
+    finally:
+        sys.setprofile(None)
+    return result, bool(called & _SOURCES)
+
+
+def _has_varying_default(schema: Schema, value: Any) -> bool:
+    """Pydantic calls the factories of a model from native code, which _watch does not see."""
+    layout = schema.layout(value)
+    if layout and isinstance(value, BaseModel):
+        if any(varies(schema, field, value) for name, field in layout.fields.items() if name not in value.model_fields_set):
+            return True
+    return any(_has_varying_default(schema, part) for part in inner_values(schema, value))

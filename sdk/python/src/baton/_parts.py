@@ -1,0 +1,121 @@
+"""The parts of a value, and their places in its JSON."""
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr
+
+from ._json import SCALARS, to_plain
+from ._schema import Field, Schema, schema_of
+
+SECRETS = (Secret, SecretStr, SecretBytes)
+SETS = (set, frozenset)
+SEQUENCES = (list, tuple, deque)
+#: The value of a field that was deleted.
+ABSENT: Any = object()
+
+
+def unwrap(value: Any) -> Any:
+    """Returns the value whose JSON a RootModel or a secret has."""
+    while True:
+        if RootModel in type(value).__mro__:
+            value = value.root
+        elif isinstance(value, SECRETS):
+            value = value.get_secret_value()
+        else:
+            return value
+
+
+def fields_of(schema: Schema, value: Any) -> dict[str, Any] | None:
+    """Returns the fields of a record by name, also the extra ones, or None for another value."""
+    layout = schema.layout(value)
+    if layout is None:
+        return None
+    if not isinstance(value, BaseModel):
+        return {name: getattr(value, name, ABSENT) for name in layout.fields}
+    own = vars(value)
+    return {name: own.get(name, ABSENT) for name in type(value).__pydantic_fields__} | (value.__pydantic_extra__ or {})
+
+
+def named_parts(schema: Schema, value: Any) -> Iterable[tuple[Any, Any]]:
+    """Returns the parts of a container or a record, each with its key, index or name."""
+    if isinstance(value, Mapping):
+        return value.items()
+    if isinstance(value, SEQUENCES + SETS):
+        return enumerate(value)
+    return (fields_of(schema, value) or {}).items()
+
+
+def inner_values(schema: Schema, value: Any) -> list[Any]:
+    return [part for _, part in named_parts(schema, value)]
+
+
+def parts(schema: Schema, value: Any, plain: Any) -> Iterator[tuple[Any, Any]]:
+    """Yields the key or index in `plain`, which is the dump of a value, of each part that is no scalar, with that part."""
+    found: Any = ()
+    if type(plain) is list:
+        if isinstance(value, SEQUENCES + SETS) and len(value) == len(plain):
+            found = enumerate(value)
+    elif type(plain) is dict:
+        if isinstance(value, Mapping):
+            in_order = len(value) == len(plain) and value.keys() != plain.keys()  # the keys were converted
+            found = zip(plain, value.values()) if in_order else [(key, part) for key, part in value.items() if key in plain]
+        elif layout := schema.layout(value):
+            named = (fields_of(schema, value) or {}).items()
+            keyed = [(layout.fields[name].key if name in layout.fields and layout.fields[name].key in plain else name, part) for name, part in named]
+            found = [(key, part) for key, part in keyed if key in plain]
+    return ((place, part) for place, part in found if type(part) not in SCALARS)
+
+
+def reveal(schema: Schema, value: Any, plain: Any) -> Any:
+    """Returns the dump of a value with its secrets and its excluded fields. It changes `plain`."""
+    while RootModel in type(value).__mro__:
+        value = value.root
+    if isinstance(value, SECRETS):
+        is_masked = plain == to_plain(value)  # or else a serializer of the application has written it
+        return reveal(schema, value.get_secret_value(), to_plain(value.get_secret_value())) if is_masked else plain
+    layout = schema.layout(value)
+    if layout and type(plain) is dict:
+        for field in layout.fields.values():
+            if field.excluded and field.key not in plain:
+                _add_excluded(value, field, plain)
+    for place, part in parts(schema, value, plain):
+        plain[place] = reveal(schema, part, plain[place])
+    return plain
+
+
+def _add_excluded(record: Any, field: Field, plain: dict[str, Any]) -> None:
+    value = getattr(record, field.name, ABSENT)
+    is_unset = field.name not in record.model_fields_set if isinstance(record, BaseModel) else value is None
+    if is_unset and value is field.default.get("default", ABSENT):
+        return
+    try:
+        plain[field.key] = to_plain(value)
+    except ValueError:
+        pass  # a validator may make it again; if none does, the comparison refuses the value
+
+
+def conceal(schema: Schema, value: Any, plain: Any, path: str) -> None:
+    """Corrects a dump for callers where Pydantic had no annotation to follow, and refuses one that has lost something.
+
+    Pydantic then writes the excluded fields of a dataclass, merges the keys 1 and "1", and may write NaN as null.
+    """
+    while RootModel in type(value).__mro__:
+        value = value.root
+    if isinstance(value, float):
+        if plain is None and value - value != 0:
+            raise ValueError(f"{path}: JSON has no NaN and no infinity: use None or a string")
+        return
+    if isinstance(value, BaseModel):
+        own = schema_of(type(value))
+        if own and not own.has_any:
+            return
+    elif type(plain) is dict and (layout := schema.layout(value)):
+        for field in layout.fields.values():
+            if field.excluded:
+                plain.pop(field.name, None)
+    elif isinstance(value, dict) and type(plain) is dict and len(plain) < len(value) and not all(type(key) is str for key in value):
+        raise ValueError(f"{path}: two keys are the same in JSON: use strings as keys")
+    for place, part in parts(schema, value, plain):
+        conceal(schema, part, plain[place], f"{path}.{place}")

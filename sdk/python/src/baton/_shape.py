@@ -1,0 +1,244 @@
+"""The conversion between the state of a session and the application's class."""
+
+import dataclasses
+import json
+from collections.abc import Callable, Mapping
+from typing import Any, Generic, TypeVar
+
+from pydantic import BaseModel, RootModel
+
+from . import _defaults
+from ._codec import Codec
+from ._json import encode_plain
+from ._parts import inner_values, parts, unwrap
+from ._refusals import Comparison
+from ._schema import Schema
+from ._state import Changes, State, apply_changes, to_state
+from ._unknown import Survey, UnknownFields
+
+S = TypeVar("S")
+S_co = TypeVar("S_co", covariant=True)
+
+_SUBJECT = "state"
+
+
+class Shape(Generic[S]):
+    """Converts between states and the instances of a model or a dataclass. Each field is one key."""
+
+    def __init__(self, cls: type[S]) -> None:
+        if not (isinstance(cls, type) and (issubclass(cls, BaseModel) or dataclasses.is_dataclass(cls))):
+            raise TypeError(f"the state must be a Pydantic model or a dataclass, not {cls!r}")
+        self.codec: Codec[S] = Codec(cls, _SUBJECT)
+        try:
+            default = self.codec.load(b"{}")
+        except ValueError as error:
+            raise TypeError(f"give each field of {cls.__name__} a default ({error})") from None
+        self.codec.check_storable()
+        self.schema = self.codec.schema
+        self.comparison = Comparison(self.schema)
+        layout = self.schema.layout(default)
+        assert layout
+        self._check_defaults(default)
+        self.defaults = self.dump(default)
+        #: The key of each field, by its name.
+        self.keys = {name: field.key for name, field in layout.fields.items()}
+        self.names = {key: name for name, key in self.keys.items()}
+        self._labels = {key: encode_plain(key) + b":" for key in [*self.defaults, *self.keys.values()]}
+        self.is_model = isinstance(default, BaseModel)
+        self._takes_any_key = isinstance(default, RootModel) or getattr(default, "__pydantic_extra__", None) is not None
+        #: The fields whose defaults have parts that a handler can assign to.
+        self.nested = {name for name in self.keys if inner_values(self.schema, getattr(default, name, None))}
+        if not self.is_model:
+            _report_assignments(cls)
+
+    def load(self, state: State) -> S:
+        """Returns a new object. Raises ValueError if the class rejects the state."""
+        labels = {key: encode_plain(key) + b":" for key in state} if self._takes_any_key else self._labels
+        members = []
+        for key, label in labels.items():
+            if key in state:
+                members.append(label + state[key])
+        return self.codec.load(b"{%b}" % b",".join(members))
+
+    def read(self, state: State) -> S:
+        """Is load for a run that stores nothing. It refuses a state that would look different in the next run."""
+        value = self.load(state)
+        if self.schema.has_factories and not state.is_exact:
+            self.survey(state, value, None)
+        return value
+
+    def survey(self, state: State, value: S, unknown: UnknownFields | None) -> tuple[State, set[str]]:
+        """Returns the dump of a value that was just loaded, and the keys in which defaults have filled in for nested fields.
+
+        A transaction passes its `unknown` fields. Those of the state are added to them, and to the dump.
+        """
+        plain = self.codec.dump(value)
+        dump = self.to_state(value, plain)
+        if all(text == (state.get(key) or self.defaults.get(key)) for key, text in dump.items()):
+            state.is_exact = all(key in dump for key in self._labels if key in state or key in self.defaults)
+            return dump, set()
+        differing = [(key, part) for key, part in parts(self.schema, unwrap(value), plain) if key in state and dump[key] != state[key]]
+        survey = Survey(self.schema, _SUBJECT, unknown, stores_defaults=unknown is not None)
+        incomplete = {key for key, part in differing if survey.visit(part, plain[key], json.loads(state[key]), (_SUBJECT, key))}
+        if unknown:
+            unknown.restore(self.schema, _SUBJECT, value, plain, (_SUBJECT,))
+            dump = self.to_state(value, plain)
+        return dump, incomplete
+
+    def dump(self, value: S) -> State:
+        return self.to_state(value, self.codec.dump(value))
+
+    def encode(self, value: S) -> State:
+        """Is dump, but refuses a value that would not come back."""
+        state = self.dump(value)
+        self.comparison.check(value, self.load(state), _SUBJECT)
+        return state
+
+    def to_state(self, value: S, plain: Any) -> State:
+        if type(plain) is not dict:
+            raise TypeError(f"the JSON of {type(value).__name__} must be an object, because each of its keys is stored apart")
+        try:
+            return to_state(plain)
+        except ValueError:
+            raise self.codec.unwritable(value) from None
+
+    def knows(self, key: str) -> bool:
+        return self._takes_any_key or key in self._labels
+
+    def _check_defaults(self, default: S) -> None:
+        layout = self.schema.layout(default)
+        other = self.codec.load(b"{}")
+        for field in layout.fields.values() if layout else ():
+            if _defaults.is_shared(getattr(default, field.name, None), getattr(other, field.name, None)):
+                raise TypeError(f"{_SUBJECT}.{field.name}: all sessions would share one object as their default: let a default_factory make a new one")
+            if _defaults.varies(self.schema, field, default):
+                raise TypeError(f"{_SUBJECT}.{field.name}: {_defaults.ADVICE}")
+        try:
+            self.comparison.check(default, other, _SUBJECT)
+        except ValueError as error:  # a validator or an initializer sets it
+            raise TypeError(f"{str(error).partition(': ')[0]}: {_defaults.ADVICE}") from None
+
+
+class Draft(Generic[S_co]):
+    """The state of one transaction."""
+
+    __slots__ = ("value", "_assignments", "_shape", "_base", "_loaded", "_incomplete")
+
+    def __init__(self, shape: Shape[Any], base: State, unknown: Callable[[], UnknownFields]) -> None:
+        self._shape = shape
+        self._base = base
+        self.value: S_co = shape.load(base)
+        self._assignments = None if shape.is_model else _Assignments(self.value)
+        #: The dump of the value as it was loaded. It may differ from the base, which another version may have written.
+        self._loaded: Mapping[str, bytes] = base
+        self._incomplete: set[str] | tuple[()] = ()
+        if not base.is_exact:
+            self._loaded, self._incomplete = shape.survey(base, self.value, unknown())
+
+    def finish(self, unknown: UnknownFields | None) -> tuple[Changes, State | None]:
+        """Returns the changes, and the new state if there are any. Raises ValueError if the value would not come back."""
+        deleted = self._restore_deleted()
+        try:
+            return self._write(deleted, unknown, is_fallback=False)
+        except ValueError as refusal:
+            # A default may depend on other fields. A validator may make an excluded field, or use an unknown one.
+            try:
+                return self._write(deleted, unknown, is_fallback=True)
+            except ValueError:
+                raise refusal from None
+
+    def _write(self, deleted: list[str], unknown: UnknownFields | None, is_fallback: bool) -> tuple[Changes, State | None]:
+        shape = self._shape
+        base = self._base
+        plain = shape.codec.dump(self.value, reveals=not is_fallback or shape.schema.has_secrets)
+        if unknown:
+            unknown.restore(shape.schema, _SUBJECT, self.value, plain, (_SUBJECT,), skips_converted=is_fallback)
+        dump = shape.to_state(self.value, plain)
+        changes: Changes = {}
+        for key, text in dump.items():
+            if key in base:
+                is_changed = text != self._loaded.get(key) or key in self._incomplete
+            else:
+                is_changed = text != shape.defaults.get(key) or is_fallback or self._may_be_assigned(key)
+            if is_changed and key not in deleted:
+                changes[key] = text
+        for key in base:
+            if key in deleted or (key not in dump and key in self._loaded and shape.knows(key)):
+                changes[key] = None
+        state = apply_changes(base, changes) if changes else base
+        shape.comparison.check(self.value, shape.load(state), _SUBJECT)
+        if not changes:
+            return changes, None
+        state.is_exact = base.is_exact and not (unknown or is_fallback or shape.schema.has_sets)  # the order of a set may change
+        return changes, state
+
+    def _may_be_assigned(self, key: str) -> bool:
+        """Returns whether the handler may have assigned to a key that is not stored and equals its default, or to a part of it."""
+        shape = self._shape
+        name = shape.names.get(key, key)
+        value: Any = self.value
+        if name in (self._assignments.names if self._assignments else value.__pydantic_fields_set__):
+            return True
+        return name in shape.nested and _may_have_assignments(shape.schema, getattr(value, name))
+
+    def _restore_deleted(self) -> list[str]:
+        """Gives the fields that were removed with `del` their defaults, and returns their keys."""
+        keys = self._shape.keys
+        value: Any = self.value
+        fields = getattr(value, "__dict__", None)
+        if fields is None:
+            names = [name for name in keys if not hasattr(value, name)]
+        elif fields.keys() == keys.keys() or isinstance(value, RootModel):
+            return []
+        else:
+            names = [name for name in keys if name not in fields]
+            if strays := [name for name in fields if name not in keys and not hasattr(type(value), name)]:
+                if stray := set(strays) - vars(self._shape.load(self._base)).keys():
+                    raise AttributeError(f"the state has no field {min(stray)!r}: add it to {type(value).__name__}")
+        default = self._shape.load(State()) if names else None
+        for name in names:
+            object.__setattr__(value, name, getattr(default, name))
+        return [keys[name] for name in names]
+
+
+def _may_have_assignments(schema: Schema, value: Any) -> bool:
+    """A model knows which of its fields were assigned. A dict, a list, a set or a dataclass does not."""
+    inner = inner_values(schema, value)
+    if isinstance(value, BaseModel):
+        if value.model_fields_set:
+            return True
+    elif inner and not isinstance(value, (tuple, frozenset)):
+        return True
+    return any(_may_have_assignments(schema, part) for part in inner)
+
+
+#: The names of each _Assignments, by the id of its dataclass.
+_ASSIGNED: dict[int, set[str]] = {}
+
+
+class _Assignments:
+    """Collects the names that are assigned in one instance of a dataclass."""
+
+    __slots__ = ("names", "_value")
+
+    def __init__(self, value: object) -> None:
+        self._value = value  # keeps its id in use
+        self.names = _ASSIGNED[id(value)] = set()
+
+    def __del__(self) -> None:
+        del _ASSIGNED[id(self._value)]
+
+
+def _report_assignments(cls: Any) -> None:
+    """Lets a dataclass report to _Assignments, as a model does to its model_fields_set. A subclass would not equal the class."""
+    assign = cls.__setattr__
+    if getattr(assign, "_baton_reports", False):
+        return
+
+    def assign_and_report(self: object, name: str, value: object) -> None:
+        assign(self, name, value)
+        if id(self) in _ASSIGNED:
+            _ASSIGNED[id(self)].add(name)
+
+    setattr(assign_and_report, "_baton_reports", True)
+    cls.__setattr__ = assign_and_report
