@@ -146,6 +146,7 @@ async def test_reply_is_checked_by_its_annotation():
     for annotation, value in [(Item, Noted(sku="a")), (Item | Twin, Twin(sku="a")), (int, "1"), (Account, Account(key=KEY)), (dict[str, Any], {"a": float("nan")}),
                               (Any, {1: 1, "1": 2}), (Outward, Outward(user_name="ada")), (Annotated[int, AfterValidator(lambda n: n + 1)], 1)]:
         assert isinstance(await pass_through("reply", annotation, value), Refused), annotation
+    assert await pass_through("reply", TypedDict("Pin", {"pin": Annotated[str, Field(exclude=True)]}, total=False), {"pin": KEY}) == {}
     assert await pass_through("reply", dict[str, Any], {"a": (date(2030, 1, 2),)}) == {"a": ["2030-01-02"]}
 
 

@@ -125,7 +125,7 @@ class Codec(Generic[T]):
         if type(value) is self._annotation and type(value) in SCALARS:
             return self._to_json(value, value)
         plain = self._dump_public(value)
-        if self.schema.has_any:
+        if self.schema.has_any or self.schema.hides or self.schema.presents:
             conceal(self.schema, value, plain, self.subject)
         text = self._to_json(value, plain)
         self._check_reply(value)

@@ -79,11 +79,14 @@ class Comparison:
         for key, part in value.items():
             if key in back:
                 self.check(part, back[key], f"{path}.{key}")
-            elif not self.allows_changes:
+            elif not self._may_lack(key):
                 advice = "declare it, and do not exclude it" if type(key) is str else f"annotate the keys as {_name(key)}, or use strings"
                 raise ValueError(f"{path}.{key}: the key would not come back: {advice}")
-        if len(back) != len(value) and not self.allows_changes:
+        if len(back) > len(value) and not self.allows_changes:
             raise ValueError(f"{path}: the dict would come back with more keys: set those that have defaults")
+
+    def _may_lack(self, key: Any) -> bool:
+        return self.allows_changes or (self.allows_hidden and key in self.schema.hidden_keys)
 
     def _has_hidden(self, value: Any) -> bool:
         layout = self.schema.layout(value)
