@@ -7,6 +7,7 @@ import asyncio
 import copy
 import dataclasses
 import enum
+import http
 import json
 import logging
 import os
@@ -95,6 +96,8 @@ KEYS = [Kind(str, texts), Kind(int, st.integers()), Kind(bool, st.booleans()), K
 LEAVES = KEYS + [
     Kind(int, st.sampled_from([2**53 + 1, -(2**70)])),
     Kind(float, st.floats() | st.integers()),
+    Kind(float, small),
+    Kind(Any, st.sampled_from(http.HTTPStatus)),
     Kind(Decimal, st.decimals(allow_nan=False)),
     Kind(bytes, st.binary(max_size=3)),
     Kind(datetime, moments),
