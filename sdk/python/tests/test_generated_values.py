@@ -175,8 +175,8 @@ def written_by_0_2(annotation, value):
 def test_value_comes_back_or_is_refused(data):
     annotation, values = data.draw(kinds)
     value = data.draw(values)
-    former = written_by_0_2(annotation, value)
     for place in ["state", "item", data.draw(st.sampled_from(PLACES[2:-1]))]:
+        former = written_by_0_2(Union[annotation, None] if place == "state" else annotation, value)
         back = asyncio.run(pass_through(place, annotation, value))
         event(f"{place}: {'refused' if isinstance(back, Refused) else 'came back'}")
         if isinstance(back, Refused):
