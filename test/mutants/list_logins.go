@@ -45,6 +45,10 @@ var logins = []Mutant{
 		Edits: []Edit{{"internal/node/access/authorize.go", `if bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) {`, `if true {`}},
 	},
 	{
+		Name: "move-drops-the-login", Fault: "after a move, a login is neither expelled nor held to its permission", Package: "internal/node/access", Tests: "TestAnswerBelongsToItsClaims",
+		Edits: []Edit{{"internal/node/access/authorize.go", `r.Login = last.GetLogin() != nil`, `_ = r.Login`}},
+	},
+	{
 		Name: "revocation-returns-early", Fault: "a token that is issued after a revocation is refused", Package: "internal/node/access", Tests: "TestTokensAroundARevocation",
 		Edits: []Edit{{"internal/node/access/access.go", `out.Revoked && wait > 0`, `wait > time.Hour`}},
 	},

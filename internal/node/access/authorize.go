@@ -223,6 +223,7 @@ func (a *Authorizer) renewForMove(ctx context.Context, r AuthRequest, last *wire
 	ctx, cancel := context.WithTimeout(ctx, moveAuthorizeTime)
 	defer cancel()
 	r.Permission = baton.Permission(last.GetRequested())
+	r.Login = last.GetLogin() != nil // whatever the client says: without its answer, no expulsion would reach a login
 	g, err := a.renewWithAnswer(ctx, r, last)
 	switch {
 	case err == nil && g.GetAllowed() != wire.Permission_PERMISSION_LISTEN:

@@ -111,4 +111,8 @@ func TestAnswerBelongsToItsClaims(t *testing.T) {
 	if g := a.renewForMove(t.Context(), guest, pass()); g.GetExpiresUs() != 1 {
 		t.Errorf("other claims move with the grant %v", g)
 	}
+	editor.Login = false // as a page's stream to the target of a move has it
+	if g := a.renewForMove(t.Context(), editor, pass()); g.GetLogin() == nil || g.GetExpiresUs() != 0 {
+		t.Errorf("a login that does not call itself one moves with the grant %v", g)
+	}
 }
