@@ -4,11 +4,11 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { AppError, defineSession, list, serve } from 'baton-sdk'
 import { connect } from 'baton-sdk/client'
-import { usePresence, useQuery } from 'baton-sdk/react'
+import { useMembership, usePresence, useQuery } from 'baton-sdk/react'
 import { createElement, StrictMode } from 'react'
 import { create } from 'react-test-renderer'
 
-let titleRuns = 0
+let titleRuns = 0, titleFailures = 0
 
 const doc = defineSession({
   state: { title: '', readers: [], editors: [] },
@@ -32,6 +32,7 @@ const doc = defineSession({
   queries: {
     title(view, suffix) {
       titleRuns++
+      if (titleFailures > 0) throw new Error(`the database is away, ${--titleFailures} more times`)
       if (view.state.title === 'secret') throw new AppError('hidden', 'the title is secret')
       return view.state.title + (suffix?.text ?? '')
     },
@@ -140,6 +141,30 @@ export async function checkLogins(t, cluster, baton) {
     const before = titleRuns
     for (let i = 0; i < 10; i++) await session.call('rename', 'unseen')
     assert.ok(titleRuns <= before + 1, 'the query still runs')
+  })
+
+  await t.test('useQuery tries a failed query again, without a push', async t => {
+    const session = handle(t, 'ada', 'doc:ada-5')
+    titleFailures = 2
+    const hook = renderHook(t, () => useQuery(session, 'title'))
+    await untilEqual(() => [hook.last?.data, hook.last?.error], ['', undefined])
+  })
+
+  await t.test('the hooks outlast a refusal, stop at a revocation, and forget at a logout', async t => {
+    const ada = handle(t, 'ada', 'doc:ada-6'), client = as(() => 'kim'), session = client.session('doc:ada-6')
+    await ada.call('rename', 'plan')
+    const hook = renderHook(t, () => ({ ...useQuery(session, 'title'), membership: useMembership(session) }))
+    const want = (...values) => untilEqual(() => [hook.last?.data, hook.last?.error?.code, hook.last?.membership.isMember, hook.last?.membership.error?.code], values)
+    await want(undefined, 'permission_denied', false, 'permission_denied')
+    await ada.call('promote', 'kim')
+    await session.attach()
+    await want('plan', undefined, true, undefined)
+    await ada.call('rename', 'draft')
+    await want('draft', undefined, true, undefined)
+    await backEnd.revoke('kim', { forSeconds: 60 })
+    await want('draft', 'revoked', false, 'revoked')
+    await client.logOut()
+    await want(undefined, 'logged_out', false, 'logged_out')
   })
 
   await t.test('usePresence shows the other tabs, also to a later component', async t => {

@@ -29,7 +29,7 @@ class Wishes {
 /** The steps, with their weights. The choice depends only on the seed and the model, so a seed repeats its steps. */
 const weights = {
   attach: 2, detach: 2, join: 2, unjoin: 2, show: 4, hide: 2, visit: 1, returnAtOnce: 2, listen: 3, unlisten: 1, follow: 3, unfollow: 1, call: 2, hear: 2,
-  failCredentials: 3, cut: 3, move: 2, deploy: 0.3, restart: 0.1, ban: 1.5, changeUser: 1.5,
+  failCredentials: 3, cut: 3, move: 1, deploy: 0.3, restart: 0.1, ban: 1.5, changeUser: 1.5,
 }
 
 export class History {
@@ -243,6 +243,7 @@ export class History {
   async ban() {
     const { session, wishes } = this
     await this.attach()
+    if (this.#random() < 0.3) await this.move() // an attachment that has followed a move must be expelled too
     await this.#check()
     if (wishes.presence !== undefined) this.#departures++
     await this.backEnd.call('ban', this.user)
