@@ -56,6 +56,7 @@ func (s *session) takeNextBatch() *batch {
 		return nil
 	}
 	b, sources := &batch{s: s, act: s.act}, s.w.sources
+	s.upgrade.forgetIfAppsChanged(s)
 	if s.upgrade.isNeeded(s) {
 		s.upgrade.offer(b)
 	} else {

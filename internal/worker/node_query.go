@@ -21,11 +21,26 @@ type nodeQuery struct {
 	sum    store.Summary
 	client string
 	req    *request
+	// needsUpgrade is set if the query has found that an app must migrate the session.
+	needsUpgrade bool
 }
 
 func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 	defer context.AfterFunc(ctx, func() { q.req.caller.abandon(errGaveUp) })()
-	if !q.isActive() && !q.w.app.Hooks().KeepsLiveState() {
+	resp, err := q.bindAndRun(ctx)
+	if err != handler.ErrNeedsUpgrade {
+		return resp, err
+	}
+	q.needsUpgrade = true
+	q.req.caller.resetForRerun()
+	if resp, err = q.bindAndRun(ctx); err == handler.ErrNeedsUpgrade {
+		err = errNotOwner // the caller retries
+	}
+	return resp, err
+}
+
+func (q nodeQuery) bindAndRun(ctx context.Context) (*wire.CallResp, error) {
+	if !q.needsUpgrade && !q.isActive() && !q.w.app.Hooks().KeepsLiveState() {
 		rd, err := q.bindToReplica(ctx)
 		if err != nil {
 			return nil, err
@@ -91,6 +106,10 @@ func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	var isDecided atomic.Bool // the query is bound, or its caller has given up: whichever comes second closes the contents
 	// tryBind reports false, and does nothing, if the replica is ahead of the activation.
 	tryBind := func(s *session) bool {
+		if q.needsUpgrade && s.act != nil {
+			s.upgrade.requestForApps(s)
+			s.wakeActor()
+		}
 		if s.service() == serviceServing && !s.upgrade.isPending(s) {
 			c, ok := s.readContents(true)
 			if !ok {
@@ -150,7 +169,11 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 		rd.refusal = cmp.Or(q.w.access.checkExternalCaller(q.sum.ID, rd.act, q.req, wire.Permission_PERMISSION_LISTEN), rd.refusal)
 	}
 	began := q.w.cfg.Clock.Now()
-	reply.Payload, reply.Code, reply.Message = rd.outcome(rd.runHandler())
+	payload, err := rd.runHandler()
+	if err == handler.ErrNeedsUpgrade {
+		return nil, err
+	}
+	reply.Payload, reply.Code, reply.Message = rd.outcome(payload, err)
 	rd.recordRun(q.w.cfg.Clock.Now()-began, reply.Payload, reply.Code)
 	q.req.caller.markHandlerReturned(0)
 	if err := rd.state.failure(); err != nil {

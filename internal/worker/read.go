@@ -163,6 +163,10 @@ func (rd *read) runAndRespond() {
 		rd.askToRetry(errRetry)
 		return
 	}
+	if err == handler.ErrNeedsUpgrade {
+		rd.runAfterUpgrade()
+		return
+	}
 	if wire.CodeOf(err) == wire.Code_NO_APP && rd.s.w.runsInApp(rd.req) {
 		rd.askToRetry(wire.AsError(err))
 		return
@@ -185,6 +189,16 @@ func (rd *read) askToRetry(why *wire.Error) {
 		rd.removeFromPending()
 		rd.sendRetry(why)
 	}
+}
+
+// runAfterUpgrade begins the migration by an app. The client sends the query again, which then waits for it.
+func (rd *read) runAfterUpgrade() {
+	s := rd.s
+	s.mu.Lock()
+	s.upgrade.requestForApps(s)
+	s.wakeActor()
+	s.mu.Unlock()
+	rd.askToRetry(errRetry)
 }
 
 // outcome converts the results of the query's handler to the fields of its response.

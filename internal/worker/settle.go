@@ -117,6 +117,8 @@ func (b *batch) handleRunError(r *request, err error) {
 	switch notRun, ok := err.(handler.NotRunError); {
 	case !ok:
 		b.fail(r, err)
+	case err == handler.ErrNeedsUpgrade:
+		b.s.upgrade.requestForApps(b.s)
 	case r.policy.reportsNotRun, r.policy.hasCaller && wire.CodeOf(notRun.Err) == wire.Code_NO_APP: // the caller should learn why it waits
 		b.fail(r, notRun.Err)
 	default:

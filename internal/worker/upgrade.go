@@ -12,6 +12,8 @@ import (
 // Write commits the upgrade hook's changes together with the new version (S13). Until then no other
 // handler or query runs. If the hook fails, calls and queries get UPGRADE_FAILED, all other work
 // waits, and the hook is retried.
+//
+// The sessions of apps use the same steps, but begin them when a handler returns handler.ErrNeedsUpgrade.
 
 // upgradePolicy records no refusal, because each Write of the hook raises the version.
 var upgradePolicy = policy{comesFirst: true, pauseMin: workRetry, pauseMax: workRetryMax}
@@ -20,11 +22,30 @@ var upgradePolicy = policy{comesFirst: true, pauseMin: workRetry, pauseMax: work
 // guards it.
 type upgrade struct {
 	failure *wire.Error // of the last attempt
+	// forApps is set while the session waits for its migration by an app. That ends if the set of apps changes.
+	forApps     bool
+	appsVersion uint64
 }
 
 // isNeeded reports whether the session is active with state of an older version.
 func (u *upgrade) isNeeded(s *session) bool {
-	return s.act != nil && s.act.stateVersion < s.w.stateVersion
+	return s.act != nil && (s.act.stateVersion < s.w.stateVersion || u.forApps && u.appsVersion == s.w.app.Hooks().AppsVersion)
+}
+
+// requestForApps makes the session's next batch the migration by an app.
+func (u *upgrade) requestForApps(s *session) {
+	if !u.isNeeded(s) {
+		*u = upgrade{forApps: true, appsVersion: s.w.app.Hooks().AppsVersion}
+		delete(s.retries, u)
+	}
+}
+
+// forgetIfAppsChanged releases the queries that have waited for a migration which is no longer due.
+func (u *upgrade) forgetIfAppsChanged(s *session) {
+	if u.forApps && !u.isNeeded(s) {
+		*u = upgrade{}
+		s.recheckQueues()
+	}
 }
 
 // isPending reports whether queries must wait for the first attempt.
@@ -45,7 +66,8 @@ func (u *upgrade) offer(b *batch) {
 		work: u, lane: u, policy: &upgradePolicy,
 		origin: handler.FromUpgrade, method: "upgrade", seq: uint64(w.stateVersion), again: true, event: &event{stateVersion: b.act.stateVersion},
 	}
-	if !w.app.Hooks().Upgrade {
+	r.event.inApp = b.act.stateVersion >= w.stateVersion
+	if !r.event.inApp && !w.app.Hooks().Upgrade {
 		r.outcome = &wire.Reply{}
 	}
 	if b.add(r) || u.failure == nil {
@@ -68,16 +90,22 @@ func (u *upgrade) run(b *batch, r *request) (*wire.Write, error) {
 }
 
 // finish also answers the queries that waited for this attempt.
-func (u *upgrade) finish(b *batch, _ *request, _ *wire.Result, err error) {
+func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 	s := b.s
 	defer s.recheckQueues()
 	if err == nil {
-		u.failure, b.act.stateVersion = nil, s.w.stateVersion
+		*u = upgrade{}
+		b.act.stateVersion = s.w.stateVersion
 		return
 	}
-	u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the session's state could not be upgraded from version %d to %d: see the node's log, and call again later", b.act.stateVersion, s.w.stateVersion)
+	if r.event.inApp {
+		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the migrate of the session's type has failed: see the logs of app and node, and call again later")
+		s.w.cfg.Logger.Error("the migrate of an app failed; the session's handlers do not run until it succeeds", "session", s.id, "err", err)
+	} else {
+		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the session's state could not be upgraded from version %d to %d: see the node's log, and call again later", b.act.stateVersion, s.w.stateVersion)
+		s.w.cfg.Logger.Error("the upgrade hook failed; the session's handlers do not run until it succeeds", "session", s.id, "from", b.act.stateVersion, "to", s.w.stateVersion, "err", err)
+	}
 	s.w.counters.add(HookFailed)
-	s.w.cfg.Logger.Error("the upgrade hook failed; the session's handlers do not run until it succeeds", "session", s.id, "from", b.act.stateVersion, "to", s.w.stateVersion, "err", err)
 	s.keepActive() // so that the next call finds the failure and its pause
 }
 

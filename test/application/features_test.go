@@ -51,7 +51,7 @@ var features = []feature{
 	{"run a [tick](../guides/ticks.md) that writes no log", "", "tick live.call", ""},
 	{"serve byte streams", "Mux.HandleStream", "", ""},
 	{"wrap all handlers in middleware", "Mux.Use", "", ""},
-	{"upgrade the state by versions", "Mux.SetStateVersion", "", ""},
+	{"upgrade the state by versions", "Mux.SetStateVersion", "stateVersion migrate", "SessionType.state_version @migrate"},
 }
 
 // goAPI returns the names that a cell may have. The value is true if some cell must have the name.

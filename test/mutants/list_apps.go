@@ -64,4 +64,12 @@ var apps = []Mutant{
 		Name: "overtime-keeps-stale-run", Fault: "a handler's Write commits although the changes that it saw were refused", Package: "internal/worker", Tests: "TestEarlyCommitIsRefused",
 		Edits: []Edit{{"internal/worker/overtime.go", "case !early.tookEffect || s.act != b.act || s.stale:", "case s.act != b.act:"}},
 	},
+	{
+		Name: "older-app-gets-newer-session", Fault: "an app gets a session of a higher state version", Package: "internal/worker/app", Tests: "TestLowestVersionThatReadsASessionServesIt",
+		Edits: []Edit{{"internal/worker/app/versions.go", `t == nil || t.StateVersion < stored || c.ctx.Err() != nil:`, `t == nil || c.ctx.Err() != nil:`}},
+	},
+	{
+		Name: "state-versions-before-finalize", Fault: "apps migrate sessions while a node may ignore versions", Package: "internal/worker/app", Tests: "TestStateVersionsNeedAFinalizedUpgrade",
+		Edits: []Edit{{"internal/worker/app/versions.go", `st.FeatureLevel() < versionsLevel`, `st.FeatureLevel() < 1`}},
+	},
 }

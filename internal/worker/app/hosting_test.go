@@ -35,7 +35,10 @@ type scriptedMessage struct {
 func (p *testPool) connectGame() *scriptedApp { return p.connectVersion("score") }
 
 // connectVersion connects an app whose only call and only alarm have the given name.
-func (p *testPool) connectVersion(name string) *scriptedApp {
+func (p *testPool) connectVersion(name string) *scriptedApp { return p.connectWithState(name, 0) }
+
+// connectWithState is connectVersion for an app with a state version.
+func (p *testPool) connectWithState(name string, stateVersion int) *scriptedApp {
 	a := &scriptedApp{t: p.t, ws: p.dial(), got: make(chan scriptedMessage, 1000)}
 	go func() {
 		defer a.ws.CloseNow()
@@ -49,7 +52,7 @@ func (p *testPool) connectVersion(name string) *scriptedApp {
 			}
 		}
 	}()
-	a.send(`{"type":"hello","types":{"game":{"room":true,"memory":"live","calls":{%q:{}},"alarms":{%[1]q:{}},"signals":{"steer":{}}}}}`, name)
+	a.send(`{"type":"hello","types":{"game":{"room":true,"memory":"live","calls":{%q:{}},"alarms":{%[1]q:{}},"signals":{"steer":{}},"state_version":%[2]d}}}`, name, stateVersion)
 	return a
 }
 

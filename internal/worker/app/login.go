@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"encoding/json"
 	"time"
 
@@ -53,6 +54,9 @@ func (r Router) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, er
 // ask runs a hook for logins in an app, and decodes its reply into answer.
 func (r Router) ask(v *handler.View, req *request, answer any) error {
 	reply, err := (&run{pool: r.Pool, view: v, req: req}).execute()
+	if err == handler.ErrNeedsUpgrade {
+		err = cmp.Or(r.Pool.awaitMigration(v.Context(), v.Session()), handler.ErrUpgraded)
+	}
 	if err != nil {
 		return err
 	}

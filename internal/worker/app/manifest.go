@@ -38,6 +38,8 @@ type sessionType struct {
 	OnLeave   bool                   `json:"on_leave"`
 	OnExpiry  bool                   `json:"on_expiry"`
 
+	StateVersion uint32 `json:"state_version"`
+
 	Authorize     bool `json:"authorize"`
 	AuthorizeOpen bool `json:"authorize_open"`
 }
@@ -146,6 +148,8 @@ func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok b
 		ok = t.OnFailure
 	case kindRoom, kindLoad, kindSave:
 		ok = t.Room
+	case kindMigrate:
+		ok = t.StateVersion > 0
 	case kindJoin:
 		ok = t.OnJoin
 	case kindLeave:

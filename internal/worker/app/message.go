@@ -36,6 +36,7 @@ const (
 	kindRoom       = "room"
 	kindLoad       = "load" // builds a session's memory
 	kindSave       = "save"
+	kindMigrate    = "migrate"
 
 	kindAuthorize     = "authorize"
 	kindAuthorizeOpen = "authorize_open"
@@ -50,6 +51,7 @@ type request struct {
 	Name        string          `json:"name"`
 	Key         string          `json:"key,omitempty"`
 	Input       json.RawMessage `json:"input"`
+	NullInput   bool            `json:"null_input,omitempty"` // the input is null, and not missing
 	Error       *failure        `json:"error,omitempty"`
 	Task        *endedTask      `json:"task,omitempty"`
 	Identity    string          `json:"identity,omitempty"`
@@ -71,6 +73,8 @@ type request struct {
 	Tasks   []taskProgress             `json:"tasks,omitempty"`
 	Lists   map[string]uint64          `json:"lists,omitempty"`
 	Isolate bool                       `json:"isolate,omitempty"`
+
+	StateVersion uint32 `json:"state_version,omitempty"` // of the app
 
 	Suspect    bool            `json:"suspect,omitempty"`
 	Attempt    uint32          `json:"attempt,omitempty"`
@@ -238,6 +242,8 @@ func orNull(value []byte) json.RawMessage {
 	}
 	return value
 }
+
+func isNull(value []byte) bool { return string(bytes.TrimSpace(value)) == "null" }
 
 // encode returns the JSON of a message to an app. It fails if a json.RawMessage in it is invalid.
 func encode(v any) ([]byte, error) {

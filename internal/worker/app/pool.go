@@ -201,6 +201,9 @@ func (p *Pool) serve(c *conn) {
 	}
 	err := c.readHello()
 	if err == nil {
+		err = p.checkVersions(c.types)
+	}
+	if err == nil {
 		err = p.add(c)
 	}
 	if err != nil {
@@ -291,16 +294,24 @@ type choice struct {
 	conn    *conn
 	handler handlerSpec
 	kind    string
+	version uint32 // its state version
 }
 
 var errNoHandler = errors.New("no app has the handler")
 
-// choose returns the app for a run. A session stays with one app while the set of apps is unchanged, so
+// choose is chooseAt for the session's state version in the local replica.
+func (p *Pool) choose(session, kind, name string) (choice, error) {
+	return p.chooseAt(session, p.versionInReplica(session), kind, name)
+}
+
+// chooseAt returns the app for a run in a session with the state version stored. A session stays with one app while the set of apps is unchanged, so
 // that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). The app that hosts its room
 // comes first, and for a room the app that has requested it. choose fails with errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
 // that have the handler are silent.
-func (p *Pool) choose(session, kind, name string) (best choice, err error) {
+func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best choice, err error) {
 	typ, _ := typeOf(session)
+	serving := p.servingVersion(session, stored)
+	other := serving // the highest other version that has the handler
 	hash, highest, isSilent := xxhash.Sum64String(session), uint64(0), false
 	for _, c := range p.connections() {
 		t := c.typeServing(typ, session)
@@ -309,6 +320,12 @@ func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 			continue
 		}
 		h, found, ok := t.find(kind, name)
+		if t.StateVersion != serving {
+			if ok && (other == serving || t.StateVersion > other) {
+				other = t.StateVersion
+			}
+			continue
+		}
 		hi, lo := bits.Mul64(hash^c.seed, 0x9e3779b97f4a7c15) // mixes the bits, so that each pair has its own weight
 		weight := hi ^ lo
 		if hosts {
@@ -323,14 +340,16 @@ func (p *Pool) choose(session, kind, name string) (best choice, err error) {
 		} else if c.pulse.isSilent() {
 			isSilent = true
 		} else if weight >= highest {
-			best, highest = choice{c, h, found}, weight
+			best, highest = choice{c, h, found, serving}, weight
 		}
 	}
 	switch {
 	case best.conn != nil && p.checkToken(best.conn):
 		return best, nil
 	case best.conn != nil:
-		return p.choose(session, kind, name)
+		return p.chooseAt(session, stored, kind, name)
+	case other > serving && !isSilent, other < serving && !isSilent && err == nil:
+		err = otherVersionError(session, name, serving, other)
 	case isSilent:
 		err = wire.Errorf(wire.Code_NO_APP, "the apps that serve the session type %q do not respond to node %s: see their logs", typ, p.cfg.Self)
 	case err == nil:

@@ -42,9 +42,16 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload, isFromClient: call.Origin == handler.FromClient}
 	toApp := false
 	switch call.Origin {
+	case handler.FromUpgrade:
+		if call.InApp {
+			return nil, r.Pool.migrate(tx)
+		}
 	case handler.FromJoin, handler.FromLeave, handler.FromExpiry, handler.FromUndeliverable:
 		req, toApp = newHookRequest(call), call.InApp
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
+		if call.Method == migrateMethod && tx.View().MayCallInternal() {
+			return nil, r.Pool.serveMigrateMethod(tx.View())
+		}
 		var err error
 		req.Sender = call.Peer
 		if call.Origin == handler.FromNode && call.Method == wire.RoomCallMethod {

@@ -28,6 +28,7 @@ func (r *run) execute() ([]byte, error) {
 		}
 	}
 	f, req := r.view.Fence(), r.req
+	req.NullInput = isNull(req.Input)
 	req.Type, req.Session, req.Input, req.Version = "run", f.Session, orNull(req.Input), r.view.Label()
 	req.Identity, req.Epoch, req.Request = f.Identity, f.Epoch, f.IdempotencyKey()
 	req.describeMembers(r.view)
@@ -44,6 +45,7 @@ func (r *run) execute() ([]byte, error) {
 			return nil, err
 		}
 		req.Kind, req.Isolate = app.kind, losses >= isolateAfter
+		req.StateVersion = app.version
 		m, err := r.send(app.conn)
 		switch {
 		case err == errInterrupted:
@@ -74,7 +76,8 @@ func (r *run) failAsCrashed() error {
 // session may move to one. A request with a transaction fails with a handler.NotRunError then.
 func (r *run) chooseApp() (app choice, err error) {
 	req := r.req
-	if app, err = r.pool.choose(req.Session, req.Kind, req.Name); err == nil {
+	stored := versionOf(r.view)
+	if app, err = r.pool.chooseAt(req.Session, stored, req.Kind, req.Name); err == nil {
 		r.view.ConfirmMethod(req.meterName())
 	}
 	switch isMethod := req.Kind == kindCall || req.Kind == kindQuery; {
@@ -96,6 +99,10 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal, which the tokens of back ends have", req.Name)
 	case app.kind == kindCall && r.tx == nil:
 		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
+	case r.needsMigration(stored, app.version):
+		return app, handler.ErrNeedsUpgrade
+	case req.Kind == kindMigrate && app.version == stored: // an older app has returned
+		return app, handler.NotRunError{Err: errNoHandler}
 	case r.tx != nil && app.kind != kindQuery && !r.pool.admitRun(req, app.conn):
 		return app, errRoomChangesHands(req)
 	case req.Tab != "" && app.kind == kindCall && app.conn.tracksMembers(req.Session) && r.tx.AwaitsJoin():

@@ -29,17 +29,15 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	_, name, _ := strings.Cut(a.Name, ":")
 	losses := taskLosses{a.Losses, a.Fence().IdempotencyKey()}
 	req := &request{
-		Type: "task", Session: a.Session, Name: name, Key: a.Key, Input: orNull(a.Input), Identity: a.Identity, Epoch: a.Epoch,
+		Type: "task", Session: a.Session, Name: name, Key: a.Key, Input: orNull(a.Input), NullInput: isNull(a.Input), Identity: a.Identity, Epoch: a.Epoch,
 		Request: losses.task, Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
 		Suspect: losses.GetCount() > 0, Isolate: losses.needIsolation(),
 	}
-	app, err := p.choose(a.Session, kindTask, name)
-	if err == errNoHandler && p.absences.noteWait(a.Session, kindTask, name) {
-		return nil, errMissingHandler(name)
-	}
+	app, err := p.chooseForAttempt(a, name)
 	if err != nil {
-		return nil, task.PostponedError{After: time.Millisecond} // the owner waits for an app
+		return nil, err
 	}
+	req.StateVersion = app.version
 	if early := losses.stagger() - time.Since(app.conn.since); early > 0 { // else all would begin when an app returns
 		return nil, task.PostponedError{After: early}
 	}
@@ -52,6 +50,8 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	switch isLost := err == errAppLost || a.Err() != nil && err != nil && app.conn.pulse.isSilent(); {
 	case err == errBusy, isLost && req.Isolate && !x.started.Load():
 		return nil, task.PostponedError{After: busyRetry + rand.N(busyRetry)}
+	case err == errOtherVersion: // no fault of the task
+		return nil, task.LostError{Err: err, Losses: losses.addBrokenLink().TaskLosses, After: migrationRetry}
 	case isLost:
 		p.lost.Add(1)
 		next := losses.add(time.Since(began))
@@ -80,6 +80,9 @@ func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, er
 			return nil, errBusy
 		case m.Type == "read":
 			page, err := serveRead(a, m)
+			if err == nil {
+				err = checkAttemptVersion(a, req.StateVersion)
+			}
 			if err != nil {
 				return nil, err
 			}

@@ -70,3 +70,10 @@ func ClassifyError(err error) (wire.Code, string) {
 func TruncateText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), ErrorBytesMax)], "")
 }
+
+// ErrNeedsUpgrade is the result of Application.Invoke and of Application.Query if the session's app has a newer state
+// version. The worker then runs the upgrade hook with Call.InApp, and after that the request again.
+var ErrNeedsUpgrade error = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the session's state is being migrated: retry")}
+
+// ErrUpgraded is the result of an Authorizer that has had the session upgraded, so that its view is out of date.
+var ErrUpgraded error = wire.Errorf(wire.Code_NO_APP, "the session's state version differs from that of this node's apps: retry")

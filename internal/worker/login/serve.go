@@ -35,6 +35,9 @@ func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginRes
 		return resp, nil
 	}
 	resp, err := s.answerHere(ctx, req)
+	if err == handler.ErrUpgraded && s.cfg.Router.CatchUp(ctx) == nil {
+		resp, err = s.answerHere(ctx, req)
+	}
 	if err == handler.ErrNoAuthorizer || wire.CodeOf(err) == wire.Code_NO_APP {
 		return s.answerElsewhere(ctx, req, err)
 	}

@@ -6,15 +6,16 @@ import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, PermanentError } from './errors.js'
 import { encode } from './json.js'
-import type { TaskMessage } from './protocol.js'
+import { inputOf, type TaskMessage } from './protocol.js'
 import { unknownHandler } from './run.js'
 import { Draft } from './state.js'
+import { runHasEnded } from './strays.js'
 
 /** An attempt's way to its node. Values are JSON texts. */
 export interface TaskLink {
   /** Resolves when the node has acknowledged an output or a checkpoint. */
   report(type: 'emit' | 'checkpoint', value: string): Promise<void>
-  call(name: string, input: string): Promise<unknown>
+  call(name: string, input: string | undefined): Promise<unknown>
   fetch: Fetch
 }
 
@@ -32,7 +33,7 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
   function inTurn<T>(name: string, send: () => Promise<T>): Promise<T> {
     const late = ended
     const sent = lastRequest.then(() => {
-      if (late) throw new Error(`${name} was called after the task had returned`)
+      if (late) throw runHasEnded(new Error(`${name} was called after the task had returned`))
       cancellation.signal.throwIfAborted()
       return send()
     })
@@ -53,7 +54,7 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
 
   function call(name: string, input: unknown): Promise<any> {
     if (!type!.calls.has(name) && !type!.queries.has(name)) throw new TypeError(`no call "${name}": add its handler to calls`)
-    const text = encodeValue(input, 'the input')
+    const text = input === undefined ? undefined : encodeValue(input, 'the input')
     return inTurn('call', () => link.call(name, text))
   }
 
@@ -80,7 +81,7 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
   addCollections(context, type.collections, channel)
   let result: unknown
   try {
-    result = await task(context, message.input ?? undefined)
+    result = await task(context, inputOf(message))
   } finally {
     ended = true
     await lastRequest

@@ -1,3 +1,5 @@
+import { encodeParsed } from './json.js'
+
 /** The state of a session: the JSON text of each key. It never changes, so runs can share it. */
 export type State = ReadonlyMap<string, string>
 
@@ -6,7 +8,7 @@ export type Changes = ReadonlyMap<string, string | undefined>
 
 /** Converts the `state` member of a run. */
 export function toState(values: Record<string, unknown>): State {
-  return new Map(Object.entries(values).map(([key, value]) => [key, JSON.stringify(value)]))
+  return new Map(Object.entries(values).map(([key, value]) => [key, encodeParsed(value)]))
 }
 
 /** Returns a copy of `base` with the changes. It keeps all other keys, also if no handler knows them. */

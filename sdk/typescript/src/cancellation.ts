@@ -1,3 +1,5 @@
+import { runHasEnded } from './strays.js'
+
 /** Tells a run or a task to stop. It creates an AbortController, which is costly, only if the signal is used. */
 export class Cancellation {
   #controller: AbortController | undefined
@@ -12,7 +14,7 @@ export class Cancellation {
   }
 
   cancel(why: string): void {
-    this.#reason ??= new DOMException(why, 'AbortError')
+    this.#reason ??= runHasEnded(new DOMException(why, 'AbortError'))
     this.#controller?.abort(this.#reason)
   }
 }

@@ -1,4 +1,4 @@
-import { encode } from './json.js'
+import { encodeDefined } from './json.js'
 import { checkName, type Page, type PageItem, type Selection } from './protocol.js'
 
 /** The declaration of a collection: the result of `list` or `map`. */
@@ -121,7 +121,7 @@ class Items {
       return this.edit(op, { ...fields, bytes: Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64') })
     }
     if (value instanceof Uint8Array) throw new TypeError(`${subject} is not JSON: declare the collection with ofBytes()`)
-    this.channel.edit(`${JSON.stringify({ op, ...this.target, ...fields }).slice(0, -1)},"value":${encode(value, subject) ?? null}}`)
+    this.channel.edit(`${JSON.stringify({ op, ...this.target, ...fields }).slice(0, -1)},"value":${encodeDefined(value, subject)}}`)
   }
 
   describe(field: 'count' | 'last'): Promise<number> { return this.channel.read(this.target, page => page[field] ?? 0) }

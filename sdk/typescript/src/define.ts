@@ -77,6 +77,11 @@ export interface Declarations<Topics, Inputs, Alarms extends string, Tasks exten
 export interface Data<S, C, Topics, Inputs, Signals, Presence, M> {
   /** The fields of the state, with their defaults. Each field is one key of the session, and holds JSON. */
   state?: S
+  /**
+   * The version of what the handlers store: an integer, by default 0. Raise it for a change that the former app cannot read.
+   * An app never gets a session of a higher version.
+   */
+  stateVersion?: number
   /** Lists and maps, for what is too large for the state. Each is a property of `tx`, `view` and a task's context. */
   collections?: C
   /** The topics of pushes, each with a schema or a `shape`. If it is present, no other topic can be pushed. */
@@ -114,6 +119,11 @@ type Alarm<Context, Input> = (tx: Context, input: Input, alarm: { readonly key: 
 
 /** The handlers of a definition. `S`, `C` and `D` are as in `Tx`. */
 export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Hooks<Tx<S, C, D>>, LoginHooks<S, C> {
+  /**
+   * Converts a session of the lower version `from`, once and in one commit, before any other handler gets it. `tx.state` has the
+   * fields as they are stored, without defaults; `delete` removes one. If it throws, requests fail with `upgrade_failed`, and it is retried.
+   */
+  migrate?: (tx: Tx<Record<string, any>, C, D>, from: number) => unknown
   calls?: Calls & Handlers<Tx<S, C, D>>
   queries?: Queries & Handlers<View<S, C, D>>
   alarms?: { [Name in Alarms]: Alarm<Tx<S, C, D>, NoInfer<InputOf<Inputs, Name>>> }
@@ -156,6 +166,8 @@ export class SessionType<T extends Types = Types> {
   /** Exists only for the compiler. */
   declare readonly types: T
   readonly shape: StateShape
+  readonly stateVersion: number
+  readonly migrate: ((tx: Tx<any>, from: number) => unknown) | undefined
   readonly collections: ReadonlyMap<string, Collection>
   /** Undefined if any topic may be pushed. */
   readonly topics: ReadonlyMap<string, Schema> | undefined
@@ -175,6 +187,8 @@ export class SessionType<T extends Types = Types> {
 
   constructor(definition: Record<string, any>) {
     this.shape = new StateShape(definition.state ?? {})
+    this.stateVersion = definition.stateVersion ?? 0
+    this.migrate = definition.migrate
     this.collections = indexCollections(definition.collections)
     this.topics = definition.topics && indexSchemas('topic', definition.topics)
     this.inputs = indexSchemas('input', definition.inputs)
@@ -193,8 +207,15 @@ export class SessionType<T extends Types = Types> {
     this.freeMemory = definition.freeMemory
     this.tick = definition.tick
     this.logins = loginHooksOf(definition)
+    this.#checkVersion()
     this.#checkNames()
     this.#checkLiveCode()
+  }
+
+  #checkVersion(): void {
+    const { stateVersion, migrate } = this
+    if (stateVersion !== stateVersion >>> 0) throw new TypeError(`stateVersion must be an integer from 0 to 4294967295, not ${stateVersion}`)
+    if (migrate !== undefined && (typeof migrate !== 'function' || stateVersion === 0)) throw new TypeError('migrate must be a function, and needs a stateVersion of at least 1')
   }
 
   #checkLiveCode(): void {

@@ -4,6 +4,7 @@ import { Cancellation } from './cancellation.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
+import { withMember } from './json.js'
 import { isLogin, runLogin } from './login.js'
 import type { Lease, Memories } from './memories.js'
 import type { Memory } from './memory.js'
@@ -106,7 +107,7 @@ export class Dispatcher {
     if (message.isolate && !await this.#announceStart(id, cancellation)) return
     const link: TaskLink = {
       report: async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`),
-      call: (name, input) => this.#ask(id, `{"type":"call","id":${id},"name":"${name}","value":${input}}`),
+      call: (name, input) => this.#ask(id, withMember({ type: 'call', id, name }, 'value', input)),
       fetch: this.#fetchFor(id, cancellation),
     }
     await runAttempt(this.#typeOf(message), message, cancellation, link).then(
@@ -126,6 +127,10 @@ export class Dispatcher {
     const type = this.#typeOf(run)
     if (!type) {
       this.#fail(run, new Error(`this app does not have the type of the session ${run.session}`))
+      return onEnd?.()
+    }
+    if ((run.state_version ?? 0) !== type.stateVersion) {
+      this.#fail(run, new Error('this node does not know state versions: upgrade all nodes before you set stateVersion'))
       return onEnd?.()
     }
     if (isLogin(run)) return void this.#executeLogin(type, run, cancellation).then(onEnd)

@@ -1,4 +1,5 @@
 import type { Page, Selection } from './protocol.js'
+import { runHasEnded } from './strays.js'
 
 /** Sends a run's new edits, as JSON texts, with a read, and resolves to the node's response. `isLoad` marks a read that builds a memory. */
 export type Fetch = (selection: Selection, edits: readonly string[], isLoad?: boolean) => Promise<Page>
@@ -13,6 +14,7 @@ export class Edits {
   #sent = 0
   #bytes = 0
   #lastRead: Promise<unknown> | undefined
+  #pendingReads = 0
   #ended = false
 
   constructor(fetch: Fetch) { this.#fetch = fetch }
@@ -25,14 +27,20 @@ export class Edits {
   /** The read sees the edits that were added before this call. */
   read<T>(selection: Selection, convert: (page: Page) => T): Promise<T> {
     const seen = this.#sent + this.#unsent.length
+    this.#pendingReads++
     const result = Promise.resolve(this.#lastRead).then(() => {
-      if (this.#ended) throw new Error('a collection was read after its handler had returned: await the read')
+      if (this.#ended) throw runHasEnded(new Error('a collection was read after its handler had returned: await the read'))
       const edits = this.#unsent.splice(0, seen - this.#sent)
       this.#sent = seen
       return this.#fetch(selection, edits)
-    }).then(convert)
+    }).finally(() => this.#pendingReads--).then(convert)
     this.#lastRead = result.catch(() => {}) // also keeps a read that nobody awaits from ending the process
     return result
+  }
+
+  /** Throws if a read is under way. The handler's changes may then rest on a promise in place of a value. */
+  checkAwaited(): void {
+    if (this.#pendingReads > 0) throw new Error('the handler has returned before a read of a collection had ended: await the read')
   }
 
   /** Ends the run, and returns the edits for its result. */

@@ -7,9 +7,35 @@ const maxDepth = 1000
  * to 1,000 levels deep. A property that is undefined is left out.
  */
 export function encode(value: unknown, subject: string): string | undefined {
-  const loss = value === undefined ? undefined : findLoss(value, 0)
+  if (value === undefined) return undefined
+  hasNegativeZero = false
+  const loss = findLoss(value, 0)
   if (loss) throw new TypeError(`${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`)
-  return JSON.stringify(value)
+  return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
+}
+
+/** Is `encode` for a value that must be present, such as an item. */
+export function encodeDefined(value: unknown, subject: string): string {
+  if (value === undefined) throw new TypeError(`${subject} is not JSON: it is undefined; use null`)
+  return encode(value, subject)!
+}
+
+/** Returns the JSON text of a result of JSON.parse. */
+export function encodeParsed(value: unknown): string {
+  hasNegativeZero = false
+  findLoss(value, 0)
+  return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
+}
+
+// findLoss sets this, so that one walk over a value is enough.
+let hasNegativeZero = false
+
+/** JSON.stringify writes -0 as 0, although JSON.parse reads the sign. */
+function stringifyWithSigns(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(stringifyWithSigns)}]`
+  if (typeof value !== 'object' || value === null) return Object.is(value, -0) ? '-0.0' : JSON.stringify(value)
+  const members = Object.entries(value).filter(([, member]) => member !== undefined)
+  return `{${members.map(([key, member]) => `${JSON.stringify(key)}:${stringifyWithSigns(member)}`)}}`
 }
 
 const tooDeep = `it is circular, or nested more than ${maxDepth} levels deep`
@@ -18,15 +44,18 @@ const tooDeep = `it is circular, or nested more than ${maxDepth} levels deep`
 interface Loss { what: string; path: string }
 
 function findLoss(value: unknown, depth: number): Loss | undefined {
+  if (value === 0 && 1 / value < 0) hasNegativeZero = true
   if (typeof value === 'string' || typeof value === 'boolean' || value === null || Number.isFinite(value)) return undefined
   if (typeof value !== 'object' || !isPlain(value)) return { what: describe(value), path: '' }
   if (depth === maxDepth) return { what: '', path: '' }
+  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return { what: 'a method toJSON; use its result', path: '' }
+  if (hasSymbolKey(value)) return { what: 'a property whose key is a symbol; use a string', path: '' }
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
       const loss = findLoss(value[i], depth + 1)
       if (loss) return { ...loss, path: `[${i}]${loss.path}` }
     }
-    return undefined
+    return Object.values(value).length > value.length ? { what: 'an array with named properties; copy it with [...array]', path: '' } : undefined
   }
   for (const key in value) {
     const property = (value as Record<string, unknown>)[key], loss = property === undefined ? undefined : findLoss(property, depth + 1)
@@ -37,7 +66,13 @@ function findLoss(value: unknown, depth: number): Loss | undefined {
 // Also accepts the objects and arrays of other realms, in which some test runners execute their tests.
 function isPlain(value: object): boolean {
   const prototype = Object.getPrototypeOf(value)
-  return Array.isArray(value) ? Array.isArray(prototype) : prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null
+  if (Array.isArray(value)) return Array.isArray(prototype)
+  return prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null && Object.keys(prototype).length === 0
+}
+
+function hasSymbolKey(value: object): boolean {
+  const symbols = Object.getOwnPropertySymbols(value)
+  return symbols.length > 0 && symbols.some(symbol => Object.prototype.propertyIsEnumerable.call(value, symbol))
 }
 
 function describe(value: unknown): string {
@@ -52,4 +87,9 @@ function describe(value: unknown): string {
 
 export function decode(text: string | undefined): unknown {
   return text === undefined ? undefined : JSON.parse(text)
+}
+
+/** Returns the JSON text of `fields`, which must not be empty, with a further member that is given as text. */
+export function withMember(fields: object, name: string, text: string | undefined): string {
+  return text === undefined ? JSON.stringify(fields) : `${JSON.stringify(fields).slice(0, -1)},"${name}":${text}}`
 }

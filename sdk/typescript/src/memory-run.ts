@@ -6,6 +6,7 @@ import { estimateBytes, type Loan, type Memory } from './memory.js'
 import type { Page, RunMessage, Selection } from './protocol.js'
 import type { Outcome, Success } from './run.js'
 import { Draft } from './state.js'
+import { runHasEnded } from './strays.js'
 import { Transaction } from './transaction.js'
 
 /** A handler's way to its session's memory. */
@@ -150,7 +151,7 @@ export class MemoryRun {
   }
 }
 
-function repeatError(): Error { return new Error('the memory is being built; the handler runs again afterwards') }
+function repeatError(): Error { return runHasEnded(new Error('the memory is being built; the handler runs again afterwards')) }
 
 function lengthOf(texts: Iterable<string | undefined>): number {
   let length = 0

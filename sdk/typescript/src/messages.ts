@@ -1,6 +1,6 @@
 import type { NewSession, SendOptions } from './context.js'
 import type { SessionType } from './define.js'
-import { encode } from './json.js'
+import { encode, withMember } from './json.js'
 
 /**
  * Returns the result of `tx.send`. Its functions pass each message to `add`, as the JSON text that `result` carries. If the
@@ -12,7 +12,7 @@ export function messagesTo(type: SessionType | undefined, to: string, options: S
   return new Proxy({}, {
     get: (_, name) => typeof name === 'symbol' || name === 'then' || name === 'toJSON' ? undefined : (input?: unknown) => {
       if (type && !type.calls.has(name)) throw new TypeError(`the type of ${to} has no call "${name}"`)
-      add(`${JSON.stringify({ to, name, open }).slice(0, -1)},"input":${encode(input, "the message's input") ?? null}}`)
+      add(withMember({ to, name, open }, 'input', encode(input, "the message's input")))
     },
   })
 }

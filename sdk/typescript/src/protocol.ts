@@ -7,11 +7,26 @@ export interface Failure { code: string; message: string; permanent?: boolean }
 
 export interface TaskEntry { name: string; key?: string; attempts?: number; outputs?: number; checkpoint?: unknown }
 
-interface Work { id: number; session: string; name: string; input?: unknown; key?: string; identity?: string; epoch?: string; request?: string; traceparent?: string }
+interface Work {
+  id: number
+  session: string
+  name: string
+  input?: unknown
+  null_input?: boolean
+  key?: string
+  identity?: string
+  epoch?: string
+  request?: string
+  traceparent?: string
+  state_version?: number
+}
+
+/** Returns undefined for an empty input, so that default parameters apply. A message has null for it. */
+export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown { return work.input ?? (work.null_input ? null : undefined) }
 
 export interface RunMessage extends Work {
   type: 'run'
-  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'load' | 'save' | 'authorize' | 'authorize_open'
+  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'migrate' | 'load' | 'save' | 'authorize' | 'authorize_open'
   opener?: string
   /** The text of a JSON object. */
   claims?: string

@@ -8,9 +8,9 @@ import { encode } from './json.js'
 import { memberOf } from './members.js'
 import { type Attempt, type MemoryAccess, MemoryRun } from './memory-run.js'
 import type { Memory } from './memory.js'
-import type { Failure, RunMessage } from './protocol.js'
+import { type Failure, inputOf, type RunMessage } from './protocol.js'
 import { describeIssues, type Issue, type Validation } from './schema.js'
-import { Draft } from './state.js'
+import { Draft, MigrationDraft } from './state.js'
 import { type Effects, Transaction } from './transaction.js'
 
 /** The outcome of a handler that has returned. `reply` is a JSON text. */
@@ -26,13 +26,13 @@ const noChanges: Changes = new Map()
  * `memory` is that of the session, if its type has one and the run is no query.
  */
 export function runHandler(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, memory?: Memory): void {
-  if (!memory) return runOnState(type, run, base, cancellation, fetch, finish)
+  if (!memory || run.kind === 'migrate') return runOnState(type, run, base, cancellation, fetch, finish)
   const attempt: Attempt = (read, end, access) => runOnState(type, run, base, cancellation, read, end, access)
   new MemoryRun(type, run, base, cancellation, fetch, memory, attempt, finish).start()
 }
 
 function runOnState(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, memory?: MemoryAccess): void {
-  const draft = new Draft(base)
+  const draft = run.kind === 'migrate' ? new MigrationDraft(base) : new Draft(base, run.kind !== 'query')
   const effects: Effects = {}
   const edits = type.collections.size + type.tasks.size > 0 ? new Edits(fetch) : undefined
   const fail = (thrown: unknown) => {
@@ -43,6 +43,7 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
   const succeed = (value: unknown) => {
     let outcome: Success
     try {
+      edits?.checkAwaited()
       outcome = { ok: true, reply: encode(value, 'the reply'), changes: run.kind === 'query' ? noChanges : draft.collectChanges(), effects }
     } catch (thrown) {
       return fail(thrown)
@@ -65,7 +66,7 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
 }
 
 function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
-  const { kind, name, key = '', input } = run, { hooks } = type
+  const { kind, name, key = '' } = run, { hooks } = type, input = inputOf(run)
   const found = <H>(handler: H | undefined): H => {
     if (!handler) throw unknownHandler(run)
     return handler
@@ -73,20 +74,22 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
   switch (kind) {
     case 'call': return validateAndCall(found(type.calls.get(name)), tx, input)
     case 'query': return validateAndCall(found(type.queries.get(name)), tx, input)
-    case 'alarm': return dropReply(found(type.alarms.get(name))(tx, input ?? undefined, { key }))
-    case 'task_result': return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, input, run.error)))
+    case 'alarm': return dropReply(found(type.alarms.get(name))(tx, input, { key }))
+    case 'task_result': return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, run.input, run.error)))
     case 'failure': return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error))))
     case 'join': return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
     case 'leave': return dropReply(found(hooks.onLeave)(tx, memberOf(run.member!)))
     case 'expiry': return dropReply(found(hooks.onExpiry)(tx))
+    case 'migrate': return dropReply(type.migrate?.(tx, input as number))
     case 'load': return undefined
     case 'save': return dropReply(type.saveMemory?.(tx))
     default: throw unknownHandler(run)
   }
 }
 
-function failedWork({ name, key = '', input, task, to }: RunMessage, error: Failure): FailedWork {
-  const work = { name, key, input: input ?? undefined, error }
+function failedWork(run: RunMessage, error: Failure): FailedWork {
+  const { name, key = '', task, to } = run
+  const work = { name, key, input: inputOf(run), error }
   if (to !== undefined) return { kind: 'message', ...work, to }
   return task ? { kind: 'task', ...work, outcome: taskOutcome(key, task.result, task.error) } : { kind: 'alarm', ...work }
 }
@@ -95,14 +98,14 @@ function taskOutcome(key = '', result: unknown, error: Failure | undefined): Tas
   return error ? { key, error } : { key, result }
 }
 
-// An empty request arrives as null. Handlers get undefined, so that default parameters apply.
+// Some clients cannot tell null from no input. So a schema that rejects one of the two gets the other.
 function validateAndCall(handler: Handler<Tx<object>, unknown, unknown>, tx: Tx<object>, input: unknown): unknown {
   const schema = handler.schema?.['~standard']
-  if (!schema) return handler(tx, input ?? undefined)
-  return andThen(schema.validate(input ?? null), (first: Validation<unknown>) => {
+  if (!schema) return handler(tx, input)
+  return andThen(schema.validate(input), (first: Validation<unknown>) => {
     if (!first.issues) return handler(tx, first.value)
     if (input != null) throw badPayload(first.issues)
-    return andThen(schema.validate(undefined), (second: Validation<unknown>) => {
+    return andThen(schema.validate(input === null ? undefined : null), (second: Validation<unknown>) => {
       if (second.issues) throw badPayload(first.issues)
       return handler(tx, second.value)
     })

@@ -21,7 +21,7 @@ export type Schemas = Record<string, Schema<any, any>>
 export type Accepted<S> = S extends Schema<infer Input, any> ? Input : never
 export type Parsed<S> = S extends Schema<any, infer Output> ? Output : never
 
-const unchecked: Schema<any> = { '~standard': { version: 1, validate: value => ({ value: value ?? undefined }) } }
+const unchecked: Schema<any> = { '~standard': { version: 1, validate: value => ({ value }) } }
 
 /** Declares a type for the compiler, where a Standard Schema would do too. Nothing checks the values at run time. */
 export function shape<T = void>(): Schema<NoInfer<T>> { return unchecked }

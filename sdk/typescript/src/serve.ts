@@ -7,6 +7,7 @@ import { SessionType } from './define.js'
 import type { Runtime } from './dispatcher.js'
 import { Memories } from './memories.js'
 import { checkName, type NodesMessage } from './protocol.js'
+import { catchStrayErrors } from './strays.js'
 import { Ticker } from './ticker.js'
 
 export interface Logger {
@@ -78,7 +79,11 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
     runtime.log.info('baton: leaving')
     void close().then(() => process.exit())
   }
-  const removeListeners = () => { process.off('SIGTERM', onSignal).off('SIGINT', onSignal) }
+  const stopCatching = catchStrayErrors(runtime.log)
+  const removeListeners = () => {
+    process.off('SIGTERM', onSignal).off('SIGINT', onSignal)
+    stopCatching()
+  }
   const close = async () => {
     await pool.close(options.graceMs ?? 90_000)
     runtime.memories.freeAll()
@@ -111,6 +116,7 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
         queries: describe(type.queries, access),
         alarms: describe(type.alarms, () => ({})),
         tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
+        ...type.stateVersion > 0 && { state_version: type.stateVersion },
         ...type.signals.size > 0 && { signals: describeSignals(type) },
         ...(type.memory || type.tick || type.signalHandlers.size > 0) && { room: true },
         ...type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' },

@@ -1,5 +1,6 @@
 import type { Changes, State } from './cache.js'
 import { decode, encode } from './json.js'
+import { runHasEnded } from './strays.js'
 
 /** A declared field of a session type's state. */
 interface Field { key: string; subject: string; defaultText: string | undefined }
@@ -31,16 +32,28 @@ export class StateShape {
   }
 }
 
+/** The value of a field in a run. */
+interface Copy { value: unknown; assigned: boolean }
+
 /** One run's own copy of the fields that its handler has used. */
 export class Draft {
-  readonly #used = new Map<Field, { value: unknown; assigned: boolean }>()
+  readonly #used = new Map<Field, Copy>()
   #ended = false
 
-  constructor(readonly base: State) {}
+  /** A draft that is `writable` also notices assignments within a default. */
+  constructor(readonly base: State, private readonly writable = false) {}
+
+  /** Returns the `state` of the run's handler. */
+  createState(shape: StateShape): object { return shape.createObject(this) }
 
   read(field: Field): unknown {
     let copy = this.#used.get(field)
-    if (!copy) this.#used.set(field, copy = { value: decode(this.base.get(field.key) ?? field.defaultText), assigned: false })
+    if (!copy) {
+      const stored = this.base.get(field.key)
+      copy = { value: decode(stored ?? field.defaultText), assigned: false }
+      if (stored === undefined && this.writable) watchAssignments(copy.value, copy)
+      this.#used.set(field, copy)
+    }
     return copy.value
   }
 
@@ -50,7 +63,7 @@ export class Draft {
   }
 
   checkOpen(): void {
-    if (this.#ended) throw new Error('tx was used after its handler had returned: await the work, or move it to a task')
+    if (this.#ended) throw runHasEnded(new Error('tx was used after its handler had returned: await the work, or move it to a task'))
   }
 
   end(): void { this.#ended = true }
@@ -62,6 +75,43 @@ export class Draft {
       const text = encode(value, field.subject)
       const before = this.base.get(field.key) ?? (assigned ? undefined : field.defaultText)
       if (text !== before) changes.set(field.key, text)
+    }
+    return changes
+  }
+}
+
+/**
+ * Sets `copy.assigned` when a property of `value` is assigned, at any depth. A comparison would miss an assignment of the
+ * value that the default has, and a later default would then replace it. Unlike a Proxy, accessors pass structuredClone.
+ */
+function watchAssignments(value: unknown, copy: Copy): void {
+  if (typeof value !== 'object' || value === null) return
+  for (const [key, initial] of Object.entries(value)) {
+    watchAssignments(initial, copy)
+    let current = initial
+    Object.defineProperty(value, key, {
+      get: () => current,
+      set(next) {
+        current = next
+        copy.assigned = true
+      },
+    })
+  }
+  // Otherwise console.log shows [Getter/Setter].
+  Object.defineProperty(value, Symbol.for('nodejs.util.inspect.custom'), { value: () => Array.isArray(value) ? [...value] : { ...value } })
+}
+
+/** The draft of `migrate`. Its state is a plain object with the fields that are stored, whether or not the type declares them. */
+export class MigrationDraft extends Draft {
+  readonly #fields: Record<string, unknown> = Object.fromEntries([...this.base].map(([key, text]) => [key, decode(text)]))
+
+  override createState(): object { return this.#fields }
+
+  override collectChanges(): Changes {
+    const changes = new Map<string, string | undefined>()
+    for (const key of new Set([...this.base.keys(), ...Object.keys(this.#fields)])) {
+      const text = Object.hasOwn(this.#fields, key) ? encode(this.#fields[key], `state.${key}`) : undefined
+      if (text !== this.base.get(key)) changes.set(key, text)
     }
     return changes
   }

@@ -3,7 +3,7 @@ import { addCollections, type Channel, type ListReader, outputOf } from './colle
 import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, Signaller, TaskProgress, TxMembers } from './context.js'
 import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
-import { encode } from './json.js'
+import { encode, withMember } from './json.js'
 import { memberOf, recipientId } from './members.js'
 import type { MemoryAccess } from './memory-run.js'
 import { messagesTo } from './messages.js'
@@ -45,7 +45,7 @@ export class Transaction implements TxMembers<object> {
     addCollections(this, type.collections, this.#channel, run.lists)
   }
 
-  get state(): object { return this.#state ??= this.#type.shape.createObject(this.#draft) }
+  get state(): object { return this.#state ??= this.#draft.createState(this.#type.shape) }
   get session(): string { return this.#run.session }
   get identity(): string { return this.#run.identity ?? '' }
   get signal(): AbortSignal { return this.#cancellation.signal }
@@ -153,8 +153,7 @@ export class Transaction implements TxMembers<object> {
 
   // Encodes an alarm or a task.
   #withInput(fields: Keyed & { name: string }, input: unknown, subject: string): string {
-    const text = encode(parse(this.#type.inputs.get(fields.name), input, 'input'), subject)
-    return text === undefined ? JSON.stringify(fields) : `${JSON.stringify(fields).slice(0, -1)},"input":${text}}`
+    return withMember(fields, 'input', encode(parse(this.#type.inputs.get(fields.name), input, 'input'), subject))
   }
 
   #findTask(name: string, key: string): TaskEntry | undefined {
@@ -173,5 +172,7 @@ export class Transaction implements TxMembers<object> {
 }
 
 function keyOf(options: Keyed | undefined): string {
-  return String(options?.key ?? '')
+  const key = String(options?.key ?? '')
+  if (/\p{Surrogate}/u.test(key)) throw new TypeError('a key must be valid Unicode, but this one has half of a surrogate pair')
+  return key
 }

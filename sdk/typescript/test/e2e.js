@@ -12,6 +12,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { checkChats } from './e2e-ai.js'
 import { checkLogins } from './e2e-logins.js'
 import { checkMembers } from './e2e-members.js'
+import { checkVersions } from './e2e-versions.js'
 import { checkLibrary } from './library.js'
 
 const repo = path => fileURLToPath(new URL(`../../../${path}`, import.meta.url))
@@ -256,6 +257,7 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   })
 
   await t.test('members, messages and hooks', t => checkMembers(t, nodes, baton))
+  await t.test('state versions', t => checkVersions(t, nodes, baton))
   await t.test('logins and React', t => checkLogins(t, cluster, baton))
   await t.test('chats', t => checkChats(t, nodes, baton, logBytes))
 

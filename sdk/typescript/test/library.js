@@ -24,7 +24,6 @@ export const library = defineSession({
     },
     restart(tx) {
       tx.notes.clear()
-      tx.notes.size() // nobody awaits it
       return tx.notes.append('again')
     },
     store(tx, files) { for (const [key, bytes] of Object.entries(files)) bytes ? tx.files.set(key, Uint8Array.from(bytes)) : tx.files.delete(key) },

@@ -215,7 +215,8 @@ class Tx(View[S]):
             raise ValueError("send needs the receiver's id, such as lobby:main")
         new = NewSession() if open is True else open
         options = _present(ttl_s=new.ttl, identity=new.identity, shared=new.shared) if new else None
-        self._add(b"messages", _with_input(_present(to=to, name=_name_of(call), open=options), _encode_input(call, input, reveals=False)))
+        text = _encode_input(call, input, reveals=False)
+        self._add(b"messages", _with_input(_present(to=to, name=_name_of(call), open=options), None if input is OMITTED else text))
 
     @overload
     def set_alarm(self, alarm: Callable[[Any], Async[object]], *, after: float | None = None, at: datetime | None = None,
@@ -299,9 +300,12 @@ class Tx(View[S]):
             fields += b',"edits":[%b]' % b",".join(edits)
         return await self._exchange.ask(b"read", fields)
 
+    def _finish_state(self) -> tuple[Changes, State | None]:
+        return self._draft.finish(self._unknown) if self._draft else ({}, None)
+
     def _finish(self) -> tuple[bytes, State | None]:
         """Returns the effects as members of the message result, and the new state if it has changed."""
-        changes, state = self._draft.finish(self._unknown) if self._draft else ({}, None)
+        changes, state = self._finish_state()
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))

@@ -131,6 +131,7 @@ class Definition:
     hooks: dict[str, Function] = field(default_factory=dict)
     #: The names of the relayed signals.
     relayed: list[str] = field(default_factory=list)
+    state_version: int = 0
 
     def find(self, kind: str, handler: Function | str) -> Handler:
         name = handler if isinstance(handler, str) else handler_of(handler).name
@@ -148,4 +149,6 @@ class Definition:
             entry[plural] = {name: h.options for name, h in self.handlers[kind].items() if h.input and h.reply}
         if self.relayed:
             entry["signals"] = {name: {"relay": True} for name in self.relayed}
-        return entry | {kind if kind.startswith("authorize") else f"on_{kind}": True for kind in self.hooks}
+        if self.state_version:
+            entry["state_version"] = self.state_version
+        return entry | {kind if kind.startswith("authorize") else f"on_{kind}": True for kind in self.hooks if kind != "migrate"}

@@ -6,6 +6,7 @@ from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of
 from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Outcome
 from ._json import encode_plain
+from ._migration import Migration
 from ._protocol import Message, PermanentError, leaves, member_of
 from ._state import State
 
@@ -15,7 +16,7 @@ LOGIN_KINDS = ("authorize", "authorize_open")
 async def run_handler(definition: Definition, run: Message, exchange: Exchange, base: State) -> tuple[bytes, State | None]:
     """Returns the message result, and the new state if the handler has changed it."""
     kind = run["kind"]
-    tx: Tx[Any] | None = None if kind == "query" else Tx(definition, run, exchange, base)
+    tx: Tx[Any] | None = None if kind == "query" else (Migration if kind == "migrate" else Tx)(definition, run, exchange, base)
     fields = b""
     if tx is None or kind == "call":
         handler = definition.find(kind, run["name"])
@@ -38,6 +39,9 @@ async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) 
         task, error = definition.find("task", run["name"]), _error(run)
         if task.done:
             await task.done(tx, Outcome(tx.key, None if error else task.reply.decode(run.get("input")), error))
+    elif kind == "migrate":
+        if hook := definition.hooks.get(kind):
+            await hook(tx, run["input"])
     elif kind not in definition.hooks:
         raise LookupError(f"the session type has no hook for {kind}")
     elif kind == "failure":

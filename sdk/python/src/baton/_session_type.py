@@ -33,16 +33,20 @@ class SessionType(Generic[S]):
     `state` is a Pydantic model or a dataclass with a default for each field. Members may send each other the
     signals in `relay`. The methods are decorators of `async` functions, and return them unchanged. A handler's
     input is validated by its annotation, and input that is invalid fails with `bad_payload`.
+
+    Raise `state_version` for a change that the former app cannot read. An app never gets a session of a higher version.
     """
 
     @overload
-    def __init__(self: "SessionType[NoState]", name: str, *, relay: Sequence[str] = ()) -> None: ...
+    def __init__(self: "SessionType[NoState]", name: str, *, relay: Sequence[str] = (), state_version: int = 0) -> None: ...
     @overload
-    def __init__(self, name: str, *, state: type[S], relay: Sequence[str] = ()) -> None: ...
-    def __init__(self, name: str, *, state: type[Any] = NoState, relay: Sequence[str] = ()) -> None:
+    def __init__(self, name: str, *, state: type[S], relay: Sequence[str] = (), state_version: int = 0) -> None: ...
+    def __init__(self, name: str, *, state: type[Any] = NoState, relay: Sequence[str] = (), state_version: int = 0) -> None:
         check_name("session type", name)
+        if type(state_version) is not int or not 0 <= state_version < 1 << 32:
+            raise ValueError(f"state_version must be an integer from 0 to 4294967295, not {state_version!r}")
         self.name = name
-        self._definition = Definition(Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay))
+        self._definition = Definition(Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay), state_version=state_version)
         for signal in self._definition.relayed:
             check_name("signal", signal)
 
@@ -96,6 +100,16 @@ class SessionType(Generic[S]):
             return function
 
         return declare
+
+    def migrate(self, hook: Callable[[Tx[dict[str, Any]], int], Async[None]]) -> Callable[[Tx[dict[str, Any]], int], Async[None]]:
+        """Converts a session of a lower version, which it gets, once and in one commit, before any other handler gets it.
+
+        `tx.state` is a dict with the JSON of the stored fields, without defaults. If the hook raises, or the state's class
+        rejects its result, requests fail with `upgrade_failed`, and the hook is retried.
+        """
+        if not self._definition.state_version:
+            raise ValueError("migrate needs a state_version of at least 1")
+        return self._hook("migrate", hook)
 
     def on_join(self, hook: Callable[[Tx[S], Member], Async[None]]) -> Callable[[Tx[S], Member], Async[None]]:
         """Runs when a member's first tab attaches, before its calls. If it raises, nothing is changed, and `on_leave` will not run for it."""

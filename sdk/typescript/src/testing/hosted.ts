@@ -13,6 +13,8 @@ export interface TestOptions<S> {
   state?: Partial<S>
   /** The identity with which the session is opened. Handlers see it, unless a request has its own. */
   identity?: string
+  /** The version that has stored `state`, to test `migrate`. That runs before the first request. */
+  stateVersion?: number
 }
 
 /** `to` is the id of a member or tab, if the push is private. */
@@ -51,6 +53,7 @@ export class HostedSession {
         if (request.kind !== 'load') this.#loadMemory()
       },
     })
+    this.stored.stateVersion = options.stateVersion ?? type.stateVersion
   }
 
   /** The time of the next alarm or tick. */
@@ -117,6 +120,7 @@ export class HostedSession {
     this.#endRoom()
     this.stored.memory.discard()
     this.stored.type = type
+    await this.stored.migrate()
     this.#updateRoom()
   }
 

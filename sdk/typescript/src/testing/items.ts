@@ -21,6 +21,8 @@ export class TestItems {
   /** The number of the last item of each list. */
   get lists(): Record<string, number> { return Object.fromEntries([...this.#collections].map(([name, { last }]) => [name, last])) }
 
+  get isEmpty(): boolean { return this.#collections.size === 0 }
+
   apply(edits: readonly string[]): void {
     for (const { op, list, map, number, key, ...value } of edits.map(text => JSON.parse(text))) {
       const stored = this.#edit(list ?? map), { items } = stored

@@ -9,7 +9,7 @@ import { type StoredSession, toClientError } from './stored.js'
 
 /** Resolves to the permission that `authorize` gives a user. */
 export async function authorize(session: StoredSession, user: string, claims: Claims = {}): Promise<Permission> {
-  await session.idle
+  await session.migrate()
   const { type, id, opener, state, items } = session
   const { permission } = await ask(type, { kind: 'authorize', session: id, identity: user, claims: JSON.stringify(claims), opener, state }, items)
   if (!permission) throw new BatonError('permission_denied', `authorize gives ${user} no permission for ${id}`)

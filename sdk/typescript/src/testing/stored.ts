@@ -32,7 +32,7 @@ export interface TaskRecord extends TestTask, Work {
   ended?: RunMessage['task']
 }
 
-export type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'identity' | 'key' | 'error' | 'task' | 'request' | 'member' | 'tab' | 'sender' | 'to'>
+export type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'null_input' | 'identity' | 'key' | 'error' | 'task' | 'request' | 'member' | 'tab' | 'sender' | 'to'>
 
 /** What surrounds a session. */
 export interface Surroundings {
@@ -69,8 +69,10 @@ export class StoredSession {
   idle: Promise<unknown> = Promise.resolve()
   #state: State
   #version = newKey()
+  stateVersion: number
 
   constructor(public type: SessionType, readonly id: string, readonly opener: string, state: object, private readonly around: Surroundings) {
+    this.stateVersion = type.stateVersion
     this.#state = applyChanges(new Map(), new Map(Object.entries(state).map(([key, value]) => [key, encode(value, `state.${key}`)])))
   }
 
@@ -86,13 +88,14 @@ export class StoredSession {
 
   /** Resolves to a handler's reply. `beforeCommit` runs if the handler has succeeded. */
   run(request: Request, beforeCommit?: () => void): Promise<any> {
-    const input = decode(encode(request.input, 'the input')) ?? null
+    const input = decode(encode(request.input, 'the input'))
     const attached = this.around.members()
     const reply = this.idle.then(async () => {
       this.checkOpen()
+      await this.#migrate(attached)
       let effects: Effects | undefined
       try {
-        const outcome = await this.#transact({ ...request, input }, attached.filter(id => !this.failedJoins.has(id)), beforeCommit)
+        const outcome = await this.#transact({ ...request, input: input ?? null, null_input: input === null }, attached.filter(id => !this.failedJoins.has(id)), beforeCommit)
         effects = outcome.effects
         return decode(outcome.reply) ?? null
       } finally {
@@ -137,6 +140,26 @@ export class StoredSession {
     this.alarms = []
     this.#setTasks([])
     this.memory.discard()
+  }
+
+  /** Brings the session to the state version of its type, as a node does before the next request. */
+  migrate(): Promise<void> {
+    const done = this.idle.then(() => this.#migrate(this.around.members()))
+    this.idle = done.catch(() => {})
+    return done
+  }
+
+  async #migrate(members: string[]): Promise<void> {
+    const from = this.stateVersion, to = this.type.stateVersion
+    if (from > to) throw new BatonError('no_app', `the session has the state version ${from}, and the app only ${to}`)
+    if (from < to && (this.#state.size > 0 || !this.items.isEmpty)) {
+      const request: Request = { kind: 'migrate', name: 'migrate', input: from }
+      const { effects } = await this.#transact(request, members).catch(cause => {
+        throw new BatonError('upgrade_failed', `the migrate of the session's type has failed: ${cause.message}`, { cause })
+      })
+      this.around.ran(request, effects)
+    }
+    this.stateVersion = to
   }
 
   async #transact(request: Request, members: string[], beforeCommit?: () => void): Promise<Success> {

@@ -76,7 +76,7 @@ async function attemptTask(session: StoredSession, task: TaskRecord, cancellatio
     output({ discard: true })
   }
   const { input, checkpoint } = structuredClone({ input: task.input, checkpoint: task.checkpoint })
-  const message = { type: 'task', id: 0, session: session.id, name, key, input, checkpoint, attempt, request: task.request, identity: session.opener } as const
+  const message = { type: 'task', id: 0, session: session.id, name, key, input, null_input: input === null, checkpoint, attempt, request: task.request, identity: session.opener } as const
   return decode(await runAttempt(session.type, message, cancellation, {
     async report(kind, text) {
       await session.idle

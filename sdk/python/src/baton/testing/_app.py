@@ -23,7 +23,7 @@ class LocalApp:
         inbox = _Inbox()
         dispatcher = Dispatcher(Runtime([self._type], cache_bytes=0), inbox)
         try:
-            dispatcher.handle(_copy({**work, "id": 1}))
+            dispatcher.handle(_copy({**work, "id": 1, "state_version": self._type._definition.state_version}))
             while (message := await inbox.messages.get())["type"] != "result":
                 dispatcher.handle(_copy({**await respond(message), "id": 1}))
             return message

@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar, overload
 
 from .._codec import dump_input
 from .._collections import Collection
-from .._errors import AccessError, BatonError, InvalidRequestError
+from .._errors import AccessError, BatonError, InvalidRequestError, error_from_body
 from .._handlers import Async, Function, handler_of
 from .._protocol import Message
 from .._session_type import Permission, SessionType
@@ -71,6 +71,14 @@ class TestSession(_Requests, Generic[S]):
         self._stored = Stored(type, id or f"{type.name}:test", identity, {key: json.loads(text) for key, text in keys.items()}, int(time.time()))
         self._tabs: list[TestTab] = []
         self._stored.on_expel = self._authorize_again
+
+    async def migrate(self, state: Mapping[str, Any], from_version: int) -> None:
+        """Replaces the state by the JSON that an older version has stored, and runs the type's `migrate` on it."""
+        self._stored.state = dict(state)
+        try:
+            await self._stored.run("migrate", "migrate", input=from_version)
+        except HandlerFailed as failed:
+            raise error_from_body({"code": "upgrade_failed", "message": failed.error["message"]}) from None
 
     @property
     def state(self) -> S:

@@ -1,0 +1,35 @@
+"""The transaction of a session type's `migrate`."""
+
+import json
+from typing import Any
+
+from ._codec import Codec
+from ._context import Tx
+from ._exchange import Exchange
+from ._handlers import Definition
+from ._protocol import Message
+from ._state import Changes, State, apply_changes, to_state
+
+_FIELDS: Codec[Any] = Codec(Any, "state")
+
+
+class Migration(Tx[dict[str, Any]]):
+    """Its state has the fields as they are stored, whether or not the type's class declares them."""
+
+    __slots__ = ("_fields",)
+
+    def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
+        super().__init__(definition, message, exchange, base)
+        self._fields = {key: json.loads(text) for key, text in base.items()}
+
+    @property
+    def state(self) -> dict[str, Any]:
+        self._exchange.check_open()
+        return self._fields
+
+    def _finish_state(self) -> tuple[Changes, State | None]:
+        """Raises ValueError unless the fields are JSON that the type's class can read. Otherwise no handler could run again."""
+        fields = to_state(json.loads(_FIELDS.encode(self._fields)))
+        self._definition.shape.read(fields)
+        changes: Changes = {key: fields.get(key) for key in {**self._base, **fields} if fields.get(key) != self._base.get(key)}
+        return changes, apply_changes(self._base, changes) if changes else None
