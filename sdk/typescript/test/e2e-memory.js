@@ -156,9 +156,11 @@ const steps = {
     const afterMs = 10 + random(40)
     return game.as(true, page => Promise.race([game.mark(page, 'mark', 100).catch(ignore), sleep(afterMs)]))
   },
-  methodOfOneVersion(game, random) {
-    const method = `mark${random(2)}`
-    return game.as(random(2), caller => game.mark(caller, method, 0))
+  methodsOfOneVersion(game, random) {
+    const first = random(2)
+    return game.as(random(2), async caller => {
+      for (const version of [first, 1 - first]) await game.mark(caller, `mark${version}`, 0)
+    })
   },
   async allLeaveAndReturn(game) {
     await game.leaveAll()
