@@ -1,6 +1,7 @@
-"""State versions, in the test kit."""
+"""State versions, in the test kit and on real nodes."""
 
 import asyncio
+import sys
 from typing import Any
 
 import pytest
@@ -47,3 +48,49 @@ def test_version_is_checked_and_announced():
         baton.SessionType("cart", state_version=-1)
     with pytest.raises(ValueError, match="state_version"):
         baton.SessionType("cart").migrate(asyncio.sleep)
+
+
+APP = """
+import asyncio, os
+from typing import Any
+from pydantic import BaseModel
+import baton
+
+class Euros(BaseModel):
+    euros: int = 0
+
+class Cents(BaseModel):
+    cents: int = 0
+
+version = int(os.environ["VERSION"])
+price = baton.SessionType("price", state=Cents if version else Euros, state_version=version)
+
+@price.call
+async def add(tx: baton.Tx[Any], n: int) -> int:
+    field = "cents" if version else "euros"
+    setattr(tx.state, field, getattr(tx.state, field) + n)
+    return getattr(tx.state, field)
+
+if version:
+    @price.migrate
+    async def migrate(tx: baton.Tx[dict[str, Any]], from_version: int) -> None:
+        tx.state["cents"] = tx.state.pop("euros") * 100
+
+baton.serve(price).run()
+"""
+
+
+def test_nodes_migrate_once_and_keep_the_session_from_the_older_app(cluster):
+    def deploy(version):
+        return cluster.running([sys.executable, "-c", APP], env={"VERSION": str(version)})
+
+    with baton.Client(cluster.urls, cluster.token, timeout=60) as client:
+        session = client.session("price:1")
+        with deploy(0):
+            assert session.call("add", 2, open=True) == 2
+        for total in (201, 202):
+            with deploy(1):
+                assert session.call("add", 1) == total
+        with deploy(0), pytest.raises(baton.BatonError) as raised:
+            session.call("add", 1, timeout=3)
+        assert raised.value.code == "no_app"
