@@ -28,7 +28,7 @@ func TestHelpListsEverydayCommandsFirst(t *testing.T) {
 func TestHelpOfStartHasEveryFlag(t *testing.T) {
 	help := runBaton(nil, "", "start", "--help").stdout
 	(&program{}).newStartCmd().Flags().VisitAll(func(f *pflag.Flag) {
-		if !strings.Contains(help, "\n      --"+f.Name+" ") {
+		if !f.Hidden && !strings.Contains(help, "\n      --"+f.Name+" ") {
 			t.Errorf("the help lacks --%s", f.Name)
 		}
 	})

@@ -34,7 +34,8 @@ export class Tokens {
   hold(): () => void {
     this.#users++
     return () => {
-      if (--this.#users === 0 && this.canRenew) after(0, () => this.#users === 0 && this.forget())
+      this.#users--
+      if (this.#users === 0 && this.canRenew) after(0, () => this.#users === 0 && this.forget())
     }
   }
 
