@@ -26,6 +26,8 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainSerializ
 from pydantic_core import to_json
 from typing_extensions import TypedDict
 
+import baton
+
 T = TypeVar("T")
 SECRET = "hunter2"
 
@@ -301,7 +303,12 @@ def test_older_version_keeps_unknown_fields(data):
 
     async def deploy():
         await new.call(store)
-        await old.take_over(new).call(change)
-        return await new.take_over(old).query(read)
+        try:
+            await old.take_over(new).call(change)
+        except baton.HandlerError as refusal:
+            assert how[0] and "this Typed may be new" in refusal.message  # only the copy of a dict cannot be traced
+            return value, await new.take_over(old).query(read)
+        return edit(copy.deepcopy(value), *how), await new.take_over(old).query(read)
 
-    assert asyncio.run(deploy()) == [edit(copy.deepcopy(value), *how)] * 2
+    expected, found = asyncio.run(deploy())
+    assert found == [expected] * 2

@@ -9,12 +9,14 @@ import itertools
 import random
 import re
 import sys
+import threading
 import time
 import uuid
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime
+from datetime import time as time_of_day
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -131,6 +133,9 @@ async def test_time_in_a_repeated_hour_keeps_its_instant():
     (Annotated[int, AfterValidator(lambda n: n + 1)], 1, ": the int would come back changed"),
     (Private, changed_private(), "._seen: a private attribute"),
     (ById, ById(id=1, data={1}), ".data: set would come back as list"),
+    (deque[int], deque([1], maxlen=2), ": the deque would come back with another maxlen"),
+    (defaultdict[str, int], defaultdict(lambda: 100), ": the defaultdict would come back with another factory"),
+    (time_of_day, time_of_day(9, tzinfo=ZoneInfo("Europe/Oslo")), ": the time would come back without its zone"),
     (Uncompared, Uncompared(b"a"), ".data: bytes would come back as str"),
 ], ids=lambda case: type(case).__name__)
 async def test_refusal_names_the_field(annotation, value, expected):
@@ -193,6 +198,121 @@ async def test_callers_and_the_log_get_no_secret(caplog):
             await app.call(mistake)
         seen.append(raised.value.message)
     assert KEY not in repr(seen) + caplog.text
+
+
+async def test_dict_in_place_of_a_model_shows_nothing_hidden():
+    class Owner(BaseModel):
+        account: Account
+
+    fields = {"name": "ada", "key": KEY, "pin": KEY}
+    presented = Annotated[int, pydantic.PlainSerializer(str)]
+
+    async def reply(annotation, value):
+        app = Version(baton.NoState)
+
+        @app.type.query
+        async def give(view) -> annotation:
+            return value
+
+        return (await asyncio.gather(app.session.call("give"), return_exceptions=True))[0]
+
+    assert await reply(Account, fields) == {"name": "ada", "key": "**********"}
+    for annotation, value in [(Account, fields | {"name": 1}), (list[Account], [fields | {"name": 1}]), (tuple[Account, presented], (fields, 1)),
+                              (Any, Owner.model_construct(account=fields))]:
+        refusal = await reply(annotation, value)
+        assert isinstance(refusal, baton.HandlerError) and KEY not in refusal.message, annotation
+
+
+def test_typed_dict_with_an_excluded_key_is_refused_at_once():
+    pin = TypedDict("Pin", {"pin": Annotated[str, Field(exclude=True)]})
+    for declare in [lambda: Version(state_with(pin)), lambda: baton.List("list", pin)]:
+        with pytest.raises(TypeError, match="Pin.pin is excluded"):
+            declare()
+
+
+async def test_unset_fields_stay_unset_in_inputs():
+    class Patch(BaseModel):
+        kind: Literal["patch"] = "patch"
+        a: int | None = None
+        b: int | None = None
+        c: int = 3
+        tags: list[str] = []
+
+    patch = Patch(a=None)
+    patch.tags.append("new")
+    for place in ["input", "task", "result", "alarm", "message"]:
+        [back] = await pass_through(place, list[Patch], [patch])
+        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"]}, place
+    assert baton._codec.dump_input(patch, reveals=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}
+
+
+async def test_containers_come_back_as_their_annotations_say():
+    bounded = Annotated[deque[int], AfterValidator(lambda values: deque(values, maxlen=2))]
+    assert (await pass_through("state", bounded, deque([1], maxlen=2))).maxlen == 2
+    generous = defaultdict[str, Annotated[int, Field(default_factory=lambda: 100)]]
+    assert (await pass_through("state", generous, defaultdict(lambda: 100)))["a"] == 100
+
+
+async def test_what_release_0_2_did_not_store_is_made_again():
+    class Guarded(BaseModel, arbitrary_types_allowed=True):
+        count: int = 0
+        lock: asyncio.Lock = Field(default_factory=asyncio.Lock, exclude=True)
+        trace: uuid.UUID = Field(default_factory=uuid.uuid4, exclude=True)
+        _lock: Any = PrivateAttr(default_factory=threading.Lock)
+
+    app = Version(state_with(Guarded), Guarded)
+    app.stored = {"value": {"count": 1}}
+    await app.call(lambda tx: baton.Map("items", Any).set(tx, "key", {"count": 1}))
+    assert (await app.query(lambda view: app.items.get(view, "key"))).count == 1
+    await app.call(lambda tx: setattr(tx.state.value, "count", 2))
+    assert app.session.state.value.count == 2
+
+
+async def test_default_from_an_initializer_has_one_value():
+    class Stamped(BaseModel):
+        at: int = 0
+
+        def model_post_init(self, context):
+            self.at = self.at or int(time.time())
+
+    class Checked(BaseModel):
+        at: int = 0
+
+        def model_post_init(self, context):
+            assert self.at < time.time()
+
+    Version(Checked)
+    with pytest.raises(TypeError, match="the default differs"):
+        Version(Stamped)
+    app = Version(state_with(Stamped), Stamped)
+    app.stored = {"value": {}}
+    await app.call(lambda tx: baton.Map("items", Any).set(tx, "key", {}))
+    for read in [lambda view: view.state, lambda view: app.items.get(view, "key")]:
+        with pytest.raises(baton.HandlerError, match="the default differs"):
+            await app.query(read)
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("method, arguments", [("emit", [1]), ("checkpoint", [1]), ("call", ["query"]), ("state", [])])
+async def test_forgotten_await_fails_a_task(method, arguments):
+    app = Version(baton.NoState)
+
+    @app.type.task(attempts=1)
+    async def work(t):
+        getattr(t, method)(*arguments)
+
+    @app.type.done(work)
+    async def worked(tx, outcome):
+        tx.push("error", outcome.error and outcome.error.message)
+
+    await app.call(lambda tx: tx.start_task(work))
+    await app.session.run_tasks()
+    assert app.session.pushes[0].value.startswith(f"{method}() was not awaited")
+
+
+async def test_exit_fails_only_its_run():
+    with pytest.raises(baton.HandlerError):
+        await Version(baton.NoState).call(lambda tx: sys.exit(2))
 
 
 async def test_checkpoint_takes_only_what_resume_returns():
@@ -334,7 +454,6 @@ async def test_unknown_fields_follow_their_element(cls):
         (lambda items: items.insert(0, cls(sku="tea", count=1)), [{"sku": "tea", "count": 1}, tea, jam]),
         (lambda items: items.reverse(), [jam, tea]),
         (lambda items: items.pop(0), [jam]),
-        (lambda items: (items.pop(), items.append(cls(sku="oil", count=1))), [tea, {"sku": "oil", "count": 1}]),
     ]:
         app = Version(state_with(list[cls]))
         app.stored = {"value": [tea, jam]}

@@ -42,6 +42,17 @@ def test_migrate_cannot_store_what_no_handler_reads(result):
     assert session._stored.state == {"euros": 2}
 
 
+def test_migrate_cannot_return_the_state():
+    cart = baton.SessionType("cart", state=Price, state_version=1)
+
+    @cart.migrate
+    async def migrate(tx, from_version):
+        return {"cents": tx.state["euros"] * 100}
+
+    with pytest.raises(baton.BatonError, match="change tx.state in place"):
+        asyncio.run(TestSession(cart).migrate({"euros": 2}, 0))
+
+
 def test_version_is_checked_and_announced():
     assert priced(int)._definition.describe()["state_version"] == 1
     with pytest.raises(ValueError, match="state_version"):

@@ -2,17 +2,21 @@
 
 import functools
 import json
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Generic, TypeVar
 
 from pydantic import PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core import to_json
 
+from . import _defaults
+from ._forbidden import drop_forbidden
 from ._json import SCALARS, encode_plain, to_plain
-from ._parts import SECRETS, SEQUENCES, SETS, conceal, parts, reveal, unwrap
+from ._parts import SECRETS, SEQUENCES, SETS, check_hidden, conceal, omit_unset, parts, reveal, unwrap
 from ._refusals import Comparison, describe_invalid, describe_unwritable
 from ._schema import Schema, is_record
-from ._unknown import Survey, UnknownFields, drop_forbidden
+from ._slots import Slot
+from ._survey import Survey
+from ._unknown import Part, Source, UnknownFields
 
 T = TypeVar("T")
 
@@ -36,9 +40,20 @@ class Codec(Generic[T]):
         """Is read on first use, so that the annotation may name later classes."""
         return Schema(self._adapter.core_schema)
 
+    @functools.cached_property
+    def root(self) -> Slot:
+        return Slot(self.schema, [self.schema.root])
+
     def check_storable(self) -> None:
         """Raises TypeError if the annotation alone shows that values would not come back."""
-        if self._adapter.pydantic_complete and self.schema.misnamed and not (self.schema.has_validators or self.schema.has_serializers):
+        if not self._adapter.pydantic_complete:
+            return
+        for layout in self.schema.typed_dicts:
+            for field in layout.fields.values():
+                if field.excluded:
+                    raise TypeError(f"{self.subject}: {layout.cls.__name__}.{field.name} is excluded, but a push would show it, because a dict"
+                                    " does not know its TypedDict: use a model or a dataclass")
+        if self.schema.misnamed and not (self.schema.has_validators or self.schema.has_serializers):
             raise TypeError(f"{self.subject}: {self.schema.misnamed[0]} is written under one name and read under another: give it one `alias`")
 
     def decode(self, plain: Any) -> T:
@@ -50,7 +65,7 @@ class Codec(Generic[T]):
         try:
             value: T = self._validator.validate_json(text)
         except ValidationError as error:
-            known = None if error.errors()[0]["type"] == "json_invalid" else drop_forbidden(self.schema, text, error)
+            known = None if error.errors()[0]["type"] == "json_invalid" else drop_forbidden(text, error)
             if known is None:
                 raise ValueError(describe_invalid(error, self.subject, self.schema)) from None
         else:
@@ -69,27 +84,38 @@ class Codec(Generic[T]):
     def unwritable(self, value: T) -> ValueError:
         return ValueError(describe_unwritable(self.schema, value, self.subject))
 
-    def decode_item(self, stored: Any, source: Hashable, unknown: UnknownFields | None) -> T:
+    def decode_item(self, stored: Any, source: Source, unknown: UnknownFields | None) -> T:
         """Converts an item of a collection, and notes its fields that the type does not know."""
         if self._annotation is Any:
             return self.decode(stored)
-        value = self.load(_to_text(stored))
-        if self.schema.has_factories or (unknown is not None and self.schema.layouts):
-            Survey(self.schema, source, unknown).visit(value, self.dump(value), stored, (self.subject,))
+        text = _to_text(stored)
+        value = self.load(text)
+        schema = self.schema
+        if schema.layouts and (unknown is not None or schema.has_factories or schema.has_validators):
+            plain = self.dump(value)
+            if Survey(self.root, source, unknown).visit(self.root, value, plain, stored, (self.subject,)) and schema.has_validators:
+                _defaults.check_made(schema, value, lambda: self.load(text), lambda: self.load(encode_plain(plain)), self.subject)
+        if unknown:
+            unknown.note_read(self.root, value)
         return value
 
-    def encode_item(self, value: T, source: Hashable, unknown: UnknownFields | None) -> bytes:
+    def restore(self, value: T, plain: Any, unknown: UnknownFields, *, is_fallback: bool = False) -> list[Part]:
+        """Adds the unknown fields to a dump. A fallback leaves out those that a validator would read instead of a field."""
+        return unknown.restore(self.root, value, plain, (self.subject,), _harmless_fields if is_fallback else None)
+
+    def encode_item(self, value: T, source: Source, unknown: UnknownFields | None) -> bytes:
         """Encodes an item of a collection, with its secrets, its excluded fields and its unknown fields."""
-        if type(value) in self._exact:
+        if type(value) in self._exact and not unknown:
             return self._to_json(value, value)
         refusal = None
         for is_fallback in (False, True):  # a validator may make an excluded field, or use an unknown one
             plain = self.dump(value, reveals=not is_fallback or self.schema.has_secrets)
-            if unknown:
-                unknown.restore(self.schema, source, value, plain, (self.subject,), skips_converted=is_fallback)
+            found = self.restore(value, plain, unknown, is_fallback=is_fallback) if unknown else []
             text = self._to_json(value, plain)
             try:
                 Comparison(self.schema).check(value, self.load(text), self.subject)
+                if unknown:
+                    unknown.note_write(self.root, source, found)
                 return text
             except ValueError as error:
                 refusal = refusal or error
@@ -102,19 +128,25 @@ class Codec(Generic[T]):
             return self._to_json(value, value)
         return encode_plain(self.dump_checked(value, self.subject, reveals=reveals))
 
-    def dump_checked(self, value: T, path: str, *, reveals: bool, allows_json: bool = False) -> Any:
-        """Is dump, but refuses a value that would not come back."""
+    def dump_checked(self, value: T, path: str, *, reveals: bool, is_annotated: bool = True) -> Any:
+        """Is dump, but refuses a value that would not come back. It leaves out unset fields, so that they come back unset.
+
+        Unless the receiver `is_annotated` with this type, it may have other defaults, and so gets all fields but those that are None.
+        """
+        comparison = Comparison(self.schema, revealed=reveals, allows_json=not is_annotated and self.schema.has_any)
         try:
             plain = self.dump(value, reveals=reveals)
-            back = self._parse(self._to_json(value, plain))
-            is_json_of_record = type(value) is dict and is_record(back)  # as a caller would send it
-            Comparison(self.schema, revealed=reveals, allows_json=allows_json).check(value, plain if is_json_of_record else back, path)
-            return plain
+            if self.schema.has_records and omit_unset(self.schema, value, plain, only_none=not is_annotated):
+                try:
+                    return self._check_dump(comparison, value, plain, path)
+                except ValueError:  # a union or a validator needs the fields
+                    plain = self.dump(value, reveals=reveals)
+            return self._check_dump(comparison, value, plain, path)
         except ValueError as refusal:
             if not (reveals and self.schema.hides):
                 raise
             try:  # a validator may make an excluded field
-                return self.dump_checked(value, path, reveals=False, allows_json=allows_json)
+                return self.dump_checked(value, path, reveals=False, is_annotated=is_annotated)
             except ValueError:
                 raise refusal from None
 
@@ -124,11 +156,15 @@ class Codec(Generic[T]):
             return encode_public(value, self.subject)
         if type(value) is self._annotation and type(value) in SCALARS:
             return self._to_json(value, value)
+        if type(value) is dict and self.schema.has_records:
+            value = self._as_record(value)
         plain = self._dump_public(value)
         if self.schema.has_any or self.schema.hides or self.schema.presents:
             conceal(self.schema, value, plain, self.subject)
         text = self._to_json(value, plain)
         self._check_reply(value)
+        if self.schema.hides:
+            check_hidden(self._adapter, value, self.subject)
         return text
 
     def decode_reply(self, plain: Any) -> T:
@@ -141,6 +177,20 @@ class Codec(Generic[T]):
             Comparison(_ANY).check(_common(plain, again), _common(again, plain), self.subject)
         return value
 
+    def _check_dump(self, comparison: Comparison, value: T, plain: Any, path: str) -> Any:
+        back = self._parse(self._to_json(value, plain))
+        is_json_of_record = type(value) is dict and is_record(back)  # as a caller would send it
+        comparison.check(value, plain if is_json_of_record else back, path)
+        return plain
+
+    def _as_record(self, value: T) -> T:
+        """Returns the record that a dict stands for, so that its class decides what callers get, or else the dict."""
+        try:
+            back = self._parse(self._to_json(value, self.dump(value)))
+        except ValueError:
+            return value
+        return back if is_record(back) else value
+
     def _check_reply(self, value: T) -> None:
         schema = self.schema
         try:
@@ -149,8 +199,7 @@ class Codec(Generic[T]):
             if schema.presents or schema.hides:  # callers get JSON that need not parse
                 return
             raise
-        if type(value) is not dict or not is_record(back):
-            Comparison(schema, allows_json=schema.has_any, allows_hidden=True, allows_changes=schema.presents).check(value, back, self.subject)
+        Comparison(schema, allows_json=schema.has_any, allows_hidden=True, allows_changes=schema.presents).check(value, back, self.subject)
 
     def _dump_public(self, value: T) -> Any:
         try:
@@ -207,7 +256,7 @@ def dump_input(value: Any, path: str = "input", *, reveals: bool) -> Any:
     codec = _codec_of(cls) if is_record(value) else None
     if codec is None:
         return json.loads(encode_public(value, path))
-    return codec.dump_checked(value, path, reveals=reveals, allows_json=codec.schema.has_any)
+    return codec.dump_checked(value, path, reveals=reveals, is_annotated=False)
 
 
 @functools.lru_cache(maxsize=1024)
@@ -217,6 +266,32 @@ def _codec_of(cls: type) -> Codec[Any] | None:
         return codec if codec.schema else None
     except (PydanticUserError, PydanticUndefinedAnnotation):
         return None
+
+
+def harmless(fields: dict[str, Any], check: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
+    """Returns the unknown fields with which a value still comes back. A validator reads the others, as the former names of fields."""
+    def passes(added: dict[str, Any]) -> bool:
+        try:
+            check(added)
+        except Exception:  # a validator may expect one key beside another
+            return False
+        return True
+
+    if not passes({}) or passes(fields):
+        return fields
+    kept: dict[str, Any] = {}
+    for key, stored in fields.items():
+        if passes(kept | {key: stored}):
+            kept[key] = stored
+    return kept
+
+
+def _harmless_fields(record: Any, plain: dict[str, Any], fields: dict[str, Any]) -> dict[str, Any]:
+    cls: type = type(record)
+    codec = _codec_of(cls) if is_record(record) else None
+    if codec is None:
+        return fields
+    return harmless(fields, lambda added: Comparison(codec.schema).check(record, codec.load(encode_plain(added | plain)), ""))
 
 
 def _to_text(plain: Any) -> bytes:

@@ -68,6 +68,7 @@ class Collection(Generic[K, T]):
     def clear(self, tx: Tx[Any]) -> None:
         """Removes all items, however many there are. A list's next number is 1."""
         self._edit(tx, "clear", {})
+        self._note_removal(tx, lambda key: True)
         tx._last_numbers().pop(self.name, None)
 
     def _check(self, key: K) -> K:
@@ -75,6 +76,10 @@ class Collection(Generic[K, T]):
 
     def _edit(self, tx: Tx[Any], op: str, fields: Message, value: bytes = b"") -> None:
         _transaction(tx)._edit(b"%b%b}" % (encode_plain({"op": op, self._kind: self.name, **fields})[:-1], value))
+
+    def _note_removal(self, tx: Tx[Any], is_removed: Callable[[Any], bool]) -> None:
+        if tx._unknown:
+            tx._unknown.note_removal(lambda source: source[0] == self.name and is_removed(source[1]))
 
     def _encode(self, tx: Tx[Any], key: K | None, value: Any) -> bytes:
         if not self._codec:
@@ -122,6 +127,7 @@ class List(Collection[int, T]):
     def trim(self, tx: Tx[Any], number: int) -> None:
         """Removes the items with numbers up to `number`: at most 1,000 of them, and it stops once they have 4 MiB."""
         self._edit(tx, "trim", {"number": self._check(number)})
+        self._note_removal(tx, lambda other: other <= number)
 
     @_awaited
     async def last(self, source: Reader) -> int:
@@ -155,6 +161,7 @@ class Map(Collection[str, T]):
 
     def delete(self, tx: Tx[Any], key: str) -> None:
         self._edit(tx, "delete", {"key": self._check(key)})
+        self._note_removal(tx, lambda other: other == key)
 
     @_awaited
     async def read(self, source: Reader, *, prefix: str = "", after: str = "", limit: int = _PAGE_ITEMS_MAX) -> Page[str, T]:

@@ -306,6 +306,8 @@ class Tx(View[S]):
     def _finish(self) -> tuple[bytes, State | None]:
         """Returns the effects as members of the message result, and the new state if it has changed."""
         changes, state = self._finish_state()
+        if self._unknown:
+            self._unknown.check_copies()
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))
@@ -344,31 +346,43 @@ class Task(Reader, Generic[S]):
         """The last checkpoint of the earlier attempts, as dicts, lists and scalars, or None."""
         return self._message.get("checkpoint")
 
-    async def state(self) -> S:
+    def state(self) -> Async[S]:
         """Returns a copy of the session's present state."""
-        page = await self._read({"state": True})
-        state: S = self._definition.shape.read(to_state(page.get("state", {})))
-        return state
+        return self._exchange.expect_await("state()", self._read_state)
 
-    async def emit(self, value: object) -> None:
+    def emit(self, value: object) -> Async[None]:
         """Pushes a value of up to 1008 KiB to the session's clients. The topic is the task's name."""
-        await self._exchange.ask(b"emit", b'"value":' + _bounded(encode_public(value, "output"), "an output"))
+        return self._exchange.expect_await("emit()", lambda: self._emit(value))
 
-    async def checkpoint(self, value: object) -> None:
+    def checkpoint(self, value: object) -> Async[None]:
         """Saves up to 1008 KiB of dicts, lists and scalars for later attempts, and returns when they are committed."""
-        await self._exchange.ask(b"checkpoint", b'"value":' + _bounded(_CHECKPOINT.encode(value), "a checkpoint"))
+        return self._exchange.expect_await("checkpoint()", lambda: self._checkpoint(value))
 
     @overload
-    async def call(self, call: Callable[[Any], Async[R]]) -> R: ...
+    def call(self, call: Callable[[Any], Async[R]]) -> Async[R]: ...
     @overload
-    async def call(self, call: Callable[[Any, I], Async[R]], input: I) -> R: ...
+    def call(self, call: Callable[[Any, I], Async[R]], input: I) -> Async[R]: ...
     @overload
-    async def call(self, call: str, input: object = None) -> Any: ...
-    async def call(self, call: Function | str, input: object = OMITTED) -> Any:
+    def call(self, call: str, input: object = None) -> Async[Any]: ...
+    def call(self, call: Function | str, input: object = OMITTED) -> Async[Any]:
         """Runs a call or a query of the task's own session, also an internal one, and returns its reply.
 
         The input has up to 1008 KiB. A failure raises an AppError. A later attempt makes its calls again.
         """
+        return self._exchange.expect_await("call()", lambda: self._call(call, input))
+
+    async def _read_state(self) -> S:
+        page = await self._read({"state": True})
+        state: S = self._definition.shape.read(to_state(page.get("state", {})))
+        return state
+
+    async def _emit(self, value: object) -> None:
+        await self._exchange.ask(b"emit", b'"value":' + _bounded(encode_public(value, "output"), "an output"))
+
+    async def _checkpoint(self, value: object) -> None:
+        await self._exchange.ask(b"checkpoint", b'"value":' + _bounded(_CHECKPOINT.encode(value), "a checkpoint"))
+
+    async def _call(self, call: Function | str, input: object) -> Any:
         text = _bounded(_encode_input(call, input, reveals=True), "the input of a call")
         response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
         return response.get("reply") if isinstance(call, str) else handler_of(call).reply.decode_reply(response.get("reply"))

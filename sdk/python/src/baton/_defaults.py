@@ -10,7 +10,7 @@ from typing import Any
 from pydantic import BaseModel
 
 from ._parts import fields_of, inner_values
-from ._refusals import Comparison
+from ._refusals import Comparison, is_runtime_object
 from ._schema import Field, Schema, is_record
 
 # The built-in functions that read a clock, chance or the process. Two results of date.today are equal, so comparing is not enough.
@@ -24,14 +24,36 @@ def varies(schema: Schema, field: Field, record: Any) -> bool:
     """Returns whether the default of a record's field may differ between two runs."""
     if not field.has_factory:
         return _is_time_of_import(field.default.get("default"))
+    if is_runtime_object(field, record):
+        return False
     factory = field.default["default_factory"]
     arguments = [fields_of(schema, record) or record] if field.default.get("default_factory_takes_data") else []
-    first, reads_source = _watch(factory, arguments)
+    first, reads = _watch(factory, arguments)
     try:
         Comparison(schema).check(first, factory(*arguments), "")
     except ValueError:
         return True
-    return reads_source or _has_varying_default(schema, first)
+    return reads > 0 or _has_varying_default(schema, first)
+
+
+def check_made(schema: Schema, value: Any, load: Callable[[], Any], load_complete: Callable[[], Any], subject: str) -> None:
+    """Raises ValueError if a validator or an initializer fills the fields that some JSON lacks with values that may differ.
+
+    `load` has returned the value. `load_complete` parses the value's dump, which lacks nothing.
+    """
+    again, reads = _watch(load, [])
+    try:
+        Comparison(schema, allows_hidden=True).check(value, again, subject)
+    except ValueError as error:
+        raise ValueError(f"{str(error).partition(': ')[0]}: {ADVICE}") from None
+    if not reads or any(field.excluded and field.has_factory for layout in schema.layouts for field in layout.fields.values()):
+        return
+    try:
+        is_for_default = reads > _watch(load_complete, [])[1]  # a validator that only checks a time reads the clock in both
+    except ValueError:
+        return
+    if is_for_default:
+        raise ValueError(f"{subject}: a validator or an initializer makes a default from the clock or from chance, and {ADVICE}")
 
 
 def is_shared(default: Any, other: Any) -> bool:
@@ -48,25 +70,25 @@ def _is_time_of_import(default: object) -> bool:
     return isinstance(default, datetime) and default.microsecond != 0 and abs(datetime.now(default.tzinfo) - default) < timedelta(days=1)
 
 
-def _watch(factory: Callable[..., Any], arguments: list[Any]) -> tuple[Any, bool]:
-    """Returns the result of a factory, and whether it has called one of _SOURCES."""
+def _watch(factory: Callable[..., Any], arguments: list[Any]) -> tuple[Any, int]:
+    """Returns the result of a factory, and how often it has called one of _SOURCES."""
     inner = factory
     while isinstance(inner, functools.partial):
         inner = inner.func
-    called = {getattr(inner, "__name__", "")}
+    called = [getattr(inner, "__name__", "")]
 
     def note_call(frame: FrameType, event: str, function: Any) -> None:
         if event == "c_call":
-            called.add(function.__name__)
+            called.append(function.__name__)
 
     if sys.getprofile() is not None:  # a profiler could not be put back
-        return factory(*arguments), bool(called & _SOURCES)
+        return factory(*arguments), sum(name in _SOURCES for name in called)
     sys.setprofile(note_call)
     try:
         result = factory(*arguments)
     finally:
         sys.setprofile(None)
-    return result, bool(called & _SOURCES)
+    return result, sum(name in _SOURCES for name in called)
 
 
 def _has_varying_default(schema: Schema, value: Any) -> bool:

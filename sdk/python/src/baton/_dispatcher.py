@@ -121,9 +121,9 @@ class Dispatcher:
                 result, state = await run_handler(definition, work, exchange, base)
             if len(result) + len("[]") > MESSAGE_BYTES_MAX:
                 raise ValueError(f"the reply, changes and pushes exceed {MESSAGE_BYTES_MAX} bytes")
-        except (KeyboardInterrupt, SystemExit, GeneratorExit):
+        except (KeyboardInterrupt, GeneratorExit):
             raise
-        except BaseException as raised:  # also the CancelledError of something that the handler has awaited
+        except BaseException as raised:  # also SystemExit, as from argparse, and the CancelledError of something that the handler has awaited
             if exchange.cancelled:
                 return
             result, state = _failed(work, raised), None

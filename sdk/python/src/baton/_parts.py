@@ -1,13 +1,14 @@
 """The parts of a value, and their places in its JSON."""
 
+import functools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr
+from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr, TypeAdapter
 
 from ._json import SCALARS, to_plain
-from ._schema import Field, Schema, schema_of
+from ._schema import Field, Schema, is_record, schema_of
 
 SECRETS = (Secret, SecretStr, SecretBytes)
 SETS = (set, frozenset)
@@ -49,6 +50,18 @@ def named_parts(schema: Schema, value: Any) -> Iterable[tuple[Any, Any]]:
 
 def inner_values(schema: Schema, value: Any) -> list[Any]:
     return [part for _, part in named_parts(schema, value)]
+
+
+def descendants(schema: Schema, value: Any) -> Iterator[Any]:
+    """Yields a value and all that it contains, each once, but no scalars."""
+    waiting = [value]
+    seen = {}
+    while waiting:
+        part = unwrap(waiting.pop())
+        if type(part) not in SCALARS and id(part) not in seen:
+            seen[id(part)] = part
+            yield part
+            waiting += inner_values(schema, part)
 
 
 def parts(schema: Schema, value: Any, plain: Any) -> Iterator[tuple[Any, Any]]:
@@ -96,6 +109,47 @@ def _add_excluded(record: Any, field: Field, plain: dict[str, Any]) -> None:
         pass  # a validator may make it again; if none does, the comparison refuses the value
 
 
+def omit_unset(schema: Schema, value: Any, plain: Any, *, only_none: bool) -> bool:
+    """Removes from a dump the fields of models that were never set, and returns whether there were any.
+
+    A field stays unless its default is sure to give the same value. So does a Literal, which may tell a union's members apart.
+    """
+    value = unwrap(value)
+    omitted = False
+    if isinstance(value, BaseModel) and type(plain) is dict and (layout := schema.layout(value)):
+        for name in layout.fields.keys() - value.model_fields_set:
+            field = layout.fields[name]
+            part = getattr(value, name, ABSENT)
+            if field.key in plain and (part is None or not only_none) and _is_fixed_default(field, part):
+                del plain[field.key]
+                omitted = True
+    for place, part in parts(schema, value, plain):
+        omitted |= omit_unset(schema, part, plain[place], only_none=only_none)
+    return omitted
+
+
+def _is_fixed_default(field: Field, value: Any) -> bool:
+    node = field.default
+    if not node or field.has_factory or node["schema"]["type"] == "literal":
+        return False
+    default = node["default_factory"]() if "default_factory" in node else node.get("default")
+    return type(value) is type(default) and (value == default) is True
+
+
+def check_hidden(adapter: TypeAdapter[Any], value: Any, path: str) -> None:
+    """Refuses a value that does not fit its type. Pydantic would write such a part as it is, with all that the type hides."""
+    try:
+        adapter.serializer.to_python(value, mode="json", warnings="error")
+    except (ValueError, TypeError):
+        raise ValueError(f"{path}: a part does not have its annotated type, so its secrets and excluded fields cannot be hidden:"
+                         " use an instance of the class instead of a dict") from None
+
+
+@functools.lru_cache(maxsize=1024)
+def _adapter_of(cls: type) -> TypeAdapter[Any]:
+    return TypeAdapter(cls)
+
+
 def conceal(schema: Schema, value: Any, plain: Any, path: str) -> None:
     """Corrects a dump for callers where Pydantic had no annotation to follow, and refuses one that has lost something.
 
@@ -107,8 +161,11 @@ def conceal(schema: Schema, value: Any, plain: Any, path: str) -> None:
         if plain is None and value - value != 0:
             raise ValueError(f"{path}: JSON has no NaN and no infinity: use None or a string")
         return
+    cls: type = type(value)
+    own = schema_of(cls) if is_record(value) else None
+    if own and own.hides:
+        check_hidden(_adapter_of(cls), value, path)
     if isinstance(value, BaseModel):
-        own = schema_of(type(value))
         if own and not own.has_any:
             return
     elif type(plain) is dict and (layout := schema.layout(value)):

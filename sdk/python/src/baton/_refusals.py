@@ -1,15 +1,16 @@
 """Why a value would not come back as it is. The texts name places and types, and never quote a value."""
 
-from collections.abc import Mapping
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import datetime, time, timezone
 from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
 from ._json import encode_plain, to_plain
 from ._parts import SECRETS, SEQUENCES, SETS, fields_of, named_parts, unwrap
-from ._schema import Schema, is_record
+from ._schema import Field, Schema, is_record
 
 _HIDDEN = "only the state, collections and the inputs of calls take a secret or an excluded field: keep it in the state, and read it there"
 _DEPTH_MAX = 64
@@ -39,6 +40,8 @@ class Comparison:
             return self._check_hidden(value.get_secret_value(), back.get_secret_value(), path)
         if self.allows_json and _is_json_form(value, back) and (self.allows_hidden or not self._has_hidden(value)):
             return
+        if not self.allows_hidden:
+            self._check_behaviour(value, back, path)
         if isinstance(value, Mapping) and isinstance(back, Mapping):
             return self._check_mapping(value, back, path)
         if any(isinstance(value, kind) and isinstance(back, kind) for kind in SEQUENCES) and len(value) == len(back):
@@ -46,6 +49,18 @@ class Comparison:
                 self.check(part, other, f"{path}.{index}")
         elif not (_equal(value, back) or _is_same_odd_value(value, back) or self._is_same_set(value, back) or self.allows_changes):
             raise ValueError(f"{path}: {_explain(value, back)}")
+
+    def _check_behaviour(self, value: Any, back: Any, path: str) -> None:
+        """Compares what == ignores."""
+        if isinstance(value, deque) and isinstance(back, deque) and value.maxlen != back.maxlen:
+            raise ValueError(f"{path}: the deque would come back with another maxlen: set it in an AfterValidator, or trim a list")
+        if isinstance(value, time) and isinstance(back, time) and value.tzinfo and not back.tzinfo:
+            raise ValueError(f"{path}: the time would come back without its zone: use a fixed offset, or keep the zone in a field of its own")
+        if isinstance(value, defaultdict) and isinstance(back, defaultdict):
+            factory = value.default_factory
+            other = back.default_factory
+            if factory is not other and not (factory and other and self._is_same(factory(), other())):
+                raise ValueError(f"{path}: the defaultdict would come back with another factory: annotate its values with Field(default_factory=...)")
 
     def _check_record(self, value: Any, back: Any, path: str) -> None:
         if _origin(value) is not _origin(back):
@@ -60,15 +75,27 @@ class Comparison:
             if not self.allows_changes:
                 raise ValueError(f"{path}.{name}: the extra field would not come back as it is: declare it")
         for name in filter(others.__contains__, fields):
-            is_excluded = layout and name in layout.fields and layout.fields[name].excluded
-            (self._check_hidden if is_excluded else self.check)(fields[name], others[name], f"{path}.{name}")
+            field = layout.fields.get(name) if layout else None
+            if not (field and field.excluded):
+                self.check(fields[name], others[name], f"{path}.{name}")
+            elif not is_runtime_object(field, value):
+                self._check_hidden(fields[name], others[name], f"{path}.{name}")
         if isinstance(value, BaseModel) and not self.allows_hidden:
-            self._check_private(value.__pydantic_private__ or {}, back.__pydantic_private__ or {}, path)
+            self._check_private(value, back.__pydantic_private__ or {}, path)
 
-    def _check_private(self, private: dict[str, Any], others: dict[str, Any], path: str) -> None:
+    def _check_private(self, model: BaseModel, others: dict[str, Any], path: str) -> None:
+        private = model.__pydantic_private__ or {}
         for name in private.keys() | others.keys():
-            if not self._is_same(private.get(name), others.get(name)):
+            factory = getattr(model.__private_attributes__.get(name), "default_factory", None)
+            if not self._is_same(private.get(name), others.get(name)) and not self._is_made_anew(factory, others.get(name)):
                 raise ValueError(f"{path}.{name}: a private attribute is not stored: make it a field, which may have exclude=True, or a property")
+
+    def _is_made_anew(self, factory: Callable[[], Any] | None, made: Any) -> bool:
+        """Returns whether a factory gives each instance another value, such as a lock."""
+        try:
+            return factory is not None and not self._is_same(made, factory())
+        except TypeError:  # it takes the model's data
+            return False
 
     def _check_hidden(self, value: Any, back: Any, path: str) -> None:
         """The path ends here, because the keys of a hidden dict are hidden, too."""
@@ -105,6 +132,14 @@ class Comparison:
         if not (isinstance(value, SETS) and isinstance(back, SETS) and len(value) == len(back)):
             return False
         return all(any(self._is_same(part, other) for other in back - value) for part in value - back)
+
+
+def is_runtime_object(field: Field, record: Any) -> bool:
+    """Returns whether an excluded field has an object from its factory that has neither JSON nor a value to compare, as a lock."""
+    value = getattr(record, field.name, None)
+    if not (field.excluded and field.has_factory) or field.name in getattr(record, "__pydantic_fields_set__", ()):
+        return False
+    return getattr(type(value), "__eq__") is object.__eq__ and not _has_json(None, field.name, value)
 
 
 def _equal(value: Any, back: Any) -> bool:

@@ -40,8 +40,9 @@ async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) 
         if task.done:
             await task.done(tx, Outcome(tx.key, None if error else task.reply.decode(run.get("input")), error))
     elif kind == "migrate":
-        if hook := definition.hooks.get(kind):
-            await hook(tx, run["input"])
+        hook = definition.hooks.get(kind)
+        if hook and await hook(tx, run["input"]) is not None:
+            raise TypeError("migrate has returned a value, which would be ignored: change tx.state in place, and return None")
     elif kind not in definition.hooks:
         raise LookupError(f"the session type has no hook for {kind}")
     elif kind == "failure":

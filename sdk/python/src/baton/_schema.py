@@ -2,7 +2,7 @@
 
 import dataclasses
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,6 +13,7 @@ Node = Mapping[str, Any]
 _INNER = ("schema", "items_schema", "keys_schema", "values_schema", "extras_schema", "arguments_schema", "lax_schema", "json_schema",
           "steps", "definitions", "choices", "fields")
 _NOT_PARSED = frozenset(["is-instance", "is-subclass", "callable", "generator"])
+_LOOSELY_COMPARED = ("time", "deque", "default-dict", "defaultdict", "lax-or-strict")  # the last wraps the containers in some releases
 _EMPTY_FACTORIES = (list, dict, set, frozenset, tuple, str, int, float, bool, bytes)
 
 
@@ -21,22 +22,47 @@ class Field:
     name: str
     #: The key under which it is written.
     key: str
-    #: The keys from which it is read.
-    accepted: frozenset[str]
+    #: The keys and indexes under which it is looked for, in their order.
+    paths: tuple[tuple[Any, ...], ...]
     excluded: bool
-    #: The node that has its default or its factory. It is empty for a required field.
-    default: Node
+    #: The node of its type.
+    node: Node
+
+    @property
+    def accepted(self) -> frozenset[str]:
+        """The keys from which it is read."""
+        return frozenset(path[0] for path in self.paths)
+
+    @property
+    def default(self) -> Node:
+        """The node that has its default or its factory. It is empty for a required field."""
+        return self.node if self.node.get("type") == "default" else {}
 
     @property
     def has_factory(self) -> bool:
         """Whether code of the application makes its default."""
         return self.default.get("default_factory", list) not in _EMPTY_FACTORIES
 
+    def find(self, stored: Any) -> list[Any]:
+        """Returns the part of its object's JSON from which it is read, or nothing."""
+        for path in self.paths:
+            part = stored
+            try:
+                for step in path:
+                    part = part[step]
+            except (LookupError, TypeError):
+                continue
+            return [part]
+        return []
+
 
 class Layout:
     """The fields of a record, which is a model or a dataclass, or those of a TypedDict."""
 
-    def __init__(self, fields: list[Field]) -> None:
+    def __init__(self, cls: type, fields: list[Field], *, is_open: bool = False) -> None:
+        self.cls = cls
+        #: It keeps extra fields.
+        self.is_open = is_open
         self.fields = {field.name: field for field in fields}
         self.keys = frozenset(key for field in fields for key in (field.key, *field.accepted))
 
@@ -46,12 +72,18 @@ class Schema:
 
     def __init__(self, root: Node) -> None:
         nodes = list(_walk(root))
+        self.root = root
+        self.definitions = {node["ref"]: node for node in nodes if "ref" in node}
         kinds = {node.get("type", "") for node in nodes}
-        self._records = {node["cls"]: _layout(node) for node in nodes if node.get("type") in ("model", "dataclass")}
-        self.typed_dicts = [_layout(node) for node in nodes if node.get("type") == "typed-dict"]
+        self._records = {node["cls"]: layout_of(node) for node in nodes if node.get("type") in ("model", "dataclass")}
+        self.typed_dicts = [layout_of(node) for node in nodes if node.get("type") == "typed-dict"]
         self.layouts = [*self._records.values(), *self.typed_dicts]
         fields = [field for layout in self.layouts for field in layout.fields.values()]
         self.has_any = "any" in kinds or any(node.get("config", {}).get("extra_fields_behavior") == "allow" for node in nodes)
+        #: The dataclasses that Pydantic copies when it validates them.
+        self.revalidated: set[type] = {node["cls"] for node in nodes if node.get("type") == "dataclass" and _revalidates(node)}
+        self.has_records = bool(self._records)
+        self.has_json = "json" in kinds
         self.has_sets = bool(kinds & {"set", "frozenset"})
         self.has_factories = any(field.has_factory for field in fields)
         self.has_validators = any(kind.startswith("function-") for kind in kinds) or any(node.get("post_init") or node.get("custom_init") for node in nodes)
@@ -63,11 +95,11 @@ class Schema:
         #: The fields that are written under a key from which they are not read.
         self.misnamed = [f"{cls.__name__}.{field.name}" for cls, layout in self._records.items() for field in layout.fields.values()
                          if field.key not in field.accepted and not field.excluded]
-        self.has_serializers = any(map(_has_own_serializer, nodes))
+        self.has_serializers = any(map(has_own_serializer, nodes))
         #: Its author has chosen a JSON form for callers, which need not parse as the same value.
         self.presents = bool(self.has_serializers or self.misnamed or kinds & _NOT_PARSED)
-        #: The operator == looks at all fields of its records.
-        self.compares_all = all(map(_compares_all, self._records))
+        #: The operator == looks at all that counts. It ignores the bound of a deque, the factory of a defaultdict and some zones.
+        self.compares_all = all(map(_compares_all, self._records)) and kinds.isdisjoint(_LOOSELY_COMPARED)
 
     def layout(self, value: object) -> Layout | None:
         """Returns the layout of a record, also of one that the type does not name, or else None."""
@@ -94,41 +126,64 @@ def _own_layout(cls: Any) -> Layout:
     if schema and cls in schema._records:
         return schema._records[cls]
     names = cls.model_fields if issubclass(cls, BaseModel) else [field.name for field in dataclasses.fields(cls)]
-    return Layout([Field(name, name, frozenset([name]), False, {}) for name in names])
+    return Layout(cls, [Field(name, name, ((name,),), False, {}) for name in names])
+
+
+def without(stored: dict[str, Any], paths: Iterable[tuple[Any, ...]]) -> dict[str, Any]:
+    """Returns a JSON object without what some paths of keys lead to, and without the objects that this empties."""
+    rest = dict(stored)
+    for key, *steps in paths:
+        if not steps:
+            rest.pop(key, None)
+        elif type(rest.get(key)) is dict and rest[key]:
+            rest[key] = without(rest[key], [tuple(steps)])
+            if not rest[key]:
+                del rest[key]
+    return rest
 
 
 def _walk(node: Node) -> Iterator[Node]:
     yield node
-    for key in _INNER:
+    for child in children(node, _INNER):
+        yield from _walk(child)
+
+
+def children(node: Node, keys: Iterable[str]) -> Iterator[Node]:
+    for key in keys:
         inner = node.get(key, ())
         if isinstance(inner, dict):
             inner = inner.values() if key in ("choices", "fields") else [inner]
         for child in inner:
             child = child[0] if isinstance(child, tuple) else child  # a choice with its label
             if isinstance(child, dict):
-                yield from _walk(child)
+                yield child
 
 
-def _layout(node: Node) -> Layout:
+def layout_of(node: Node) -> Layout:
     config = node.get("config", {})
+    cls = node.get("cls", dict)
     if node.get("root_model"):
-        return Layout([])
+        return Layout(cls, [])
     while node["type"] not in ("model-fields", "dataclass-args", "typed-dict"):
         if "schema" not in node:
-            return Layout([])
+            return Layout(cls, [])
         node = node["schema"]
     fields = node["fields"]
     named = fields.items() if isinstance(fields, dict) else [(field["name"], field) for field in fields if not field.get("init_only")]
-    return Layout([_field(name, field, config) for name, field in named])
+    is_open = "allow" in (node.get("extra_behavior"), config.get("extra_fields_behavior"))
+    return Layout(cls, [_field(name, field, config) for name, field in named], is_open=is_open)
 
 
 def _field(name: str, node: Node, config: Node) -> Field:
     alias = node.get("validation_alias") if config.get("validate_by_alias", True) else None
     paths = [[alias or name]] if not isinstance(alias, list) else alias if isinstance(alias[0], list) else [alias]
-    accepted = {path[0] for path in paths} | ({name} if config.get("validate_by_name") else set())
+    by_name = [[name]] if config.get("validate_by_name") else []
     excluded = bool(node.get("serialization_exclude") or node.get("serialization_exclude_if"))
-    default = node["schema"] if node["schema"]["type"] == "default" else {}
-    return Field(name, node.get("serialization_alias") or name, frozenset(accepted), excluded, default)
+    return Field(name, node.get("serialization_alias") or name, tuple(map(tuple, paths + by_name)), excluded, node["schema"])
+
+
+def _revalidates(node: Node) -> bool:
+    return "always" in (node.get("revalidate_instances"), node.get("config", {}).get("revalidate_instances"))
 
 
 def _serializer_module(node: Node) -> str | None:
@@ -140,7 +195,7 @@ def _is_secret(node: Node) -> bool:
     return _serializer_module(node) == "pydantic.types" and "secret" in node["serialization"]["function"].__name__
 
 
-def _has_own_serializer(node: Node) -> bool:
+def has_own_serializer(node: Node) -> bool:
     module = _serializer_module(node)
     return module is not None and not module.startswith("pydantic.")
 

@@ -8,13 +8,14 @@ from typing import Any, Generic, TypeVar
 from pydantic import BaseModel, RootModel
 
 from . import _defaults
-from ._codec import Codec
+from ._codec import Codec, harmless
 from ._json import encode_plain
-from ._parts import inner_values, parts, unwrap
+from ._parts import inner_values, unwrap
 from ._refusals import Comparison
-from ._schema import Schema
+from ._schema import Schema, without
 from ._state import Changes, State, apply_changes, to_state
-from ._unknown import Survey, UnknownFields
+from ._survey import Survey
+from ._unknown import STATE, UnknownFields, lost_paths
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
@@ -38,12 +39,18 @@ class Shape(Generic[S]):
         self.comparison = Comparison(self.schema)
         layout = self.schema.layout(default)
         assert layout
+        self._layout = layout
         self._check_defaults(default)
         self.defaults = self.dump(default)
         #: The key of each field, by its name.
         self.keys = {name: field.key for name, field in layout.fields.items()}
         self.names = {key: name for name, key in self.keys.items()}
-        self._labels = {key: encode_plain(key) + b":" for key in [*self.defaults, *self.keys.values()]}
+        self._written = {*self.defaults, *self.keys.values()}
+        #: The other paths from which fields are read, such as their former names, by the key that is written.
+        self._aliases = {field.key: paths for field in layout.fields.values() if (paths := [path for path in field.paths if path[0] not in self._written])}
+        self._labels = {key: encode_plain(key) + b":" for key in [*self.defaults, *self.keys.values(), *sorted(layout.keys)]}
+        #: A validator sees the stored keys, and may read any of them.
+        self.parses = self.codec.root.parses
         self.is_model = isinstance(default, BaseModel)
         self._takes_any_key = isinstance(default, RootModel) or getattr(default, "__pydantic_extra__", None) is not None
         #: The fields whose defaults have parts that a handler can assign to.
@@ -53,7 +60,7 @@ class Shape(Generic[S]):
 
     def load(self, state: State) -> S:
         """Returns a new object. Raises ValueError if the class rejects the state."""
-        labels = {key: encode_plain(key) + b":" for key in state} if self._takes_any_key else self._labels
+        labels = {key: encode_plain(key) + b":" for key in state} if self._takes_any_key or self.parses else self._labels
         members = []
         for key, label in labels.items():
             if key in state:
@@ -63,8 +70,10 @@ class Shape(Generic[S]):
     def read(self, state: State) -> S:
         """Is load for a run that stores nothing. It refuses a state that would look different in the next run."""
         value = self.load(state)
-        if self.schema.has_factories and not state.is_exact:
-            self.survey(state, value, None)
+        if (self.schema.has_factories or self.schema.has_validators) and not state.is_exact:
+            dump, incomplete = self.survey(state, value, None)
+            if incomplete and self.schema.has_validators:
+                _defaults.check_made(self.schema, value, lambda: self.load(state), lambda: self.load(dump), _SUBJECT)
         return value
 
     def survey(self, state: State, value: S, unknown: UnknownFields | None) -> tuple[State, set[str]]:
@@ -74,14 +83,18 @@ class Shape(Generic[S]):
         """
         plain = self.codec.dump(value)
         dump = self.to_state(value, plain)
-        if all(text == (state.get(key) or self.defaults.get(key)) for key, text in dump.items()):
+        has_aliases = any(not self.knows(key) and (self.parses or key in self._labels) for key in state)
+        if not has_aliases and all(text == (state.get(key) or self.defaults.get(key)) for key, text in dump.items()):
             state.is_exact = all(key in dump for key in self._labels if key in state or key in self.defaults)
             return dump, set()
-        differing = [(key, part) for key, part in parts(self.schema, unwrap(value), plain) if key in state and dump[key] != state[key]]
-        survey = Survey(self.schema, _SUBJECT, unknown, stores_defaults=unknown is not None)
-        incomplete = {key for key, part in differing if survey.visit(part, plain[key], json.loads(state[key]), (_SUBJECT, key))}
+        stored = {key: plain[key] if text == dump.get(key) else json.loads(text) for key, text in state.items() if self.parses or key in dump or key in self._labels}
+        root = self.codec.root
+        survey = Survey(root, STATE, unknown, stores_defaults=unknown is not None)
+        incomplete = survey.visit_fields(root, unwrap(value), self._layout, plain, stored, (_SUBJECT,))
         if unknown:
-            unknown.restore(self.schema, _SUBJECT, value, plain, (_SUBJECT,))
+            unknown.note_read(root, value)
+            found = self.codec.restore(value, plain, unknown)
+            incomplete -= {path[1] for path in lost_paths(found) if len(path) > 1}  # only a change of the handler's is worth a refusal
             dump = self.to_state(value, plain)
         return dump, incomplete
 
@@ -103,7 +116,21 @@ class Shape(Generic[S]):
             raise self.codec.unwritable(value) from None
 
     def knows(self, key: str) -> bool:
-        return self._takes_any_key or key in self._labels
+        return self._takes_any_key or key in self._written
+
+    def drop_aliases(self, base: State, keys: list[str]) -> Changes:
+        """Returns the changes after which the fields with some keys are no longer stored under other names."""
+        paths = [path for key in keys for path in self._aliases.get(key, ()) if path[0] in base]
+        stored = {path[0]: json.loads(base[path[0]]) for path in paths}
+        rest = without(stored, paths)
+        return {key: encode_plain(rest[key]) if key in rest else None for key in stored if key not in rest or rest[key] != stored[key]}
+
+    def drop_converted(self, value: S, state: State) -> Changes:
+        """Returns the changes that remove the keys which a validator would read instead of a value's fields."""
+        others = {key: text for key, text in state.items() if not self.knows(key)}
+        known = {key: text for key, text in state.items() if key not in others}
+        kept = harmless(others, lambda added: self.comparison.check(value, self.load(State(known | added)), _SUBJECT))
+        return {key: None for key in others if key not in kept}
 
     def _check_defaults(self, default: S) -> None:
         layout = self.schema.layout(default)
@@ -117,6 +144,12 @@ class Shape(Generic[S]):
             self.comparison.check(default, other, _SUBJECT)
         except ValueError as error:  # a validator or an initializer sets it
             raise TypeError(f"{str(error).partition(': ')[0]}: {_defaults.ADVICE}") from None
+        if self.schema.has_validators:
+            complete = encode_plain(self.codec.dump(default))
+            try:
+                _defaults.check_made(self.schema, default, lambda: self.codec.load(b"{}"), lambda: self.codec.load(complete), _SUBJECT)
+            except ValueError as error:
+                raise TypeError(str(error)) from None
 
 
 class Draft(Generic[S_co]):
@@ -151,8 +184,7 @@ class Draft(Generic[S_co]):
         shape = self._shape
         base = self._base
         plain = shape.codec.dump(self.value, reveals=not is_fallback or shape.schema.has_secrets)
-        if unknown:
-            unknown.restore(shape.schema, _SUBJECT, self.value, plain, (_SUBJECT,), skips_converted=is_fallback)
+        found = shape.codec.restore(self.value, plain, unknown, is_fallback=is_fallback) if unknown else None
         dump = shape.to_state(self.value, plain)
         changes: Changes = {}
         for key, text in dump.items():
@@ -165,8 +197,14 @@ class Draft(Generic[S_co]):
         for key in base:
             if key in deleted or (key not in dump and key in self._loaded and shape.knows(key)):
                 changes[key] = None
+        if not base.is_exact:
+            changes |= {key: text for key, text in shape.drop_aliases(base, [*changes, *deleted]).items() if key not in dump}
+        if is_fallback and shape.parses:
+            changes |= shape.drop_converted(self.value, apply_changes(base, changes))
         state = apply_changes(base, changes) if changes else base
         shape.comparison.check(self.value, shape.load(state), _SUBJECT)
+        if unknown and found:
+            unknown.note_write(shape.codec.root, STATE, found, lambda path: path[1] in changes if len(path) > 1 else bool(changes))
         if not changes:
             return changes, None
         state.is_exact = base.is_exact and not (unknown or is_fallback or shape.schema.has_sets)  # the order of a set may change

@@ -1,248 +1,133 @@
 """The stored fields that this version of an app does not know.
 
-When a run reads a value, Survey compares the stored JSON with the value's own dump, and notes the fields of each object
-that only the former has. When the run writes a value, UnknownFields adds them to the JSON of the same objects, wherever
-those are by then, and to the JSON of their copies.
+When a run reads a value, Survey notes the fields of each object that only the stored JSON has. When the run writes a
+value, UnknownFields adds them to the JSON of the same objects and of their traced copies, wherever those are by then.
+It never guesses: a write that might lose such fields, or give them to another object, is refused.
 """
 
-import json
-from collections.abc import Hashable, Iterator
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import Any, NamedTuple
 
-from pydantic import BaseModel, ValidationError
-
-from . import _defaults
-from ._json import encode_plain
-from ._parts import SETS, fields_of, parts, unwrap
-from ._schema import Layout, Schema
+from ._origins import Origin, attach, origin_of
+from ._parts import descendants, inner_values, parts, unwrap
+from ._slots import Slot
 
 #: The subject, and then the keys and indexes that lead to a part.
 Path = tuple[Any, ...]
+#: The name of a collection and the key of an item, or STATE.
+Source = tuple[str, Any]
+STATE: Source = ("", None)
 
 
-class _FieldsSet(set[str]):
-    """Replaces the model_fields_set of a model. Copies of the model copy it, and neither == nor a dump looks at it."""
-
-    unknown: dict[str, Any]
-
-    def __repr__(self) -> str:
-        return repr(set(self))
-
-
-@dataclass(eq=False)
-class _Origin:
-    """A record or a TypedDict that was read with unknown fields."""
+class Part(NamedTuple):
+    """A part of a value that is being written."""
 
     value: Any
-    unknown: dict[str, Any]
+    #: Its JSON, if that is known to be an object of its own.
+    plain: dict[str, Any] | None
+    #: None within a part whose JSON has another structure. The path is then that of the outer part.
+    slot: Slot | None
     path: Path
-    #: Its known fields, as they were read.
-    fields: dict[str, Any]
+
+
+#: Returns those unknown fields of a record that may stay in its JSON.
+Filter = Callable[[Any, dict[str, Any], dict[str, Any]], dict[str, Any]]
+
+
+class _Read(NamedTuple):
+    source: Source
+    #: The classes that the object may have, unless its copies can be traced.
+    untraceable: set[type]
 
 
 class UnknownFields:
     """The unknown fields of all that one transaction has read."""
 
     def __init__(self) -> None:
-        self._by_id: dict[int, _Origin] = {}
-        self._by_source: dict[Hashable, list[_Origin]] = {}
+        self._reads: dict[Origin, _Read] = {}
+        #: The objects that were read, by id. None of them is a copy.
+        self._originals: dict[int, Any] = {}
+        self._replaced: set[Origin] = set()
+        self._written: set[Origin] = set()
+        #: For each class whose copies cannot be traced, where a new object of it was written.
+        self._strangers: dict[type, Path] = {}
 
     def __bool__(self) -> bool:
-        return bool(self._by_id)
+        return bool(self._reads)
 
-    def add(self, schema: Schema, source: Hashable, value: Any, unknown: dict[str, Any], path: Path) -> None:
-        """`source` names the state or the item that has the value."""
-        own = value if isinstance(value, dict) else getattr(value, "__dict__", {})
-        for name, part in _fields(schema, value).items():
-            if type(part) is str and _is_traceable(part):
-                fresh = (part + " ")[:-1]  # the parser shares equal strings
-                if name in own:
-                    own[name] = fresh
-                elif not isinstance(value, BaseModel):
-                    object.__setattr__(value, name, fresh)
-        if isinstance(value, BaseModel):
-            carrier = _FieldsSet(value.model_fields_set)
-            carrier.unknown = unknown
-            object.__setattr__(value, "__pydantic_fields_set__", carrier)
-        origin = _Origin(value, unknown, path, _fields(schema, value))
-        self._by_id[id(value)] = origin
-        self._by_source.setdefault(source, []).append(origin)
+    def add(self, source: Source, value: Any, fields: dict[str, Any] | None, untraceable: set[type]) -> None:
+        """Notes the unknown fields of an object. See Origin."""
+        if origin_of(value) not in self._reads:
+            origin = Origin(fields)
+            attach(value, origin)
+            self._reads[origin] = _Read(source, untraceable)
 
-    def restore(self, schema: Schema, source: Hashable, value: Any, plain: Any, path: Path, *, skips_converted: bool = False) -> None:
-        """Adds the unknown fields to the dump of a value that replaces `source`.
+    def note_read(self, root: Slot, value: Any) -> None:
+        if root.schema.typed_dicts or root.schema.revalidated:
+            self._originals.update((id(part), part) for part in descendants(root.schema, value))
 
-        With `skips_converted` it leaves out the models whose validators see the stored JSON, and may have used those fields.
-        """
-        found = list(_objects(schema, value, plain, path))
-        present = {id(part) for part, _, _ in found}
-        carried = {id(unknown) for part, _, _ in found if (unknown := _carried(part))}
-        gone = _Gone([origin for origin in self._by_source.get(source, ()) if id(origin.value) not in present and id(origin.unknown) not in carried])
-        strangers = []
+    def restore(self, root: Slot, value: Any, plain: Any, path: Path, filter: Filter | None = None) -> list[Part]:
+        """Adds the unknown fields to the dump of a value. The filter applies where a validator sees the stored JSON."""
+        found = list(_walk(root, value, plain, path))
         additions = []
-        for part, dump, place in found:
-            if skips_converted and _converts(part):
-                continue
-            origin = self._by_id.get(id(part))
-            if unknown := origin.unknown if origin else _carried(part) or gone.take_by_values(part, _fields(schema, part)):
-                additions.append((dump, unknown))
-            else:
-                strangers.append((part, dump, place))
-        additions += [(dump, gone.take_by_place(part, _fields(schema, part), place)) for part, dump, place in strangers]
-        for dump, unknown in additions:
-            dump.update({key: stored for key, stored in unknown.items() if key not in dump})
+        for part in found:
+            origin = origin_of(part.value)
+            if origin and origin.fields and part.slot and part.plain is not None:
+                fields = filter(part.value, part.plain, origin.fields) if filter and part.slot.parses else origin.fields
+                additions.append((part.plain, fields))
+        for dump, fields in additions:
+            dump.update({key: stored for key, stored in fields.items() if key not in dump})
+        return found
+
+    def note_write(self, root: Slot, source: Source, found: list[Part], is_changed: Callable[[Path], bool] = lambda path: True) -> None:
+        """Takes the result of restore for the value that replaces `source`. Raises ValueError if it has lost unknown fields."""
+        for path in filter(is_changed, lost_paths(found)):
+            raise ValueError(f"{format_path(path)}: the value has fields of another version of the app, and a validator, a serializer or a set"
+                             " hides whose they are: leave this change to that version, or remove the fields in a migration")
+        for part in found:
+            if origin := origin_of(part.value):
+                self._written.add(origin)
+            elif id(part.value) not in self._originals and is_changed(part.path):
+                self._strangers.update(dict.fromkeys(untraceable_classes(root, part.slot, part.value), part.path))
+        self.note_removal(lambda other: other == source)
+
+    def note_removal(self, is_removed: Callable[[Source], bool]) -> None:
+        self._replaced.update(origin for origin, read in self._reads.items() if is_removed(read.source))
+
+    def check_copies(self) -> None:
+        """Raises ValueError if an object with unknown fields is gone, and a new one may be its copy."""
+        for origin in self._replaced - self._written:
+            for cls in self._reads[origin].untraceable & self._strangers.keys():
+                raise ValueError(f"{format_path(self._strangers[cls])}: this {cls.__name__} may be new, or a copy of a removed one that has fields of"
+                                 " another version of the app: change the original in place, or remove it in a call of its own")
 
 
-class _Gone:
-    """The objects that were read, and are not written back. A new object may be a changed copy of one of them."""
-
-    def __init__(self, origins: list[_Origin]) -> None:
-        self._by_place = {origin.path: origin for origin in origins}
-        self._by_value = {(name, id(part)): origin for origin in origins for name, part in origin.fields.items() if _is_traceable(part)}
-        self._left = set(origins)
-
-    def take_by_values(self, value: Any, fields: dict[str, Any]) -> dict[str, Any]:
-        """A copy, as from dataclasses.replace, has the very objects of its original in the fields that it has kept."""
-        origins = [self._by_value.get((name, id(part))) for name, part in fields.items()]
-        fitting = [origin for origin in origins if origin and origin in self._left and type(origin.value) is type(value)]
-        return self._take(max(fitting, key=fitting.count)) if fitting else {}
-
-    def take_by_place(self, value: Any, fields: dict[str, Any], path: Path) -> dict[str, Any]:
-        """Only a model knows that it is a copy. Another object counts as one if it has taken the place of the original."""
-        origin = self._by_place.get(path)
-        if not origin or origin not in self._left or type(origin.value) is not type(value) or isinstance(value, BaseModel):
-            return {}
-        if any(type(step) is int for step in path):  # an index says little, because elements move
-            if any(map(_is_traceable, origin.fields.values())) or not any(fields.get(name) == part for name, part in origin.fields.items()):
-                return {}
-        return self._take(origin)
-
-    def _take(self, origin: _Origin) -> dict[str, Any]:
-        self._left.remove(origin)
-        return origin.unknown
+def lost_paths(found: list[Part]) -> list[Path]:
+    """Returns where a value has objects whose unknown fields are not in its dump."""
+    traced = [(origin, part) for part in found if (origin := origin_of(part.value))]
+    restored = {origin for origin, part in traced if origin.fields and part.plain is not None}
+    return [part.path for origin, part in traced if origin not in restored]
 
 
-class Survey:
-    """Finds where the stored JSON of one state or item has more or fewer fields than its type."""
-
-    def __init__(self, schema: Schema, source: Hashable, unknown: UnknownFields | None, *, stores_defaults: bool = False) -> None:
-        """Unless the run `stores_defaults`, a missing field whose default differs each time raises ValueError."""
-        self._schema = schema
-        self._source = source
-        self._unknown = unknown
-        self._stores_defaults = stores_defaults
-
-    def visit(self, value: Any, plain: Any, stored: Any, path: Path) -> bool:
-        """Notes the unknown fields of a value, whose dump is `plain`. Returns whether a default has filled in for a field."""
-        if type(plain) is not type(stored) or type(plain) not in (dict, list) or plain == stored:
-            return False
-        value = unwrap(value)
-        inner = list(parts(self._schema, value, plain))
-        places: dict[Any, Any]
-        if type(plain) is list:
-            is_ordered = not isinstance(value, SETS) and not self._schema.has_validators
-            places = {index: index for index in range(len(stored))} if is_ordered else _match(plain, stored)
-            lacks = False
-        else:
-            layout = self._schema.layout(value) or self._typed_dict(value)
-            places = {key: key for key in stored}
-            if layout:
-                places |= {field.key: key for field in layout.fields.values() if field.key not in stored for key in field.accepted if key in stored}
-            elif len(plain) == len(stored) and not self._schema.has_validators:
-                places = dict(zip(plain, stored))  # a key may have two spellings
-            lacks = layout is not None and self._visit_fields(value, layout, plain, stored, path)
-        for place, part in inner:
-            if place in places:
-                lacks |= self.visit(part, plain[place], stored[places[place]], (*path, place))
-        return lacks
-
-    def _visit_fields(self, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path) -> bool:
-        kept = plain if isinstance(value, (BaseModel, dict)) else ()  # the copy of a dataclass loses what extra="allow" has kept
-        unknown = {key: part for key, part in stored.items() if key not in kept and key not in layout.keys}
-        if unknown and self._unknown is not None:
-            self._unknown.add(self._schema, self._source, value, unknown, path)
-        missing = [field for field in layout.fields.values() if field.key in plain and field.key not in stored and field.accepted.isdisjoint(stored)]
-        for field in () if self._stores_defaults else missing:
-            if _defaults.varies(self._schema, field, value):
-                raise ValueError(f"{'.'.join(map(str, path))}.{field.name}: the stored value lacks this field, and {_defaults.ADVICE}")
-        return bool(missing)
-
-    def _typed_dict(self, value: Any) -> Layout | None:
-        """A dict does not know its TypedDict, so this is the smallest that has all its keys."""
-        fitting = [layout for layout in self._schema.typed_dicts if isinstance(value, dict) and value.keys() <= layout.fields.keys()]
-        return min(fitting, key=lambda layout: len(layout.fields), default=None)
+def untraceable_classes(root: Slot, slot: Slot | None, value: Any) -> set[type]:
+    """Returns the TypedDicts of which a value may be one, or its class if that is a dataclass that Pydantic itself copies."""
+    if not isinstance(value, dict):
+        return {type(value)} & root.schema.revalidated
+    if slot:
+        return {layout.cls for layout in slot.typed_dicts(value)}
+    return {layout.cls for layout in root.schema.typed_dicts if value and value.keys() <= layout.fields.keys()}
 
 
-def drop_forbidden(schema: Schema, text: bytes, error: ValidationError) -> bytes | None:
-    """Returns stored JSON without the fields that extra="forbid" has rejected, or None if it has none."""
-    stored = json.loads(text)
-    dropped = False
-    for problem in error.errors():
-        if problem["type"] not in ("extra_forbidden", "unexpected_keyword_argument"):
-            continue
-        *steps, key = problem["loc"]
-        parent: Any = stored
-        in_union = False
-        for step in steps:
-            if step in (parent if isinstance(parent, dict) else range(len(parent)) if isinstance(parent, list) else ()):
-                parent = parent[step]
-            else:
-                in_union = True  # the step names a member, and another member may know the key
-        if type(parent) is dict and key in parent and not (in_union and any(key in layout.keys for layout in schema.layouts)):
-            del parent[key]
-            dropped = True
-    return encode_plain(stored) if dropped else None
+def format_path(path: Path) -> str:
+    return ".".join(map(str, path))
 
 
-def _match(plain: list[Any], stored: list[Any]) -> dict[int, int]:
-    """Returns the index in `stored` of the elements of a set, or of a list that a validator may have sorted or filtered."""
-    free = [index for index, element in enumerate(stored) if type(element) in (dict, list)]
-    places: dict[int, int] = {}
-    unmatched = []
-    for index, element in enumerate(plain if free else ()):
-        place = next((other for other in free if _agree(element, stored[other])), None)
-        if place is None:
-            unmatched.append(index)
-        else:
-            places[index] = place
-            free.remove(place)
-    return places | dict(zip(unmatched, free)) if len(unmatched) == len(free) else places
-
-
-def _agree(plain: Any, stored: Any) -> bool:
-    if type(plain) is dict and type(stored) is dict:
-        return all(_agree(part, stored[key]) for key, part in plain.items() if key in stored)
-    if type(plain) is list and type(stored) is list:
-        return len(plain) == len(stored) and (all(map(_agree, plain, stored)) or all(any(_agree(part, other) for other in stored) for part in plain))
-    return bool(plain == stored)
-
-
-def _objects(schema: Schema, value: Any, plain: Any, path: Path) -> Iterator[tuple[Any, dict[str, Any], Path]]:
-    """Yields each part of a value whose JSON is an object, with that object."""
+def _walk(slot: Slot, value: Any, plain: Any, path: Path) -> Iterator[Part]:
     value = unwrap(value)
-    if type(plain) is dict:
-        yield value, plain, path
-    for place, part in parts(schema, value, plain):
-        yield from _objects(schema, part, plain[place], (*path, place))
-
-
-def _fields(schema: Schema, value: Any) -> dict[str, Any]:
-    return dict(value) if isinstance(value, dict) else fields_of(schema, value) or {}
-
-
-def _carried(value: Any) -> dict[str, Any] | None:
-    return getattr(getattr(value, "__pydantic_fields_set__", None), "unknown", None)
-
-
-def _converts(value: Any) -> bool:
-    validators = getattr(getattr(value, "__pydantic_decorators__", None), "model_validators", {})
-    return any(validator.info.mode != "after" for validator in validators.values())
-
-
-def _is_traceable(value: Any) -> bool:
-    """Returns whether Python makes a new object for such a value, so that the object shows where it came from."""
-    if type(value) in (str, bytes, tuple):
-        return len(value) > 1
-    if type(value) is int:
-        return not -5 <= value <= 256
-    return value is not None and type(value) is not bool and not hasattr(type(value), "__members__")  # an enum has one object for each value
+    yield Part(value, plain if type(plain) is dict and not slot.is_serialized else None, slot, path)
+    paired = [] if slot.is_serialized else list(parts(slot.schema, value, plain))
+    for place, part in paired:
+        yield from _walk(slot.inner(value, place), part, plain[place], (*path, place))
+    reached = {id(part) for _, part in paired}
+    if others := [part for part in inner_values(slot.schema, value) if id(part) not in reached]:
+        yield from (Part(part, None, None, path) for part in descendants(slot.schema, others))
