@@ -6,10 +6,15 @@ const maxDepth = 1000
  * would come back as it is. That holds for null, booleans, strings, finite numbers, and arrays and plain objects of those, up
  * to 1,000 levels deep. A property that is undefined is left out.
  */
-export function encode(value: unknown, subject: string): string | undefined {
+export function encode(value: unknown, subject: string): string | undefined { return encodeChecked(value, subject, true) }
+
+/** Is `encode` for a value that only goes out to clients. It also takes objects without a prototype. */
+export function encodeForClients(value: unknown, subject: string): string | undefined { return encodeChecked(value, subject, false) }
+
+function encodeChecked(value: unknown, subject: string, isStored: boolean): string | undefined {
   if (value === undefined) return undefined
   hasNegativeZero = false
-  const loss = findLoss(value, 0)
+  const loss = findLoss(value, 0, isStored)
   if (loss) throw new TypeError(`${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`)
   return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
 }
@@ -23,7 +28,7 @@ export function encodeDefined(value: unknown, subject: string): string {
 /** Returns the JSON text of a result of JSON.parse. */
 export function encodeParsed(value: unknown): string {
   hasNegativeZero = false
-  findLoss(value, 0)
+  findLoss(value, 0, false)
   return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
 }
 
@@ -38,27 +43,30 @@ function stringifyWithSigns(value: unknown): string {
   return `{${members.map(([key, member]) => `${JSON.stringify(key)}:${stringifyWithSigns(member)}`)}}`
 }
 
+// It would come back with the keys of Object.prototype, such as `constructor`, which its user wanted to avoid.
+const bareObject = 'an object without a prototype; use a collection of the kind map, or copy it with { ...object }'
 const tooDeep = `it is circular, or nested more than ${maxDepth} levels deep`
 
 /** A part of a value that JSON would change. `what` is empty if the value is too deep. */
 interface Loss { what: string; path: string }
 
-function findLoss(value: unknown, depth: number): Loss | undefined {
+function findLoss(value: unknown, depth: number, isStored: boolean): Loss | undefined {
   if (value === 0 && 1 / value < 0) hasNegativeZero = true
   if (typeof value === 'string' || typeof value === 'boolean' || value === null || Number.isFinite(value)) return undefined
   if (typeof value !== 'object' || !isPlain(value)) return { what: describe(value), path: '' }
   if (depth === maxDepth) return { what: '', path: '' }
   if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return { what: 'a method toJSON; use its result', path: '' }
+  if (isStored && Object.getPrototypeOf(value) === null) return { what: bareObject, path: '' }
   if (hasSymbolKey(value)) return { what: 'a property whose key is a symbol; use a string', path: '' }
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) {
-      const loss = findLoss(value[i], depth + 1)
+      const loss = findLoss(value[i], depth + 1, isStored)
       if (loss) return { ...loss, path: `[${i}]${loss.path}` }
     }
     return Object.values(value).length > value.length ? { what: 'an array with named properties; copy it with [...array]', path: '' } : undefined
   }
   for (const key in value) {
-    const property = (value as Record<string, unknown>)[key], loss = property === undefined ? undefined : findLoss(property, depth + 1)
+    const property = (value as Record<string, unknown>)[key], loss = property === undefined ? undefined : findLoss(property, depth + 1, isStored)
     if (loss) return { ...loss, path: `.${key}${loss.path}` }
   }
 }

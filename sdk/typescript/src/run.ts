@@ -4,7 +4,7 @@ import type { FailedWork, TaskOutcome, Tx } from './context.js'
 import type { Handler, SessionType } from './define.js'
 import { Edits, type Fetch } from './edits.js'
 import { AppError } from './errors.js'
-import { encode } from './json.js'
+import { encodeForClients } from './json.js'
 import { memberOf } from './members.js'
 import { type Attempt, type MemoryAccess, MemoryRun } from './memory-run.js'
 import type { Memory } from './memory.js'
@@ -44,7 +44,7 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
     let outcome: Success
     try {
       edits?.checkAwaited()
-      outcome = { ok: true, reply: encode(value, 'the reply'), changes: run.kind === 'query' ? noChanges : draft.collectChanges(), effects }
+      outcome = { ok: true, reply: encodeForClients(value, 'the reply'), changes: run.kind === 'query' ? noChanges : draft.collectChanges(), effects }
     } catch (thrown) {
       return fail(thrown)
     }
@@ -80,11 +80,17 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
     case 'join': return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
     case 'leave': return dropReply(found(hooks.onLeave)(tx, memberOf(run.member!)))
     case 'expiry': return dropReply(found(hooks.onExpiry)(tx))
-    case 'migrate': return dropReply(type.migrate?.(tx, input as number))
+    case 'migrate': return andThen(type.migrate?.(tx, input as number), result => checkMigrated(tx.state, result))
     case 'load': return undefined
     case 'save': return dropReply(type.saveMemory?.(tx))
     default: throw unknownHandler(run)
   }
+}
+
+// Other libraries take the result of a migration as the new state. Ignoring it would raise the version of unconverted data.
+function checkMigrated(state: object, result: unknown): void {
+  const isNewObject = typeof result === 'object' && result !== null && result !== state && !Object.values(state).includes(result)
+  if (isNewObject) throw new TypeError('migrate has returned an object: change tx.state instead, and return nothing')
 }
 
 function failedWork(run: RunMessage, error: Failure): FailedWork {

@@ -1,5 +1,5 @@
 import type { SessionType } from './define.js'
-import { encode } from './json.js'
+import { encodeForClients } from './json.js'
 import { parse, type Schema, shape } from './schema.js'
 
 /** The limits of a handler's signals: the bytes of one value, and the signals of one run. */
@@ -15,7 +15,7 @@ export function relay<T = void>(): Relayed<NoInfer<T>> { return { ...shape<T>(),
 /** Returns a handler's signal as the app protocol carries it. `to` is the id of a member or tab, or undefined for all. */
 export function encodeSignal(type: SessionType, to: string | undefined, name: string, value: unknown): string {
   if (!type.signals.has(name)) throw new TypeError(`no signal "${name}": add it to signals`)
-  const text = encode(parse(type.signals.get(name), value, name), 'the signal') ?? 'null'
+  const text = encodeForClients(parse(type.signals.get(name), value, name), 'the signal') ?? 'null'
   if (text.length > maxBytes / 3 && Buffer.byteLength(text) > maxBytes) throw new RangeError(`the signal "${name}" exceeds ${maxBytes} bytes`)
   return `{"name":"${name}","value":${text}${to === undefined ? '' : `,"to":${JSON.stringify(to)}`}}`
 }

@@ -3,7 +3,7 @@ import { addCollections, type Channel, type ListReader, outputOf } from './colle
 import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, Signaller, TaskProgress, TxMembers } from './context.js'
 import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
-import { encode, withMember } from './json.js'
+import { encode, encodeForClients, withMember } from './json.js'
 import { memberOf, recipientId } from './members.js'
 import type { MemoryAccess } from './memory-run.js'
 import { messagesTo } from './messages.js'
@@ -143,7 +143,7 @@ export class Transaction implements TxMembers<object> {
     const { topics } = this.#type
     checkName('topic', topic)
     if (topics && !topics.has(topic)) throw new TypeError(`no topic "${topic}": add it to topics`)
-    this.#add('pushes', `{"topic":"${topic}","value":${encode(parse(topics?.get(topic), value, topic), 'the push') ?? null}${to}}`)
+    this.#add('pushes', `{"topic":"${topic}","value":${encodeForClients(parse(topics?.get(topic), value, topic), 'the push') ?? null}${to}}`)
   }
 
   #sendSignal(to: string | undefined, name: string, value: unknown): void {

@@ -18,7 +18,7 @@ const treesOf = leaves => fc.letrec(tie => ({ tree: fc.oneof({ maxDepth: 4 }, le
 const oddities = [
   () => NaN, () => Infinity, () => 1n, () => new Date(0), () => new Map(), () => new Set([1]), () => new Uint8Array(1), () => /a/, () => () => 1,
   () => Symbol('s'), () => [undefined], () => new Array(2), () => new (class Point { x = 1 })(), () => new (class Row extends Array {})(),
-  () => new Number(1), () => new Error('e'), () => 'a'.match(/a/), () => ({ [Symbol('key')]: 1 }),
+  () => Object.create(null), () => new Number(1), () => new Error('e'), () => 'a'.match(/a/), () => ({ [Symbol('key')]: 1 }),
   () => Object.defineProperty({ a: 1 }, 'toJSON', { value: () => 2 }), () => Object.create(Object.assign(Object.create(null), { inherited: 1 })),
 ]
 const json = treesOf(scalars)
@@ -157,4 +157,6 @@ test('the kit migrates as a node does', async () => {
   assert.equal(await testSession(cents, { stateVersion: 0 }).query('price'), 0)
   await assert.rejects(testSession(cents, { state: { euros: null }, stateVersion: 0 }).query('price'), { code: 'upgrade_failed' })
   await assert.rejects(testSession(cents, { stateVersion: 2 }).query('price'), { code: 'no_app' })
+  const returning = defineSession({ stateVersion: 1, migrate: ({ state }) => ({ cents: state.euros * 100 }), calls: { use() {} } })
+  await assert.rejects(testSession(returning, { state: { euros: 2 }, stateVersion: 0 }).call('use'), /return nothing/)
 })
