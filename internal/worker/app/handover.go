@@ -90,11 +90,11 @@ func (p *Pool) admitRun(req *request, app *conn) bool {
 	return false
 }
 
-// errRoomChangesHands postpones a run that admitRun has refused. A node's call gets NO_APP, with which it waits outside the
-// node's queue: the save may be behind it.
+// errRoomChangesHands postpones a run that admitRun has refused. A call in a node's queue gets NO_APP, with which it waits
+// outside that queue: the save may be behind it.
 func errRoomChangesHands(req *request) error {
 	code := wire.Code_NO_APP
-	if req.isFromClient {
+	if req.hasOwnQueue {
 		code = wire.Code_RETRY
 	}
 	return handler.NotRunError{Err: wire.Errorf(code, "the session's app is saving its memory for a deploy or a move: retry")}

@@ -80,8 +80,8 @@ type request struct {
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
 
-	isFromClient bool
-	isFromRoom   bool // the app that hosts the room has made the call
+	hasOwnQueue bool // it is the call of an attached client
+	isFromRoom  bool // the app that hosts the room has made the call
 }
 
 // endedTask holds the arguments of a result handler that has failed.

@@ -39,7 +39,7 @@ func (r Router) Hooks() handler.Hooks {
 
 // Invoke implements handler.Application.
 func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
-	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload, isFromClient: call.Origin == handler.FromClient}
+	req := &request{Kind: kindCall, Name: call.Method, Input: call.Payload, hasOwnQueue: call.Origin == handler.FromClient && !call.ViaNode}
 	toApp := false
 	switch call.Origin {
 	case handler.FromUpgrade:

@@ -112,6 +112,8 @@ type Call struct {
 	Err error
 	// Task is set for the failure hook if a task's result handler has failed.
 	Task *EndedTask
+	// ViaNode is set for a client's call that waits in a node's queue, as calls over HTTP do.
+	ViaNode bool
 	// StateVersion is the session's version before an upgrade.
 	StateVersion uint32
 }

@@ -75,7 +75,7 @@ function findLoss(value: unknown, depth: number, isStored: boolean): Loss | unde
 function isPlain(value: object): boolean {
   const prototype = Object.getPrototypeOf(value)
   if (Array.isArray(value)) return Array.isArray(prototype)
-  return prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null && Object.keys(prototype).length === 0
+  return prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'hasOwnProperty')
 }
 
 function hasSymbolKey(value: object): boolean {

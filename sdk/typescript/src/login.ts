@@ -1,6 +1,7 @@
 // The hooks that decide what a login gives.
 import { toState } from './cache.js'
 import type { Cancellation } from './cancellation.js'
+import { parseExactly } from './client/integers.js'
 import { addCollections, type Readers } from './collections.js'
 import type { SessionType } from './define.js'
 import { Edits, type Fetch } from './edits.js'
@@ -69,7 +70,7 @@ export function isLogin(run: RunMessage): boolean { return run.kind === 'authori
  * runLogin resolves to undefined if the hook has tried that, and `run` has none.
  */
 export async function runLogin(type: SessionType, run: RunMessage, cancellation: Cancellation, fetch: Fetch): Promise<object | undefined> {
-  const applicant = { id: run.session, user: run.identity!, claims: JSON.parse(run.claims ?? '{}'), signal: cancellation.signal }
+  const applicant = { id: run.session, user: run.identity!, claims: parseExactly(run.claims ?? '{}'), signal: cancellation.signal }
   if (run.kind === 'authorize_open') return openReply(await type.logins.authorizeOpen?.(applicant))
 
   let state: object | undefined, lacksState = false

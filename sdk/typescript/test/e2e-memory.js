@@ -215,6 +215,22 @@ async function injectFault(name, game, random, cluster) {
   }
 }
 
+/** Users call over HTTP at each node. Those at the owner share a queue with the save, and must not keep the move from it. */
+async function moveBesideHTTPCalls(game, cluster) {
+  const [, owner] = /"owner": *"(\w+)"/.exec(await cluster.baton('session', 'show', game.id, '--json'))
+  let isMoving = true
+  const callers = [...game.nodes, ...game.nodes, ...game.nodes].map(async (node, i) => {
+    const session = connect({ nodes: [node], credentials: `caller${i}`, timeoutMs }).session(game.id)
+    for (let n = 0; isMoving; n++) await game.mark(session, 'mark', 20, { idempotencyKey: `${n}` })
+  })
+  try {
+    await cluster.baton('migrate', game.id, '--to', owner === 'n1' ? 'n2' : 'n1')
+  } finally {
+    isMoving = false
+  }
+  await Promise.all(callers)
+}
+
 /** The last member leaves, and the session closes. */
 async function finish(game) {
   await game.leaveAll()
@@ -248,6 +264,8 @@ test(`games keep their memory through the history of seed ${seed}`, { timeout: 1
     await injectFault(fault, game, random, cluster)
     await check(cluster)
   }
+  await moveBesideHTTPCalls(cluster.games[0], cluster)
+  await check(cluster)
   for (const game of cluster.games) await finish(game)
   assert.ok(cluster.moves > 0, 'no session has moved')
 })

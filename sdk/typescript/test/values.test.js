@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { inspect } from 'node:util'
 import * as fc from 'fast-check'
 import { defineSession, list, map, task } from 'baton-sdk'
+import { runLogin } from '../dist/login.js'
 import { testCluster, testSession } from 'baton-sdk/testing'
 
 const options = { seed: Number(process.env.BATON_SEED ?? 1), numRuns: Number(process.env.BATON_RUNS ?? 200) }
@@ -18,7 +19,7 @@ const treesOf = leaves => fc.letrec(tie => ({ tree: fc.oneof({ maxDepth: 4 }, le
 const oddities = [
   () => NaN, () => Infinity, () => 1n, () => new Date(0), () => new Map(), () => new Set([1]), () => new Uint8Array(1), () => /a/, () => () => 1,
   () => Symbol('s'), () => [undefined], () => new Array(2), () => new (class Point { x = 1 })(), () => new (class Row extends Array {})(),
-  () => Object.create(null), () => new Number(1), () => new Error('e'), () => 'a'.match(/a/), () => ({ [Symbol('key')]: 1 }),
+  () => Object.create(null), () => Object.create(Object.create(null)), () => new Number(1), () => new Error('e'), () => 'a'.match(/a/), () => ({ [Symbol('key')]: 1 }),
   () => Object.defineProperty({ a: 1 }, 'toJSON', { value: () => 2 }), () => Object.create(Object.assign(Object.create(null), { inherited: 1 })),
 ]
 const json = treesOf(scalars)
@@ -159,4 +160,10 @@ test('the kit migrates as a node does', async () => {
   await assert.rejects(testSession(cents, { stateVersion: 2 }).query('price'), { code: 'no_app' })
   const returning = defineSession({ stateVersion: 1, migrate: ({ state }) => ({ cents: state.euros * 100 }), calls: { use() {} } })
   await assert.rejects(testSession(returning, { state: { euros: 2 }, stateVersion: 0 }).call('use'), /return nothing/)
+})
+
+test('authorize gets a large integer claim exactly', async () => {
+  const type = defineSession({ authorize: ({ id, claims }) => id.startsWith(`doc:${claims.org}:`) && 'call' })
+  const ask = session => runLogin(type, { kind: 'authorize', session, identity: 'ada', claims: '{"org":1234567890123456789}' }, {})
+  assert.deepEqual([await ask('doc:1234567890123456789:1'), await ask('doc:1234567890123456800:1')], [{ permission: 'call' }, {}])
 })
