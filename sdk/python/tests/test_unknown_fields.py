@@ -114,7 +114,7 @@ async def test_typed_dict_is_told_by_its_place():
 
 
 async def test_validator_of_an_element_does_not_move_its_fields():
-    assert await rewrite(list[Lower], [row("A", z=1), row("a", z=2)], lambda old: old[:1]) == [row("a", z=1)]
+    assert await rewrite(list[Lower], [row("A", z=1), row("a", z=2)], lambda old: old[:1]) == [row("A", z=1)]
 
 
 BY_SKU = Annotated[list[Item], PlainSerializer(lambda items: {item.sku: item for item in items}), BeforeValidator(lambda table: list(table.values()))]
@@ -127,8 +127,8 @@ BY_SKU = Annotated[list[Item], PlainSerializer(lambda items: {item.sku: item for
     (BY_SKU, lambda more: {"a": row("a", **more), "b": row("b")}, lambda old: old[:1]),
 ], ids=["set", "validator", "json", "serializer"])
 async def test_fields_without_a_certain_owner_refuse_a_change(annotation, store, change):
-    assert "hides whose they are" in await rewrite(annotation, store({"z": 1}), change)
-    assert "hides whose they are" not in await rewrite(annotation, store({}), change)
+    assert "of another version of the app" in await rewrite(annotation, store({"z": 1}), change)
+    assert "of another version of the app" not in await rewrite(annotation, store({}), change)
     assert await rewrite(annotation, store({"z": 1}), lambda old: None) is None
 
 

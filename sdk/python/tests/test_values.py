@@ -4,6 +4,7 @@ import asyncio
 import dataclasses
 import enum
 import functools
+import gc
 import ipaddress
 import itertools
 import random
@@ -242,7 +243,7 @@ async def test_unset_fields_stay_unset_in_inputs():
     patch.tags.append("new")
     for place in ["input", "task", "result", "alarm", "message"]:
         [back] = await pass_through(place, list[Patch], [patch])
-        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"]}, place
+        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"]} | ({} if place == "input" else {"c": 3}), place
     assert baton._codec.dump_input(patch, reveals=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}
 
 
@@ -399,6 +400,14 @@ def test_default_that_differs_is_refused(factory):
         Version(create_model("State", id=(Any, Field(default_factory=factory))))
 
 
+def test_clock_of_the_garbage_collector_is_not_taken_for_a_default():
+    gc.callbacks.append(lambda phase, info: time.perf_counter())
+    try:
+        Version(create_model("State", rows=(list, Field(default_factory=lambda: [[] for _ in range(5000)]))))
+    finally:
+        gc.callbacks.pop()
+
+
 def test_other_defaults_without_one_value_are_refused():
     @dataclass
     class Stamped:
@@ -476,12 +485,12 @@ class Dog(BaseModel, extra="forbid"):
 @pytest.mark.parametrize("annotation, stored, change, expected", [
     (set[Frozen], [{"sku": sku, "count": 1, "note": sku} for sku in "abcd"], lambda items: {item for item in items if item.sku == "c"}, [{"sku": "c", "count": 1, "note": "c"}]),
     (Annotated[list[Item], AfterValidator(lambda items: items[::-1] if items and items[0].sku == "b" else items)],
-     [{"sku": "b", "note": 2}, {"sku": "a", "note": 1}], lambda items: items[:1], [{"sku": "a", "count": 1, "note": 1}]),
-    (RootModel[list[Item]], [{"sku": "a", "note": 1}], lambda items: items, [{"sku": "a", "count": 1, "note": 1}]),
+     [{"sku": "b", "note": 2}, {"sku": "a", "note": 1}], lambda items: items[:1], [{"sku": "a", "note": 1}]),
+    (RootModel[list[Item]], [{"sku": "a", "note": 1}], lambda items: items, [{"sku": "a", "note": 1}]),
     (list[Cat | Dog], [{"kind": "cat", "age": 1}, {"kind": "dog", "age": 2}], lambda pets: pets[1:], [{"kind": "dog", "age": 2}]),
-    (Item, {"sku": "a", "note": 1}, lambda item: item.model_copy(update={"sku": "b"}, deep=True), {"sku": "b", "count": 1, "note": 1}),
+    (Item, {"sku": "a", "note": 1}, lambda item: item.model_copy(update={"sku": "b"}, deep=True), {"sku": "b", "note": 1}),
     (Item, {"sku": "a", "note": 1}, lambda item: Item(sku="b"), {"sku": "b", "count": 1}),
-    (Line, {"sku": "a", "note": 1}, lambda line: dataclasses.replace(line, sku="b"), {"sku": "b", "count": 1, "note": 1}),
+    (Line, {"sku": "a", "note": 1}, lambda line: dataclasses.replace(line, sku="b"), {"sku": "b", "note": 1}),
     (dict[str, int], {"a": 1, "b": 2}, lambda table: {"a": 1}, {"a": 1}),
 ], ids=lambda case: type(case).__name__)
 async def test_unknown_fields_in_other_shapes(annotation, stored, change, expected):

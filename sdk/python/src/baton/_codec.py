@@ -2,16 +2,18 @@
 
 import functools
 import json
-from collections.abc import Callable, Mapping
-from typing import Any, Generic, TypeVar
+from collections.abc import Iterator, Mapping
+from typing import Any, Generic, TypeVar, cast
 
 from pydantic import PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter, ValidationError
 from pydantic_core import to_json
 
 from . import _defaults
+from ._conceal import check_hidden, conceal
 from ._forbidden import drop_forbidden
+from ._forms import find_forms, keep_forms
 from ._json import SCALARS, encode_plain, to_plain
-from ._parts import SECRETS, SEQUENCES, SETS, check_hidden, conceal, omit_unset, parts, reveal, unwrap
+from ._parts import SECRETS, SEQUENCES, SETS, omit_unset, parts, reveal, unwrap
 from ._refusals import Comparison, describe_invalid, describe_unwritable
 from ._schema import Schema, is_record
 from ._slots import Slot
@@ -48,6 +50,8 @@ class Codec(Generic[T]):
         """Raises TypeError if the annotation alone shows that values would not come back."""
         if not self._adapter.pydantic_complete:
             return
+        self.check_unshared()
+        self.check_lasting()
         for layout in self.schema.typed_dicts:
             for field in layout.fields.values():
                 if field.excluded:
@@ -55,6 +59,20 @@ class Codec(Generic[T]):
                                     " does not know its TypedDict: use a model or a dataclass")
         if self.schema.misnamed and not (self.schema.has_validators or self.schema.has_serializers):
             raise TypeError(f"{self.subject}: {self.schema.misnamed[0]} is written under one name and read under another: give it one `alias`")
+
+    def check_unshared(self) -> None:
+        if self._adapter.pydantic_complete:
+            _defaults.check_unshared(self.schema, self.subject)
+
+    def check_lasting(self, error: type[Exception] = TypeError) -> None:
+        """Refuses a type that would reject its stored values later."""
+        if self._adapter.pydantic_complete and self.schema.expires:
+            raise error(f"{self.subject}: {self.schema.expiring_field()} must lie in the future, so it could not be read once its time has passed:"
+                        " use datetime or date, and check the time in the handler")
+
+    def decode_stored(self, plain: Any) -> T:
+        """Is decode for a value that the app itself has written, maybe in a version with more fields."""
+        return plain if self._annotation is Any else self.load(_to_text(plain))
 
     def decode(self, plain: Any) -> T:
         """Converts the result of json.loads. It is validated as JSON, so that a strict model accepts a date as a string."""
@@ -91,17 +109,26 @@ class Codec(Generic[T]):
         text = _to_text(stored)
         value = self.load(text)
         schema = self.schema
-        if schema.layouts and (unknown is not None or schema.has_factories or schema.has_validators):
-            plain = self.dump(value)
-            if Survey(self.root, source, unknown).visit(self.root, value, plain, stored, (self.subject,)) and schema.has_validators:
+        if unknown is not None:
+            unknown.forms.pop(source, None)
+        if type(value) in SCALARS and value == stored:
+            return value
+        if (unknown is not None or (schema.layouts and (schema.has_factories or schema.has_validators))) and (plain := self.dump(value)) != stored:
+            stored = json.loads(text)  # the survey changes it
+            survey = Survey(self.root, source, unknown)
+            if survey.visit(self.root, value, plain, stored, (self.subject,)) and schema.has_validators:
                 _defaults.check_made(schema, value, lambda: self.load(text), lambda: self.load(encode_plain(plain)), self.subject)
+            if unknown is not None:
+                survey.note_forms()
+                if forms := find_forms({self.subject: plain}, {self.subject: stored}):
+                    unknown.forms[source] = forms
         if unknown:
             unknown.note_read(self.root, value)
         return value
 
     def restore(self, value: T, plain: Any, unknown: UnknownFields, *, is_fallback: bool = False) -> list[Part]:
         """Adds the unknown fields to a dump. A fallback leaves out those that a validator would read instead of a field."""
-        return unknown.restore(self.root, value, plain, (self.subject,), _harmless_fields if is_fallback else None)
+        return unknown.restore(self.root, value, plain, (self.subject,), _check_record if is_fallback else None)
 
     def encode_item(self, value: T, source: Source, unknown: UnknownFields | None) -> bytes:
         """Encodes an item of a collection, with its secrets, its excluded fields and its unknown fields."""
@@ -111,6 +138,8 @@ class Codec(Generic[T]):
         for is_fallback in (False, True):  # a validator may make an excluded field, or use an unknown one
             plain = self.dump(value, reveals=not is_fallback or self.schema.has_secrets)
             found = self.restore(value, plain, unknown, is_fallback=is_fallback) if unknown else []
+            if unknown and source in unknown.forms:
+                plain = keep_forms(unknown.forms[source], {self.subject: plain}, (), fills=is_fallback)[self.subject]
             text = self._to_json(value, plain)
             try:
                 Comparison(self.schema).check(value, self.load(text), self.subject)
@@ -131,12 +160,15 @@ class Codec(Generic[T]):
     def dump_checked(self, value: T, path: str, *, reveals: bool, is_annotated: bool = True) -> Any:
         """Is dump, but refuses a value that would not come back. It leaves out unset fields, so that they come back unset.
 
-        Unless the receiver `is_annotated` with this type, it may have other defaults, and so gets all fields but those that are None.
+        The receiver may have other defaults: if the value waits on the nodes, or unless it `is_annotated` with this type. It then
+        gets all fields but those that are None. Only the input of a call, which `reveals` secrets, does not wait.
         """
+        if not reveals:
+            self.check_lasting(ValueError)
         comparison = Comparison(self.schema, revealed=reveals, allows_json=not is_annotated and self.schema.has_any)
         try:
             plain = self.dump(value, reveals=reveals)
-            if self.schema.has_records and omit_unset(self.schema, value, plain, only_none=not is_annotated):
+            if self.schema.has_records and omit_unset(self.schema, value, plain, only_none=not (is_annotated and reveals)):
                 try:
                     return self._check_dump(comparison, value, plain, path)
                 except ValueError:  # a union or a validator needs the fields
@@ -158,12 +190,22 @@ class Codec(Generic[T]):
             return self._to_json(value, value)
         if type(value) is dict and self.schema.has_records:
             value = self._as_record(value)
+        elif type(value) is not self._annotation and hasattr(type(value), "__next__") and self.schema.root["type"] != "generator":
+            value = cast(T, list(cast(Iterator[Any], value)))
         plain = self._dump_public(value)
-        if self.schema.has_any or self.schema.hides or self.schema.presents:
-            conceal(self.schema, value, plain, self.subject)
+        schema = self.schema
+        is_concealed = schema.has_any or schema.hides or schema.presents or schema.runs_code or schema.writes_as_any
+        if is_concealed:
+            conceal(schema, value, plain, self.subject, self._dump_public)
         text = self._to_json(value, plain)
-        self._check_reply(value)
-        if self.schema.hides:
+        try:
+            self._check_reply(value, is_strict=True)
+        except ValueError:
+            self._check_reply(value, is_strict=False)
+            if not is_concealed:
+                conceal(_ANY, value, plain, self.subject, self._dump_public)
+                text = self._to_json(value, plain)
+        if schema.hides:
             check_hidden(self._adapter, value, self.subject)
         return text
 
@@ -191,15 +233,21 @@ class Codec(Generic[T]):
             return value
         return back if is_record(back) else value
 
-    def _check_reply(self, value: T) -> None:
+    def _check_reply(self, value: T, *, is_strict: bool) -> None:
+        """Unless it `is_strict`, a part may come back in its JSON form, and a default need not have its field's type."""
         schema = self.schema
+        if schema.writes_as_any:
+            return
         try:
-            back = self._parse(self._to_json(value, self.dump(value)))
+            plain = self.dump(value)
+            if not is_strict:
+                omit_unset(schema, value, plain, only_none=False)
+            back = self._parse(self._to_json(value, plain))
         except ValueError:
             if schema.presents or schema.hides:  # callers get JSON that need not parse
                 return
             raise
-        Comparison(schema, allows_json=schema.has_any, allows_hidden=True, allows_changes=schema.presents).check(value, back, self.subject)
+        Comparison(schema, allows_json=schema.has_any or not is_strict, allows_hidden=True, allows_changes=schema.presents).check(value, back, self.subject)
 
     def _dump_public(self, value: T) -> Any:
         try:
@@ -227,13 +275,15 @@ def encode_public(value: object, subject: str) -> bytes:
     try:
         if type(value) in SCALARS:
             return to_json(value)
+        if type(value) is not dict and isinstance(value, Iterator):
+            value = list(value)
         plain = to_plain(value)
         text = encode_plain(plain)
     except (ValueError, TypeError):
         raise ValueError(describe_unwritable(_ANY, value, subject)) from None
     if plain == value:
         return text
-    conceal(_ANY, value, plain, subject)
+    conceal(_ANY, value, plain, subject, to_plain)
     return encode_plain(plain)
 
 
@@ -268,30 +318,11 @@ def _codec_of(cls: type) -> Codec[Any] | None:
         return None
 
 
-def harmless(fields: dict[str, Any], check: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
-    """Returns the unknown fields with which a value still comes back. A validator reads the others, as the former names of fields."""
-    def passes(added: dict[str, Any]) -> bool:
-        try:
-            check(added)
-        except Exception:  # a validator may expect one key beside another
-            return False
-        return True
-
-    if not passes({}) or passes(fields):
-        return fields
-    kept: dict[str, Any] = {}
-    for key, stored in fields.items():
-        if passes(kept | {key: stored}):
-            kept[key] = stored
-    return kept
-
-
-def _harmless_fields(record: Any, plain: dict[str, Any], fields: dict[str, Any]) -> dict[str, Any]:
+def _check_record(record: Any, plain: dict[str, Any]) -> None:
     cls: type = type(record)
     codec = _codec_of(cls) if is_record(record) else None
-    if codec is None:
-        return fields
-    return harmless(fields, lambda added: Comparison(codec.schema).check(record, codec.load(encode_plain(added | plain)), ""))
+    if codec:
+        Comparison(codec.schema).check(record, codec.load(encode_plain(plain)), "")
 
 
 def _to_text(plain: Any) -> bytes:

@@ -1,15 +1,17 @@
 """Defaults that differ each time, such as a random id or the present time."""
 
+import enum
 import functools
+import gc
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, MutableMapping, MutableSequence, MutableSet
 from datetime import datetime, timedelta
 from types import FrameType
 from typing import Any
 
 from pydantic import BaseModel
 
-from ._parts import fields_of, inner_values
+from ._parts import fields_of, inner_values, unwrap
 from ._refusals import Comparison, is_runtime_object
 from ._schema import Field, Schema, is_record
 
@@ -18,6 +20,7 @@ _SOURCES = frozenset("time time_ns monotonic monotonic_ns perf_counter perf_coun
                      " random getrandbits urandom getpid gethostname".split())
 
 ADVICE = "the default differs each time, so two runs would see two values: use a fixed default such as None, and assign the value in a call"
+SHARED = "all sessions would share a part of the default: let a default_factory make all of it anew, as copy.deepcopy does"
 
 
 def varies(schema: Schema, field: Field, record: Any) -> bool:
@@ -56,13 +59,46 @@ def check_made(schema: Schema, value: Any, load: Callable[[], Any], load_complet
         raise ValueError(f"{subject}: a validator or an initializer makes a default from the clock or from chance, and {ADVICE}")
 
 
-def is_shared(default: Any, other: Any) -> bool:
-    """Returns whether the defaults of two objects are one object that can be changed."""
-    if default is not other:
-        return False
-    if isinstance(default, BaseModel):
-        return not default.model_config.get("frozen")
-    return isinstance(default, (list, dict, set)) or (is_record(default) and not default.__dataclass_params__.frozen)
+def is_shared(schema: Schema, default: Any, other: Any) -> bool:
+    """Returns whether the defaults of two objects have a part in common that can be changed."""
+    return not _mutable_parts(schema, default).keys().isdisjoint(_mutable_parts(schema, other))
+
+
+def check_unshared(schema: Schema, subject: str) -> None:
+    """Raises TypeError if the instances of a class within a type would share a default."""
+    for layout in schema.layouts:
+        for field in layout.fields.values():
+            try:
+                defaults = _make_default(field), _make_default(field)
+            except Exception:  # the factory needs the other fields, or a running handler
+                continue
+            if is_shared(schema, *defaults):
+                raise TypeError(f"{subject}: {layout.cls.__name__}.{field.name}: {SHARED}")
+
+
+def _make_default(field: Field) -> Any:
+    if field.has_factory:
+        return field.default["default_factory"]()
+    default: Hashable = field.default.get("default")
+    hash(default)  # Pydantic copies a default that has no hash
+    return default
+
+
+def _mutable_parts(schema: Schema, value: Any) -> dict[int, Any]:
+    seen = {}
+    waiting = [value]
+    while waiting:
+        part = waiting.pop()
+        if id(part) not in seen and not isinstance(part, enum.Enum):
+            seen[id(part)] = part
+            waiting += [unwrap(part), *inner_values(schema, part)]
+    return {key: part for key, part in seen.items() if _is_mutable(part)}
+
+
+def _is_mutable(value: Any) -> bool:
+    if isinstance(value, BaseModel):
+        return not value.model_config.get("frozen")
+    return isinstance(value, (MutableSequence, MutableMapping, MutableSet)) or (is_record(value) and not value.__dataclass_params__.frozen)
 
 
 def _is_time_of_import(default: object) -> bool:
@@ -83,11 +119,15 @@ def _watch(factory: Callable[..., Any], arguments: list[Any]) -> tuple[Any, int]
 
     if sys.getprofile() is not None:  # a profiler could not be put back
         return factory(*arguments), sum(name in _SOURCES for name in called)
+    collects = gc.isenabled()
+    gc.disable()  # its callbacks and finalizers may read a clock
     sys.setprofile(note_call)
     try:
         result = factory(*arguments)
     finally:
         sys.setprofile(None)
+        if collects:
+            gc.enable()
     return result, sum(name in _SOURCES for name in called)
 
 

@@ -86,12 +86,12 @@ class Handler:
     def reply(self) -> Codec[Any]:
         return Codec(self._annotation("return"), "result")
 
-    def start(self, context: object, input: Any) -> Async[Any]:
-        """Validates an input, and returns the coroutine. Raises an AppError for invalid input."""
+    def start(self, context: object, input: Any, *, is_stored: bool = False) -> Async[Any]:
+        """Validates an input, and returns the coroutine. Raises an AppError for invalid input. See Codec.decode_stored."""
         if self._parameter is None or (input is None and self._parameter.default is not inspect.Parameter.empty):
             return self.function(context)
         try:
-            value = self.input.decode(input)
+            value = self.input.decode_stored(input) if is_stored else self.input.decode(input)
         except ValueError as error:
             raise AppError("bad_payload", str(error), permanent=True) from None
         return self.function(context, value)
@@ -107,6 +107,15 @@ class Handler:
         if text == b"null" and default is not inspect.Parameter.empty:
             raise ValueError(f"input: {self.name} would get its default instead of None: make None the default, or leave the input out")
         return text
+
+    def check_types(self, kind: str) -> None:
+        """Raises an exception for an annotation that a handler of some kind cannot have."""
+        self.input.check_unshared()
+        reply = self.reply
+        if kind in ("alarm", "task"):
+            self.input.check_lasting()
+        if kind == "task":
+            reply.check_lasting()
 
     def _annotation(self, name: str) -> Any:
         return typing.get_type_hints(self.function, include_extras=True).get(name, Any)
@@ -146,7 +155,9 @@ class Definition:
             raise TypeError("authorize_open needs authorize, which admits the user to the new session")
         entry: Message = {}
         for kind, plural in [("call", "calls"), ("query", "queries"), ("alarm", "alarms"), ("task", "tasks")]:
-            entry[plural] = {name: h.options for name, h in self.handlers[kind].items() if h.input and h.reply}
+            for handler in self.handlers[kind].values():
+                handler.check_types(kind)
+            entry[plural] = {name: handler.options for name, handler in self.handlers[kind].items()}
         if self.relayed:
             entry["signals"] = {name: {"relay": True} for name in self.relayed}
         if self.state_version:

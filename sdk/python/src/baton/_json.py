@@ -8,9 +8,9 @@ from pydantic_core import to_json, to_jsonable_python
 SCALARS = frozenset([type(None), bool, int, str])
 
 
-def to_plain(value: object) -> Any:
+def to_plain(value: object, bytes_mode: Any = "utf8") -> Any:
     """Converts models, dataclasses, dates and the like to dicts, lists and scalars. It checks nothing."""
-    return to_jsonable_python(value, by_alias=True, inf_nan_mode="constants")
+    return to_jsonable_python(value, by_alias=True, bytes_mode=bytes_mode, inf_nan_mode="constants")
 
 
 def encode_plain(value: object) -> bytes:

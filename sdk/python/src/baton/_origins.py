@@ -11,6 +11,8 @@ from typing import Any
 
 from pydantic import BaseModel
 
+from ._forms import Forms
+
 # The functions that make a copy of their first argument. From Python 3.13 on, replace leaves that to _replace.
 _COPIERS = {function.__code__ for function in (getattr(dataclasses, "_replace", dataclasses.replace), getattr(copy, "_reconstruct"))}
 _NEW_OBJECT = getattr(copyreg, "__newobj__").__code__
@@ -22,6 +24,9 @@ class Origin:
 
     #: Its unknown fields. None means that there are some in or near it, but that nothing shows whose they are.
     fields: dict[str, Any] | None
+    forms: Forms = field(default_factory=dict)
+    #: The fields that its stored JSON lacks, and shall lack until the handler changes them: the name, the JSON and the assignments, by key.
+    defaults: dict[str, tuple[str, bytes, list[Any]]] = field(default_factory=dict)
     #: The dataclasses and dicts that have this origin. The list keeps their ids in use.
     objects: list[Any] = field(default_factory=list)
 

@@ -1,14 +1,13 @@
 """The parts of a value, and their places in its JSON."""
 
-import functools
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr, TypeAdapter
+from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr
 
 from ._json import SCALARS, to_plain
-from ._schema import Field, Schema, is_record, schema_of
+from ._schema import Field, Schema
 
 SECRETS = (Secret, SecretStr, SecretBytes)
 SETS = (set, frozenset)
@@ -64,6 +63,12 @@ def descendants(schema: Schema, value: Any) -> Iterator[Any]:
             waiting += inner_values(schema, part)
 
 
+def assignments(schema: Schema, record: Any, name: str) -> list[Any]:
+    """Returns what changes when a field of a model is first assigned: this field, or one within its value."""
+    inner = [set(part.model_fields_set) for part in descendants(schema, getattr(record, name, None)) if isinstance(part, BaseModel)]
+    return [isinstance(record, BaseModel) and name in record.model_fields_set, *inner]
+
+
 def parts(schema: Schema, value: Any, plain: Any) -> Iterator[tuple[Any, Any]]:
     """Yields the key or index in `plain`, which is the dump of a value, of each part that is no scalar, with that part."""
     found: Any = ()
@@ -81,30 +86,30 @@ def parts(schema: Schema, value: Any, plain: Any) -> Iterator[tuple[Any, Any]]:
     return ((place, part) for place, part in found if type(part) not in SCALARS)
 
 
-def reveal(schema: Schema, value: Any, plain: Any) -> Any:
+def reveal(schema: Schema, value: Any, plain: Any, bytes_mode: str = "utf8") -> Any:
     """Returns the dump of a value with its secrets and its excluded fields. It changes `plain`."""
     while RootModel in type(value).__mro__:
         value = value.root
     if isinstance(value, SECRETS):
         is_masked = plain == to_plain(value)  # or else a serializer of the application has written it
-        return reveal(schema, value.get_secret_value(), to_plain(value.get_secret_value())) if is_masked else plain
+        return reveal(schema, value.get_secret_value(), to_plain(value.get_secret_value(), bytes_mode), bytes_mode) if is_masked else plain
     layout = schema.layout(value)
     if layout and type(plain) is dict:
+        bytes_mode = layout.bytes_mode
         for field in layout.fields.values():
             if field.excluded and field.key not in plain:
-                _add_excluded(value, field, plain)
+                _add_excluded(value, field, plain, bytes_mode)
     for place, part in parts(schema, value, plain):
-        plain[place] = reveal(schema, part, plain[place])
+        plain[place] = reveal(schema, part, plain[place], bytes_mode)
     return plain
 
 
-def _add_excluded(record: Any, field: Field, plain: dict[str, Any]) -> None:
+def _add_excluded(record: Any, field: Field, plain: dict[str, Any], bytes_mode: str) -> None:
     value = getattr(record, field.name, ABSENT)
-    is_unset = field.name not in record.model_fields_set if isinstance(record, BaseModel) else value is None
-    if is_unset and value is field.default.get("default", ABSENT):
-        return
+    if value is None and field.default.get("default", ABSENT) is None and field.default["schema"]["type"] not in ("nullable", "any"):
+        return  # the type rejects its own default
     try:
-        plain[field.key] = to_plain(value)
+        plain[field.key] = to_plain(value, bytes_mode)
     except ValueError:
         pass  # a validator may make it again; if none does, the comparison refuses the value
 
@@ -134,45 +139,3 @@ def _is_fixed_default(field: Field, value: Any) -> bool:
         return False
     default = node["default_factory"]() if "default_factory" in node else node.get("default")
     return type(value) is type(default) and (value == default) is True
-
-
-def check_hidden(adapter: TypeAdapter[Any], value: Any, path: str) -> None:
-    """Refuses a value that does not fit its type. Pydantic would write such a part as it is, with all that the type hides."""
-    try:
-        adapter.serializer.to_python(value, mode="json", warnings="error")
-    except (ValueError, TypeError):
-        raise ValueError(f"{path}: a part does not have its annotated type, so its secrets and excluded fields cannot be hidden:"
-                         " use an instance of the class instead of a dict") from None
-
-
-@functools.lru_cache(maxsize=1024)
-def _adapter_of(cls: type) -> TypeAdapter[Any]:
-    return TypeAdapter(cls)
-
-
-def conceal(schema: Schema, value: Any, plain: Any, path: str) -> None:
-    """Corrects a dump for callers where Pydantic had no annotation to follow, and refuses one that has lost something.
-
-    Pydantic then writes the excluded fields of a dataclass, merges the keys 1 and "1", and may write NaN as null.
-    """
-    while RootModel in type(value).__mro__:
-        value = value.root
-    if isinstance(value, float):
-        if plain is None and value - value != 0:
-            raise ValueError(f"{path}: JSON has no NaN and no infinity: use None or a string")
-        return
-    cls: type = type(value)
-    own = schema_of(cls) if is_record(value) else None
-    if own and own.hides:
-        check_hidden(_adapter_of(cls), value, path)
-    if isinstance(value, BaseModel):
-        if own and not own.has_any:
-            return
-    elif type(plain) is dict and (layout := schema.layout(value)):
-        for field in layout.fields.values():
-            if field.excluded:
-                plain.pop(field.name, None)
-    elif isinstance(value, dict) and type(plain) is dict and len(plain) < len(value) and not all(type(key) is str for key in value):
-        raise ValueError(f"{path}: two keys are the same in JSON: use strings as keys")
-    for place, part in parts(schema, value, plain):
-        conceal(schema, part, plain[place], f"{path}.{place}")

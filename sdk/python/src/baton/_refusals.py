@@ -213,6 +213,8 @@ def describe_unwritable(schema: Schema, value: Any, path: str) -> str:
         return f"{path}: JSON has no NaN and no infinity: use None or a string"
     if isinstance(value, (bytes, bytearray)):
         return f'{path}: the bytes are not UTF-8: set ser_json_bytes and val_json_bytes to "base64" in the model\'s config'
+    if type(value) is str:
+        return f"{path}: this str does not have the annotated type, or is not valid Unicode: convert it, as with SecretStr(...), also in a default"
     if hasattr(value, "__await__"):
         return f"{path}: {_name(value)} has no JSON: await it"
     return f"{path}: this {_name(value)} has no JSON, or its serializer fails: use a value of the annotated type, or add a serializer and a validator"

@@ -20,7 +20,7 @@ async def run_handler(definition: Definition, run: Message, exchange: Exchange, 
     fields = b""
     if tx is None or kind == "call":
         handler = definition.find(kind, run["name"])
-        reply = await handler.start(tx or View(definition, run, exchange, base), run.get("input"))
+        reply = await handler.start(tx or View(definition, run, exchange, base), run.get("input"), is_stored=bool(run.get("sender")))
         exchange.check_awaited()
         if reply is not None:
             fields = b',"reply":' + handler.reply.encode_reply(reply)
@@ -34,11 +34,11 @@ async def run_handler(definition: Definition, run: Message, exchange: Exchange, 
 async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) -> None:
     kind = run["kind"]
     if kind == "alarm":
-        await definition.find(kind, run["name"]).start(tx, run.get("input"))
+        await definition.find(kind, run["name"]).start(tx, run.get("input"), is_stored=True)
     elif kind == "task_result":
         task, error = definition.find("task", run["name"]), _error(run)
         if task.done:
-            await task.done(tx, Outcome(tx.key, None if error else task.reply.decode(run.get("input")), error))
+            await task.done(tx, Outcome(tx.key, None if error else task.reply.decode_stored(run.get("input")), error))
     elif kind == "migrate":
         hook = definition.hooks.get(kind)
         if hook and await hook(tx, run["input"]) is not None:
@@ -67,7 +67,7 @@ def _failure(run: Message) -> Failure:
 async def run_attempt(definition: Definition, task: Message, exchange: Exchange) -> bytes:
     """Returns the message result."""
     handler = definition.find("task", task["name"])
-    result = await handler.start(Task(definition, task, exchange), task.get("input"))
+    result = await handler.start(Task(definition, task, exchange), task.get("input"), is_stored=True)
     exchange.check_awaited()
     try:
         return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, handler.reply.encode(result))

@@ -14,6 +14,7 @@ _INNER = ("schema", "items_schema", "keys_schema", "values_schema", "extras_sche
           "steps", "definitions", "choices", "fields")
 _NOT_PARSED = frozenset(["is-instance", "is-subclass", "callable", "generator"])
 _LOOSELY_COMPARED = ("time", "deque", "default-dict", "defaultdict", "lax-or-strict")  # the last wraps the containers in some releases
+_SCALAR_KINDS = frozenset("none bool int float decimal str date time datetime timedelta uuid literal".split())
 _EMPTY_FACTORIES = (list, dict, set, frozenset, tuple, str, int, float, bool, bytes)
 
 
@@ -59,8 +60,9 @@ class Field:
 class Layout:
     """The fields of a record, which is a model or a dataclass, or those of a TypedDict."""
 
-    def __init__(self, cls: type, fields: list[Field], *, is_open: bool = False) -> None:
+    def __init__(self, cls: type, fields: list[Field], *, is_open: bool = False, bytes_mode: str = "utf8") -> None:
         self.cls = cls
+        self.bytes_mode = bytes_mode
         #: It keeps extra fields.
         self.is_open = is_open
         self.fields = {field.name: field for field in fields}
@@ -96,15 +98,34 @@ class Schema:
         self.misnamed = [f"{cls.__name__}.{field.name}" for cls, layout in self._records.items() for field in layout.fields.values()
                          if field.key not in field.accepted and not field.excluded]
         self.has_serializers = any(map(has_own_serializer, nodes))
+        #: Code of the application makes parts of its JSON, and may return any object.
+        self.runs_code = self.has_serializers or any(
+            field["return_schema"]["type"] not in _SCALAR_KINDS for node in nodes for field in node.get("computed_fields", ()))
+        #: A part is written by its own class, whatever its annotation.
+        self.writes_as_any = any(map(_writes_as_any, nodes))
+        #: It skips the elements that it cannot parse.
+        self.omits = any(node.get("on_error") == "omit" for node in nodes)
+        #: It rejects a time once that has passed.
+        self.expires = any(map(_expires, nodes))
         #: Its author has chosen a JSON form for callers, which need not parse as the same value.
-        self.presents = bool(self.has_serializers or self.misnamed or kinds & _NOT_PARSED)
+        self.presents = bool(self.has_serializers or self.misnamed or kinds & _NOT_PARSED or any(node.get("init") is False for node in nodes))
         #: The operator == looks at all that counts. It ignores the bound of a deque, the factory of a defaultdict and some zones.
         self.compares_all = all(map(_compares_all, self._records)) and kinds.isdisjoint(_LOOSELY_COMPARED)
+
+    def has_subclasses(self) -> bool:
+        """Returns whether a record below the root may be of a class that the type does not name."""
+        return (len(self._records) > 1 or self.root["type"] == "definitions") and any(type.__subclasses__(cls) for cls in self._records)
+
+    def expiring_field(self) -> str:
+        """Names the field for which the type `expires`."""
+        names = (f"{layout.cls.__name__}.{field.name}" for layout in self.layouts[::-1] for field in layout.fields.values()
+                 if any(map(_expires, _walk(field.node))))
+        return next(names, "the value")
 
     def layout(self, value: object) -> Layout | None:
         """Returns the layout of a record, also of one that the type does not name, or else None."""
         cls: type = type(value)
-        return self._records.get(cls) or (_own_layout(cls) if is_record(value) else None)
+        return self._records.get(cls) or (own_layout(cls) if is_record(value) else None)
 
 
 def is_record(value: object) -> bool:
@@ -121,12 +142,15 @@ def schema_of(cls: type) -> Schema | None:
         return None
 
 
-def _own_layout(cls: Any) -> Layout:
+def own_layout(cls: Any) -> Layout:
     schema = schema_of(cls)
     if schema and cls in schema._records:
         return schema._records[cls]
-    names = cls.model_fields if issubclass(cls, BaseModel) else [field.name for field in dataclasses.fields(cls)]
-    return Layout(cls, [Field(name, name, ((name,),), False, {}) for name in names])
+    if issubclass(cls, BaseModel):
+        marks = {name: [info] for name, info in cls.model_fields.items()}
+    else:
+        marks = {field.name: [field.default, *getattr(field.type, "__metadata__", ())] for field in dataclasses.fields(cls)}
+    return Layout(cls, [Field(name, name, ((name,),), any(getattr(mark, "exclude", None) is True for mark in marks[name]), {}) for name in marks])
 
 
 def without(stored: dict[str, Any], paths: Iterable[tuple[Any, ...]]) -> dict[str, Any]:
@@ -171,7 +195,7 @@ def layout_of(node: Node) -> Layout:
     fields = node["fields"]
     named = fields.items() if isinstance(fields, dict) else [(field["name"], field) for field in fields if not field.get("init_only")]
     is_open = "allow" in (node.get("extra_behavior"), config.get("extra_fields_behavior"))
-    return Layout(cls, [_field(name, field, config) for name, field in named], is_open=is_open)
+    return Layout(cls, [_field(name, field, config) for name, field in named], is_open=is_open, bytes_mode=config.get("ser_json_bytes", "utf8"))
 
 
 def _field(name: str, node: Node, config: Node) -> Field:
@@ -180,6 +204,15 @@ def _field(name: str, node: Node, config: Node) -> Field:
     by_name = [[name]] if config.get("validate_by_name") else []
     excluded = bool(node.get("serialization_exclude") or node.get("serialization_exclude_if"))
     return Field(name, node.get("serialization_alias") or name, tuple(map(tuple, paths + by_name)), excluded, node["schema"])
+
+
+def _expires(node: Node) -> bool:
+    return bool(node.get("now_op") == "future")
+
+
+def _writes_as_any(node: Node) -> bool:
+    function = node.get("serialization", {}).get("function")
+    return node.get("serialization", {}).get("type") == "any" or "SerializeAsAny" in getattr(function, "__qualname__", "")
 
 
 def _revalidates(node: Node) -> bool:

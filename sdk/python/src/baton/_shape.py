@@ -8,14 +8,15 @@ from typing import Any, Generic, TypeVar
 from pydantic import BaseModel, RootModel
 
 from . import _defaults
-from ._codec import Codec, harmless
+from ._codec import Codec
+from ._forms import find_forms, keep_forms
 from ._json import encode_plain
-from ._parts import inner_values, unwrap
+from ._parts import assignments, inner_values, unwrap
 from ._refusals import Comparison
 from ._schema import Schema, without
 from ._state import Changes, State, apply_changes, to_state
 from ._survey import Survey
-from ._unknown import STATE, UnknownFields, lost_paths
+from ._unknown import STATE, UnknownFields, harmless, lost_paths
 
 S = TypeVar("S")
 S_co = TypeVar("S_co", covariant=True)
@@ -34,13 +35,13 @@ class Shape(Generic[S]):
             default = self.codec.load(b"{}")
         except ValueError as error:
             raise TypeError(f"give each field of {cls.__name__} a default ({error})") from None
-        self.codec.check_storable()
         self.schema = self.codec.schema
         self.comparison = Comparison(self.schema)
         layout = self.schema.layout(default)
         assert layout
         self._layout = layout
         self._check_defaults(default)
+        self.codec.check_storable()
         self.defaults = self.dump(default)
         #: The key of each field, by its name.
         self.keys = {name: field.key for name, field in layout.fields.items()}
@@ -53,8 +54,11 @@ class Shape(Generic[S]):
         self.parses = self.codec.root.parses
         self.is_model = isinstance(default, BaseModel)
         self._takes_any_key = isinstance(default, RootModel) or getattr(default, "__pydantic_extra__", None) is not None
-        #: The fields whose defaults have parts that a handler can assign to.
-        self.nested = {name for name in self.keys if inner_values(self.schema, getattr(default, name, None))}
+        #: The assignments within the defaults that have parts, by the name of their field.
+        self.nested = {name: assignments(self.schema, default, name) for name in self.keys
+                       if inner_values(self.schema, getattr(default, name, None)) and self._can_store_default(default, name)}
+        #: A validator may set fields, which then look assigned.
+        self.presets = self.is_model and self.schema.has_validators
         if not self.is_model:
             _report_assignments(cls)
 
@@ -91,12 +95,25 @@ class Shape(Generic[S]):
         root = self.codec.root
         survey = Survey(root, STATE, unknown, stores_defaults=unknown is not None)
         incomplete = survey.visit_fields(root, unwrap(value), self._layout, plain, stored, (_SUBJECT,))
+        if unknown is None:
+            return dump, incomplete
+        if self.has_other_keys(state):
+            unknown.foreign.add(STATE)
+        survey.note_forms()
+        if forms := find_forms(plain, stored):
+            unknown.forms[STATE] = forms
         if unknown:
             unknown.note_read(root, value)
+            plain = self.codec.dump(value)
             found = self.codec.restore(value, plain, unknown)
+            plain |= keep_forms(forms, plain, (_SUBJECT,), fills=False)
             incomplete -= {path[1] for path in lost_paths(found) if len(path) > 1}  # only a change of the handler's is worth a refusal
+            incomplete -= {key for key in incomplete if key in state and plain[key] == json.loads(state[key])}
             dump = self.to_state(value, plain)
         return dump, incomplete
+
+    def has_other_keys(self, state: State) -> bool:
+        return not state.keys() <= self._labels.keys()
 
     def dump(self, value: S) -> State:
         return self.to_state(value, self.codec.dump(value))
@@ -132,12 +149,21 @@ class Shape(Generic[S]):
         kept = harmless(others, lambda added: self.comparison.check(value, self.load(State(known | added)), _SUBJECT))
         return {key: None for key in others if key not in kept}
 
+    def _can_store_default(self, default: S, name: str) -> bool:
+        """Pydantic does not validate a default, so that it may have another type than its field."""
+        key = self.keys[name]
+        try:
+            self.comparison.check(default, self.load(State({key: self.defaults[key]})), _SUBJECT)
+        except (KeyError, ValueError):
+            return False
+        return True
+
     def _check_defaults(self, default: S) -> None:
         layout = self.schema.layout(default)
         other = self.codec.load(b"{}")
         for field in layout.fields.values() if layout else ():
-            if _defaults.is_shared(getattr(default, field.name, None), getattr(other, field.name, None)):
-                raise TypeError(f"{_SUBJECT}.{field.name}: all sessions would share one object as their default: let a default_factory make a new one")
+            if _defaults.is_shared(self.schema, getattr(default, field.name, None), getattr(other, field.name, None)):
+                raise TypeError(f"{_SUBJECT}.{field.name}: {_defaults.SHARED}")
             if _defaults.varies(self.schema, field, default):
                 raise TypeError(f"{_SUBJECT}.{field.name}: {_defaults.ADVICE}")
         try:
@@ -155,13 +181,14 @@ class Shape(Generic[S]):
 class Draft(Generic[S_co]):
     """The state of one transaction."""
 
-    __slots__ = ("value", "_assignments", "_shape", "_base", "_loaded", "_incomplete")
+    __slots__ = ("value", "_assignments", "_shape", "_base", "_loaded", "_incomplete", "_preset")
 
     def __init__(self, shape: Shape[Any], base: State, unknown: Callable[[], UnknownFields]) -> None:
         self._shape = shape
         self._base = base
         self.value: S_co = shape.load(base)
         self._assignments = None if shape.is_model else _Assignments(self.value)
+        self._preset = set(getattr(self.value, "__pydantic_fields_set__")) if shape.presets else ()
         #: The dump of the value as it was loaded. It may differ from the base, which another version may have written.
         self._loaded: Mapping[str, bytes] = base
         self._incomplete: set[str] | tuple[()] = ()
@@ -185,18 +212,26 @@ class Draft(Generic[S_co]):
         base = self._base
         plain = shape.codec.dump(self.value, reveals=not is_fallback or shape.schema.has_secrets)
         found = shape.codec.restore(self.value, plain, unknown, is_fallback=is_fallback) if unknown else None
+        if unknown and STATE in unknown.forms:
+            forms = {key: form for key, form in unknown.forms[STATE].items() if key not in deleted}
+            plain |= keep_forms(forms, plain, (_SUBJECT,), fills=is_fallback)
         dump = shape.to_state(self.value, plain)
         changes: Changes = {}
         for key, text in dump.items():
             if key in base:
                 is_changed = text != self._loaded.get(key) or key in self._incomplete
+            elif text != shape.defaults.get(key) and (is_fallback or text != self._loaded.get(key) or not self._is_foreign(unknown)):
+                is_changed = True
             else:
-                is_changed = text != shape.defaults.get(key) or is_fallback or self._may_be_assigned(key)
+                is_changed = self._may_be_assigned(key, unknown)
             if is_changed and key not in deleted:
                 changes[key] = text
         for key in base:
             if key in deleted or (key not in dump and key in self._loaded and shape.knows(key)):
                 changes[key] = None
+        if is_fallback:
+            back = shape.dump(shape.load(apply_changes(base, changes)))
+            changes |= {key: text for key, text in dump.items() if key not in base and key not in deleted and text != back.get(key)}
         if not base.is_exact:
             changes |= {key: text for key, text in shape.drop_aliases(base, [*changes, *deleted]).items() if key not in dump}
         if is_fallback and shape.parses:
@@ -210,14 +245,22 @@ class Draft(Generic[S_co]):
         state.is_exact = base.is_exact and not (unknown or is_fallback or shape.schema.has_sets)  # the order of a set may change
         return changes, state
 
-    def _may_be_assigned(self, key: str) -> bool:
+    def _is_foreign(self, unknown: UnknownFields | None) -> bool:
+        """Returns whether another version has written the state. It may read a default that this one stores as a former name."""
+        return self._shape.has_other_keys(self._base) or (unknown is not None and STATE in unknown.foreign)
+
+    def _may_be_assigned(self, key: str, unknown: UnknownFields | None) -> bool:
         """Returns whether the handler may have assigned to a key that is not stored and equals its default, or to a part of it."""
         shape = self._shape
         name = shape.names.get(key, key)
         value: Any = self.value
         if name in (self._assignments.names if self._assignments else value.__pydantic_fields_set__):
-            return True
-        return name in shape.nested and _may_have_assignments(shape.schema, getattr(value, name))
+            return name not in self._preset or not self._is_foreign(unknown)
+        if name not in shape.nested:
+            return False
+        if self._is_foreign(unknown):
+            return assignments(shape.schema, value, name) != shape.nested[name]
+        return _may_have_assignments(shape.schema, getattr(value, name))
 
     def _restore_deleted(self) -> list[str]:
         """Gives the fields that were removed with `del` their defaults, and returns their keys."""

@@ -3,13 +3,16 @@
 When a run reads a value, Survey notes the fields of each object that only the stored JSON has. When the run writes a
 value, UnknownFields adds them to the JSON of the same objects and of their traced copies, wherever those are by then.
 It never guesses: a write that might lose such fields, or give them to another object, is refused.
+The same goes for the stored forms of unchanged fields, and for the fields that the stored JSON lacks.
 """
 
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+from ._forms import Forms, keep_forms
+from ._json import encode_plain
 from ._origins import Origin, attach, origin_of
-from ._parts import descendants, inner_values, parts, unwrap
+from ._parts import assignments, descendants, inner_values, parts, unwrap
 from ._slots import Slot
 
 #: The subject, and then the keys and indexes that lead to a part.
@@ -30,8 +33,8 @@ class Part(NamedTuple):
     path: Path
 
 
-#: Returns those unknown fields of a record that may stay in its JSON.
-Filter = Callable[[Any, dict[str, Any], dict[str, Any]], dict[str, Any]]
+#: Raises an exception unless some JSON parses as a record.
+Check = Callable[[Any, dict[str, Any]], None]
 
 
 class _Read(NamedTuple):
@@ -51,32 +54,32 @@ class UnknownFields:
         self._written: set[Origin] = set()
         #: For each class whose copies cannot be traced, where a new object of it was written.
         self._strangers: dict[type, Path] = {}
+        #: The forms of the state's fields, and of whole items under the name of their collection.
+        self.forms: dict[Source, Forms] = {}
+        #: The values in which Survey has met keys that are no fields.
+        self.foreign: set[Source] = set()
 
     def __bool__(self) -> bool:
-        return bool(self._reads)
+        return bool(self._reads or self.forms)
 
-    def add(self, source: Source, value: Any, fields: dict[str, Any] | None, untraceable: set[type]) -> None:
-        """Notes the unknown fields of an object. See Origin."""
-        if origin_of(value) not in self._reads:
+    def add(self, source: Source, value: Any, fields: dict[str, Any] | None, untraceable: set[type]) -> Origin:
+        """Notes the unknown fields of an object, unless it has an origin already."""
+        origin = origin_of(value)
+        if origin is None or origin not in self._reads:
             origin = Origin(fields)
             attach(value, origin)
             self._reads[origin] = _Read(source, untraceable)
+        return origin
 
     def note_read(self, root: Slot, value: Any) -> None:
         if root.schema.typed_dicts or root.schema.revalidated:
             self._originals.update((id(part), part) for part in descendants(root.schema, value))
 
-    def restore(self, root: Slot, value: Any, plain: Any, path: Path, filter: Filter | None = None) -> list[Part]:
-        """Adds the unknown fields to the dump of a value. The filter applies where a validator sees the stored JSON."""
+    def restore(self, root: Slot, value: Any, plain: Any, path: Path, check: Check | None = None) -> list[Part]:
+        """Applies restore_object to all objects in the dump of a value, the inner ones first."""
         found = list(_walk(root, value, plain, path))
-        additions = []
-        for part in found:
-            origin = origin_of(part.value)
-            if origin and origin.fields and part.slot and part.plain is not None:
-                fields = filter(part.value, part.plain, origin.fields) if filter and part.slot.parses else origin.fields
-                additions.append((part.plain, fields))
-        for dump, fields in additions:
-            dump.update({key: stored for key, stored in fields.items() if key not in dump})
+        for part in reversed(found):
+            restore_object(part, check)
         return found
 
     def note_write(self, root: Slot, source: Source, found: list[Part], is_changed: Callable[[Path], bool] = lambda path: True) -> None:
@@ -102,10 +105,50 @@ class UnknownFields:
                                  " another version of the app: change the original in place, or remove it in a call of its own")
 
 
+def restore_object(part: Part, check: Check | None = None) -> None:
+    """Gives the dump of an object its unknown fields, and the stored form of what has not changed.
+
+    With a `check`, it gives up as much of that as keeps the object from coming back: a validator may read a former name.
+    """
+    origin = origin_of(part.value)
+    dump = part.plain
+    if origin is None or origin.fields is None or part.slot is None or dump is None:
+        return
+    unknown = {key: stored for key, stored in origin.fields.items() if key not in dump}
+    forms = keep_forms(origin.forms, dump, part.path, fills=check is not None)
+    absent = {key for key, (name, text, assigned) in origin.defaults.items()
+              if key in dump and encode_plain(dump[key]) == text and assignments(part.slot.schema, part.value, name) == assigned}
+    restored = {key: field for key, field in (dump | forms | unknown).items() if key not in absent}
+    if check and (part.slot.parses or forms or absent) and not _passes(lambda: check(part.value, restored)):
+        fixed = dump if part.slot.parses else dump | unknown
+        restored = fixed | harmless(forms | unknown if part.slot.parses else forms, lambda added: check(part.value, fixed | added))
+    dump.clear()
+    dump.update(restored)
+
+
+def harmless(fields: dict[str, Any], check: Callable[[dict[str, Any]], None]) -> dict[str, Any]:
+    """Returns the stored fields with which a value still comes back. A validator reads the others, as the former names of fields."""
+    if not _passes(lambda: check({})) or _passes(lambda: check(fields)):
+        return fields
+    kept: dict[str, Any] = {}
+    for key, stored in fields.items():
+        if _passes(lambda: check(kept | {key: stored})):
+            kept[key] = stored
+    return kept
+
+
+def _passes(check: Callable[[], None]) -> bool:
+    try:
+        check()
+    except Exception:  # a validator may expect one key beside another
+        return False
+    return True
+
+
 def lost_paths(found: list[Part]) -> list[Path]:
     """Returns where a value has objects whose unknown fields are not in its dump."""
     traced = [(origin, part) for part in found if (origin := origin_of(part.value))]
-    restored = {origin for origin, part in traced if origin.fields and part.plain is not None}
+    restored = {origin for origin, part in traced if origin.fields is not None and (part.plain is not None or not (origin.fields or origin.forms))}
     return [part.path for origin, part in traced if origin not in restored]
 
 
