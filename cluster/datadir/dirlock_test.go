@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
+// No test that starts a process runs in parallel. Until its exec, a child shares the locks of all other tests.
 func TestMain(m *testing.M) {
 	if dir := os.Getenv("BATON_TEST_LOCK_DIR"); dir != "" {
 		os.Exit(lockElsewhere(dir))
@@ -30,7 +31,6 @@ func lockElsewhere(dir string) int {
 }
 
 func TestSecondProcessOnOneDirectory(t *testing.T) {
-	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	l, err := LockDir(dir)
 	if err != nil {
@@ -60,7 +60,6 @@ func TestSecondProcessOnOneDirectory(t *testing.T) {
 }
 
 func TestIdentity(t *testing.T) {
-	t.Parallel()
 	l, err := LockDir(t.TempDir())
 	if err != nil {
 		t.Fatal(err)

@@ -12,7 +12,6 @@ import (
 // TestPlaceTellsACopy: the place of a directory is the same for each process that
 // uses it, and another one for a copy.
 func TestPlaceTellsACopy(t *testing.T) {
-	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "data")
 	use := func(dir string) (*DirLock, bool) {
 		t.Helper()
