@@ -1,14 +1,19 @@
 // Tests the chat without a cluster, and without a model.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { testSession } from 'baton-sdk/testing'
+import { getToolName, isToolUIPart } from 'ai'
+import { exportChat } from 'baton-sdk/ai'
+import { testCluster } from 'baton-sdk/testing'
+import { chatList } from './chat-list.ts'
 import { chat } from './chat.ts'
 
-test('a restart waits for an approval', async () => {
-  const session = testSession(chat)
-  const number = await session.call('send', { message: { id: '1', role: 'user', parts: [{ type: 'text', text: 'Restart it' }] } })
-  await session.runTasks()
-  const { items, running } = await session.query('content', { number, from: 0 })
-  assert.deepEqual(items.map(chunk => chunk.type).filter(type => type.startsWith('tool-')).slice(-2), ['tool-input-available', 'tool-approval-request'])
-  assert.equal(running, false)
+test('a restart waits for an approval, and its chat is in the list', async () => {
+  const cluster = testCluster({ chat, chats: chatList })
+  const session = cluster.open('chat:ada:1', { identity: 'ada' })
+  await session.call('submit', { message: { id: '1', role: 'user', parts: [{ type: 'text', text: 'Restart it' }] } })
+  await cluster.runTasks()
+  const [, answer] = await exportChat(session)
+  assert.deepEqual(answer!.parts.filter(isToolUIPart).map(part => [getToolName(part), part.state]), [['restart', 'approval-requested']])
+  const [listed] = await cluster.session('chats:ada').query('all')
+  assert.equal(listed!.value.title, 'Restart it')
 })

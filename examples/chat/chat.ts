@@ -1,7 +1,8 @@
 import { createOpenAICompatible } from '@ai-sdk/openai-compatible'
 import { isStepCount, streamText, tool } from 'ai'
-import { defineChat } from 'baton-sdk/ai'
+import { defineChat, idempotencyKeyOf } from 'baton-sdk/ai'
 import { z } from 'zod'
+import { chatList } from './chat-list.ts'
 import { standIn } from './stand-in.ts'
 
 const { OPENAI_API_KEY: apiKey, OPENAI_BASE_URL: baseURL, OPENAI_MODEL: modelName = 'gpt-4o-mini' } = process.env
@@ -16,17 +17,17 @@ const tools = {
   readLog: tool({
     description: 'Returns the last lines of the log of the web server',
     inputSchema: z.object({ lines: z.number().int().min(1).max(5000) }),
-    execute({ lines }, { toolCallId }) {
-      console.log(`readLog runs for ${toolCallId}`)
+    execute({ lines }, options) {
+      console.log(`readLog runs for ${idempotencyKeyOf(options)}`)
       return Array.from({ length: lines }, () => `GET /orders/${crypto.randomUUID()}/items/${crypto.randomUUID()} 503 3ms`)
     },
   }),
   restart: tool({
     description: 'Restarts the web server',
     inputSchema: z.object({}),
-    async execute(_, { toolCallId }) {
-      // A tool that a crash interrupts runs again with the same id. Give it to the other system as an idempotency key.
-      console.log(`restart runs for ${toolCallId}`)
+    async execute(_, options) {
+      // A tool that a crash interrupts runs again with the same key. Give that key to the other system.
+      console.log(`restart runs for ${idempotencyKeyOf(options)}`)
       await new Promise(resolve => setTimeout(resolve, 2000))
       return 'restarted'
     },
@@ -39,5 +40,8 @@ export const chat = defineChat(turn => streamText({
   instructions: 'You help to operate a web server.',
   tools,
   toolApproval: { restart: 'user-approval' },
+}), {
   stopWhen: isStepCount(10),
-}), { history: 20 })
+  history: 20,
+  onRequest(tx) { tx.send(chatList, `chats:${tx.identity}`, { open: { ttlSeconds: 'never' } }).note(tx.state.title) },
+})

@@ -1,4 +1,5 @@
 import { serve } from 'baton-sdk'
+import { chatList } from './chat-list.ts'
 import { chat } from './chat.ts'
 
-await serve({ chat })
+await serve({ chat, chats: chatList })

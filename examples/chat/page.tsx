@@ -2,13 +2,16 @@ import { useChat, type UseChatHelpers } from '@ai-sdk/react'
 import { getToolName, isToolUIPart, type UIMessage } from 'ai'
 import { useBatonChat } from 'baton-sdk/ai/react'
 import { connect } from 'baton-sdk/client'
-import { memo, useEffect, useState } from 'react'
+import { useQuery } from 'baton-sdk/react'
+import { memo, useRef } from 'react'
 import { createRoot } from 'react-dom/client'
+import type { chatList } from './chat-list.ts'
 
 const params = new URLSearchParams(location.search), user = params.get('user') ?? 'ada'
 const linkTo = (id: string) => `?${new URLSearchParams({ user, id })}`
 
 const client = connect({ credentials: user }) // in production, the token of your login
+const list = client.session<typeof chatList>(`chats:${user}`)
 
 type Actions = Pick<UseChatHelpers<UIMessage>, 'sendMessage' | 'addToolApprovalResponse'>
 
@@ -20,6 +23,7 @@ const Message = memo(({ message: { id, role, parts }, sendMessage, addToolApprov
 
   return <article className={role} onDoubleClick={edit}>{parts.map((part, key) => {
     if (part.type === 'text') return <p key={key}>{part.text}</p>
+    if (part.type === 'file') return <img key={key} src={part.url} alt={part.filename} />
     if (!isToolUIPart(part)) return null
     const respond = (approved: boolean) => addToolApprovalResponse({ id: part.approval!.id, approved })
     return <aside key={key}>
@@ -32,15 +36,18 @@ const Message = memo(({ message: { id, role, parts }, sendMessage, addToolApprov
 function Chat({ id }: { id: string }) {
   const chat = useBatonChat(client, id)
   const { messages, status, error, sendMessage, regenerate, stop, addToolApprovalResponse } = useChat({ chat, throttle: 30 })
+  const files = useRef<HTMLInputElement>(null)
   const isBusy = status === 'submitted' || status === 'streaming'
 
   return <main data-status={status}>
     {chat.hasOlder && <button name="older" onClick={chat.loadOlder}>Show older messages</button>}
     {messages.map(message => <Message key={message.id} {...{ message, sendMessage, addToolApprovalResponse }} />)}
     {error && <p role="alert">{error.message}</p>}
-    <form action={form => void sendMessage({ text: String(form.get('text')) })}>
+    {chat.queue.map(({ id, parts }) => <p key={id} className="queued">{parts.find(part => part.type === 'text')?.text}</p>)}
+    <form action={form => void sendMessage({ text: String(form.get('text')), files: files.current!.files! })}>
       <input name="text" placeholder="Read 20 lines of the log" autoComplete="off" required autoFocus />
-      <button name="send" disabled={isBusy}>Send</button>
+      <input ref={files} type="file" accept="image/*" multiple />
+      <button name="send">Send</button>
       {isBusy && <button name="stop" type="button" onClick={stop}>Stop</button>}
       {!isBusy && messages.length > 0 && <button name="again" type="button" onClick={() => regenerate()}>Answer again</button>}
     </form>
@@ -48,16 +55,10 @@ function Chat({ id }: { id: string }) {
 }
 
 function ChatList() {
-  const [titles, setTitles] = useState<Record<string, string>>({})
-  useEffect(() => void (async () => {
-    for await (const { id } of client.list('chat')) {
-      const title = await client.session(id).query('title')
-      if (title) setTitles(titles => ({ ...titles, [id]: title }))
-    }
-  })(), [])
+  const { data: chats = [] } = useQuery(list, 'all')
   return <nav>
     <a href={linkTo(`chat:${user}:${crypto.randomUUID()}`)}>New chat</a>
-    {Object.entries(titles).map(([id, title]) => <a key={id} href={linkTo(id)}>{title}</a>)}
+    {chats.map(({ key, value }) => <a key={key} href={linkTo(key)}>{value.title} <time>{new Date(value.at).toLocaleString()}</time></a>)}
   </nav>
 }
 

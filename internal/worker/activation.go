@@ -40,8 +40,7 @@ type activation struct {
 	opening       uint64 // differs between sessions of the same id, also where their first epochs are equal
 	opener        string // identity of the client that opened the session
 
-	expulsions *wire.Expulsions
-	dismissed  uint64 // the count of the expulsions whose clients have been dismissed
+	dismissed uint64 // the count of the expulsions whose clients have been dismissed
 
 	stateVersion uint32 // of state
 	label        uint64 // of state; see handler.NewLabel
@@ -90,8 +89,8 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
 		epoch: row.GetEpoch(), owner: row.GetOwner(), life: row.Life(), first: position,
 		opener: row.GetIdentity(), opening: xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
-		stateVersion: row.GetStateVersion(), label: handler.NewLabel(), closing: row.GetClosing(), expulsions: row.GetExpulsions(),
-		committed: committed{bytes: int(row.GetStateBytes()), timers: row.GetTimers(), members: row.GetMembers(), collections: row.GetCollections()},
+		stateVersion: row.GetStateVersion(), label: handler.NewLabel(), closing: row.GetClosing(),
+		committed: committed{bytes: int(row.GetStateBytes()), timers: row.GetTimers(), members: row.GetMembers(), collections: row.GetCollections(), expulsions: row.GetExpulsions()},
 		outbox:    outbox{next: row.GetPushNext(), last: row.GetOutbox()},
 	}
 	if !row.GetShared() {

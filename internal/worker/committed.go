@@ -16,10 +16,12 @@ type committed struct {
 	timers      []*wire.Timer      // in no order; copied on change, because queries share it
 	members     []*wire.Member     // sorted by id; likewise
 	collections []*wire.Collection // sorted by name; likewise
+	expulsions  *wire.Expulsions   // likewise
 }
 
 func (c *committed) Bytes() int                              { return c.bytes }
 func (c *committed) Collections() []*wire.Collection         { return c.collections }
+func (c *committed) Expulsions() *wire.Expulsions            { return c.expulsions }
 func (c *committed) Timers() iter.Seq[*wire.Timer]           { return slices.Values(c.timers) }
 func (c *committed) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(c.members) }
 

@@ -16,3 +16,7 @@ test-sdk-slow: ## make test-sdk, with the scenarios that wait for the nodes' ret
 .PHONY: test-page-histories
 test-page-histories: build sdk ## many random histories of a page on real nodes, with new seeds and restarts; then each must fail without one of the client's fixes
 	cd sdk/typescript && BATON_LONG=10 node --test-reporter=spec test/page-histories.js
+
+.PHONY: test-ai-differential
+test-ai-differential: build sdk ## many random conversations with and without Baton, with new seeds; then one must fail without each of the chat's fixes
+	cd sdk/typescript && BATON_LONG=5 node --test-reporter=spec test/ai-differential.js

@@ -131,7 +131,7 @@ async function test(browser) {
   assert.deepEqual([runsOf('readLog').length, new Set(runsOf('readLog')).size], [turns - 1, turns - 1])
   assert.deepEqual([runsOf('restart').length, new Set(runsOf('restart')).size], [2, 1])
   assert.deepEqual(log.filter(line => line.startsWith('page: ')), [])
-  console.log('no tool has run again after its result was saved; the interrupted one has run again with its id')
+  console.log('no tool has run again after its result was saved; the interrupted one has run again with its key')
   for (const [turn, bytes] of cost) console.log(`turn ${turn} has written ${bytes} bytes of log, ${(bytes / (resultLength + logAnswer.length)).toFixed(2)} times its content`)
 }
 

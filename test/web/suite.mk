@@ -26,9 +26,10 @@ test-game: build sdk ## four players of examples/game in Chromium, through a dep
 	node test/web/game.mjs
 
 .PHONY: test-chat
-test-chat: build chat-page ## 200 turns of examples/chat in two tabs of Chromium, through reloads, a deploy and kills; installs what it needs
+test-chat: build chat-page ## 200 turns of examples/chat in two tabs of Chromium, through reloads, a deploy and kills; large files and the queue; installs what it needs
 	test/web/setup.sh chromium
 	cd examples/chat && node --import tsx ../../test/web/chat.mjs
+	node test/web/chat-files.mjs
 
 .PHONY: test-yjs
 test-yjs: build sdk ## CodeMirror and Tiptap in Chromium edit Yjs documents through a deploy and kills; their limits, log bytes and a restore; installs what it needs

@@ -92,6 +92,8 @@ func (e *edit) apply(tx *handler.Tx) (err error) {
 	return err
 }
 
+const selectionFieldsMax = 32
+
 // selection is what a message "read" selects.
 type selection struct {
 	target
@@ -185,7 +187,7 @@ func (s *selection) page(from *wire.Page) (*page, error) {
 // serveRead returns the encoded response to a message "read". After an error the run or the attempt fails.
 func serveRead(from handler.Reader, m *message) ([]byte, error) {
 	var s selection
-	if err := decodeBounded(m.Select, 32, &s); err != nil {
+	if err := decodeBounded(m.Select, selectionFieldsMax, &s); err != nil {
 		return nil, err
 	}
 	if s.Output != nil {

@@ -194,6 +194,9 @@ func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 		from = r.view.Unbounded()
 	}
 	if err == nil {
+		page, err = r.pool.readAccess(r.view, m)
+	}
+	if err == nil && page == nil {
 		page, err = serveRead(from, m)
 	}
 	switch {

@@ -45,3 +45,11 @@ func (tx *Tx) Expel(user string) error {
 	}
 	return nil
 }
+
+// Expulsions returns the record of the users that earlier handlers have expelled, or nil.
+func (v *View) Expulsions() *wire.Expulsions {
+	if v.tx != nil {
+		return v.tx.over.base.Expulsions()
+	}
+	return v.state.Expulsions()
+}

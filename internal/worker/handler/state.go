@@ -28,6 +28,8 @@ type State interface {
 	RecordedMembers() iter.Seq[*wire.Member]
 	// AttachedMembers returns the members that have an attachment, sorted by ID.
 	AttachedMembers() []Member
+	// Expulsions returns the record of the users that handlers have expelled, or nil.
+	Expulsions() *wire.Expulsions
 }
 
 // Request is the request for which a handler runs.

@@ -1,149 +1,143 @@
-// A chat for the AI SDK (ai-sdk.dev); see docs/guides/ai-sdk.md.
-import { generateId, safeValidateUIMessages, type ToolSet, type UIMessage } from 'ai'
-import { type AnswerOptions, writeAnswer } from './ai/answer.js'
-import { type Content, toMessage } from './ai/chunks.js'
-import { addChunks, addMessage, type ChatTx, collections, entriesBack, readAllContent, readContent, readEntries, readTail, state } from './ai/history.js'
-import type { Save } from './ai/recorder.js'
-import { abandon, acceptResponses, isWaiting, type ToolResponse } from './ai/resume.js'
-import { AppError, call, defineSession, type LoginHooks, shape, task } from './index.js'
+// A chat for the AI SDK (ai-sdk.dev); see docs/guides/ai-sdk.md, and ai/DESIGN.md.
+import type { StopCondition, ToolSet } from 'ai'
+import type { Piece } from './ai/files.js'
+import { endAnswer, serveQueueUnlessWaiting } from './ai/session/answers.js'
+import { addPiece } from './ai/session/files.js'
+import { queries } from './ai/session/queries.js'
+import { Requests, type UserRequest } from './ai/session/requests.js'
+import { type ChatTx, collections, state } from './ai/session/schema.js'
+import { planSweep, sweep } from './ai/session/sweep.js'
+import { append, save } from './ai/session/writes.js'
+import { type AnswerTask, type Respond, writeAnswer } from './ai/task/answer.js'
+import { errorTextOf } from './ai/task/failures.js'
+import type { Handler } from './define.js'
+import { call, type Collection, defineSession, type FailedWork, type LoginHooks, type SessionType, shape, task, type Tx, type View } from './index.js'
 
-export type { Answer, ChatRequest, Turn } from './ai/answer.js'
+export type { UserRequest } from './ai/session/requests.js'
+export type { Answer, ChatRequest, Turn } from './ai/task/answer.js'
+export { idempotencyKeyOf } from './ai/task/step-calls.js'
+export { type ChatHandle, exportChat, importChat } from './ai/transfer.js'
 
-export interface ChatOptions extends LoginHooks<typeof state, typeof collections> {
+/** The state that your handlers of a chat may use. */
+export type ChatState<S> = S & { title: string }
+
+export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<NoInfer<S>>, NoInfer<C>> {
+  /** When the model stops calling tools, as in `streamText`. Here it also sees the steps before a crash. */
+  stopWhen?: StopCondition<any, any> | StopCondition<any, any>[]
   /** How many of the latest messages the model gets: 1 to 1,000. The default is 50. */
   history?: number
   /** The tools, if one of them has `toModelOutput`. */
   tools?: ToolSet
-  /** The time limit of an answer, or of its rest after a crash. The default is ten minutes. */
+  /** An answer fails if no tool returns and the answer does not end for so long. The default is ten minutes. */
   timeoutMs?: number
+  /** Your own fields, collections and handlers, as in `defineSession`. */
+  state?: S
+  stateVersion?: number
+  collections?: C
+  migrate?: (tx: Tx<Record<string, any>, NoInfer<C>>, from: number) => unknown
+  calls?: Calls & Record<string, Handler<Tx<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
+  queries?: Queries & Record<string, Handler<View<ChatState<NoInfer<S>>, NoInfer<C>>, any, any>>
+  /** Runs for a message of your handlers that has had no effect. */
+  onFailure?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, failure: FailedWork) => unknown
+  /** Runs in the transaction of each request of a user, after its changes. Throw an AppError to refuse the request. */
+  onRequest?: (tx: Tx<ChatState<NoInfer<S>>, NoInfer<C>>, request: UserRequest) => unknown
 }
 
-/** An edit looks for its message among so many. */
-const searchMax = 4000
+/** The task's own time limit ends an attempt first, so that a step which is too slow is not paid again. */
+const timeoutMarginMs = 30_000
 
-/**
- * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs for each request of a page, and
- * again after a crash. By default the user ada may open and use the chats `TYPE:ada:…`, which never expire.
- */
-export function defineChat(respond: AnswerOptions['respond'], { history = 50, tools, timeoutMs, ...logins }: ChatOptions = {}) {
-  if (!(Number.isInteger(history) && history >= 1 && history <= 1000)) throw new RangeError('history is a number of messages, from 1 to 1000')
-  return defineSession({
-    state,
-    collections,
-    topics: { changed: shape() },
-    inputs: { answer: shape<string>() },
-    authorizeOpen: logins.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`) && { ttlSeconds: 'never' }),
-    authorize: logins.authorize ?? (({ user, opener }) => user === opener && 'close'),
-    calls: {
-      send,
-      respond: respondToTools,
-      stop,
-      save: call((tx, { at, chunks, started }: Save) => {
-        if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
-        addChunks(tx, chunks)
-        if (started) tx.state.started.push(started)
-        tx.push('changed')
-      }, { internal: true }),
+function callsOf(requests: Requests) {
+  return {
+    submit: requests.submit.bind(requests),
+    send: requests.send.bind(requests),
+    regenerate: requests.regenerate.bind(requests),
+    continue: requests.continue.bind(requests),
+    respond: requests.respond.bind(requests),
+    stop: requests.stop.bind(requests),
+    remove: requests.remove.bind(requests),
+    clear: requests.clear.bind(requests),
+    async upload(tx: ChatTx, piece: Piece) {
+      await addPiece(tx, piece)
+      if (piece.index === 0) await planSweep(tx)
     },
-    queries: {
-      title: view => view.state.title,
-      /** Lists up to 1,000 messages that end with the number `last`, or with the last message. */
-      entries: async (view, { last = view.state.last, limit }: { last?: number; limit: number }) => readEntries(view, last, Math.min(limit, 1000)),
-      async content(view, { number, from }: { number: number; from: number }): Promise<Content> {
-        const { items, more } = await readContent(view, number, from), isLast = number === view.state.last
-        const running = isLast && view.task('answer') !== undefined, error = isLast ? view.state.error : null
-        // A reply has room for the end of the output only beside a small page.
-        if (more || running && JSON.stringify(items).length > 200 << 10) return { items, more: true, running, error }
-        return { items: running ? [...items, ...await readTail(view.output('answer'), from + items.length)] : items, more, running, error }
-      },
-    },
-    tasks: {
-      answer: task((t, identity) => writeAnswer(t, identity, { respond, history, tools }), {
-        timeoutMs,
-        done: (tx, { result, error }) => endAnswer(tx, error ? 'The answer has failed.' : result, false),
-      }),
-    },
-  })
-}
-
-export type ChatSession = ReturnType<typeof defineChat>
-
-/** Adds a user's message, and returns the number of its answer. With `replaces`, the message with its id and all later ones end first. */
-async function send(tx: ChatTx, { message, replaces, body }: { message: UIMessage; replaces?: boolean; body?: unknown }): Promise<number> {
-  await checkMessage(message)
-  if (replaces) await stop(tx)
-  if (tx.task('answer')) throw new AppError('answer_running', 'the last message is still being answered: wait, or stop the answer')
-  if (tx.state.open.length > 0) abandonTools(tx)
-  if (replaces) tx.state.last = await findMessageBefore(tx, message.id) ?? tx.state.last
-  if (tx.state.last === 0) tx.state.title = [...message.parts.find(part => part.type === 'text')?.text.slice(0, 160) ?? ''].slice(0, 80).join('')
-  addMessage(tx, message.id, 'user', message)
-  const messageId = generateId()
-  addMessage(tx, messageId, 'assistant', { type: 'start', messageId })
-  tx.state.body = body ?? null
-  return startAnswer(tx)
-}
-
-async function checkMessage(message: UIMessage): Promise<void> {
-  const refuse = (why: string) => { throw new AppError('bad_payload', `invalid message: ${why}`) }
-  if (message?.role !== 'user' || !(message.id?.length <= 256)) refuse('it needs the role user, and an id of up to 256 characters')
-  if (!(await safeValidateUIMessages({ messages: [message] })).success) refuse('its parts are not those of a UIMessage')
-  if (message.parts.some(part => part.type === 'file' && !URL.canParse(part.url))) refuse('a file needs an absolute URL, or a data URL')
-}
-
-async function findMessageBefore(tx: ChatTx, id: string): Promise<number | undefined> {
-  let searched = 0
-  for await (const entry of entriesBack(tx, tx.state.last, 100)) {
-    if (entry.id === id && entry.role === 'user') return entry.prev
-    if (++searched === searchMax) throw new AppError('too_old', `only the latest ${searchMax} messages can be changed`)
+    save: call(save, { internal: true }),
+    append: call(append, { internal: true }),
   }
 }
 
-/**
- * Adds approvals and results of tools to the answer `id`, which goes on once it has all. It returns the answer's number. `seen` is the number of
- * its chunks that the page has. If there are more, another tab has responded first.
- */
-async function respondToTools(tx: ChatTx, { id, seen, responses, body }: { id: string; seen: number; responses: ToolResponse[]; body?: unknown }): Promise<number> {
-  const { last, length } = tx.state, entry = await tx.messages.get(last)
-  if (entry?.id !== id) throw new AppError('not_last', 'only the last answer can go on')
-  if (tx.task('answer')) return last
-  const content = await readAllContent(tx, last), chunks = acceptResponses(await toMessage(entry, content), Array.isArray(responses) ? responses : [])
-  if (chunks.length === 0 && seen < length) return last
-  if (chunks.length === 0) throw new AppError('not_waiting', 'the answer waits for none of these responses')
-  if (body !== undefined) tx.state.body = body
-  addChunks(tx, chunks)
-  if (!isWaiting(await toMessage(entry, [...content, ...chunks]))) return startAnswer(tx)
-  addChunks(tx, [{ type: 'finish' }])
-  tx.push('changed')
-  return last
-}
-
-function startAnswer(tx: ChatTx): number {
-  tx.state.started = []
-  tx.state.error = null
-  tx.startTask('answer', tx.identity)
-  tx.push('changed')
-  return tx.state.last
-}
-
-async function stop(tx: ChatTx): Promise<void> {
-  if (tx.cancelTask('answer')) await endAnswer(tx, null, true)
-}
+/** The type of a chat, for `client.session`. The parameters are those of your own parts. */
+export type ChatSession<S = {}, C = {}, Calls = {}, Queries = {}> = SessionType<{
+  state: typeof state & S
+  collections: typeof collections & C
+  calls: ReturnType<typeof callsOf> & Calls
+  queries: typeof queries & Queries
+  topics: Record<string, any>
+  tasks: 'answer'
+  signals: {}
+  presence: any
+  memory: undefined
+}>
 
 /**
- * Keeps what the task has emitted and not saved. Each answer that is not running ends with the chunk `finish`. Only a step that has
- * ended regularly leaves tool calls open, because a page could give any result to those of the app's tools.
+ * Declares a session type that holds one chat. `respond` returns the result of `streamText`. It runs for each request of a page, and
+ * again after a crash. By default the user ada may open and use the chats `TYPE:ada:…`, which never expire. It throws a TypeError if
+ * one of your fields, collections or handlers has a name that the chat needs.
  */
-async function endAnswer(tx: ChatTx, error: string | null, isStopped: boolean): Promise<void> {
-  const { last, length } = tx.state, tail = await readTail(tx.output('answer'), length)
-  const [lastChunk] = tail.length > 0 ? tail.slice(-1) : (await readContent(tx, last, length - 1)).items
-  addChunks(tx, tail)
-  const isRegular = !isStopped && error === null && ['stop', 'tool-calls'].includes(lastChunk?.finishReason)
-  if (lastChunk?.type !== 'finish' || !isRegular && tx.state.open.length > 0) abandonTools(tx)
-  tx.state.error = error
-  tx.push('changed')
+export function defineChat<S extends object = {}, C extends Record<string, Collection> = {}, Calls = {}, Queries = {}>(
+  respond: Respond<ChatState<NoInfer<S>>>,
+  options: ChatOptions<S, C, Calls, Queries> = {},
+): ChatSession<S, C, Calls, Queries> {
+  const { stopWhen, history = 50, tools, timeoutMs = 600_000, onRequest, onFailure, ...own } = options as ChatOptions<any, any, any, any>
+  if (!(Number.isInteger(history) && history >= 1 && history <= 1000)) throw new RangeError('history is a number of messages, from 1 to 1000')
+  if (!(timeoutMs > 0 && timeoutMs <= 86_400_000)) throw new RangeError('timeoutMs is a number of milliseconds, up to a day')
+  const unknown = Object.keys(own).find(key => !/^(authorize|authorizeOpen|state|stateVersion|migrate|collections|calls|queries)$/.test(key))
+  if (unknown) throw new TypeError(`a chat has no option "${unknown}"`)
+  const calls = callsOf(new Requests(onRequest as any))
+  const answerOptions = { respond, stopWhen: [stopWhen ?? []].flat(), history, tools, timeoutMs }
+
+  return defineSession({
+    ...own,
+    state: merge('field', state, own.state),
+    collections: merge('collection', collections, own.collections),
+    calls: merge('call', calls, own.calls),
+    queries: merge('query', queries, own.queries),
+    authorizeOpen: own.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`) && { ttlSeconds: 'never' }),
+    authorize: own.authorize ?? (({ user, opener }) => user === opener && 'close'),
+    inputs: { answer: shape<string>() },
+    alarms: {
+      async sweep(tx: ChatTx) {
+        const waiting = tx.state.queue.length
+        await serveQueueUnlessWaiting(tx)
+        if (tx.state.queue.length < waiting) tx.push('changed')
+        await sweep(tx)
+      },
+    },
+    tasks: {
+      answer: task((t: AnswerTask, identity: string) => writeAnswer(t, identity, answerOptions), {
+        timeoutMs: timeoutMs + timeoutMarginMs,
+        async done(tx: ChatTx, { result, error }) {
+          await endAnswer(tx, error ? errorTextOf(error) : result)
+          await serveQueueUnlessWaiting(tx)
+          tx.push('changed')
+        },
+      }),
+    },
+    // A kept failure of the task would block all further answers. `done` fails if the chat is full.
+    onFailure(tx: ChatTx, failure: FailedWork) {
+      if (failure.kind === 'task') {
+        tx.state.error = errorTextOf(failure.error)
+        tx.push('changed')
+      } else if (failure.kind === 'message' && onFailure) {
+        return onFailure(tx as any, failure)
+      } else {
+        throw new Error(`${failure.name} has failed: ${failure.error.message}`)
+      }
+    },
+  } as any) as any
 }
 
-/** Ends the open tool calls of the last answer, and then that answer. */
-function abandonTools(tx: ChatTx): void {
-  addChunks(tx, [...tx.state.open.map(id => abandon(id, tx.state.started)), { type: 'finish' }])
+function merge<T extends object>(noun: string, builtIn: T, own: object = {}): T {
+  const taken = Object.keys(own).find(name => name in builtIn)
+  if (taken) throw new TypeError(`a chat has its own ${noun} "${taken}": rename yours`)
+  return { ...builtIn, ...own }
 }

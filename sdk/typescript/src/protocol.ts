@@ -1,4 +1,5 @@
 // The messages that a node sends; see docs/reference/app-protocol.md.
+import type { AccessMark } from './access.js'
 
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
@@ -63,6 +64,7 @@ export interface Selection {
   map?: string
   output?: { name: string; key: string }
   state?: true
+  access?: { user: string; since: AccessMark | undefined }
   bytes?: true
   number?: number
   key?: string
@@ -74,7 +76,7 @@ export interface Selection {
 }
 
 export interface PageItem { number?: number; key?: string; value?: unknown; bytes?: string }
-export interface Page { items?: PageItem[]; more?: boolean; count?: number; last?: number; state?: Record<string, unknown> }
+export interface Page { items?: PageItem[]; more?: boolean; count?: number; last?: number; state?: Record<string, unknown>; access?: AccessMark; ended?: boolean }
 
 export type NodeMessage =
   | RunMessage

@@ -1,3 +1,4 @@
+import { channelKey } from './access.js'
 import type { Cancellation } from './cancellation.js'
 import { addCollections, type Channel, type ListReader, outputOf } from './collections.js'
 import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, Signaller, TaskProgress, TxMembers } from './context.js'
@@ -45,6 +46,7 @@ export class Transaction implements TxMembers<object> {
     addCollections(this, type.collections, this.#channel, run.lists)
   }
 
+  get [channelKey](): Channel | undefined { return this.#channel }
   get state(): object { return this.#state ??= this.#draft.createState(this.#type.shape) }
   get session(): string { return this.#run.session }
   get identity(): string { return this.#run.identity ?? '' }

@@ -1,20 +1,23 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { testSession } from 'baton-sdk/testing'
-import { toMessage } from '../dist/ai/chunks.js'
+import { createUIMessageStream, isStepCount, streamText, tool } from 'ai'
+import { AppError, call, defineSession, list, map } from 'baton-sdk'
+import { defineChat, exportChat, importChat } from 'baton-sdk/ai'
+import { testCluster, testSession } from 'baton-sdk/testing'
+import { z } from 'zod'
+import { splitMessage, toPassiveURL, upload } from '../dist/ai/files.js'
 import { barrier, scriptedChat, summarize } from './model.js'
 
 const message = text => ({ id: text, role: 'user', parts: [{ type: 'text', text }] })
 
-function startChat(options) {
-  const script = scriptedChat(options), session = testSession(script.chat, { id: 'chat:ada:1', identity: 'ada' })
-  async function read(entry) {
-    const content = []
-    for (let more = true, items; more; content.push(...items)) ({ items, more } = await session.query('content', { number: entry.number, from: content.length }))
-    return toMessage(entry, content)
-  }
-  const messages = async () => Promise.all((await session.query('entries', { limit: 100 })).map(read))
+const photo = (size, type = 'image/png') => ({ type: 'file', mediaType: type, url: `data:${type};base64,${Buffer.alloc(size, size).toString('base64')}` })
+
+function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1', identity: 'ada' })) {
+  const script = scriptedChat(options)
+  const session = open(script.chat)
+  const messages = () => exportChat(session)
   return Object.assign(script, {
     session,
     messages,
@@ -27,6 +30,15 @@ function startChat(options) {
     },
     async turn(...args) { await this.send(...args).then(() => script.answered) },
     async shows(line) { while ((await this.lines()).at(-1) !== line) await sleep(5) },
+    /** Stores the files of a message, and sends it. */
+    async submit(text, parts, fields, tab = session) {
+      const { item, files } = splitMessage({ ...message(text), parts: [...message(text).parts, ...parts] })
+      for (const file of files) await upload(file, piece => tab.call('upload', piece))
+      await tab.call('submit', { message: item, ...fields })
+      return item
+    },
+    /** Returns the JSON of all that the session stores, but for the pieces of files. */
+    dump: () => JSON.stringify([session.state, ...['messages', 'content', 'queued', 'fileRecords', 'looseFiles'].map(name => session.items(name))]),
     async crash() {
       await session.crash()
       await session.runTasks()
@@ -50,6 +62,7 @@ test('a tool that a crash interrupts runs again with its id, but not the one bes
   await c.shows('|<look done><look input-available>')
   await c.crash()
   assert.deepEqual([await c.lines(), c.runs], [['q', '|<look done><look done>|b'], ['call1', 'call2', 'call2']])
+  assert.deepEqual([c.keys[1], new Set(c.keys).size], [c.keys[2], 2])
 })
 
 test('a tool runs once it is approved, and a page cannot approve what was not asked', async () => {
@@ -67,13 +80,13 @@ test('a tool runs once it is approved, and a page cannot approve what was not as
   assert.deepEqual([await c.lines(), c.runs, c.requests[1].body], [['q', '|<pay done><pay output-denied>|b'], ['call1'], 'kept'])
 })
 
-test('a crash approves nothing', async () => {
+test('a crash approves nothing, and the question stays open', async () => {
   const c = startChat(), stop = barrier()
   c.execute = () => c.runs.length === 1 ? stop() : 'done'
   await c.send('q', [[{ tool: 'pay' }, { tool: 'look' }], ['b']])
   await stop.reached
   await c.crash()
-  assert.deepEqual(c.runs, ['call2', 'call2'])
+  assert.deepEqual([await c.lines(), c.runs, c.prompts.length], [['q', '|<pay approval-requested><look done>'], ['call2', 'call2'], 1])
 })
 
 test('a stopped answer keeps its text, and only one answer runs', async () => {
@@ -105,21 +118,221 @@ test('an edit ends the later messages, and the model gets only the latest ones',
   assert.deepEqual(c.prompts.at(-1), ['q', 'Q', 'r'])
   await c.turn('q', [['again']], { replaces: true, body: { tone: 'dry' } })
   assert.deepEqual([await c.lines(), c.prompts.at(-1), await c.session.query('title')], [['p', '|P', 'q', '|again'], ['p', 'P', 'q'], 'p'])
-  assert.deepEqual(c.requests.at(-1), { session: 'chat:ada:1', identity: 'ada', body: { tone: 'dry' } })
+  const { session, identity, body } = c.requests.at(-1)
+  assert.deepEqual([session, identity, body], ['chat:ada:1', 'ada', { tone: 'dry' }])
 })
 
 test('a result that is too large is stored as an error, and an error of the model ends the answer', async () => {
   const c = startChat()
-  c.execute = ({ size }) => 'x'.repeat(size << 10)
-  await c.turn('q', [[{ tool: 'look', input: { size: 990 } }, { tool: 'look', input: { size: 1024 } }], ['half', new Error('private')]])
+  c.execute = ({ size }) => '.'.repeat(size << 20)
+  await c.turn('q', [[{ tool: 'look', input: { size: 1 } }, { tool: 'look', input: { size: 32 } }], ['half', new Error('private')]])
   const [, { parts }] = await c.messages()
-  assert.deepEqual([parts[2].output.length, parts[3].state, parts.at(-1).text], [990 << 10, 'output-error', 'half'])
+  assert.deepEqual([parts[2].output.length, parts.at(-1).text], [1 << 20, 'half'])
+  assert.match(parts[3].errorText, /^The tool has run, but/)
   assert.equal(c.session.state.error, 'An error occurred.')
+})
+
+test('calls with one id in one step have their own parts and keys, also after a crash', async () => {
+  const c = startChat()
+  const stop = barrier()
+  c.execute = async ({ n }) => c.runs.length === 2 ? stop() : `r${n}`
+  await c.send('q', [[1, 2, 3].map(n => ({ tool: 'look', id: 'same', input: { n } })), ['b']])
+  await stop.reached
+  await c.crash()
+  assert.deepEqual(await c.lines(), ['q', '|<look r1><look r2><look output-error>|b'])
+  assert.deepEqual([c.keys[1], new Set(c.keys).size], [c.keys[2], 2])
+})
+
+test('an interrupted call that the AI SDK refuses to run again may have taken effect', async () => {
+  const c = startChat()
+  const stop = barrier()
+  const look = tool({ inputSchema: z.object({ at: z.string().transform(Date.parse) }), execute: stop })
+  c.respond = options => streamText({ ...options, tools: { look } })
+  await c.send('q', [[{ tool: 'look', input: { at: '2026-01-01' } }], ['b']])
+  await stop.reached
+  await c.crash()
+  assert.deepEqual(c.prompts.slice(1), [['q', 'look', 'The tool was interrupted. It may have taken effect.']])
+})
+
+test('stopWhen sees the steps and the usage before a crash, also if the app has its own onStepStart', async () => {
+  for (const own of [{}, { onStepStart() {} }]) {
+    const usages = []
+    const c = startChat({ stopWhen: [isStepCount(2), ({ steps }) => void usages.push(steps.map(step => step.usage.inputTokens))] })
+    const stop = barrier()
+    c.execute = () => c.runs.length === 2 ? stop() : 'done'
+    c.respond = options => streamText({ ...options, ...own })
+    await c.send('q', [[{ tool: 'look' }], [{ tool: 'look' }], ['too much']])
+    await stop.reached
+    await c.crash()
+    assert.deepEqual([await c.lines(), usages.at(-1)], [['q', '|<look done>|<look done>'], [7, 0]])
+  }
+})
+
+test('a part that an interrupted tool has written beside another is there once', async () => {
+  const c = startChat()
+  const stop = barrier()
+  c.respond = options => createUIMessageStream({
+    execute({ writer }) {
+      c.execute = async ({ n }) => {
+        writer.write({ type: 'data-progress', data: n })
+        return n === 2 && c.runs.length < 3 ? stop() : sleep(1, 'done')
+      }
+      writer.merge(streamText(options).toUIMessageStream())
+    },
+  })
+  await c.send('q', [[1, 2].map(n => ({ tool: 'look', input: { n } })), ['b']])
+  await c.shows('|<look done><look input-available><progress undefined><progress undefined>')
+  await c.crash()
+  assert.deepEqual((await c.messages())[1].parts.flatMap(part => part.data ?? []), [1, 2])
+})
+
+test('only a broken response is asked for again, and only so often', async () => {
+  const broken = new TypeError('terminated')
+  const cases = [[broken, 3, /cut off/], [new Error('private'), 1, /^The answer has failed.$/], [new AppError('no_model', 'Choose a model.'), 1, /^Choose a model.$/]]
+  for (const [error, requests, text] of cases) {
+    const c = startChat()
+    await c.turn('q', Array(5).fill(['half', () => sleep(1), () => Promise.reject(error)]))
+    assert.deepEqual([await c.lines(), c.prompts.length], [['q', '|half'], requests])
+    assert.match(c.session.state.error, text)
+  }
+  const slow = startChat({ timeoutMs: 1 })
+  slow.respond = barrier()
+  await slow.turn('q', [])
+  assert.deepEqual([slow.session.state.error, slow.requests.length], ['The answer has taken too long.', 1])
+})
+
+test('messages wait in a bounded queue, which an open question holds and an expulsion thins', async t => {
+  t.mock.method(console, 'warn', () => {})
+  const c = startChat({ authorize: () => 'call', calls: { ban: (tx, user) => tx.expel(user) } })
+  const [bob, eve] = await Promise.all(['bob', 'eve'].map(user => c.session.login(user)))
+  const hold = barrier()
+  await c.send('p', [[hold, { tool: 'pay' }], ['P'], ['R'], ['S']])
+  await hold.reached
+  for (let i = 0; i < 8; i++) await c.submit(`q${i}`, i === 0 ? [photo(50_000)] : [], {}, eve)
+  await assert.rejects(c.submit('q8', [], {}, eve), { appCode: 'queue_full' })
+  for (const text of 'rsr') await c.submit(text, [], {}, bob)
+  await assert.rejects(bob.call('submit', { message: { ...message('other'), id: 'r' } }), { appCode: 'duplicate_id' })
+  await c.session.call('ban', 'eve')
+  hold.release()
+  await c.answered
+  assert.equal((await c.session.query('status', { limit: 1 })).queue.length, 10)
+  await c.session.call('respond', { id: (await c.messages())[1].id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] })
+  await c.session.runTasks()
+  await c.session.advance(1)
+  assert.deepEqual([await c.lines(), c.requests.at(-1).identity], [['p', '|<pay done>|P', 'r', '|R', 's', '|S'], 'bob'])
+  assert.deepEqual([c.session.items('queued'), c.session.items('filePieces'), c.session.alarms], [[], [], []])
+})
+
+test('what is edited out or removed is gone at once, and its bytes follow', async () => {
+  const c = startChat()
+  c.steps.push(['secret answer'], ['Q'], ['R'], ['again'])
+  const secret = await c.submit('secret', [photo(9 << 20), photo(40_000)], { body: 'secret body' })
+  const [large, small] = secret.batonFiles
+  await c.session.runTasks()
+  assert.deepEqual(c.prompts[0], [`secret+${(9 << 20) / 3 * 4} characters+53336 characters`])
+  await assert.rejects(c.session.call('submit', { message: secret, last: 1 }), { appCode: 'chat_changed' })
+  await c.session.call('submit', { message: { ...secret, parts: [...message('q').parts, secret.parts[2]], batonFiles: [small] }, last: 2 })
+  assert.equal(await c.session.query('file', { id: large.id, index: 0 }), null)
+  await c.session.runTasks()
+  await c.session.advance(1)
+  assert.deepEqual([c.dump().replaceAll('"id":"secret"', '').includes('secret'), c.session.items('filePieces').length, c.session.state.title], [false, 1, 'q'])
+  await c.turn('r', [])
+  await c.session.call('remove', { ids: ['secret', 'unknown'] })
+  await c.session.call('regenerate', { id: 'r', last: c.session.state.last })
+  await c.session.runTasks()
+  assert.deepEqual([await c.lines(), c.prompts.at(-1), c.session.items('filePieces')], [['|Q', 'r', '|again'], ['Q', 'r'], []])
+  await c.session.call('clear')
+  assert.deepEqual([await c.lines(), c.session.items('content'), c.session.items('messages'), c.session.state.title], [[], [], [], ''])
+})
+
+test('a file without a message is not served, and is deleted after an hour', async t => {
+  const { session } = startChat()
+  const { files: [file] } = splitMessage({ parts: [photo(500_000)] })
+  await upload(file, piece => session.call('upload', piece))
+  assert.equal(await session.query('file', { id: file.ref.id, index: 0 }), null)
+  const now = Date.now()
+  t.mock.method(Date, 'now', () => now + 3_600_000)
+  await session.advance(3_600_000)
+  assert.deepEqual([session.items('filePieces'), session.items('fileRecords'), session.alarms], [[], [], []])
+})
+
+test('no file is active content', () => {
+  const urls = ['data:text/html,a', 'DATA:image/svg+xml;charset=utf-8;base64,YQ==', 'javascript:void 0', 'data:image/png;base64,YQ==', 'https://example.com/a.html']
+  assert.deepEqual(urls.map(toPassiveURL), ['data:application/octet-stream,a', 'data:application/octet-stream;base64,YQ==', 'about:blank', urls[3], urls[4]])
+})
+
+test('an app has its own handlers, and a refusal of its hook changes nothing', async () => {
+  const c = startChat({
+    state: { credit: 1 },
+    calls: { rename(tx, title) { tx.state.title = title }, charge: call((tx, n) => { tx.state.credit += n }, { internal: true }) },
+    onRequest(tx, { type }) { if (type !== 'clear' && --tx.state.credit < 0) throw new AppError('no_credit') },
+  })
+  await c.session.call('rename', 'mine')
+  await c.turn('p', [['P']])
+  const before = c.dump()
+  for (const [name, input] of [['submit', { message: message('q') }], ['regenerate', { id: 'p', last: 2 }], ['remove', { ids: ['p'] }]]) {
+    await assert.rejects(c.session.call(name, input), { appCode: 'no_credit' })
+  }
+  assert.equal(c.dump(), before)
+  await c.session.call('charge', 1)
+  c.respond = async (options, { call, state }) => (await call('charge', state.title.length), streamText(options))
+  await c.turn('p', [['again']], { replaces: true })
+  assert.deepEqual([c.session.state.title, c.session.state.credit], ['mine', 4])
+  assert.throws(() => defineChat(streamText, { calls: { stop() {} } }), /rename yours/)
+  assert.throws(() => defineChat(streamText, { onJoin() {} }), /no option "onJoin"/)
+})
+
+test('an import is exported as it was, can be repeated, and its open question can be answered', async () => {
+  const c = startChat()
+  const rows = Array(3).fill({ type: 'tool-look', toolCallId: 'a', state: 'output-available', input: {}, output: Array(9000).fill('.'.repeat(150)) })
+  const history = [
+    { id: 'hello', role: 'assistant', parts: [{ type: 'text', text: 'Hello' }] },
+    { id: 'q', role: 'user', metadata: { at: 1 }, parts: [{ type: 'text', text: 'q' }, photo(2 << 20)] },
+    { id: 'a', role: 'assistant', metadata: { at: 2 }, parts: [...rows, photo(1 << 20), { type: 'step-start' }, { type: 'tool-pay', toolCallId: 'b', state: 'approval-requested', input: {}, approval: { id: 'x' } }] },
+  ]
+  let calls = 0
+  const failing = { query: (...args) => c.session.query(...args), call: (name, input) => name === 'append' && ++calls === 5 ? Promise.reject(new Error('lost')) : c.session.call(name, input) }
+  await assert.rejects(importChat(failing, history), /lost/)
+  await importChat(c.session, history)
+  await importChat(c.session, history)
+  assert.deepEqual([await c.messages(), c.prompts, c.session.state.title], [history, [], 'q'])
+  c.steps.push(['b'])
+  await c.session.call('respond', { id: 'a', seen: 1000, responses: [{ toolCallId: 'b', approved: true }] })
+  await c.session.runTasks()
+  assert.deepEqual([c.runs, c.prompts[0][0], (await c.messages())[2].parts.at(-1).text], [['b'], 'Hello', 'b'])
+})
+
+// Release 0.2 has stored this: an edited question, and an answer that waits for the second of two approvals.
+test('a chat of 0.2 goes on, and loses what was edited out', async () => {
+  const stored = JSON.parse(readFileSync(new URL('ai/chat-0.2.json', import.meta.url)))
+  const load = tx => {
+    for (const { value } of stored.messages) tx.messages.append(value)
+    for (const { key, value } of stored.content) tx.content.set(key, value)
+  }
+  const cluster = testCluster({ chat: defineSession({ collections: { messages: list(), content: map() }, calls: { load } }) })
+  const session = cluster.open('chat:ada:1', { identity: 'ada', state: stored.state })
+  await session.call('load')
+  const c = startChat({}, () => session)
+  await cluster.deploy({ chat: c.chat })
+  assert.deepEqual(await c.lines(), ['p', '|P', 'q', '|a<look done>|<pay approval-responded><pay approval-requested>'])
+  assert.deepEqual((await session.query('content', { number: 3, from: 0 })).items, [])
+  c.steps.push(['Q'])
+  await session.call('respond', { id: (await c.messages())[3].id, seen: 1000, responses: [{ toolCallId: 'call3', approved: true }] })
+  await session.runTasks()
+  await c.turn('r', [['R']])
+  await session.advance(1)
+  assert.deepEqual([(await c.lines()).slice(3), new Set(c.keys).size], [['|a<look done>|<pay done><pay done>|Q', 'r', '|R'], 2])
+  assert.doesNotMatch(JSON.stringify(session.items('content')), /secret/)
 })
 
 test('only its user may use a chat, and only with messages of a user', async () => {
   const { session } = startChat(), ada = await session.login('ada'), file = { type: 'file', mediaType: 'image/png', url: '/cat.png' }
+  const id = '0'.repeat(32)
+  const hidden = { ...message(`baton-file:${id}`), id: 'q', batonFiles: [{ id, size: 3, prefix: 'data:;base64,' }] }
   await assert.rejects(session.login('eve'), { code: 'permission_denied' })
   await assert.rejects(ada.call('save', { at: 0, chunks: [] }), { code: 'permission_denied' })
-  for (const bad of [null, { ...message('q'), role: 'system' }, { ...message('q'), parts: 7 }, { ...message('q'), parts: [file] }]) await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
+  for (const bad of [null, { ...message('q'), role: 'system' }, { ...message('q'), parts: 7 }, { ...message('q'), parts: [file] }, hidden]) {
+    await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
+  }
+  await assert.rejects(ada.call('append', { id: 'a', role: 'system', from: 0, items: [] }), { code: 'permission_denied' })
 })

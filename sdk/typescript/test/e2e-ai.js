@@ -1,5 +1,6 @@
 // The AI SDK's Chat in two tabs, against real nodes.
 import assert from 'node:assert/strict'
+import { randomBytes } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
@@ -10,6 +11,10 @@ import { barrier, scriptedChat, summarize } from './model.js'
 
 setMaxListeners(50) // a tab loads a page of messages at once, with one signal
 
+async function until(condition) {
+  for (const deadline = Date.now() + 30_000; !condition(); await sleep(5)) assert.ok(Date.now() < deadline, `timed out: ${condition}`)
+}
+
 /** Waits until all tabs have a status and these messages. */
 async function show(tabs, status, ...lines) {
   const read = () => tabs.map(tab => [tab.status, ...summarize(tab.messages)]), want = tabs.map(() => [status, ...lines])
@@ -19,14 +24,16 @@ async function show(tabs, status, ...lines) {
 
 /** `baton` runs a command against the cluster, and `logBytes` resolves to the size of all entries of its log. */
 export async function checkChats(t, nodes, baton, logBytes) {
-  const script = scriptedChat({ authorize: ({ user }) => ({ ada: 'call', bob: 'listen' })[user] })
+  const script = scriptedChat({ authorize: ({ user }) => ({ ada: 'call', bob: 'listen', cy: 'call', di: 'call' })[user], calls: { ban: (tx, user) => tx.expel(user) } })
+  const backEnd = connect({ nodes, token: 'dev' })
   const token = baton('token', 'create', 'chats', '--role', 'app', '--prefix', 'chat:')
   const app = await serve({ chat: script.chat }, { nodes, token, handleSignals: false, graceMs: 0, log: { info() {}, error() {} } })
   t.after(() => app.close())
-  function openTab(t, id, user = 'ada') {
-    const session = connect({ nodes, credentials: user }).session(`chat:ada:${id}`), tab = new BatonChat({ session: () => session }, session.id)
+  function openTab(t, id, user = 'ada', options = {}) {
+    const client = connect({ nodes, credentials: user })
+    const tab = new BatonChat(client, `chat:ada:${id}`, options)
     t.after(tab.follow())
-    t.after(() => session.detach())
+    t.after(() => client.logOut())
     return tab
   }
   function ask(tab, text, ...steps) {
@@ -89,12 +96,98 @@ export async function checkChats(t, nodes, baton, logBytes) {
     assert.deepEqual([tab.error, late.error, sizesIn(tab), sizesIn(late)], [undefined, undefined, sizes, sizes])
   })
 
+  await t.test('a chat that is only viewed does not exist, and one that is closed leaves its pages', async t => {
+    const viewer = openTab(t, 'viewed')
+    await viewer.stop()
+    await viewer.clear()
+    await assert.rejects(backEnd.session(viewer.id).query('title'), { code: 'unknown_session' })
+    await ask(openTab(t, 'viewed'), 'p', ['P'])
+    await show([viewer], 'ready', 'p', '|P')
+    await backEnd.session(viewer.id).close()
+    await show([viewer], 'error')
+    await viewer.sendMessage({ text: 'q' })
+    await assert.rejects(backEnd.session(viewer.id).query('title'), { code: 'session_closed' })
+  })
+
+  await t.test('all tabs see the queue, which drops the messages of users who were expelled or revoked', async t => {
+    const tabs = [openTab(t, 'queue'), openTab(t, 'queue')]
+    const hold = barrier()
+    const session = backEnd.session(tabs[0].id)
+    void ask(tabs[0], 'p', ['P', hold], ['S'], ['R'])
+    await show(tabs, 'streaming', 'p', '|P')
+    for (const [tab, text] of [[openTab(t, 'queue', 'cy'), 'c'], [openTab(t, 'queue', 'di'), 'd'], [tabs[1], 'q'], [tabs[0], 'r'], [tabs[0], 's']]) await tab.sendMessage({ text })
+    await until(() => tabs.every(tab => summarize(tab.experimental_queuedMessages).join('') === 'cdqrs'))
+    await tabs[0].removeMessages([tabs[0].queue[2].id])
+    await session.call('ban', 'cy')
+    await session.revoke('di')
+    await tabs[1].experimental_sendQueuedMessageNow(tabs[1].queue.at(-1).id)
+    await show(tabs, 'ready', 'p', '|P', 's', '|S', 'r', '|R')
+    assert.deepEqual(tabs.map(tab => tab.queue), [[], []])
+  })
+
+  await t.test("a page's tool runs once in each tab of its user, and its result goes to its own call", async t => {
+    const slow = barrier()
+    const got = { fast: [], slow: [], other: [] }
+    const openWith = (user, name, wait) => {
+      const onToolCall = async ({ toolCall: { toolCallId, input, idempotencyKey } }) => {
+        got[name].push(idempotencyKey)
+        await wait(input)
+        void tab.addToolOutput({ tool: 'locate', toolCallId, output: `${name}${input.n}` })
+      }
+      const tab = openTab(t, 'tools', user, { onToolCall })
+      return tab
+    }
+    const second = barrier()
+    const tabs = [openWith('ada', 'fast', ({ n }) => n === 1 ? slow.reached : (second(), new Promise(() => {}))), openWith('ada', 'slow', ({ n }) => n === 1 && (slow(), second.reached)), openWith('cy', 'other', () => {})]
+    void ask(tabs[0], 'p', ...[1, 2].map(n => [{ tool: 'locate', id: 'same', input: { n } }]), ['P'])
+    await show(tabs.slice(1), 'ready', 'p', '|<locate fast1>|<locate slow2>|P')
+    assert.deepEqual([got.slow, new Set(got.fast).size, got.other], [got.fast, 2, []])
+  })
+
+  await t.test('only an explicit request removes messages, and not from a tab that is behind', async t => {
+    const tab = openTab(t, 'stale')
+    await ask(tab, 'p', ['P'])
+    const stale = new BatonChat(connect({ nodes, credentials: 'ada' }), tab.id)
+    const leave = stale.follow()
+    await show([stale], 'ready', 'p', '|P')
+    leave()
+    await ask(tab, 'q', ['Q'])
+    for (const messages of [[], tab.messages.slice(1), tab.messages.map(message => ({ ...message, metadata: 1 }))]) assert.throws(() => { tab.messages = messages }, /removeMessages/)
+    await stale.regenerate()
+    assert.equal(stale.error.appCode, 'chat_changed')
+    await stale.sendMessage({ text: 'r', messageId: stale.messages[0].id })
+    assert.deepEqual([stale.error.appCode, summarize(stale.messages)], ['chat_changed', ['p', '|P', 'r']])
+    await tab.removeMessages([tab.messages[1].id])
+    await show([tab, openTab(t, 'stale')], 'ready', 'p', 'q', '|Q')
+  })
+
+  await t.test('a file is in the log once, is loaded on request, and is not active', async t => {
+    const tab = openTab(t, 'files')
+    const base64 = randomBytes(3 << 20).toString('base64')
+    await ask(tab, 'p', ['P'])
+    const before = await logBytes()
+    script.steps.push(['Q'], ['R'], ['S'])
+    await tab.sendMessage({ text: 'q', files: [{ type: 'file', mediaType: 'text/html', url: `data:text/html;base64,${base64}` }] })
+    await tab.regenerate()
+    await tab.sendMessage({ text: 'r', files: [tab.messages[2].parts[0]], messageId: tab.messages[2].id })
+    const ratio = (await logBytes() - before) / (3 << 20)
+    t.diagnostic(`a file has written ${ratio.toFixed(3)} times its size`)
+    assert.ok(ratio > 1 && ratio < 1.1, `${ratio}`)
+    assert.equal(script.prompts.at(-1).at(-1), `${base64.length} characters+r`)
+    const lazy = openTab(t, 'files', 'bob', { loadFiles: false })
+    await until(() => lazy.messages.length === 4)
+    assert.match(lazy.messages[2].parts[0].url, /^baton-file:\w+$/)
+    const url = await lazy.loadFile(lazy.messages[2].parts[0].url)
+    assert.ok([url, lazy.messages[2].parts[0].url, tab.messages[2].parts[0].url].every(url => url === `data:application/octet-stream;base64,${base64}`))
+  })
+
   await t.test('errors reach the page', async t => {
     const tab = openTab(t, 3)
     await ask(tab, 'p', ['half', new Error('private')])
-    await show([tab], 'error', 'p', '|half')
+    await show([tab, openTab(t, 3)], 'error', 'p', '|half')
     await ask(tab, 'q', ['Q'])
     await show([tab], 'ready', 'p', '|half', 'q', '|Q')
+    assert.equal(tab.errorOf(tab.messages[1].id), 'An error occurred.')
     const stranger = openTab(t, 3, 'eve')
     await show([stranger], 'error')
     assert.equal(stranger.error.code, 'permission_denied')

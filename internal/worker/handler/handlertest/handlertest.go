@@ -21,6 +21,7 @@ type Session struct {
 	// Recorded and Attached are sorted by id.
 	Recorded []*wire.Member
 	Attached []handler.Member
+	Expelled *wire.Expulsions
 }
 
 // values implements state.Ordered.
@@ -88,6 +89,7 @@ func (s *Session) Timers() iter.Seq[*wire.Timer] { return slices.Values(s.timers
 func (s *Session) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(s.Recorded) }
 
 // AttachedMembers implements handler.State.
+func (s *Session) Expulsions() *wire.Expulsions      { return s.Expelled }
 func (s *Session) AttachedMembers() []handler.Member { return s.Attached }
 
 // Apply applies a Write's changes of keys, items and timers, at log time 0.

@@ -1,3 +1,2 @@
-// The page's side of a chat, for any framework of the AI SDK; see docs/guides/ai-sdk.md.
-export { ChatFollower } from './follower.js'
-export { BatonTransport } from './transport.js'
+// The page's side of a chat, for any framework of the AI SDK; see docs/reference/ai-sdk.md.
+export { ChatController, type ChatControllerOptions } from './page/controller.js'

@@ -1,54 +1,52 @@
 import { Chat } from '@ai-sdk/react'
-import type { ChatInit, UIMessage } from 'ai'
-import { useEffect, useMemo } from 'react'
-import type { ChatSession } from '../ai.js'
+import type { UIMessage } from 'ai'
+import { useEffect, useMemo, useRef } from 'react'
 import type { Client } from '../client.js'
-import { ChatFollower } from './follower.js'
-import { BatonTransport } from './transport.js'
+import { ChatController, type ChatControllerOptions } from './page/controller.js'
 
-export interface BatonChatOptions<M extends UIMessage> extends Omit<ChatInit<M>, 'id' | 'messages' | 'transport' | 'sendAutomaticallyWhen'> {
-  /** How many messages to load at first, and with each `loadOlder`. The default is 20. */
-  pageSize?: number
+export interface BatonChatOptions<M extends UIMessage> extends ChatControllerOptions<M> {
+  /** Returns the id of a user's new message. */
+  generateId?: () => string
 }
 
-/** A chat of the AI SDK whose messages are those of a session. Its `stop` stops the answer for all tabs. */
+/** A chat of the AI SDK whose messages are those of a session. `ChatController` documents its further members. */
 export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
-  readonly #follower: ChatFollower<M>
-  readonly #stopStream: () => Promise<void>
-  readonly #onError: ((error: Error) => void) | undefined
+  readonly #controller: ChatController<M>
+  readonly loadOlder: ChatController['loadOlder']
+  readonly loadFile: ChatController['loadFile']
+  readonly removeMessages: ChatController['removeMessages']
+  readonly clear: ChatController['clear']
+  readonly errorOf: ChatController['errorOf']
 
-  constructor(client: Client, id: string, { pageSize, ...init }: BatonChatOptions<M> = {}) {
-    const transport = new BatonTransport<M>(client.session<ChatSession>(id))
-    super({ ...init, id, transport, sendAutomaticallyWhen: transport.hasResponses })
-    this.#follower = new ChatFollower(this, transport, pageSize)
-    this.#onError = init.onError
-    this.#stopStream = this.stop
-    this.stop = () => transport.stop().finally(this.#stopStream)
+  constructor(client: Client, id: string, options: BatonChatOptions<M> = {}) {
+    super({ id, generateId: options.generateId })
+    const unsupported = ['messages', 'transport'].find(name => name in options)
+    if (unsupported) throw new TypeError(`a chat of Baton has no option "${unsupported}": its messages come from the session`)
+    const controller = this.#controller = new ChatController(this, client, options)
+    this.loadOlder = controller.loadOlder
+    this.loadFile = controller.loadFile
+    this.removeMessages = controller.removeMessages
+    this.clear = controller.clear
+    this.errorOf = controller.errorOf
   }
 
-  /** Reports whether `loadOlder` would add messages. */
-  get hasOlder(): boolean { return this.#follower.hasOlder }
+  get hasOlder(): boolean { return this.#controller.hasOlder }
+  get queue(): M[] { return this.#controller.queue }
 
-  loadOlder = (): Promise<void> => this.#follower.loadOlder()
-
-  /** Loads the messages and follows the session, until the returned function is called. That leaves a running answer alone. */
-  follow(): () => void {
-    const ended = new AbortController()
-    this.#follower.follow(ended.signal).catch(error => {
-      if (ended.signal.aborted) return
-      this.setStatus({ status: 'error', error })
-      this.#onError?.(error)
-    })
-    return () => {
-      ended.abort()
-      void this.#stopStream()
-    }
-  }
+  follow(): () => void { return this.#controller.follow() }
 }
 
-/** Returns the chat of a session for `useChat({ chat })`. `options` are read only when `client` or `id` changes. */
+/** Returns the chat of a session for `useChat({ chat })`. It calls the callbacks of the latest render, and reads the other options once. */
 export function useBatonChat<M extends UIMessage = UIMessage>(client: Client, id: string, options?: BatonChatOptions<M>): BatonChat<M> {
-  const chat = useMemo(() => new BatonChat<M>(client, id, options), [client, id])
+  const latest = useRef(options)
+  useEffect(() => { latest.current = options })
+  const chat = useMemo(() => new BatonChat<M>(client, id, {
+    ...options,
+    onData: part => latest.current?.onData?.(part),
+    onError: error => latest.current?.onError?.(error),
+    onFinish: event => latest.current?.onFinish?.(event),
+    onToolCall: event => latest.current?.onToolCall?.(event),
+  }), [client, id])
   useEffect(() => chat.follow(), [chat])
   return chat
 }

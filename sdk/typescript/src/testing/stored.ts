@@ -8,7 +8,7 @@ import { AppError, toFailure } from '../errors.js'
 import { decode, encode } from '../json.js'
 import { callFreeMemory } from '../memories.js'
 import { Memory } from '../memory.js'
-import type { Failure, RunMessage } from '../protocol.js'
+import type { Failure, Page, RunMessage, Selection } from '../protocol.js'
 import { type Outcome, runHandler, type Success } from '../run.js'
 import { Draft } from '../state.js'
 import type { Effects } from '../transaction.js'
@@ -67,6 +67,8 @@ export class StoredSession {
   })
   /** Resolves when all runs that were requested have ended. */
   idle: Promise<unknown> = Promise.resolve()
+  /** The JSON of each user that handlers have expelled, oldest first. */
+  readonly #expelled: string[] = []
   #state: State
   #version = newKey()
   stateVersion: number
@@ -177,7 +179,7 @@ export class StoredSession {
           reject(refusal) // A node ends the run, whatever the handler does.
           throw refusal
         }
-        return items.read(selection)
+        return selection.access ? this.#readAccess(selection.access) : items.read(selection)
       }
       runHandler(this.type, run, this.#state, new Cancellation(), fetch, resolve, this.type.memory && !isQuery ? this.memory : undefined)
     })
@@ -195,8 +197,14 @@ export class StoredSession {
     if (changes.size > 0 || effects.advance) this.#version = next
     for (const text of effects.alarms ?? []) this.#changeAlarm(JSON.parse(text))
     this.#setTasks(tasksAfter)
+    this.#expelled.push(...effects.expel ?? [])
     if (effects.close) this.close('session_closed')
     return outcome
+  }
+
+  #readAccess({ user, since }: NonNullable<Selection['access']>): Page {
+    const ended = since && this.#expelled.includes(JSON.stringify(user), Number(since.expulsions))
+    return { access: { expulsions: String(this.#expelled.length), revoked: '0' }, ended }
   }
 
   #changeAlarm({ name, key, after_ms, at_ms, every_ms, input, cancel }: Record<string, any>): void {

@@ -45,7 +45,6 @@ export class World {
   #dir = mkdtempSync(join(tmpdir(), 'baton-histories-'))
   #changes = Promise.resolve()
   #app
-  #appToken
 
   async start() {
     const keys = join(this.#dir, 'keys.pem')
@@ -54,7 +53,7 @@ export class World {
     this.nodes = this.cluster.urls()
     const createToken = role => this.cluster.baton('token', 'create', role, '--role', role, '-q')
     this.backEnd = connect({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })
-    this.#appToken = await createToken('app')
+    this.appToken = await createToken('app')
     await this.deploy()
   }
 
@@ -75,7 +74,7 @@ export class World {
   deploy() {
     return this.#change(async () => {
       const former = this.#app
-      this.#app = await serve({ room }, { nodes: this.nodes, token: this.#appToken, handleSignals: false, log: { info() {}, error() {} } })
+      this.#app = await serve({ room }, { nodes: this.nodes, token: this.appToken, handleSignals: false, log: { info() {}, error() {} } })
       await former?.close()
     })
   }

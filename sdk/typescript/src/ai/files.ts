@@ -1,0 +1,221 @@
+// Large values leave the message or chunk that has them, and are stored as files, in pieces. A placeholder stays in their place.
+import type { UIMessage } from 'ai'
+import { join, randomBytes, toBytes, toHex, toText } from '../client/bytes.js'
+
+export const fileBytesMax = 32 << 20
+/** The files of one message of a user, or of one chunk. */
+export const filesMax = 64
+export const filesBytesMax = 64 << 20
+/** It is a multiple of three, so a file's base64 is that of its pieces. */
+export const pieceBytes = 384 << 10
+/** An item, and the rest of a call around it, fit a value. */
+export const itemBytesMax = 1000 << 10
+/** Shorter strings stay where they are. */
+const fileLengthMin = 16 << 10
+const pieceLength = pieceBytes / 3 * 4
+const dataURLPrefix = /^data:[ -+\--~]{0,200};base64,/
+
+export interface FileRef {
+  id: string
+  /** In bytes. */
+  size: number
+  /** The value is a data URL: this text, and the file's base64. */
+  prefix?: string | undefined
+  /** The file has the value's JSON. Without this and without a prefix, the value is the file's base64. */
+  isJSON?: boolean | undefined
+}
+
+/** An item of a message's content lists the files whose placeholders it has. */
+export interface HasFiles { batonFiles?: FileRef[] }
+
+/** A file that has yet to be stored. */
+export interface NewFile { ref: FileRef; value: unknown; base64: string }
+
+/** An item with placeholders, and the files for them. */
+export interface Split<T> { item: T & HasFiles; files: NewFile[] }
+
+/** The input of the call `upload`. */
+export interface Piece { id: string; size: number; index: number; base64: string }
+
+/** A file or a message exceeds a limit. A retry cannot succeed. */
+export class TooLargeError extends RangeError {
+  override name = 'TooLargeError'
+  readonly appCode = 'too_large'
+}
+
+export const placeholderOf = ({ id }: FileRef): string => `baton-file:${id}`
+export const piecesIn = (size: number): number => Math.ceil(size / pieceBytes)
+export const bytesOf = (value: unknown): number => toBytes(JSON.stringify(value)).length
+export const filesOf = (item: HasFiles): FileRef[] => item.batonFiles ?? []
+
+export function isFileRef(ref: any): ref is FileRef {
+  const hasValidPrefix = ref?.prefix === undefined || dataURLPrefix.exec(ref.prefix)?.[0] === ref.prefix
+  return typeof ref?.id === 'string' && /^[0-9a-f]{32}$/.test(ref.id) && Number.isInteger(ref.size) && hasValidPrefix
+}
+
+// The client's own functions are short, and take seconds for a file.
+function toBase64(bytes: Uint8Array): string {
+  if (typeof Buffer !== 'undefined') return Buffer.from(bytes).toString('base64')
+  const step = 8192
+  return btoa(Array.from({ length: Math.ceil(bytes.length / step) }, (_, i) => String.fromCharCode(...bytes.subarray(i * step, (i + 1) * step))).join(''))
+}
+
+function fromBase64(base64: string): Uint8Array {
+  if (typeof Buffer !== 'undefined') return Buffer.from(base64, 'base64')
+  const text = atob(base64)
+  return new Uint8Array(text.length).map((_, i) => text.charCodeAt(i))
+}
+
+/** Reports whether bytes encode to exactly this text. */
+function isBase64(text: string): boolean {
+  const end = text.slice(-4)
+  return text.length % 4 === 0 && !/[^A-Za-z0-9+/]/.test(text.slice(0, -4)) && /^[A-Za-z0-9+/]{2,4}={0,2}$/.test(end) && btoa(atob(end)) === end
+}
+
+function newFile(value: unknown, base64: string, form: Partial<FileRef>): NewFile {
+  const size = base64.length / 4 * 3 - (base64.endsWith('==') ? 2 : base64.endsWith('=') ? 1 : 0)
+  return { ref: { id: toHex(randomBytes(16)), size, ...form }, value, base64 }
+}
+
+function fileOfText(text: string): NewFile | undefined {
+  if (text.length < fileLengthMin) return undefined
+  const prefix = dataURLPrefix.exec(text)?.[0]
+  const base64 = text.slice(prefix?.length ?? 0)
+  return isBase64(base64) ? newFile(text, base64, { prefix }) : undefined
+}
+
+function fileOfJSON(value: unknown): NewFile {
+  const bytes = toBytes(JSON.stringify(value))
+  checkFileSize(bytes.length)
+  const pieces = Array.from({ length: piecesIn(bytes.length) }, (_, i) => toBase64(bytes.subarray(i * pieceBytes, (i + 1) * pieceBytes)))
+  return newFile(value, pieces.join(''), { isJSON: true })
+}
+
+function checkFileSize(size: number): void {
+  if (size > fileBytesMax) throw new TooLargeError(`a file or a value has ${size} bytes, and may have ${fileBytesMax}: store it elsewhere, and pass its URL`)
+}
+
+/** Throws a TooLargeError unless one item may have these files. */
+export function checkFiles(refs: readonly FileRef[]): void {
+  for (const { size } of refs) checkFileSize(size)
+  if (refs.length > filesMax || refs.reduce((sum, { size }) => sum + size, 0) > filesBytesMax) {
+    throw new TooLargeError(`a message or a result has at most ${filesMax} files, with ${filesBytesMax} bytes in all: send the others later`)
+  }
+}
+
+/** Returns a copy of a JSON value, with `replace` of each string in it. */
+function mapStrings(value: any, replace: (text: string) => unknown): any {
+  if (typeof value === 'string') return replace(value)
+  if (typeof value !== 'object' || value === null) return value
+  if (Array.isArray(value)) return value.map(item => mapStrings(item, replace))
+  return Object.fromEntries(Object.entries(value).map(([key, member]) => [key, mapStrings(member, replace)]))
+}
+
+function toSplit<T>(item: T, files: NewFile[], stored: FileRef[] = []): Split<T> {
+  const refs = [...stored, ...files.map(file => file.ref)]
+  checkFiles(refs)
+  return { item: (refs.length > 0 ? { ...item, batonFiles: refs } : item) as T & HasFiles, files }
+}
+
+/**
+ * Takes the files out of a chunk, or out of a page's response to a tool call. If it still has more than `maxBytes`, its largest
+ * field becomes a file, too. It throws a TooLargeError.
+ */
+export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax): Split<T> {
+  const files: NewFile[] = []
+  const item = mapStrings(value, text => {
+    const file = files.length < filesMax - 1 ? fileOfText(text) : undefined
+    if (file) files.push(file)
+    return file ? placeholderOf(file.ref) : text
+  })
+  // An imported part is tracked by its small fields, as a chunk is.
+  const fields = item.type === 'part' ? item.part : item
+  while (bytesOf(item) > maxBytes) {
+    const sizes = new Map(Object.keys(fields).map(key => [key, bytesOf(fields[key] ?? null)]))
+    const [key, size] = [...sizes].reduce((largest, field) => field[1] > largest[1] ? field : largest)
+    if (size < 1000) break
+    const file = fileOfJSON(fields[key])
+    files.push(file)
+    fields[key] = placeholderOf(file.ref)
+  }
+  return toSplit(item, files)
+}
+
+/** Takes the files out of a user's message. `find` returns the file of a URL if the chat has it already. It throws a TooLargeError. */
+export function splitMessage(message: UIMessage, find: (url: string) => FileRef | undefined = () => undefined): Split<UIMessage> {
+  const files: NewFile[] = []
+  const stored: FileRef[] = []
+  const parts = message.parts.map(part => {
+    if (part.type !== 'file') return part
+    const known = find(part.url)
+    const file = !known && part.url.startsWith('data:') ? fileOfText(part.url) : undefined
+    if (known) stored.push(known)
+    if (file) files.push(file)
+    const ref = known ?? file?.ref
+    return ref ? { ...part, url: placeholderOf(ref) } : part
+  })
+  const split = toSplit({ ...message, parts }, files, stored)
+  if (bytesOf(split.item) > itemBytesMax) throw new TooLargeError(`a message has at most ${itemBytesMax} bytes beside its files: shorten it, or attach the text as a file`)
+  return split
+}
+
+/** Returns an item with the values of its files. A placeholder stays if `valueOf` returns undefined for it. */
+export function withFiles<T extends HasFiles>(item: T, valueOf: (ref: FileRef) => unknown): T {
+  if (!item.batonFiles) return item
+  const { batonFiles, ...rest } = item
+  // Each reference serves one placeholder, so the limits of the list also bound the result.
+  const unused = [...batonFiles]
+  const restore = (value: unknown): any => mapStrings(value, text => {
+    const index = text.startsWith('baton-file:') ? unused.findIndex(ref => placeholderOf(ref) === text) : -1
+    if (index < 0) return text
+    const [ref] = unused.splice(index, 1)
+    const stored = valueOf(ref!) ?? text
+    return ref!.isJSON ? restore(stored) : stored
+  })
+  return restore(rest)
+}
+
+/** Stores a file. `send` makes the call `upload`. */
+export async function upload({ ref: { id, size }, base64 }: NewFile, send: (piece: Piece) => Promise<unknown>): Promise<void> {
+  for (let index = 0; index < piecesIn(size); index++) {
+    await send({ id, size, index, base64: base64.slice(index * pieceLength, (index + 1) * pieceLength) })
+  }
+}
+
+/** Resolves to the value of a file, or to undefined if the file is gone or is not what its reference says. `readPiece` resolves to base64. */
+export async function download(ref: FileRef, readPiece: (index: number) => Promise<string | null | undefined>): Promise<unknown> {
+  const pieces: string[] = []
+  while (pieces.length < piecesIn(ref.size)) {
+    const piece = await readPiece(pieces.length)
+    if (!piece) return undefined
+    pieces.push(piece)
+  }
+  if (!ref.isJSON) return (ref.prefix ?? '') + pieces.join('')
+  try {
+    return JSON.parse(toText(join(pieces.map(fromBase64)))!)
+  } catch {
+    return undefined
+  }
+}
+
+/** Returns the items with the values of all their files. */
+export async function withAllFiles<T extends HasFiles>(items: readonly T[], readPiece: (id: string, index: number) => Promise<string | null | undefined>): Promise<T[]> {
+  const values = new Map<string, unknown>()
+  for (const ref of items.flatMap(filesOf)) values.set(ref.id, values.get(ref.id) ?? await download(ref, index => readPiece(ref.id, index)))
+  return items.map(item => withFiles(item, ref => values.get(ref.id)))
+}
+
+/** Reports whether a URL is absolute, and is none that runs code or that only one machine can read. */
+export function isAllowedURL(url: string): boolean {
+  return /^[a-z][a-z0-9+.-]*:/i.test(url) && !/^(javascript|vbscript|blob|file):/i.test(url)
+}
+
+const passiveData = /^data:(image\/(png|jpeg|gif|webp|avif|heic|heif|bmp)|(audio|video)\/[\w.-]+|application\/(pdf|json)|text\/(plain|csv|markdown))[;,]/i
+
+/** Returns the URL of a file part for a page. A browser runs nothing that it loads from there. */
+export function toPassiveURL(url: string): string {
+  if (!isAllowedURL(url)) return url && 'about:blank'
+  if (!/^data:/i.test(url) || passiveData.test(url)) return url
+  const comma = url.indexOf(',')
+  return `data:application/octet-stream${/;base64$/i.test(url.slice(0, comma)) ? ';base64' : ''}${url.slice(comma)}`
+}

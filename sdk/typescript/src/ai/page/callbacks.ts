@@ -1,0 +1,99 @@
+import type { ChatInit, UIMessage } from 'ai'
+import { type OpenCall, waitsForResult } from '../calls.js'
+import type { Chunk } from '../chunks.js'
+import { Serial } from './link.js'
+import type { Mirror } from './mirror.js'
+import type { Transcript } from './transcript.js'
+
+export type Listeners<M extends UIMessage> = Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish' | 'onToolCall'>
+
+/** A tool call that the page's `onToolCall` has got. */
+interface Handled { transcript: Transcript; at: number; id: string }
+
+/** Calls the page's callbacks for what arrives in a mirror, as a chat of the AI SDK does for its stream. */
+export class Callbacks {
+  /** The call whose `onToolCall` is running. They run one at a time. */
+  handling: Handled | undefined
+  readonly #handlers = new Serial()
+  #handlersLeft = 0
+  /** The indexes of the calls that `onToolCall` has got or will get. */
+  readonly #announced = new WeakMap<Transcript, Set<number>>()
+  /** The answers that the page has seen running, and whose end it has not reported. */
+  readonly #unfinished = new Set<Transcript>()
+
+  /** `onhandled` is called when an `onToolCall` has ended, with its error if it has thrown. */
+  constructor(private readonly mirror: Mirror, private readonly listeners: Listeners<any>, private readonly onhandled: (error?: Error) => void) {}
+
+  get isHandling(): boolean { return this.#handlersLeft > 0 }
+
+  /** Plans the calls of `onToolCall`, and returns a function for the other callbacks, to be called once the page shows the mirror. */
+  collect(): (messages: UIMessage[]) => void {
+    const data: Chunk[] = []
+    for (const transcript of this.mirror.transcripts) {
+      for (const { at, chunk } of transcript.takeNews()) {
+        if (chunk.type === 'start' && transcript.items[at + 1]?.type !== 'part') this.#unfinished.add(transcript)
+        if (chunk.type.startsWith('data-')) data.push(chunk)
+        if (chunk.type === 'tool-input-available' && chunk.runsInPage === false) this.#announce(transcript, at)
+      }
+    }
+    const { last, status } = this.mirror
+    // A tool of the page runs once no crash can take its call back, and also if that call has arrived while no page was open.
+    for (const call of last && status.isOwn && !status.running ? last.calls.filter(waitsForResult) : []) this.#announce(last!, call.at)
+    const finished = [...this.#unfinished].filter(transcript => transcript !== last || !status.running)
+    for (const transcript of finished) this.#unfinished.delete(transcript)
+    return messages => {
+      for (const chunk of data) this.data(chunk)
+      for (const transcript of finished) this.#finish(transcript, messages)
+    }
+  }
+
+  data(chunk: Chunk): void { guard(() => this.listeners.onData?.(chunk as any)) }
+
+  error(error: Error): void { guard(() => this.listeners.onError?.(error)) }
+
+  /** Returns the open call to which a result with an id belongs. A slow handler's result never goes to a later call with that id. */
+  findCall(id: string): OpenCall | undefined {
+    const { last } = this.mirror
+    const { handling } = this
+    return last?.calls.findLast(call => call.id === id && (handling?.id !== id || handling.transcript === last && handling.at === call.at))
+  }
+
+  #announce(transcript: Transcript, at: number): void {
+    const announced = this.#announced.get(transcript) ?? new Set()
+    if (announced.has(at) || !this.listeners.onToolCall) return
+    this.#announced.set(transcript, announced.add(at))
+    const chunk: any = transcript.chunkAt(at)
+    const { runsInPage, ...toolCall } = chunk.type === 'part' ? { toolName: chunk.part.type.slice('tool-'.length), ...chunk.part } : chunk
+    this.#handlersLeft++
+    void this.#handlers.run(async () => {
+      // Another tab may have responded while an earlier handler ran.
+      if (runsInPage !== false && !transcript.calls.some(call => call.at === at)) return
+      this.handling = { transcript, at, id: toolCall.toolCallId }
+      await this.listeners.onToolCall?.({ toolCall })
+    }).then(() => undefined, (error: Error) => error).then(error => {
+      if (this.handling?.transcript === transcript && this.handling.at === at) this.handling = undefined
+      this.#handlersLeft--
+      this.onhandled(error)
+    })
+  }
+
+  #finish(transcript: Transcript, messages: UIMessage[]): void {
+    const { last, status } = this.mirror
+    const text = transcript === last ? status.error : transcript.entry.error
+    const error = transcript.foldError ?? (text == null ? undefined : new Error(text))
+    const { finishReason, isAbort = false } = transcript.items.findLast(chunk => chunk.type === 'finish') ?? {}
+    const isGone = !this.mirror.transcripts.includes(transcript)
+    if (error && !isGone) this.error(error)
+    const event = { message: transcript.message!, messages, finishReason, isAbort: isAbort || isGone, isDisconnect: false, isError: error !== undefined }
+    guard(() => this.listeners.onFinish?.(event))
+  }
+}
+
+/** An exception of the page's callback must not stop the chat. */
+function guard(callback: () => void): void {
+  try {
+    callback()
+  } catch (error) {
+    console.error(error)
+  }
+}

@@ -1,0 +1,411 @@
+import { type AbstractChat, type ChatRequestOptions, type ChatState, type ChatStatus, convertFileListToFileUIParts, isDeepEqualData, type UIMessage } from 'ai'
+import type { Client } from '../../client.js'
+import type { OpenCall, ToolResponse } from '../calls.js'
+import { throughJSON } from '../chunks.js'
+import { toPassiveURL } from '../files.js'
+import type { Schemas } from '../fold.js'
+import { Callbacks, type Listeners } from './callbacks.js'
+import { FileCache } from './file-cache.js'
+import { Follower } from './follower.js'
+import { hasCode, isAway, Link, Serial, sleep } from './link.js'
+import { Mirror } from './mirror.js'
+import { Outbox, type Unsent } from './outbox.js'
+import { Responses } from './responses.js'
+
+export interface ChatControllerOptions<M extends UIMessage> extends Listeners<M>, Schemas {
+  /** How many messages to load at first, and with each `loadOlder`: 1 to 1,000, rounded up to whole turns. The default is 20. */
+  pageSize?: number
+  /** With false, a large file keeps its placeholder until you pass that to `loadFile`. */
+  loadFiles?: boolean
+}
+
+/** A chat of the AI SDK, for any framework and of any copy of the package `ai`. */
+export interface StockChat { readonly id: string; readonly generateId: () => string }
+
+type Methods = Pick<AbstractChat<UIMessage>, 'sendMessage' | 'regenerate' | 'addToolOutput' | 'addToolApprovalResponse'>
+
+const retryMs = 1000
+
+/**
+ * Makes a chat of the AI SDK show a session of `defineChat`, which has the chat's id. It replaces the chat's methods by requests to
+ * that session, and derives the chat's messages, status and error from the session and from what the page has yet to send.
+ */
+export class ChatController<M extends UIMessage = UIMessage> {
+  readonly #state: ChatState<UIMessage>
+  readonly #generateId: () => string
+  readonly #link: Link
+  readonly #mirror: Mirror
+  readonly #outbox: Outbox
+  readonly #responses: Responses
+  readonly #callbacks: Callbacks
+  /** Requests reach the session in the order in which the user has made them. */
+  readonly #requests = new Serial()
+  /** The message objects that the page has got for stored messages. */
+  readonly #shown = new WeakSet<UIMessage>()
+  readonly #waiters = new Set<() => void>()
+  #follower: Follower | undefined
+  #followers = 0
+  #wasFollowed = false
+  #uploads = new AbortController()
+  /** The requests for an answer that are under way, beside messages. Each hides the stored messages with these numbers. */
+  #asking: { hidesFrom: number; last: number }[] = []
+  #isResponding = false
+  #error: Error | undefined
+  /** What the chat was last given. Some frameworks wrap it in proxies. */
+  #lastMessages: UIMessage[] = []
+  #lastQueue: UIMessage[] = []
+  #stored: { key: string; error: Error | undefined } | undefined
+
+  constructor(chat: StockChat, client: Pick<Client, 'session'>, options: ChatControllerOptions<M> = {}) {
+    const { pageSize = 20, loadFiles = true, dataPartSchemas, messageMetadataSchema } = options
+    if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= 1000)) throw new RangeError('pageSize is a number of messages, from 1 to 1000')
+    this.#state = (chat as unknown as { state: ChatState<UIMessage> }).state
+    this.#generateId = chat.generateId
+    this.#link = new Link(client, chat.id)
+    const files = new FileCache(this.#link)
+    const onchange = () => this.#update()
+    this.#mirror = new Mirror(this.#link, files, { pageSize: pageSize + pageSize % 2, loadFiles, dataPartSchemas, messageMetadataSchema, onchange })
+    this.#outbox = new Outbox(this.#link, this.#mirror, files)
+    this.#responses = new Responses(this.#link, this.#mirror, files)
+    this.#callbacks = new Callbacks(this.#mirror, options, error => error ? this.#fail(error) : this.#update())
+    this.#takeOver(chat)
+  }
+
+  /** Reports whether `loadOlder` would add messages. */
+  get hasOlder(): boolean { return this.#mirror.hasOlder }
+
+  /** The messages that wait for their turn, from all tabs. */
+  get queue(): M[] {
+    return [...this.#mirror.queue, ...this.#outbox.items.filter(item => item.isForQueue).map(item => item.message)] as M[]
+  }
+
+  /** Returns why an answer has failed, also if later messages follow it. */
+  errorOf = (id: string): string | undefined => {
+    const transcript = this.#mirror.transcripts.findLast(({ entry }) => entry.id === id)
+    return transcript && transcript === this.#mirror.last ? this.#mirror.status.error ?? undefined : transcript?.entry.error
+  }
+
+  /** Adds a page of older messages to the front of the chat. */
+  loadOlder = async (): Promise<void> => {
+    await this.#mirror.loadOlder()
+    this.#follower?.loadFiles()
+  }
+
+  /** Loads the file that has a placeholder as its URL, and resolves to its data URL. It resolves to any other URL as it is. */
+  loadFile = async (url: string): Promise<string> => {
+    const value = await this.#mirror.loadFile(url)
+    return typeof value !== 'string' ? url : value.startsWith('data:') ? toPassiveURL(value) : value
+  }
+
+  /** Deletes messages for all tabs and for the model, also queued ones. A failure becomes the chat's `error`. */
+  removeMessages = async (ids: readonly string[]): Promise<void> => {
+    this.#outbox.drop(this.#outbox.items.filter(item => item.state === 'held' && ids.includes(item.message.id)))
+    await this.#request(async () => this.#link.exists && this.#link.session.call('remove', { ids: [...ids] }))
+  }
+
+  /** Deletes all messages and files of the chat. A failure becomes the chat's `error`. */
+  clear = async (): Promise<void> => {
+    this.#outbox.drop(this.#outbox.items.filter(item => item.state === 'held'))
+    await this.#request(async () => this.#link.exists && this.#link.session.call('clear'))
+  }
+
+  /** Loads the messages and follows the session, until the returned function is called. That leaves a running answer alone. */
+  follow(): () => void {
+    this.#wasFollowed = true
+    return this.#follow()
+  }
+
+  #follow(): () => void {
+    let isEnded = false
+    this.#followers++
+    this.#startFollower()
+    return () => {
+      if (isEnded) return
+      isEnded = true
+      if (--this.#followers > 0) return
+      this.#follower!.end()
+      this.#wakeWaiters()
+    }
+  }
+
+  #startFollower(): void {
+    if (this.#follower && !this.#follower.isEnded || this.#followers === 0) return
+    this.#follower = new Follower(this.#link, this.#mirror, {
+      ontransient: chunk => this.#callbacks.data(chunk),
+      onerror: error => error ? this.#fail(error) : this.#clearError(),
+    })
+  }
+
+  #takeOver(chat: StockChat): void {
+    const addToolOutput: Methods['addToolOutput'] = async ({ toolCallId, state, output, errorText, options }) => {
+      const result = state === 'output-error' ? { errorText } : { output: throughJSON(output) ?? null }
+      this.#respond(this.#callbacks.findCall(toolCallId), result, options)
+    }
+    const addToolApprovalResponse: Methods['addToolApprovalResponse'] = async ({ id, approved, reason, options }) => {
+      this.#respond(this.#mirror.last?.calls.find(call => call.approvalId === id), { approved, reason }, options)
+    }
+    Object.assign(chat, {
+      sendMessage: this.#sendMessage,
+      regenerate: this.#regenerate,
+      addToolOutput,
+      addToolResult: addToolOutput,
+      addToolApprovalResponse,
+      stop: () => this.#stop(),
+      clearError: () => this.#clearError(),
+      resumeStream: async () => {}, // the follower never loses an answer
+      experimental_removeQueuedMessage: (id: string) => void (this.queue.some(message => message.id === id) && this.removeMessages([id])),
+      experimental_sendQueuedMessageNow: (id: string) => this.#requests.run(() => {}).then(() => this.#stop(id)),
+    })
+    Object.defineProperty(chat, 'messages', { configurable: true, get: () => this.#state.messages, set: messages => this.#setMessages(messages) })
+  }
+
+  readonly #sendMessage: Methods['sendMessage'] = async (input, options) => {
+    const body = bodyOf(options)
+    if (input == null) return this.#goOn(body)
+    const { messageId, text, files, ...rest } = input as Record<string, any>
+    const isShort = 'text' in input || 'files' in input
+    const fileParts = files == null || Array.isArray(files) ? files ?? [] : await convertFileListToFileUIParts(files)
+    const fields = isShort ? { metadata: rest.metadata, parts: [...fileParts, ...text == null ? [] : [{ type: 'text', text }]] } : rest
+    const message = throughJSON({ ...fields, id: messageId ?? rest.id ?? this.#generateId(), role: rest.role ?? 'user' }) as UIMessage
+    const item: Unsent = { message, body, last: this.#mirror.last?.entry.number ?? 0, state: 'held' }
+    if (messageId != null) this.#prepareEdit(item)
+    this.#outbox.items.push(item)
+    return this.#send(item)
+  }
+
+  /** Makes a message replace the one with its id, and all later ones. */
+  #prepareEdit(item: Unsent): void {
+    const { id } = item.message
+    const held = this.#outbox.items.filter(other => other.state === 'held')
+    const index = held.findIndex(other => other.message.id === id)
+    const entry = this.#mirror.transcripts.findLast(transcript => transcript.entry.id === id)?.entry
+    if (index < 0 && entry?.role !== 'user') throw new RangeError(`the chat has no message of a user with the id ${id}`)
+    item.replaces = entry?.number
+    this.#outbox.drop(entry ? held : held.slice(index))
+  }
+
+  async #send(item: Unsent): Promise<void> {
+    const outbox = this.#outbox
+    const earlier = outbox.items.slice(0, outbox.items.indexOf(item)).filter(other => other.state === 'held')
+    const isForQueue = item.replaces === undefined && this.#isBusy
+    const { signal } = this.#uploads
+    for (const other of [...earlier, item]) Object.assign(other, { state: 'sending', error: undefined, isForQueue })
+    await this.#ask(async () => {
+      try {
+        return await outbox.send(item, earlier, signal)
+      } catch (error) {
+        for (const other of [...earlier, item]) Object.assign(other, { state: 'held', isForQueue: false })
+        if (hasCode(error, 'chat_changed')) Object.assign(item, { replaces: undefined, message: { ...item.message, id: this.#generateId() } })
+        if (signal.aborted) return undefined
+        item.error = error as Error
+        throw error
+      }
+    }, isAccepted => {
+      const isQueued = this.#mirror.queue.some(message => message.id === item.message.id)
+      if (isAccepted) outbox.drop([...earlier, item])
+      return !isQueued
+    })
+  }
+
+  readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
+    const body = bodyOf(options)
+    const unsent = this.#outbox.items.findLast(item => !item.isForQueue && (messageId ?? item.message.id) === item.message.id)
+    if (unsent?.state === 'sending') return
+    if (unsent) return this.#send(Object.assign(unsent, { body: body ?? unsent.body }))
+    const { transcripts, last } = this.#mirror
+    const entry = (messageId == null ? last : transcripts.findLast(transcript => transcript.entry.id === messageId))?.entry
+    if (!entry) throw new RangeError(`the chat has no message ${messageId ?? 'to answer'}`)
+    this.#outbox.drop(this.#outbox.items.filter(item => item.state === 'held'))
+    const input = { id: entry.id, last: last!.entry.number, body }
+    return this.#askWithout(entry.role === 'assistant' ? entry.number : entry.number + 1, () => this.#link.session.call('regenerate', input))
+  }
+
+  /** Is `sendMessage()` without a message. Programs also call that after a response, which is on its way by then. */
+  async #goOn(body: unknown): Promise<void> {
+    const { last } = this.#mirror
+    if (this.#isBusy || this.#responses.next) return this.#untilAnswered(last?.entry.number)
+    if (this.#outbox.items.length > 0 || last?.entry.role !== 'assistant') return this.#regenerate({ body: body as object })
+    return this.#askWithout(Infinity, () => this.#link.session.call('continue', { id: last.entry.id, seen: last.length, body }))
+  }
+
+  /** Makes a request for an answer, and meanwhile hides the stored messages from a number on. */
+  async #askWithout(hidesFrom: number, request: () => Promise<number>): Promise<void> {
+    const asking = { hidesFrom, last: this.#mirror.last!.entry.number }
+    this.#asking.push(asking)
+    await this.#ask(request, () => {
+      this.#asking = this.#asking.filter(other => other !== asking)
+      return true
+    })
+  }
+
+  /**
+   * Makes a request that resolves to the number of an answer, and waits until that answer has ended. `settle` is called once the mirror
+   * has the outcome, and reports whether to wait.
+   */
+  async #ask(request: () => Promise<number | undefined>, settle: (isAccepted: boolean) => boolean): Promise<void> {
+    const release = this.#wasFollowed ? undefined : this.#follow()
+    let waits = false
+    const number = await this.#request(request, result => { waits = settle(result !== undefined) })
+    if (waits && number !== undefined) await this.#untilAnswered(number)
+    release?.()
+  }
+
+  /** Makes a request in its turn, and refreshes the mirror. It resolves to undefined after a failure, which becomes the chat's error. */
+  async #request<T>(request: () => Promise<T>, settle?: (result: T | undefined) => void): Promise<T | undefined> {
+    this.#clearError()
+    this.#startFollower() // the user's access may be back
+    let result: T | undefined
+    let failure: Error | undefined
+    try {
+      result = await this.#requests.run(request)
+      this.#follower?.wake()
+      await (this.#follower && !this.#follower.isEnded ? this.#follower.refresh() : this.#mirror.refresh().catch(() => {}))
+    } catch (error) {
+      failure = error as Error
+    }
+    settle?.(result)
+    if (failure) this.#fail(failure)
+    else this.#update()
+    return result
+  }
+
+  async #untilAnswered(number: number | undefined): Promise<void> {
+    while (this.#follower && !this.#follower.isEnded && this.#mirror.last?.entry.number === number && this.#isAnswering) {
+      await new Promise<void>(resolve => this.#waiters.add(resolve))
+    }
+  }
+
+  async #stop(next?: string): Promise<void> {
+    const { last, status } = this.#mirror
+    const stop = (number: number | undefined) => this.#link.session.call('stop', { number, next })
+    if (status.running && this.#asking.length === 0 && !this.#outbox.items.some(item => item.replaces !== undefined)) {
+      // It does not wait for an upload that is on its way to the queue.
+      const stopped = stop(last!.entry.number)
+      await stopped.then(() => this.#follower?.refresh(), error => this.#fail(error))
+    } else if (this.#isBusy || this.#mirror.queue.length > 0) {
+      this.#uploads.abort()
+      this.#uploads = new AbortController()
+      await this.#request(async () => this.#link.exists && stop(undefined))
+    }
+  }
+
+  #respond(call: OpenCall | undefined, fields: Omit<ToolResponse, 'toolCallId'>, options: ChatRequestOptions | undefined): void {
+    const body = bodyOf(options)
+    if (!call) return
+    this.#responses.add(call, { toolCallId: call.id, ...fields }, body)
+    this.#clearError()
+  }
+
+  /** Sends the responses that are due, for as long as it takes. Nobody else would give the result of a page's tool again. */
+  async #sendResponses(): Promise<void> {
+    this.#isResponding = true
+    for (let pending; (pending = this.#responses.next);) {
+      try {
+        await this.#responses.send(pending)
+        await (this.#follower?.isEnded === false ? this.#follower.refresh() : this.#mirror.refresh())
+        this.#responses.drop(pending)
+      } catch (error) {
+        if (isAway(error) && this.#follower?.isEnded === false) {
+          await sleep(retryMs)
+          continue
+        }
+        this.#responses.drop(pending)
+        this.#fail(error as Error)
+      }
+    }
+    this.#isResponding = false
+    this.#update()
+  }
+
+  /** Is `setMessages`. It takes changes of the messages that the chat does not have, and throws a TypeError for any other. */
+  #setMessages(messages: readonly UIMessage[]): void {
+    const stored = this.#storedMessages()
+    const isSame = (message: UIMessage | undefined, other: UIMessage) => message?.id === other.id && (this.#shown.has(message) || isDeepEqualData(throughJSON(message), throughJSON(other)))
+    const added = messages.slice(stored.length)
+    if (!stored.every((message, i) => isSame(messages[i], message)) || added.some(message => message.role !== 'user')) {
+      throw new TypeError('setMessages cannot change a stored chat: call clear or removeMessages of the Baton chat, edit with sendMessage({ messageId }), or import messages in your back end')
+    }
+    const last = this.#mirror.last?.entry.number ?? 0
+    const held = this.#outbox.items.filter(item => item.state === 'held')
+    this.#outbox.drop(held)
+    for (const message of added.filter(({ id }) => !this.#outbox.items.some(item => item.message.id === id))) {
+      this.#outbox.items.push({ body: undefined, last, state: 'held', ...held.find(item => item.message.id === message.id), message: throughJSON(message) })
+    }
+    this.#update()
+  }
+
+  /** The last answer is being written, or the page is about to let it go on. */
+  get #isAnswering(): boolean { return this.#mirror.status.running || this.#callbacks.isHandling || this.#responses.areComplete }
+
+  get #isBusy(): boolean { return this.#isAnswering || this.#isAsking }
+
+  get #isAsking(): boolean { return this.#asking.length > 0 || this.#outbox.items.some(item => item.state === 'sending' && !item.isForQueue) }
+
+  #storedMessages(): UIMessage[] {
+    const cuts = [...this.#asking, ...this.#outbox.items.map(({ replaces = Infinity, last }) => ({ hidesFrom: replaces, last }))]
+    const isHidden = (number: number) => cuts.some(cut => cut.hidesFrom <= number && number <= cut.last)
+    return this.#mirror.transcripts.filter(({ entry }) => !isHidden(entry.number)).map(transcript => this.#responses.show(transcript))
+  }
+
+  #fail(error: Error): void {
+    this.#error = error
+    this.#update()
+    this.#callbacks.error(error)
+  }
+
+  #clearError(): void {
+    this.#error = undefined
+    if (this.#stored) this.#stored.error = undefined
+    this.#update()
+  }
+
+  /** Returns the error of the last answer. It is the same object each time, until the user dismisses it. */
+  #storedError(): Error | undefined {
+    const { last, status } = this.#mirror
+    if (!last || status.error === null && !last.foldError) return undefined
+    const key = `${last.entry.number}:${last.items.findLastIndex(chunk => chunk.type === 'start')}`
+    if (this.#stored?.key !== key) this.#stored = { key, error: last.foldError ?? new Error(status.error!) }
+    return this.#stored.error
+  }
+
+  #status(): ChatStatus {
+    const { last, status } = this.#mirror
+    if (this.#isAsking || this.#responses.areComplete) return 'submitted'
+    if (!status.running) return this.#callbacks.isHandling ? 'streaming' : 'ready'
+    const newest = last!.items.findLast(chunk => chunk.type !== 'start-step' && chunk.type !== 'tool-execution-start')
+    return newest.type === 'start' ? 'submitted' : 'streaming'
+  }
+
+  /** Shows the present state in the chat, and tells the page's callbacks. */
+  #update(): void {
+    const state = this.#state
+    const failed = this.#outbox.items.find(item => item.error && item.error === this.#error)
+    this.#outbox.reconcile()
+    if (failed && !this.#outbox.items.includes(failed) && isAway(failed.error)) this.#error = undefined // it has arrived after all
+    const notify = this.#follower?.isEnded === false ? this.#callbacks.collect() : undefined
+    const stored = this.#storedMessages()
+    const messages = [...stored, ...this.#outbox.items.filter(item => !item.isForQueue).map(item => item.message)]
+    const error = this.#error ?? this.#storedError()
+    const status = error ? 'error' : this.#status()
+    for (const message of stored) this.#shown.add(message)
+    if (!areSame(messages, this.#lastMessages)) state.messages = this.#lastMessages = messages
+    if (!areSame(this.queue, this.#lastQueue)) state.experimental_queuedMessages = this.#lastQueue = this.queue
+    if (state.error !== error) state.error = error
+    if (state.status !== status) state.status = status
+    notify?.(messages)
+    if (!this.#isResponding && this.#responses.next) void this.#sendResponses()
+    this.#wakeWaiters()
+  }
+
+  #wakeWaiters(): void {
+    for (const wake of this.#waiters) wake()
+    this.#waiters.clear()
+  }
+}
+
+const areSame = (a: readonly unknown[], b: readonly unknown[]) => a.length === b.length && a.every((item, i) => item === b[i])
+
+function bodyOf(options: ChatRequestOptions | undefined): unknown {
+  if (options?.headers) throw new TypeError('a chat of Baton makes no HTTP request: pass body instead of headers, and credentials to connect')
+  return throughJSON(options?.body)
+}

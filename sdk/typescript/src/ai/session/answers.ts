@@ -1,0 +1,70 @@
+// Begins and ends answers. A chat has one at a time, which the task `answer` writes.
+import { generateId } from 'ai'
+import { abandon, isWaiting } from '../calls.js'
+import type { Chunk } from '../chunks.js'
+import { addChunks, addMessage, knownOpenCalls, readContent, readTail } from './history.js'
+import { dequeue } from './queue.js'
+import type { ChatTx, Submission } from './schema.js'
+import { planSweep } from './sweep.js'
+
+/** Adds a user's message, and begins its answer if it needs one. No answer may be running. */
+export async function accept(tx: ChatTx, { message, identity, body, needsAnswer }: Submission): Promise<void> {
+  await abandonCalls(tx)
+  await addMessage(tx, message.id, 'user', message)
+  if (needsAnswer) await addAnswer(tx, identity, body)
+}
+
+export async function addAnswer(tx: ChatTx, identity: string, body: unknown): Promise<void> {
+  const messageId = generateId()
+  await addMessage(tx, messageId, 'assistant', { type: 'start', messageId })
+  startTask(tx, identity, body)
+}
+
+/** Lets the last answer go on. The chunk `start` tells the task where its own chunks begin. */
+export async function resumeAnswer(tx: ChatTx, body: unknown): Promise<void> {
+  await addChunks(tx, [{ type: 'start' }])
+  startTask(tx, tx.identity, body)
+}
+
+function startTask(tx: ChatTx, identity: string, body: unknown): void {
+  tx.state.asker = identity
+  tx.state.body = body ?? null
+  tx.state.error = null
+  tx.startTask('answer', identity)
+}
+
+/** Ends the open tool calls of the last answer, which is not running. */
+export async function abandonCalls(tx: ChatTx): Promise<void> {
+  const results = abandon(knownOpenCalls(tx))
+  if (results.length > 0) await addChunks(tx, [...results, { type: 'finish' }])
+}
+
+/** Records that the task has ended, with the text of its error or with null. */
+export async function endAnswer(tx: ChatTx, error: string | null): Promise<void> {
+  const { last, length } = tx.state
+  const [lastChunk] = (await readContent(tx, last, length - 1)).items
+  if (error !== null || lastChunk?.type !== 'finish') await cutAnswer(tx, { type: 'finish', finishReason: error === null ? undefined : 'error' })
+  tx.state.error = error
+}
+
+export async function stopAnswer(tx: ChatTx): Promise<void> {
+  if (tx.cancelTask('answer')) await cutAnswer(tx, { type: 'finish', isAbort: true })
+}
+
+/** Keeps what the task has emitted and not saved. No call stays open, because a page could give any result to those of the app's tools. */
+async function cutAnswer(tx: ChatTx, finish: Chunk): Promise<void> {
+  await addChunks(tx, await readTail(tx.output('answer'), tx.state.length))
+  await addChunks(tx, [...abandon(knownOpenCalls(tx)), finish])
+}
+
+/** Moves messages from the queue to the history, until one of them is being answered. */
+export async function serveQueue(tx: ChatTx): Promise<void> {
+  if (tx.state.queue.length === 0) return
+  for (let next; !tx.task('answer') && (next = await dequeue(tx));) await accept(tx, next)
+  await planSweep(tx)
+}
+
+/** Is `serveQueue`, unless the last answer waits for an approval or for a tool of the page. */
+export async function serveQueueUnlessWaiting(tx: ChatTx): Promise<void> {
+  if (!knownOpenCalls(tx).some(isWaiting)) await serveQueue(tx)
+}

@@ -1,0 +1,81 @@
+// The files of a chat. A file is loose while no message has it, and is then deleted.
+import { AppError } from '../../index.js'
+import { checkFiles, fileBytesMax, filesOf, type HasFiles, isFileRef, type Piece, pieceBytes, piecesIn } from '../files.js'
+import type { ChatReaders, ChatTx, Owner } from './schema.js'
+
+/** How long a file may wait for its message. */
+export const looseMs = 3_600_000
+const looseMax = 256
+
+const pieceKey = (id: string, index: number) => `${id}:${index}`
+
+/** Stores the next piece of a file. It ignores a piece that it has. */
+export async function addPiece(tx: ChatTx, piece: Piece): Promise<void> {
+  const { id, size, index, base64 } = piece ?? {}
+  const bytes = Buffer.from(String(base64), 'base64')
+  const isValid = isFileRef({ id, size }) && size <= fileBytesMax && Number.isInteger(index) && bytes.length > 0
+  if (!isValid || bytes.length !== Math.min(pieceBytes, size - index * pieceBytes)) {
+    throw new AppError('bad_payload', `a file has up to ${fileBytesMax} bytes, and each piece but its last has ${pieceBytes}`)
+  }
+  const record = await tx.fileRecords.get(id) ?? { size, pieces: 0, owners: [] }
+  if (record.size !== size || index > record.pieces) throw unknownFile()
+  if (index < record.pieces) return
+  if (index === 0 && await tx.looseFiles.size() >= looseMax) {
+    throw new AppError('too_many_files', `${looseMax} files wait for their messages: try again in an hour`)
+  }
+  tx.filePieces.set(pieceKey(id, index), bytes)
+  tx.fileRecords.set(id, { ...record, pieces: index + 1 })
+  tx.looseFiles.set(id, Date.now() + looseMs)
+}
+
+function unknownFile(): AppError { return new AppError('unknown_file', 'the chat does not have this file, or only a part of it: upload it again') }
+
+/** Resolves to the base64 of a piece. */
+export async function readPiece(files: ChatReaders, id: string, index: number): Promise<string | undefined> {
+  const bytes = await files.filePieces.get(pieceKey(id, index))
+  return bytes && Buffer.from(bytes).toString('base64')
+}
+
+/** Throws unless the list of files in an item from a page is well-formed, and within the limits. */
+export function checkFileRefs(item: HasFiles): void {
+  const refs = filesOf(item)
+  if (!Array.isArray(refs) || !refs.every(isFileRef)) throw new AppError('bad_payload', 'batonFiles is not a list of files')
+  try {
+    checkFiles(refs)
+  } catch (error) {
+    throw new AppError('too_large', (error as Error).message)
+  }
+}
+
+export async function attachFiles(tx: ChatTx, items: readonly HasFiles[], owner: Owner): Promise<void> {
+  for (const { id, size } of items.flatMap(filesOf)) {
+    const record = await tx.fileRecords.get(id)
+    if (record?.size !== size || record.pieces < piecesIn(size)) throw unknownFile()
+    if (!record.owners.includes(owner)) tx.fileRecords.set(id, { ...record, owners: [...record.owners, owner] })
+    tx.looseFiles.delete(id)
+  }
+}
+
+export async function releaseFiles(tx: ChatTx, items: readonly HasFiles[], owner: Owner): Promise<void> {
+  for (const { id } of items.flatMap(filesOf)) {
+    const record = await tx.fileRecords.get(id)
+    if (!record?.owners.includes(owner)) continue
+    const owners = record.owners.filter(other => other !== owner)
+    tx.fileRecords.set(id, { ...record, owners })
+    if (owners.length === 0) tx.looseFiles.set(id, 0)
+  }
+}
+
+/** Deletes the last piece of a loose file, and with its first piece the file. It reports whether the file is gone. */
+export async function deletePiece(tx: ChatTx, id: string): Promise<boolean> {
+  const record = (await tx.fileRecords.get(id))!
+  const pieces = record.pieces - 1
+  tx.filePieces.delete(pieceKey(id, pieces))
+  if (pieces > 0) {
+    tx.fileRecords.set(id, { ...record, pieces })
+    return false
+  }
+  tx.fileRecords.delete(id)
+  tx.looseFiles.delete(id)
+  return true
+}

@@ -1,0 +1,149 @@
+// Reads a chat's messages, and adds to them.
+import type { UIMessage } from 'ai'
+import type { ListReader, TaskOutput } from '../../index.js'
+import { type OpenCall, trackAll } from '../calls.js'
+import type { Chunk, Entry, Progress } from '../chunks.js'
+import type { HasFiles } from '../files.js'
+import { attachFiles } from './files.js'
+import type { ChatReaders, ChatTx, ChatView } from './schema.js'
+
+export const contentKey = (number: number, end: number) => `${number}:${String(end).padStart(8, '0')}`
+
+export function titleOf({ parts }: UIMessage): string {
+  const text = parts.find(part => part.type === 'text')?.text ?? ''
+  return [...text.slice(0, 160)].slice(0, 80).join('')
+}
+
+/** Adds a message to the end of the chain. `first` is the whole message, or the first chunk of an answer. */
+export async function addMessage(tx: ChatTx, id: string, role: Entry['role'], first: (UIMessage | Chunk) & HasFiles): Promise<void> {
+  const { state } = tx
+  if (state.error !== null) await changeEntry(tx, state.last, { error: state.error })
+  state.last = tx.messages.append({ id, role, prev: state.last })
+  if (state.checked === state.last - 1) state.checked = state.last
+  state.length = 0
+  state.error = null
+  if (role === 'user' && state.title === '') {
+    state.title = titleOf(first as UIMessage)
+    state.titleFrom = state.last
+  }
+  await addContent(tx, [first])
+  setOpenCalls(tx, [])
+}
+
+export async function changeEntry(tx: ChatTx, number: number, fields: Partial<Entry>): Promise<void> {
+  tx.messages.set(number, { ...(await tx.messages.get(number))!, ...fields })
+}
+
+async function addContent(tx: ChatTx, items: readonly HasFiles[]): Promise<void> {
+  await attachFiles(tx, items, tx.state.last)
+  tx.state.length += items.length
+  tx.content.set(contentKey(tx.state.last, tx.state.length), [...items])
+}
+
+/** Adds to the last answer. */
+export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<void> {
+  if (chunks.length === 0) return
+  const areValid = hasOpenCalls(tx)
+  const calls = trackAll(knownOpenCalls(tx), chunks, tx.state.length)
+  await addContent(tx, chunks)
+  setOpenCalls(tx, calls)
+  if (!areValid) tx.state.openCallsAt = ''
+}
+
+function hasOpenCalls({ state }: ChatTx): boolean { return state.openCallsAt === `${state.last}:${state.length}` }
+
+export function setOpenCalls({ state }: ChatTx, calls: readonly OpenCall[]): void {
+  const own = calls.filter(call => !call.byProvider)
+  state.openCalls = calls
+  state.openCallsAt = `${state.last}:${state.length}`
+  state.open = own.map(call => call.id)
+  state.started = own.filter(call => call.started).map(call => call.id)
+}
+
+/** Returns the open calls of the last answer. If an app of 0.2 has written to it, they lack their approvals and their places. */
+export function knownOpenCalls(tx: ChatTx): readonly OpenCall[] {
+  const { openCalls, open, started, length } = tx.state
+  return hasOpenCalls(tx) ? openCalls : open.map(id => started.includes(id) ? { id, at: 0, started: true } : { id, at: length })
+}
+
+/** Resolves to the open calls of the last answer. It reads the answer's last step if an app of 0.2 has written to it. */
+export async function readOpenCalls(tx: ChatTx): Promise<readonly OpenCall[]> {
+  const { last, length } = tx.state
+  for (let count = 4; !hasOpenCalls(tx); count *= 2) {
+    const from = Math.max(0, length - count)
+    const chunks: Chunk[] = await readAllContent(tx, last, from)
+    if (from === 0 || chunks.some(chunk => chunk.type === 'start-step')) setOpenCalls(tx, trackAll([], chunks, from))
+  }
+  return tx.state.openCalls
+}
+
+/** Reports whether the chain has the message with a number, or had it and its content is deleted. */
+export async function mayRead({ state, messages }: ChatView, number: number): Promise<boolean> {
+  if (!(number >= 1 && number <= state.last) || state.removed.some(([from, to]) => from <= number && number <= to)) return false
+  for (let after = Math.max(number, state.checked); after < state.last;) {
+    const { items } = await messages.read({ after })
+    if (items.some(({ value }) => value.prev < number)) return false
+    after = items.at(-1)?.number ?? state.last
+  }
+  return true
+}
+
+/** Yields the entries from the number `from` back to the first. It reads `pageSize` of them at a time. */
+export async function* entriesBack(history: ChatReaders, from: number, pageSize: number): AsyncGenerator<Entry, void> {
+  for (let next = from; next > 0;) {
+    const { items } = await history.messages.read({ before: next + 1, reverse: true, limit: pageSize })
+    if (items[0]?.number !== next) return
+    for (const { number, value } of items) {
+      if (number !== next) continue
+      next = value.prev
+      yield { number, ...value }
+    }
+  }
+}
+
+/** Returns up to `limit` entries that end with the number `last`, oldest first. */
+export async function readEntries(history: ChatReaders, last: number, limit: number): Promise<Entry[]> {
+  const entries: Entry[] = []
+  for await (const entry of entriesBack(history, last, limit)) {
+    entries.push(entry)
+    if (entries.length >= limit) break
+  }
+  return entries.reverse()
+}
+
+/** Returns a page of the content of a message, from the index `from` on. */
+export async function readContent(history: ChatReaders, number: number, from: number): Promise<{ items: any[]; more: boolean }> {
+  const { items: pieces, more } = await history.content.read({ prefix: `${number}:`, after: contentKey(number, from) })
+  const items = pieces.flatMap(piece => piece.value)
+  const end = Number(pieces.at(-1)?.key.split(':')[1] ?? from)
+  return { items: items.slice(items.length - (end - from)), more }
+}
+
+export async function readAllContent(history: ChatReaders, number: number, from = 0): Promise<any[]> {
+  let all: any[] = []
+  for (;;) {
+    const { items, more } = await readContent(history, number, from + all.length)
+    all = all.concat(items)
+    if (!more) return all
+  }
+}
+
+/** Returns the chunks from the index `from` on that the task has emitted. It reads only the end of the output. */
+export async function readTail(output: ListReader<TaskOutput>, from: number): Promise<Chunk[]> {
+  let tail: Chunk[] = []
+  let tailAt: number | undefined
+  for (let before: number | undefined, more = true; more;) {
+    const page = await output.read({ before, reverse: true, limit: before === undefined ? 8 : 256 })
+    for (const { number, value: { value } } of page.items) {
+      const progress: Progress | undefined = value
+      before = number
+      if (!progress) continue // a later attempt has begun, and has saved the chunks before it
+      if (progress.at + progress.chunks.length !== tailAt) tail = [] // the chunks in between were not saved
+      tailAt = progress.at
+      tail = [...progress.chunks.slice(Math.max(0, from - progress.at)), ...tail]
+      if (progress.at <= from) return tail
+    }
+    more = page.more
+  }
+  return []
+}

@@ -1,0 +1,45 @@
+// The messages that wait while an answer is being written.
+import { hasLostAccess, markAccess } from '../../access.js'
+import { AppError } from '../../index.js'
+import { bytesOf } from '../files.js'
+import { attachFiles, releaseFiles } from './files.js'
+import type { ChatTx, Submission } from './schema.js'
+
+/** The bounds of a queue, and of one user's share of it. One handler can move a whole queue into the history. */
+const messagesMax = 32
+const bytesMax = 2 << 20
+const userMessagesMax = 8
+const userBytesMax = 1 << 20
+
+export async function enqueue(tx: ChatTx, submission: Submission): Promise<void> {
+  const { message, identity } = submission
+  const queue = [...tx.state.queue, { id: message.id, identity, bytes: bytesOf(submission) }]
+  const fits = (waiting: typeof queue, count: number, bytes: number) => waiting.length <= count && waiting.reduce((sum, item) => sum + item.bytes, 0) <= bytes
+  if (!fits(queue, messagesMax, bytesMax) || !fits(queue.filter(item => item.identity === identity), userMessagesMax, userBytesMax)) {
+    throw new AppError('queue_full', 'too many messages wait for their answers: send this one again later')
+  }
+  await attachFiles(tx, [message], message.id)
+  // A back end is no member, and no user's measures apply to it.
+  tx.queued.set(message.id, { ...submission, access: tx.member && await markAccess(tx, identity) })
+  tx.state.queue = queue
+}
+
+/** Takes a message out of the queue. Its files are loose unless the handler adds it to the history. */
+export async function unqueue(tx: ChatTx, id: string) {
+  const submission = (await tx.queued.get(id))!
+  await releaseFiles(tx, [submission.message], id)
+  tx.queued.delete(id)
+  tx.state.queue = tx.state.queue.filter(item => item.id !== id)
+  return submission
+}
+
+/** Takes out the next message whose sender still has access, and drops those before it. */
+export async function dequeue(tx: ChatTx): Promise<Submission | undefined> {
+  for (const { id } of tx.state.queue) {
+    const { access, ...submission } = await unqueue(tx, id)
+    if (!access || !await hasLostAccess(tx, submission.identity, access)) return submission
+    console.warn(`baton: ${tx.session} drops a queued message of ${JSON.stringify(submission.identity)}, whose access has ended`)
+  }
+}
+
+export function isQueued({ state }: Pick<ChatTx, 'state'>, id: string): boolean { return state.queue.some(item => item.id === id) }

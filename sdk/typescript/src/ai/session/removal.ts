@@ -1,0 +1,78 @@
+// Takes messages out of a chat. No reader gets them from then on, and sweep.ts deletes their content.
+import { AppError } from '../../index.js'
+import type { Entry } from '../chunks.js'
+import { changeEntry, contentKey, entriesBack, setOpenCalls, titleOf } from './history.js'
+import type { ChatTx } from './schema.js'
+
+/** A message is looked for among so many. */
+const searchMax = 4000
+
+/** Yields the entries from the last to the first. It throws `too_old` beyond the latest 4,000. */
+export async function* searchBack(tx: ChatTx): AsyncGenerator<Entry, void> {
+  let searched = 0
+  for await (const entry of entriesBack(tx, tx.state.last, 200)) {
+    if (++searched > searchMax) throw new AppError('too_old', `only the latest ${searchMax} messages can be changed`)
+    yield entry
+  }
+}
+
+export async function findEntry(tx: ChatTx, id: string): Promise<Entry | undefined> {
+  for await (const entry of searchBack(tx)) if (entry.id === id) return entry
+}
+
+/** Removes a message and all later ones. A running answer ends. */
+export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
+  const { state } = tx
+  tx.cancelTask('answer')
+  await noteRemoval(tx, first, state.last)
+  state.last = first.prev
+  state.length = 0 // the call `continue` learns the length from its page
+  state.body = null
+  state.error = null
+  setOpenCalls(tx, [])
+  const error = (await tx.messages.get(state.last))?.error
+  if (error === undefined) return
+  state.error = error
+  await changeEntry(tx, state.last, { error: undefined })
+}
+
+/** Removes the messages with these ids, and leaves all others. It ignores an id that the chat does not have. */
+export async function removeMessages(tx: ChatTx, ids: ReadonlySet<string>): Promise<void> {
+  const missing = new Set(ids)
+  let successor: Entry | undefined
+  for await (const entry of missing.size > 0 ? searchBack(tx) : []) {
+    if (!missing.delete(entry.id)) {
+      successor = entry
+    } else if (successor) {
+      await noteRemoval(tx, entry, entry.number)
+      await changeEntry(tx, successor.number, { prev: entry.prev })
+    } else {
+      await removeFrom(tx, entry)
+    }
+    if (missing.size === 0) return
+  }
+}
+
+/** Records that the messages from `first` up to the number `to` are removed. A title that one of them has given goes with it. */
+async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> {
+  const { state } = tx
+  const isInRange = first.number <= state.titleFrom && state.titleFrom <= to
+  if (isInRange || first.prev === 0) { // 0.2 has no titleFrom
+    const [source] = await tx.content.get(contentKey(isInRange ? state.titleFrom : first.number, 1)) ?? []
+    if (source?.parts && titleOf(source) === state.title) state.title = ''
+  }
+  state.removed.push([first.number, to])
+  state.removals++
+}
+
+/** Removes all messages, files and the queue at once. The numbers of messages go on, because pages know messages by them. */
+export async function removeAll(tx: ChatTx): Promise<void> {
+  const checked = await tx.messages.last()
+  tx.cancelTask('answer')
+  tx.cancelAlarm('sweep')
+  tx.messages.trim(checked)
+  for (const items of [tx.content, tx.queued, tx.fileRecords, tx.filePieces, tx.looseFiles]) items.clear()
+  Object.assign(tx.state, { title: '', last: 0, length: 0, body: null, error: null, queue: [], removed: [], checked })
+  tx.state.removals++
+  setOpenCalls(tx, [])
+}

@@ -1,0 +1,218 @@
+// The calls that pages make. Each returns the number of the last message.
+import { isDeepEqualData, safeValidateUIMessages, type UIMessage } from 'ai'
+import { AppError } from '../../index.js'
+import { chunkForResponse, isWaiting, type ToolResponse } from '../calls.js'
+import type { Chunk, Entry } from '../chunks.js'
+import { bytesOf, filesOf, type HasFiles, isAllowedURL, itemBytesMax, placeholderOf } from '../files.js'
+import { abandonCalls, accept, addAnswer, resumeAnswer, serveQueue, serveQueueUnlessWaiting, stopAnswer } from './answers.js'
+import { checkFileRefs } from './files.js'
+import { addChunks, changeEntry, contentKey, readContent, readEntries, readOpenCalls, setOpenCalls } from './history.js'
+import { enqueue, isQueued, unqueue } from './queue.js'
+import { findEntry, removeAll, removeFrom, removeMessages, searchBack } from './removal.js'
+import type { ChatTx } from './schema.js'
+import { planSweep, sweep } from './sweep.js'
+
+/** What a user asks of a chat. `body` comes from the page, and nothing has checked it. */
+export type UserRequest =
+  /** A new message, or one that replaces an earlier one. A large file has a placeholder as its URL. */
+  | { type: 'send' | 'edit'; message: UIMessage; body: any }
+  /** The model is asked without a new message: anew, for more, or after an approval or the result of a page's tool. */
+  | { type: 'regenerate' | 'continue' | 'respond'; body: any }
+  | { type: 'remove'; ids: string[] }
+  | { type: 'clear' }
+
+export type RequestHook = (tx: ChatTx, request: UserRequest) => unknown
+
+export interface SubmitInput {
+  message: UIMessage & HasFiles
+  body?: unknown
+  /** Makes this an edit of the message with the same id. It is the number of the last message that the page has. */
+  last?: number
+  /** The default is true. */
+  needsAnswer?: boolean
+}
+
+export interface RespondInput {
+  /** The answer's id, and the number of its chunks that the page has. */
+  id: string
+  seen: number
+  responses: (ToolResponse & HasFiles)[]
+  body?: unknown
+}
+
+const bodyBytesMax = 256 << 10
+const removedIdsMax = 1000
+/** A message that is sent again is recognized among so many. */
+const repeatSearchMax = 100
+
+export class Requests {
+  constructor(private readonly hook: RequestHook | undefined) {}
+
+  /** Adds a user's message, or queues it while an answer is running. It does nothing if the chat has that message. */
+  async submit(tx: ChatTx, { message, body, last, needsAnswer = true }: SubmitInput): Promise<number> {
+    await checkMessage(message)
+    const submission = { message, identity: tx.identity, body: checkBody(body), needsAnswer }
+    if (last !== undefined) {
+      await removeFrom(tx, await findSeen(tx, message.id, last))
+      await accept(tx, submission)
+      await sweep(tx)
+    } else if (await hasMessage(tx, message)) {
+      return tx.state.last
+    } else if (tx.task('answer') || tx.state.queue.length > 0) {
+      await enqueue(tx, submission)
+      await serveQueue(tx)
+    } else {
+      await accept(tx, submission)
+      await planSweep(tx)
+    }
+    return this.#finish(tx, { type: last === undefined ? 'send' : 'edit', message, body })
+  }
+
+  /** Is `submit` for callers that cannot follow a queue, such as pages of 0.2. With `replaces`, it is an edit if the chat has the id. */
+  async send(tx: ChatTx, { message, replaces, body }: { message: UIMessage; replaces?: boolean; body?: unknown }): Promise<number> {
+    if (replaces && await findEntry(tx, message?.id)) return this.submit(tx, { message, body, last: tx.state.last })
+    if (replaces) await stopAnswer(tx)
+    if (tx.task('answer') || tx.state.queue.length > 0) throw answerRunning()
+    return this.submit(tx, { message, body })
+  }
+
+  /** Replaces an answer, or all that follows a user's message, by a new answer. */
+  async regenerate(tx: ChatTx, { id, last, body }: { id: string; last: number; body?: unknown }): Promise<number> {
+    const target = await findSeen(tx, id, last)
+    const first = target.role === 'assistant' ? target : await findSuccessor(tx, target)
+    if (first?.prev === 0) throw new AppError('bad_payload', 'no message precedes this answer')
+    if (first) await removeFrom(tx, first)
+    await addAnswer(tx, tx.identity, checkBody(body))
+    await sweep(tx)
+    return this.#finish(tx, { type: 'regenerate', body })
+  }
+
+  /** Lets the model add to the last answer. `seen` is the number of its chunks, so a second request for the same does nothing. */
+  async continue(tx: ChatTx, { id, seen, body }: { id: string; seen: number; body?: unknown }): Promise<number> {
+    const { last } = tx.state
+    const entry = await readLastAnswer(tx, id)
+    const isWhole = await tx.content.get(contentKey(last, seen)) && (await readContent(tx, last, seen)).items.length === 0
+    if (tx.task('answer') || !isWhole) return last
+    if (tx.state.length !== seen) { // the messages after this one were removed
+      tx.state.length = seen
+      setOpenCalls(tx, [])
+    }
+    if ((await readOpenCalls(tx)).some(isWaiting)) throw new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
+    await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
+    await resumeAnswer(tx, checkBody(body))
+    return this.#finish(tx, { type: 'continue', body })
+  }
+
+  /** Adds approvals and results of tools to the last answer, which goes on once it has all. The first response to a call counts. */
+  async respond(tx: ChatTx, { id, seen, responses, body }: RespondInput): Promise<number> {
+    const { last, length } = tx.state
+    await readLastAnswer(tx, id)
+    if (tx.task('answer')) return last
+    // A call that the page has not seen may have the id of one that it has.
+    const chunks = (await readOpenCalls(tx)).filter(call => call.at < seen).flatMap((call): Chunk[] => {
+      const response = Array.isArray(responses) ? responses.find(response => response?.toolCallId === call.id) : undefined
+      const chunk = response && chunkForResponse(call, response)
+      if (!chunk) return []
+      checkFileRefs(response)
+      return [{ ...chunk, batonFiles: response.batonFiles }]
+    })
+    if (chunks.length === 0 && seen < length) return last
+    if (chunks.length === 0) throw new AppError('not_waiting', 'the answer waits for none of these responses')
+    await addChunks(tx, chunks)
+    if (body !== undefined) tx.state.body = checkBody(body)
+    if (tx.state.openCalls.some(isWaiting)) await addChunks(tx, [{ type: 'finish' }])
+    else await resumeAnswer(tx, tx.state.body)
+    return this.#finish(tx, { type: 'respond', body })
+  }
+
+  /** Stops the answer with a number, or else the running one, and goes on with the queue. `next` is the queued message to take first. */
+  async stop(tx: ChatTx, input?: { number?: number | undefined; next?: string | undefined } | null): Promise<number> {
+    const { last, queue } = tx.state
+    if ((input?.number ?? last) !== last) return last
+    tx.state.queue = [...queue.filter(item => item.id === input?.next), ...queue.filter(item => item.id !== input?.next)]
+    await stopAnswer(tx)
+    if (queue.length > 0) await abandonCalls(tx)
+    await serveQueue(tx)
+    tx.push('changed')
+    return tx.state.last
+  }
+
+  /** Removes messages from the history and from the queue. */
+  async remove(tx: ChatTx, { ids }: { ids: string[] }): Promise<number> {
+    if (!Array.isArray(ids) || ids.length > removedIdsMax) throw new AppError('bad_payload', `ids is a list of up to ${removedIdsMax} ids of messages`)
+    const stored = new Set(ids.filter(id => !isQueued(tx, id)))
+    for (const id of new Set(ids.filter(id => isQueued(tx, id)))) await unqueue(tx, id)
+    tx.state.removals++
+    await removeMessages(tx, stored)
+    await serveQueueUnlessWaiting(tx)
+    await sweep(tx)
+    return this.#finish(tx, { type: 'remove', ids })
+  }
+
+  async clear(tx: ChatTx): Promise<number> {
+    await removeAll(tx)
+    return this.#finish(tx, { type: 'clear' })
+  }
+
+  /** The hook comes last, so that it sees the result. If it throws, nothing is changed. */
+  async #finish(tx: ChatTx, request: UserRequest): Promise<number> {
+    tx.push('changed')
+    await this.hook?.(tx, request)
+    return tx.state.last
+  }
+}
+
+export function answerRunning(): AppError {
+  return new AppError('answer_running', 'the last message is still being answered: wait, or stop the answer')
+}
+
+export function checkId(id: unknown): void {
+  if (typeof id !== 'string' || !/^[^\p{Surrogate}]{1,256}$/u.test(id)) throw invalidMessage('it needs an id of up to 256 characters')
+}
+
+function invalidMessage(why: string): AppError { return new AppError('bad_payload', `invalid message: ${why}`) }
+
+async function checkMessage(message: UIMessage & HasFiles): Promise<void> {
+  if (message?.role !== 'user') throw invalidMessage('a page can only send messages with the role user')
+  checkId(message.id)
+  checkFileRefs(message)
+  if (!(await safeValidateUIMessages({ messages: [message] })).success) throw invalidMessage('its parts are not those of a UIMessage')
+  if (bytesOf(message) > itemBytesMax) throw new AppError('too_large', `a message has at most ${itemBytesMax} bytes beside its files`)
+  const urls = message.parts.flatMap(part => part.type === 'file' && !part.providerReference ? part.url : [])
+  if (!urls.every(url => isAllowedURL(url) && URL.canParse(url))) throw invalidMessage('a file needs a data URL, or an absolute URL that the app can read')
+  // Only the URL of a file part may be a placeholder, so the app's hook sees all text.
+  const text = JSON.stringify(message)
+  const isOnlyURL = (placeholder: string) => text.split(placeholder).length - 1 === urls.filter(url => url === placeholder).length
+  if (!filesOf(message).every(ref => ref.prefix && !ref.isJSON && isOnlyURL(placeholderOf(ref)))) throw invalidMessage('only its file parts may have files')
+}
+
+function checkBody(body: unknown): unknown {
+  if (bytesOf(body ?? null) > bodyBytesMax) throw new AppError('too_large', `a body has at most ${bodyBytesMax} bytes`)
+  return body ?? null
+}
+
+/** Reports whether a message was accepted before, as when the response to its request was lost. */
+async function hasMessage(tx: ChatTx, message: UIMessage): Promise<boolean> {
+  const entry = (await readEntries(tx, tx.state.last, repeatSearchMax)).find(({ id }) => id === message.id)
+  const stored = entry ? (await tx.content.get(contentKey(entry.number, 1)))?.[0] : (await tx.queued.get(message.id))?.message
+  if (stored && !isDeepEqualData(stored, message)) throw new AppError('duplicate_id', 'another message has this id: give each message its own, or pass messageId to edit one')
+  return stored !== undefined
+}
+
+/** Resolves to the entry of a message, if the page has seen all messages after it. */
+async function findSeen(tx: ChatTx, id: string, last: number): Promise<Entry> {
+  const entry = last === tx.state.last ? await findEntry(tx, id) : undefined
+  if (!entry) throw new AppError('chat_changed', 'the chat has changed meanwhile, so nothing was replaced: look at it, and try again')
+  return entry
+}
+
+async function findSuccessor(tx: ChatTx, entry: Entry): Promise<Entry | undefined> {
+  if (entry.number === tx.state.last) return undefined
+  for await (const later of searchBack(tx)) if (later.prev === entry.number) return later
+}
+
+async function readLastAnswer(tx: ChatTx, id: string): Promise<Omit<Entry, 'number'>> {
+  const entry = await tx.messages.get(tx.state.last)
+  if (entry?.id !== id || entry.role !== 'assistant') throw new AppError('not_last', 'only the last answer can go on')
+  return entry
+}

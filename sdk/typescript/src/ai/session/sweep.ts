@@ -1,0 +1,78 @@
+// Deletes the content of removed messages, and loose files. One handler can delete only so much, so an alarm goes on with the rest.
+import { bytesOf, filesOf, pieceBytes } from '../files.js'
+import { deletePiece, looseMs, releaseFiles } from './files.js'
+import type { ChatTx } from './schema.js'
+
+/** The work of one run, in bytes. A node counts deleted items as read, and lets a run read 16 MiB and change 4,096 items. */
+const budgetBytes = 4 << 20
+/** What a read or a change counts as, beside its bytes. */
+const operationBytes = 8 << 10
+/** While messages wait behind a running answer, the alarm looks so often whether an app of 0.2 has ended it, and left them waiting. */
+const queueCheckMs = 60_000
+
+class Budget {
+  #left = budgetBytes
+
+  get isSpent(): boolean { return this.#left <= 0 }
+
+  spend(operations: number, bytes = 0): void { this.#left -= operations * operationBytes + bytes }
+}
+
+/** Does a bounded part of the work, and sets the alarm `sweep` for the rest. */
+export async function sweep(tx: ChatTx): Promise<void> {
+  const budget = new Budget()
+  await findGaps(tx, budget)
+  await deleteContent(tx, budget)
+  await deleteLooseFiles(tx, budget)
+  if (budget.isSpent) tx.setAlarm('sweep', { afterMs: 0 })
+  else await planSweep(tx)
+}
+
+/** Sets the alarm `sweep` for the next work, if there is any. */
+export async function planSweep(tx: ChatTx): Promise<void> {
+  const { removed, checked, last, queue } = tx.state
+  const dues = (await tx.looseFiles.read()).items.map(item => item.value - Date.now())
+  if (removed.length > 0 || checked < last) dues.push(0)
+  if (queue.length > 0 && tx.task('answer')) dues.push(queueCheckMs)
+  if (dues.length > 0) tx.setAlarm('sweep', { afterMs: Math.min(looseMs, ...dues) })
+  else tx.cancelAlarm('sweep')
+}
+
+/** Finds the messages that an app of 0.2 has replaced. */
+async function findGaps({ state, messages }: ChatTx, budget: Budget): Promise<void> {
+  if (state.checked >= state.last) return
+  const { items, more } = await messages.read({ after: state.checked })
+  for (const { number, value: { prev } } of items) {
+    // A later gap begins at or before each earlier one that it overlaps.
+    if (prev < number - 1) state.removed = [...state.removed.filter(([from, to]) => from <= prev || to >= number), [prev + 1, number - 1]]
+  }
+  state.checked = items.at(-1)?.number ?? state.last
+  if (more) budget.spend(0, budgetBytes)
+}
+
+async function deleteContent(tx: ChatTx, budget: Budget): Promise<void> {
+  const { removed } = tx.state
+  for (let range; (range = removed[0]) && !budget.isSpent;) {
+    const [number, to] = range
+    const { items: pieces, more } = await tx.content.read({ prefix: `${number}:`, limit: 100 })
+    budget.spend(1)
+    for (const { key, value: items } of pieces) {
+      if (budget.isSpent) return
+      await releaseFiles(tx, items, number)
+      tx.content.delete(key)
+      budget.spend(1 + 2 * items.flatMap(filesOf).length, bytesOf(items))
+    }
+    if (more) continue
+    if (number < to) range[0]++
+    else removed.shift()
+  }
+}
+
+async function deleteLooseFiles(tx: ChatTx, budget: Budget): Promise<void> {
+  for (const { key: id, value: dueMs } of (await tx.looseFiles.read()).items) {
+    for (let isGone = dueMs > Date.now(); !isGone && !budget.isSpent;) {
+      isGone = await deletePiece(tx, id)
+      budget.spend(3, pieceBytes)
+    }
+  }
+}

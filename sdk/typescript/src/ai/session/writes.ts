@@ -1,0 +1,31 @@
+// The internal calls, with which the task of an answer and a back end's import add to the history.
+import { AppError } from '../../index.js'
+import type { Chunk } from '../chunks.js'
+import type { Appendix } from '../transfer.js'
+import { abandonCalls } from './answers.js'
+import { addChunks, addMessage } from './history.js'
+import { answerRunning, checkId } from './requests.js'
+import type { ChatTx } from './schema.js'
+
+/** The input of the call `save`. Only tasks of 0.2 pass `started`, the id of a tool call that is about to run. */
+export interface Save { at: number; chunks: Chunk[]; started?: string }
+
+export async function save(tx: ChatTx, { at, chunks, started }: Save): Promise<void> {
+  if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
+  await addChunks(tx, chunks)
+  if (started) tx.state.started.push(started)
+  tx.push('changed')
+}
+
+export async function append(tx: ChatTx, { id, role, from, items }: Appendix): Promise<void> {
+  checkId(id)
+  if (tx.task('answer')) throw answerRunning()
+  const hasMessage = (await tx.messages.get(tx.state.last))?.id === id
+  if (from === 0 ? hasMessage : !hasMessage || from !== tx.state.length) throw new AppError('chat_changed', 'the chat has changed during the import: import again')
+  if (from === 0) {
+    await abandonCalls(tx)
+    await addMessage(tx, id, role, items[0] as Chunk)
+  }
+  await addChunks(tx, items.slice(from === 0 ? 1 : 0) as Chunk[])
+  tx.push('changed')
+}

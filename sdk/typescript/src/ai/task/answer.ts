@@ -1,0 +1,214 @@
+// The task that writes the last answer of a chat.
+import { createHash } from 'node:crypto'
+import { convertToModelMessages, type ModelMessage, type StopCondition, type ToolSet, type UIMessage, type UIMessageChunk } from 'ai'
+import { AppError, type TaskContext } from '../../index.js'
+import { abandon, isWaiting, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
+import { type CallChunk, type Chunk, type Entry, isResult } from '../chunks.js'
+import { readAllContent, readTail } from '../session/history.js'
+import type { collections, state } from '../session/schema.js'
+import { BrokenResponseError, failedText, isNetworkError, toPermanent, TransientError } from './failures.js'
+import { Pass, type Resumption } from './pass.js'
+import { approveInterrupted, readEarlier, readMessage } from './prompt.js'
+import { Recorder } from './recorder.js'
+import { countRewinds, endOpenParts, findFinish, keep, type Kept, ownChunks, partsOfTools } from './resume.js'
+import { StepBudget } from './steps.js'
+
+/** Options of `streamText`. Pass all of them on: `streamText({ ...turn, model, tools })`. If you set one of the callbacks, await this one in it. */
+export interface Turn {
+  messages: ModelMessage[]
+  /** Aborts when the user stops the answer, or the app has lost it. */
+  abortSignal: AbortSignal
+  /** The `stopWhen` of `defineChat`, if it has one. */
+  stopWhen?: StopCondition<any, any>
+  /** Notes which tools run in pages. After a crash it keeps the model from a step that it would not have taken. */
+  onStepStart(event: { tools: any }): Promise<void>
+  /** Makes a tool call durable before it runs. */
+  onToolExecutionStart(event: { toolCall: { toolCallId: string; toolName: string; input: unknown }; messages: object }): Promise<void>
+}
+
+/** The request that has begun an answer. */
+export interface ChatRequest<S = {}> {
+  /** The session's id. */
+  session: string
+  /** The user who has sent the message, or whose approval or result lets the answer go on. It may be empty. */
+  identity: string
+  /** The `body` that the page has passed to `sendMessage`. Nothing has checked it. */
+  body: any
+  /** The messages of `turn` as pages have them, with their metadata and data parts. The last one is the answer so far. */
+  messages: UIMessage[]
+  /** The chat's title and your own fields, as they were when the function was called. */
+  state: S
+  /** Runs one of your handlers of the chat, also an internal one. See a task's `call`. */
+  call(name: string, input?: unknown): Promise<any>
+}
+
+/** The result of `streamText`, or a stream of UI message chunks. */
+export type Answer = { toUIMessageStream(options: { sendSources: boolean }): ReadableStream<UIMessageChunk> } | ReadableStream<UIMessageChunk>
+
+export type Respond<S> = (turn: Turn, request: ChatRequest<S>) => Answer | PromiseLike<Answer>
+
+interface AnswerOptions { respond: Respond<any>; stopWhen: StopCondition<any, any>[]; history: number; tools: ToolSet | undefined; timeoutMs: number }
+
+export type AnswerTask = TaskContext<any, typeof state, typeof collections>
+
+/** A step whose response breaks is asked for so many times. */
+const triesMax = 3
+
+/** Runs one attempt. It resolves to the text of the model's error, or to null. */
+export async function writeAnswer(task: AnswerTask, identity: string, options: AnswerOptions): Promise<string | null> {
+  const state = await task.state()
+  const entry = { number: state.last, ...(await task.messages.get(state.last))! }
+  const saved: Chunk[] = await readAllContent(task, entry.number)
+  const emitted = task.attempt > 1 ? await readTail(task.output('answer'), saved.length) : []
+  const recorder = new Recorder(task, entry.number, saved, emitted)
+  const request = { session: task.session, identity, body: state.body ?? undefined, state, call: task.call }
+  try {
+    return await new Attempt(task, entry, recorder, request, options).run()
+  } catch (error) {
+    await recorder.save().catch(() => {}) // the text so far stays, if it can
+    const isBroken = error instanceof BrokenResponseError || !(error instanceof TransientError) && isNetworkError(error)
+    if (task.signal.aborted || (isBroken ? countRewinds(recorder.chunks) + 1 < triesMax : error instanceof TransientError)) throw error
+    throw toPermanent(isBroken ? new AppError('answer_interrupted', "The model's response was cut off.", { cause: error }) : error)
+  } finally {
+    recorder.end()
+  }
+}
+
+class Attempt {
+  readonly #budget: StepBudget
+  readonly #deadline: number
+  readonly #firstIndex: number
+  #earlier: UIMessage[] | undefined
+
+  constructor(
+    private readonly task: AnswerTask,
+    private readonly entry: Entry,
+    private readonly recorder: Recorder,
+    private readonly request: Omit<ChatRequest<typeof state>, 'messages'>,
+    private readonly options: AnswerOptions,
+  ) {
+    this.#budget = new StepBudget(task, options.stopWhen)
+    this.#deadline = performance.now() + options.timeoutMs
+    this.#firstIndex = recorder.chunks.length
+  }
+
+  async run(): Promise<string | null> {
+    if (findFinish(ownChunks(this.recorder.chunks))) return this.#finish(null)
+    // A pass that has paused has given each resumed call a result, so the next one does not pause.
+    for (let passes = 0; passes < 2; passes++) {
+      const resumption = await this.#prepare()
+      if (resumption.calls.length === 0 && !await resumption.mayAskModel()) break
+      const pass = await this.#runPass(resumption)
+      if (!pass.isPaused) return this.#finish(pass.error)
+    }
+    await this.recorder.save([{ type: 'finish', finishReason: 'tool-calls' }])
+    return this.#finish(null)
+  }
+
+  #openCalls(): readonly OpenCall[] {
+    const { chunks } = this.recorder
+    // A task of 0.2 notes in the state which calls have begun, and gives them no key.
+    const hasBegunBefore = ({ id, at }: OpenCall) => !(chunks[at] as CallChunk).idempotencyKey && this.request.state.started.includes(id)
+    return trackAll([], chunks, 0).map(call => hasBegunBefore(call) ? { ...call, started: true } : call)
+  }
+
+  /** Takes back what will be written again, and ends the calls that can neither run nor wait. */
+  async #prepare(): Promise<Resumption & { steps: number }> {
+    const own = ownChunks(this.recorder.chunks)
+    const kept = keep(own, this.#openCalls().some(call => call.started))
+    const to = own[kept.chunks.length]?.at
+    await this.recorder.save(to === undefined ? [] : [{ type: 'reset-step', to }])
+    const open = this.#openCalls()
+    const runs = (call: OpenCall) => !kept.isInStep && (call.started || call.approved !== undefined)
+    const waits = (call: OpenCall) => !kept.isInStep && (waitsForApproval(call) || call.runsInPage === true)
+    await this.recorder.save([...endOpenParts(kept.chunks), ...abandon(open.filter(call => !runs(call) && !waits(call)))])
+    const steps = countSteps(kept)
+    return {
+      steps,
+      calls: open.filter(runs).map(call => ({ ...call, key: this.#keyOf(call) })),
+      mayAskModel: async () => !this.#openCalls().some(isWaiting) && !await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps),
+      hasPrelude: kept.chunks.length > 0,
+      isInStep: kept.isInStep,
+      echoes: partsOfTools(kept.chunks),
+    }
+  }
+
+  /** A call that was imported, or stored by 0.2, has no key of its own. */
+  #keyOf({ at }: OpenCall): string {
+    const { idempotencyKey } = this.recorder.chunks[at] as CallChunk
+    return idempotencyKey ?? createHash('sha256').update(JSON.stringify([this.task.session, this.entry.id, at])).digest('hex').slice(0, 32)
+  }
+
+  async #runPass(resumption: Resumption & { steps: number }): Promise<Pass> {
+    const { task, recorder, options } = this
+    const pass = new Pass(recorder, resumption)
+    const abort = () => pass.abort(task.signal.reason)
+    const timer = setTimeout(() => pass.abort(this.#timeoutError()), this.#deadline - performance.now()).unref()
+    task.signal.addEventListener('abort', abort)
+    try {
+      task.signal.throwIfAborted()
+      const messages = await this.#readMessages(resumption.calls)
+      const turn: Turn = {
+        messages: await convertToModelMessages(messages, { tools: options.tools, ignoreIncompleteToolCalls: true }),
+        abortSignal: pass.signal,
+        onStepStart: pass.onStepStart,
+        onToolExecutionStart: pass.onToolExecutionStart,
+      }
+      if (this.#budget.hasConditions) turn.stopWhen = ({ steps }) => this.#budget.isSpent(ownChunks(recorder.chunks), resumption.steps, steps)
+      const answer = await unlessAborted(pass.signal, options.respond(turn, { ...this.request, messages }))
+      await pass.record(toStream(answer) as ReadableStream<Chunk>)
+      return pass
+    } catch (error) {
+      pass.abort(error)
+      throw error
+    } finally {
+      clearTimeout(timer)
+      task.signal.removeEventListener('abort', abort)
+    }
+  }
+
+  async #readMessages(resumed: readonly OpenCall[]): Promise<UIMessage[]> {
+    try {
+      this.#earlier ??= await readEarlier(this.task, this.entry, this.options.history)
+      const answer = await readMessage(this.task, this.entry, this.recorder.chunks)
+      approveInterrupted(answer, resumed)
+      return [...this.#earlier, answer]
+    } catch (cause) {
+      throw new TransientError('the history was not read', { cause })
+    }
+  }
+
+  #timeoutError(): Error {
+    if (this.recorder.chunks.slice(this.#firstIndex).some(isResult)) return new TransientError('the answer goes on in a further attempt')
+    return new AppError('answer_timeout', 'The answer has taken too long.')
+  }
+
+  /** Ends the answer with the chunk `finish`. Only the calls that a page can settle stay open. */
+  async #finish(streamError: string | null): Promise<string | null> {
+    await this.recorder.save()
+    const finishReason = findFinish(ownChunks(this.recorder.chunks))?.finishReason
+    const error = streamError ?? (finishReason === 'error' ? failedText : null)
+    const isRegular = error === null && [undefined, 'stop', 'tool-calls'].includes(finishReason)
+    const results = abandon(this.#openCalls().filter(call => !isRegular || !isWaiting(call)))
+    if (results.length > 0 || this.recorder.chunks.at(-1)!.type !== 'finish') await this.recorder.save([...results, { type: 'finish', finishReason }])
+    return error
+  }
+}
+
+function countSteps({ chunks, isInStep }: Kept): number {
+  return chunks.filter(({ chunk }) => chunk.type === 'start-step').length - Number(isInStep)
+}
+
+function toStream(answer: Answer): ReadableStream<UIMessageChunk> {
+  if (answer instanceof ReadableStream) return answer
+  if (typeof answer?.toUIMessageStream === 'function') return answer.toUIMessageStream({ sendSources: true })
+  throw new TypeError('the function of a chat must return the result of streamText, or a stream of UI message chunks, and not a Response')
+}
+
+function unlessAborted<T>(signal: AbortSignal, value: T | PromiseLike<T>): Promise<T> {
+  return new Promise((resolve, reject) => {
+    signal.throwIfAborted()
+    signal.addEventListener('abort', () => reject(signal.reason))
+    Promise.resolve(value).then(resolve, reject)
+  })
+}

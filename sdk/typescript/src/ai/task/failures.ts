@@ -1,0 +1,45 @@
+// Which failures of an answer are tried again, and what pages are told. A further attempt asks the model again, and costs money.
+import { AppError, PermanentError } from '../../index.js'
+import { TooLargeError } from '../files.js'
+
+/** An attempt has ended early, and the next one may get further. */
+export class TransientError extends Error {
+  override name = 'TransientError'
+}
+
+/** The model's response has ended before its end. */
+export class BrokenResponseError extends TransientError {
+  override name = 'BrokenResponseError'
+}
+
+export const failedText = 'The answer has failed.'
+
+const fullCodes = ['collections_full', 'quota_exceeded', 'budget_exceeded', 'state_too_large', 'too_many_files']
+
+/** Returns the error of an attempt whose write has failed. */
+export function toWriteFailure(cause: unknown): Error {
+  const { code, message } = cause as AppError
+  if (fullCodes.includes(code)) return new AppError(code, 'The chat has no room for the answer. Delete messages, or begin a new chat.', { cause })
+  return new TransientError(`the answer was not saved: ${message}`, { cause })
+}
+
+export function isNetworkError(error: any): boolean {
+  for (let depth = 0; error && depth < 8; depth++) {
+    if (error.isRetryable === true || /^(ECONN|ETIMEDOUT|EPIPE|EAI_AGAIN|UND_ERR_)/.test(error.code)) return true
+    if (error instanceof TypeError && /^(terminated|fetch failed)$/.test(error.message)) return true
+    error = error.cause
+  }
+  return false
+}
+
+/** Returns the error with which a task ends for good. */
+export function toPermanent(cause: unknown): Error {
+  if (cause instanceof AppError) return new AppError(cause.code, cause.message, { permanent: true, cause })
+  if (cause instanceof TooLargeError) return new AppError(cause.appCode, `The answer has failed, because ${cause.message}.`, { permanent: true, cause })
+  return new PermanentError(cause instanceof Error ? cause.message : String(cause), { cause })
+}
+
+/** Returns what pages see of a task's error. Only the text of an AppError is meant for them. */
+export function errorTextOf({ code, message }: { code: string; message: string }): string {
+  return ['handler_error', 'task_lost', 'app_crashed'].includes(code) ? failedText : message || failedText
+}

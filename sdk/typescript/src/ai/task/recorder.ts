@@ -1,0 +1,108 @@
+import type { TaskContext } from '../../index.js'
+import { type Chunk, isResult, joinDeltas, type Progress } from '../chunks.js'
+import { splitValue, TooLargeError, upload } from '../files.js'
+import type { Save } from '../session/writes.js'
+import { toWriteFailure } from './failures.js'
+
+/** The least time between two outputs. */
+const emitEveryMs = 100
+/** Chunks are saved once their JSON is so long. So a page that comes late needs only a short end of the output. */
+const unsavedLengthMax = 32 << 10
+/** A chunk with a shorter JSON has no file. */
+const plainLengthMax = 16 << 10
+const transientBytesMax = 512 << 10
+
+/**
+ * Makes the chunks of an answer durable, in order. Small chunks are outputs first, which reach the pages as pushes, and are saved to the
+ * history later. Large chunks and the results of tools are only saved, so that they are in the log once.
+ */
+export class Recorder {
+  /** The chunks that have their indexes: the saved ones, and then the emitted ones. After `save` these are all. */
+  readonly chunks: Chunk[]
+  #saved: number
+  #waiting: Chunk[] = []
+  #transient: Chunk[] = []
+  #unsavedLength = 0
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #emittedAt = -Infinity
+  #failure: Error | undefined
+
+  /** `emitted` are the chunks that an earlier attempt has not saved. They keep their indexes, because pages have them. */
+  constructor(private readonly task: Pick<TaskContext, 'emit' | 'call'>, private readonly number: number, saved: readonly Chunk[], emitted: readonly Chunk[]) {
+    this.chunks = [...saved, ...emitted]
+    this.#saved = saved.length
+  }
+
+  /** Takes a chunk that is plain JSON. Await each call before the next. It throws a TooLargeError for a chunk that is no tool's result. */
+  async add(chunk: Chunk): Promise<void> {
+    if (this.#failure) throw this.#failure
+    const { length } = JSON.stringify(chunk)
+    if ('transient' in chunk && chunk.transient) return this.#addTransient(chunk, length)
+    if (length > plainLengthMax) return this.#addLarge(chunk)
+    this.#waiting.push(chunk)
+    this.#unsavedLength += length
+    if (this.#unsavedLength > unsavedLengthMax || isResult(chunk) || chunk.type === 'finish') return this.save()
+    this.#emitSoon()
+  }
+
+  /** Adds small chunks, and resolves when they and all before them are in the history. */
+  async save(chunks: readonly Chunk[] = []): Promise<void> {
+    if (this.#transient.length > 0) this.#emit()
+    this.chunks.push(...this.#takeWaiting(), ...chunks)
+    const save: Save = { at: this.#saved, chunks: this.chunks.slice(this.#saved) }
+    this.#saved = this.chunks.length
+    this.#unsavedLength = 0
+    if (save.chunks.length > 0) await this.#call('save', save)
+  }
+
+  /** Sends nothing more. */
+  end(): void { this.#takeWaiting() }
+
+  async #addTransient(chunk: Chunk, length: number): Promise<void> {
+    if (length > plainLengthMax && Buffer.byteLength(JSON.stringify(chunk)) > transientBytesMax) {
+      throw new TooLargeError(`a transient part has at most ${transientBytesMax} bytes`)
+    }
+    this.#transient.push(chunk)
+    this.#unsavedLength += length
+    if (this.#unsavedLength > unsavedLengthMax) await this.save()
+    else this.#emitSoon()
+  }
+
+  async #addLarge(chunk: Chunk): Promise<void> {
+    await this.save()
+    try {
+      const { item, files } = splitValue(chunk)
+      for (const file of files) await upload(file, piece => this.#call('upload', piece))
+      await this.save([item])
+    } catch (error) {
+      if (!(error instanceof TooLargeError && chunk.type === 'tool-output-available')) throw error
+      const errorText = `The tool has run, but its result was not stored, because ${error.message}.`
+      if (!chunk.preliminary) await this.save([{ type: 'tool-output-error', toolCallId: chunk.toolCallId, providerExecuted: chunk.providerExecuted, errorText }])
+    }
+  }
+
+  #emitSoon(): void {
+    this.#timer ??= setTimeout(() => this.#emit(), Math.max(0, this.#emittedAt + emitEveryMs - performance.now()))
+  }
+
+  #emit(): void {
+    const progress: Progress = { number: this.number, at: this.chunks.length, chunks: this.#takeWaiting() }
+    if (this.#transient.length > 0) progress.transient = this.#transient.splice(0)
+    this.chunks.push(...progress.chunks)
+    this.#emittedAt = performance.now()
+    if (!this.#failure) this.task.emit(progress).catch(error => this.#fail(error))
+  }
+
+  #takeWaiting(): Chunk[] {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+    return joinDeltas(this.#waiting.splice(0))
+  }
+
+  async #call(name: string, input: unknown): Promise<void> {
+    if (this.#failure) throw this.#failure
+    await this.task.call(name, input).catch(error => { throw this.#fail(error) })
+  }
+
+  #fail(error: unknown): Error { return this.#failure ??= toWriteFailure(error) }
+}

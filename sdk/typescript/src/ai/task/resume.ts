@@ -1,0 +1,77 @@
+// What a further attempt keeps of the chunks of the earlier ones.
+import { type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf } from '../chunks.js'
+
+/** Returns the chunks that the present task has written, and that were not taken back. */
+export function ownChunks(chunks: readonly Chunk[]): Placed[] {
+  const live = liveChunks(chunks)
+  let begin = live.findLastIndex(({ chunk }) => chunk.type === 'start') + 1
+  // An app of 0.2 adds no `start` after the responses of a page.
+  const isResponse = (i: number) => /^tool-(approval-response|output-)/.test(live[i]?.chunk.type ?? '')
+  for (let i = begin; i < live.length; i++) {
+    if (live[i]!.chunk.type !== 'finish' || !isResponse(i + 1)) continue
+    begin = i + 1
+    while (isResponse(begin)) begin++
+  }
+  return live.slice(begin)
+}
+
+const isStepStart = ({ chunk }: Placed) => chunk.type === 'start-step'
+const isOutput = ({ chunk }: Placed) => /^tool-output-(available|error)$/.test(chunk.type) && !isPreliminary(chunk)
+const isByProvider = ({ chunk }: Placed) => 'providerExecuted' in chunk && chunk.providerExecuted === true
+const showsRun = (placed: Placed) => placed.chunk.type === 'tool-execution-start' || isOutput(placed) && !isByProvider(placed)
+
+/** Returns the chunk with which the model has ended its last step, if it has. */
+export function findFinish(own: readonly Placed[]): Extract<Chunk, { type: 'finish' }> | undefined {
+  const last = own.findLast(({ chunk }) => chunk.type === 'finish' || chunk.type === 'start-step')?.chunk
+  return last?.type === 'finish' ? last : undefined
+}
+
+export interface Kept {
+  chunks: Placed[]
+  /** The model had not ended its response. Only what precedes the result of a tool of the provider is left of the last step. */
+  isInStep: boolean
+}
+
+/** Returns the own chunks that stay. `isInterrupted` says that a tool has begun and has no result, so it will run again. */
+export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
+  const stepAt = own.findLastIndex(isStepStart)
+  const step = own.slice(stepAt + 1)
+  const upTo = (count: number, isInStep = false) => ({ chunks: own.slice(0, count), isInStep })
+  if (stepAt < 0 && !step.some(({ chunk }) => isResult(chunk))) return upTo(0)
+  if (isInterrupted) return upTo(own.findLastIndex(placed => placed.chunk.type.startsWith('tool-') && !isPreliminary(placed.chunk)) + 1)
+  if (stepAt < 0 || step.some(showsRun) || isRefusedStep(step)) return upTo(own.length)
+  if (step.some(isOutput)) return upTo(own.findLastIndex(isOutput) + 1, true)
+  // The app's function writes its first chunks again, and they may differ. So they go too, unless something else stays.
+  return upTo(own.slice(0, stepAt).some(placed => isStepStart(placed) || isResult(placed.chunk)) ? stepAt : 0)
+}
+
+/** Reports whether a step has ended with tool calls that were all invalid or denied. The model goes on after it. */
+function isRefusedStep(step: readonly Placed[]): boolean {
+  const count = (type: string) => step.filter(placed => placed.chunk.type === type && !isByProvider(placed)).length
+  return count('finish-step') > 0 && count('tool-input-error') + count('tool-output-denied') > 0 && count('tool-input-available') === count('tool-output-denied')
+}
+
+/** Returns the chunks that end the texts which the last step has begun and not ended. */
+export function endOpenParts(kept: readonly Placed[]): Chunk[] {
+  const ends = new Map<string, Chunk>()
+  for (const { chunk } of kept.slice(kept.findLastIndex(isStepStart) + 1)) {
+    if (chunk.type === 'text-start') ends.set(`text-end ${chunk.id}`, { type: 'text-end', id: chunk.id })
+    else if (chunk.type === 'reasoning-start') ends.set(`reasoning-end ${chunk.id}`, { type: 'reasoning-end', id: chunk.id })
+    else if ('id' in chunk) ends.delete(`${chunk.type} ${chunk.id}`)
+  }
+  return [...ends.values()]
+}
+
+/** Returns the JSON of the parts that tools have written in the last step. An interrupted tool writes its own again. */
+export function partsOfTools(kept: readonly Placed[]): string[] {
+  const step = kept.slice(kept.findLastIndex(isStepStart) + 1)
+  const first = step.findIndex(({ chunk }) => chunk.type === 'tool-execution-start')
+  const isAppended = (chunk: Chunk) => /^(data-|source-|file$)/.test(chunk.type) && !('id' in chunk)
+  return step.slice(first < 0 ? step.length : first).filter(({ chunk }) => isAppended(chunk)).map(({ chunk }) => JSON.stringify(chunk))
+}
+
+/** Counts how often the answer was taken back since a tool has last returned, or since the task began. */
+export function countRewinds(chunks: readonly Chunk[]): number {
+  const from = chunks.findLastIndex(chunk => chunk.type === 'start' || chunk.type === 'tool-output-available')
+  return chunks.slice(from + 1).filter(chunk => rewindOf(chunk) !== undefined).length
+}

@@ -1,0 +1,89 @@
+// Gives each tool call of a step an id that is unique in the step, and a key that is unique in the cluster.
+import { randomUUID } from 'node:crypto'
+import { isDeepEqualData, type ToolSet } from 'ai'
+import { type Chunk, isResult, throughJSON } from '../chunks.js'
+
+/** A tool call as the AI SDK passes it to a tool. */
+export interface Execution { toolCall: { toolCallId: string; toolName: string; input: unknown }; messages: object }
+
+export interface Call {
+  /** The id that the provider has given, and the one in the history. They differ if the step had the former already. */
+  given: string
+  id: string
+  key: string
+  toolName?: string
+  input?: unknown
+  state: 'streaming' | 'complete' | 'running' | 'ended'
+}
+
+/** The keys of the calls that have begun, by the array of messages that the AI SDK passes to the tools of a step. */
+const keys = new WeakMap<object, Map<string, string>>()
+
+/**
+ * Returns the idempotency key of a tool call. Pass it the second argument of the tool's `execute`. The key is the same if the call runs
+ * again after a crash, and no other call has it. It throws a TypeError unless the tool runs in a `streamText` that has all of `turn`.
+ */
+export function idempotencyKeyOf({ toolCallId, messages }: { toolCallId: string; messages: object }): string {
+  const key = keys.get(messages)?.get(toolCallId)
+  if (key === undefined) throw new TypeError('this tool call has no key: pass all of turn to streamText, and await turn.onToolExecutionStart in your own')
+  return key
+}
+
+export class StepCalls {
+  /** The tools of the present step, if they are known. */
+  tools: ToolSet | undefined
+  #calls: Call[]
+
+  /** `resumed` are the calls of an earlier step that run before the model is asked. */
+  constructor(resumed: readonly Pick<Call, 'id' | 'key'>[]) {
+    this.#calls = resumed.map(({ id, key }) => ({ given: id, id, key, state: 'complete' }))
+  }
+
+  get isRunning(): boolean { return this.#calls.some(call => call.state === 'running') }
+
+  /** Reports whether a tool with this id has begun, and has not returned. */
+  runs(toolCallId: string): boolean { return this.#find(toolCallId, 'running') !== undefined }
+
+  /** Returns a chunk of the stream as the history has it. */
+  rewrite(chunk: Chunk): Chunk {
+    if (chunk.type === 'start-step') this.#calls = []
+    if (!('toolCallId' in chunk) || 'providerExecuted' in chunk && chunk.providerExecuted) return chunk
+    const given = chunk.toolCallId
+    if (chunk.type === 'tool-input-start') return { ...chunk, toolCallId: this.#add(given).id }
+    if (chunk.type === 'tool-input-available' || chunk.type === 'tool-input-error') {
+      const call = this.#find(given, 'streaming') ?? this.#add(given)
+      Object.assign(call, { toolName: chunk.toolName, input: chunk.input, state: isResult(chunk) ? 'ended' : 'complete' })
+      if (chunk.type === 'tool-input-error') return { ...chunk, toolCallId: call.id }
+      const tool = this.tools?.[chunk.toolName]
+      return { ...chunk, toolCallId: call.id, idempotencyKey: call.key, runsInPage: tool && tool.execute == null }
+    }
+    const isOutput = chunk.type === 'tool-output-available' || chunk.type === 'tool-output-error'
+    const call = (isOutput ? this.#find(given, 'running') : undefined) ?? this.#calls.findLast(other => other.given === given)
+    if (call && isResult(chunk)) call.state = 'ended'
+    return { ...chunk, toolCallId: call?.id ?? given }
+  }
+
+  /**
+   * Marks the call of an execution as running, and returns it. It returns undefined if the call's chunk has yet to pass, or while another
+   * call with its id runs, because the chunks of their results could not be told apart.
+   */
+  begin({ toolCall: { toolCallId, toolName, input }, messages }: Execution): Call | undefined {
+    const candidates = this.#calls.filter(call => call.given === toolCallId && call.state === 'complete')
+    const isSame = (call: Call) => call.toolName === toolName && isDeepEqualData(call.input, throughJSON(input))
+    const call = (candidates.length > 1 && candidates.find(isSame)) || candidates[0]
+    if (!call || this.runs(toolCallId)) return undefined
+    call.state = 'running'
+    keys.set(messages, (keys.get(messages) ?? new Map()).set(toolCallId, call.key))
+    return call
+  }
+
+  #find(given: string, state: Call['state']): Call | undefined { return this.#calls.find(call => call.given === given && call.state === state) }
+
+  #add(given: string): Call {
+    let id = given
+    for (let n = 2; this.#calls.some(call => call.id === id); n++) id = `${given}_${n}`
+    const call: Call = { given, id, key: randomUUID(), state: 'streaming' }
+    this.#calls.push(call)
+    return call
+  }
+}

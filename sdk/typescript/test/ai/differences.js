@@ -1,0 +1,24 @@
+// The intended differences between a chat with and without Baton, which docs/reference/ai-sdk.md lists for users.
+//
+// These are taken out of the messages before they are compared:
+//   1. Ids of messages and approvals are random.
+//   2. An answer exists from its request on. So a function that throws leaves an empty answer.
+//
+// The scripts avoid these, and ai.test.js and e2e-ai.js test them:
+//   3. A stop, an error or a new message gives each open tool call an error as its result.
+//   4. Two calls with one id in one step are two parts. A page's result goes only to the open call with its id.
+//   5. A message during an answer is queued.
+//   6. `setMessages` cannot change stored messages. The scripts call `removeMessages` and `clear` instead.
+//   7. The URL of a file that a browser could run has the type application/octet-stream.
+//   8. A page sends each approval and result at once, without `sendAutomaticallyWhen`.
+import { createHash } from 'node:crypto'
+
+const shorten = text => text.length > 200 ? `${text.length} characters, ${createHash('md5').update(text).digest('hex')}` : text
+
+export function comparable(messages) {
+  return messages.filter(message => message.parts.length > 0).map(({ role, metadata, parts }) => ({
+    role,
+    metadata,
+    parts: parts.map(({ approval, ...part }) => shorten(JSON.stringify(Object.entries({ ...part, approved: approval?.approved }).filter(([, value]) => value !== undefined).sort()))),
+  }))
+}
