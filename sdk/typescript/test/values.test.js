@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { inspect } from 'node:util'
 import * as fc from 'fast-check'
 import { defineSession, list, map, task } from 'baton-sdk'
+import { encodeJSON } from '../dist/client/values.js'
 import { runLogin } from '../dist/login.js'
 import { testCluster, testSession } from 'baton-sdk/testing'
 
@@ -70,6 +71,10 @@ for (const [name, route] of Object.entries(routes)) {
     else assert.deepEqual(result.value, value)
   }), options))
 }
+
+test("a client's input arrives as it was", () => fc.assert(fc.property(treesOf(scalars), value => {
+  assert.deepEqual(JSON.parse(Buffer.from(encodeJSON(value))), value)
+}), options))
 
 /** Returns the paths of the scalars of a value. */
 function pathsOf(value) {

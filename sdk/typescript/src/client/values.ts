@@ -10,6 +10,9 @@ export type PushEvent =
   | { type: 'push'; id: string; topic?: string; value?: any; text?: string; base64?: string }
   | { type: 'gap'; id: string; missed: number }
 
+/** Stands for -0, which JSON.stringify writes as 0. */
+const negativeZero = `-0 ${Math.random()}`
+
 /** Returns the JSON of a value, or no bytes for undefined. It throws a TypeError if JSON would change the value. */
 export function encodeJSON(input: unknown): Uint8Array {
   return toBytes(JSON.stringify(input, function (this: Record<string, any>, key: string) {
@@ -17,8 +20,8 @@ export function encodeJSON(input: unknown): Uint8Array {
     const isJSON = typeof value === 'number' ? isFinite(value) : value === undefined ? !Array.isArray(this)
       : !prototype || Array.isArray(value) || typeof value === 'string' || value === true || !Object.getPrototypeOf(prototype)
     if (!isJSON) throw new TypeError(`the input contains ${value && typeof value !== 'number' ? `a ${value.constructor.name}` : value}, which is not JSON`)
-    return value
-  }) ?? '')
+    return Object.is(value, -0) ? negativeZero : value
+  })?.replaceAll(`"${negativeZero}"`, '-0') ?? '')
 }
 
 // Unlike instanceof, a tag also matches the values of other realms.
