@@ -1,5 +1,6 @@
 CHECK += test-sdk
-SOAK += test-sdk-slow test-page-histories
+SOAK += test-sdk-slow test-page-histories test-ai-differential
+test-ai-differential.needs = node npm
 test-page-histories.needs = node npm
 test-sdk-slow.needs = node npm
 

@@ -17,6 +17,10 @@ var logins = []Mutant{
 		Edits: []Edit{{"internal/worker/activation.go", "\ta.expulsions = a.expulsions.After(w.GetExpel())\n", ""}},
 	},
 	{
+		Name: "kept-request-outlasts-revocation", Fault: "an app does not learn that the user of a queued message was revoked", Package: "internal/worker/app", Tests: "TestAccessEndsWithLaterMeasures",
+		Edits: []Edit{{"internal/worker/app/access.go", "page.Access.RevokedUS > q.Since.RevokedUS || ", ""}},
+	},
+	{
 		Name: "batch-outlasts-expulsion", Fault: "a call of an expelled user runs in the same batch", Package: "internal/worker", Tests: "TestExpulsionEndsBatch",
 		Edits: []Edit{{"internal/worker/execute.go", "len(w.GetExpel()) > 0 {", "false {"}},
 	},
