@@ -53,9 +53,9 @@ def row(sku, count=1000, **more):
     return {"sku": sku, "count": count, **more}
 
 
-async def rewrite(annotation, stored, change):
+async def rewrite(annotation, stored, change, state_version=0):
     """Returns what is stored after a change, or the text of the refusal."""
-    app = Version(state_with(annotation))
+    app = Version(state_with(annotation), state_version=state_version)
     app.stored = {"value": stored}
     await app.call(lambda tx: tx.state)
     try:
@@ -183,12 +183,45 @@ class Converted(BaseModel):
 async def test_renamed_field_is_read_and_its_former_key_goes(cls):
     [name] = cls.model_fields
     for change, expected in [(lambda state: setattr(state, name, 0), {"coins": 0}), (lambda state: delattr(state, name), {})]:
-        app = Version(cls)
+        app = Version(cls, state_version=1)
         app.stored = {"gold": 500, "z": 1}
         assert await app.query(lambda view: getattr(view.state, name)) == 500
         await app.call(lambda tx: change(tx.state))
         assert app.stored == {**expected, "z": 1}
-    assert await rewrite(cls, {"gold": 500, "z": 1}, lambda old: old.model_copy(update={name: 1})) == {"coins": 1, "z": 1}
+    assert await rewrite(cls, {"gold": 500, "z": 1}, lambda old: old.model_copy(update={name: 1}), state_version=1) == {"coins": 1, "z": 1}
+
+
+@pytest.mark.parametrize("cls", [Aliased, AliasedLast])
+async def test_former_name_needs_a_state_version(cls):
+    for state in (cls, state_with(list[cls])):
+        with pytest.raises(TypeError, match="coins is read under several names.*`migrate`"):
+            Version(state)
+    app = Version(state_with(int), cls)
+    with pytest.raises(baton.HandlerError, match="coins is read under several names.*`migrate`"):
+        await app.call(lambda tx: app.items.set(tx, "key", cls()))
+
+
+@pytest.mark.parametrize("cls", [ByName, Converted])
+@pytest.mark.parametrize("place", ["state", "nested", "item"])
+async def test_field_that_an_older_app_may_change_is_not_moved(cls, place):
+    async def add(app, tx, n):
+        purse = await app.items.get(tx, "key") if place == "item" else tx.state.value if place == "nested" else tx.state
+        [name] = type(purse).model_fields
+        if n:
+            setattr(purse, name, getattr(purse, name) + n)
+        if n and place == "item":
+            app.items.set(tx, "key", purse)
+        return getattr(purse, name)
+
+    former = pydantic.create_model("Former", gold=(int, 0))
+    old, new = [Version(purse if place == "state" else state_with(purse), purse) for purse in (former, cls)]
+    old.stored = {"value": {"gold": 0}} if place == "nested" else {}
+    await old.call(lambda tx: old.items.set(tx, "key", former()))
+    await old.call(lambda tx: add(old, tx, 500))
+    with pytest.raises(baton.HandlerError, match="move a stored field to a new name.*`migrate`"):
+        await new.take_over(old).call(lambda tx: add(new, tx, 1))
+    await old.take_over(new).call(lambda tx: add(old, tx, 10))
+    assert await new.take_over(old).call(lambda tx: add(new, tx, 0)) == 510
 
 
 async def test_alias_path_takes_only_its_own_part():
@@ -201,8 +234,8 @@ async def test_alias_path_takes_only_its_own_part():
 
     stored = {"meta": {"item": row("a", y=1), "z": 1}}
     expected = {"item": row("a", 1, y=1), "meta": {"z": 1}}
-    assert await rewrite(Moved, stored, count) == expected
-    app = Version(Moved)
+    assert await rewrite(Moved, stored, count, state_version=1) == expected
+    app = Version(Moved, state_version=1)
     app.stored = stored
     await app.call(lambda tx: count(tx.state))
     assert app.stored == expected

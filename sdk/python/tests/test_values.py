@@ -269,6 +269,29 @@ async def test_what_release_0_2_did_not_store_is_made_again():
     assert app.session.state.value.count == 2
 
 
+@pytest.mark.parametrize("factory, change", [
+    (datetime.now, lambda value: setattr(value, "_made", datetime(2020, 1, 1))),
+    (uuid.uuid4, lambda value: delattr(value, "_made")),
+    (threading.Lock, lambda value: setattr(value, "_made", threading.Lock())),
+    (lambda: [uuid.uuid4()], lambda value: value._made.append(1)),
+    (lambda: {"lock": threading.Lock()}, lambda value: value._made.update(user="ada")),
+])
+async def test_changed_private_attribute_is_refused_though_its_default_differs(factory, change):
+    class Stamped(BaseModel):
+        count: int = 0
+        _made: Any = PrivateAttr(default_factory=factory)
+
+    app = Version(Stamped)
+    await app.call(lambda tx: setattr(tx.state, "count", 1))
+    with pytest.raises(baton.HandlerError, match="state._made: a private attribute"):
+        await app.call(lambda tx: change(tx.state))
+    changed = Stamped()
+    change(changed)
+    for place in PLACES[:-1]:
+        assert isinstance(await pass_through(place, Stamped, Stamped().model_copy()), Stamped), place
+        assert "._made: a private attribute" in (await pass_through(place, Stamped, changed.model_copy())).message, place
+
+
 async def test_default_from_an_initializer_has_one_value():
     class Stamped(BaseModel):
         at: int = 0
@@ -525,7 +548,7 @@ async def test_former_name_of_a_field_is_not_kept():
             return {"new": fields["old"]} if "old" in fields else fields
 
     for cls in Aliased, Converted:
-        app = Version(state_with(cls))
+        app = Version(state_with(cls), state_version=1)
         app.stored = {"value": {"old": 1}}
         await app.call(lambda tx: setattr(tx.state.value, "new", tx.state.value.new + 1))
         assert app.stored == {"value": {"new": 2}}

@@ -18,7 +18,7 @@ from ._refusals import Comparison, describe_invalid, describe_unwritable
 from ._schema import Schema, is_record
 from ._slots import Slot
 from ._survey import Survey
-from ._unknown import Part, Source, UnknownFields
+from ._unknown import RENAME_ADVICE, Part, Source, UnknownFields
 
 T = TypeVar("T")
 
@@ -36,10 +36,12 @@ class Codec(Generic[T]):
         self._serializer = self._adapter.serializer
         #: The types whose values need no check. An integer may have too many digits.
         self._exact = {cls for cls in (str, bool, type(None)) if annotation is Any or annotation is cls}
+        if self._adapter.pydantic_complete:
+            self.schema  # traces the private attributes of its models before a handler makes one
 
     @functools.cached_property
     def schema(self) -> Schema:
-        """Is read on first use, so that the annotation may name later classes."""
+        """Is read on first use if the annotation names later classes."""
         return Schema(self._adapter.core_schema)
 
     @functools.cached_property
@@ -63,6 +65,11 @@ class Codec(Generic[T]):
     def check_unshared(self) -> None:
         if self._adapter.pydantic_complete:
             _defaults.check_unshared(self.schema, self.subject)
+
+    def check_not_renamed(self, error: type[Exception] = TypeError) -> None:
+        """Refuses a type with a renamed field. Call it if an older app can get the same sessions."""
+        if self._adapter.pydantic_complete and self.schema.renamed:
+            raise error(f"{self.subject}: {self.schema.renamed[0]} is read under several names, {RENAME_ADVICE}")
 
     def check_lasting(self, error: type[Exception] = TypeError) -> None:
         """Refuses a type that would reject its stored values later."""

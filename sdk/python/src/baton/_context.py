@@ -308,6 +308,8 @@ class Tx(View[S]):
         changes, state = self._finish_state()
         if self._unknown:
             self._unknown.check_copies()
+        if self._unknown is not None and not self._definition.state_version:
+            self._unknown.check_no_rename()
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))

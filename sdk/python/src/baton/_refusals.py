@@ -10,6 +10,7 @@ from pydantic import BaseModel, ValidationError
 
 from ._json import encode_plain, to_plain
 from ._parts import SECRETS, SEQUENCES, SETS, fields_of, named_parts, unwrap
+from ._private import INITIAL, initial_value
 from ._schema import Field, Schema, is_record
 
 _HIDDEN = "only the state, collections and the inputs of calls take a secret or an excluded field: keep it in the state, and read it there"
@@ -86,8 +87,12 @@ class Comparison:
     def _check_private(self, model: BaseModel, others: dict[str, Any], path: str) -> None:
         private = model.__pydantic_private__ or {}
         for name in private.keys() | others.keys():
+            value = private.get(name)
+            if name == INITIAL or self._is_same(value, others.get(name)):
+                continue
             factory = getattr(model.__private_attributes__.get(name), "default_factory", None)
-            if not self._is_same(private.get(name), others.get(name)) and not self._is_made_anew(factory, others.get(name)):
+            initial = initial_value(model, name)
+            if not (self._is_made_anew(factory, others.get(name)) and (value is initial or self._is_same(value, initial))):
                 raise ValueError(f"{path}.{name}: a private attribute is not stored: make it a field, which may have exclude=True, or a property")
 
     def _is_made_anew(self, factory: Callable[[], Any] | None, made: Any) -> bool:

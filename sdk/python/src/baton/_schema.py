@@ -8,6 +8,8 @@ from typing import Any
 
 from pydantic import BaseModel, PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter
 
+from ._private import trace_private
+
 Node = Mapping[str, Any]
 
 _INNER = ("schema", "items_schema", "keys_schema", "values_schema", "extras_schema", "arguments_schema", "lax_schema", "json_schema",
@@ -28,6 +30,8 @@ class Field:
     excluded: bool
     #: The node of its type.
     node: Node
+    #: Its validation alias has a name under which it is not written.
+    has_former_name: bool = False
 
     @property
     def accepted(self) -> frozenset[str]:
@@ -67,6 +71,8 @@ class Layout:
         self.is_open = is_open
         self.fields = {field.name: field for field in fields}
         self.keys = frozenset(key for field in fields for key in (field.key, *field.accepted))
+        #: The keys that are read, but not written.
+        self.former_keys = self.keys - {field.key for field in fields}
 
 
 class Schema:
@@ -78,6 +84,8 @@ class Schema:
         self.definitions = {node["ref"]: node for node in nodes if "ref" in node}
         kinds = {node.get("type", "") for node in nodes}
         self._records = {node["cls"]: layout_of(node) for node in nodes if node.get("type") in ("model", "dataclass")}
+        for cls in self._records:
+            trace_private(cls)
         self.typed_dicts = [layout_of(node) for node in nodes if node.get("type") == "typed-dict"]
         self.layouts = [*self._records.values(), *self.typed_dicts]
         fields = [field for layout in self.layouts for field in layout.fields.values()]
@@ -97,6 +105,8 @@ class Schema:
         #: The fields that are written under a key from which they are not read.
         self.misnamed = [f"{cls.__name__}.{field.name}" for cls, layout in self._records.items() for field in layout.fields.values()
                          if field.key not in field.accepted and not field.excluded]
+        #: The fields that declare another name beside the one that is written. The attribute's name, by populate_by_name, does not count.
+        self.renamed = [f"{layout.cls.__name__}.{field.name}" for layout in self.layouts for field in layout.fields.values() if field.has_former_name]
         self.has_serializers = any(map(has_own_serializer, nodes))
         #: Code of the application makes parts of its JSON, and may return any object.
         self.runs_code = self.has_serializers or any(
@@ -203,7 +213,9 @@ def _field(name: str, node: Node, config: Node) -> Field:
     paths = [[alias or name]] if not isinstance(alias, list) else alias if isinstance(alias[0], list) else [alias]
     by_name = [[name]] if config.get("validate_by_name") else []
     excluded = bool(node.get("serialization_exclude") or node.get("serialization_exclude_if"))
-    return Field(name, node.get("serialization_alias") or name, tuple(map(tuple, paths + by_name)), excluded, node["schema"])
+    key = node.get("serialization_alias") or name
+    has_former_name = [key] in paths + by_name and any(path != [key] for path in paths)
+    return Field(name, key, tuple(map(tuple, paths + by_name)), excluded, node["schema"], has_former_name)
 
 
 def _expires(node: Node) -> bool:

@@ -220,6 +220,8 @@ class Draft(Generic[S_co]):
         for key, text in dump.items():
             if key in base:
                 is_changed = text != self._loaded.get(key) or key in self._incomplete
+            elif unknown and (_SUBJECT, key) in unknown.former_names.get(STATE, ()):
+                is_changed = text != self._loaded.get(key)
             elif text != shape.defaults.get(key) and (is_fallback or text != self._loaded.get(key) or not self._is_foreign(unknown)):
                 is_changed = True
             else:
@@ -234,10 +236,12 @@ class Draft(Generic[S_co]):
             changes |= {key: text for key, text in dump.items() if key not in base and key not in deleted and text != back.get(key)}
         if not base.is_exact:
             changes |= {key: text for key, text in shape.drop_aliases(base, [*changes, *deleted]).items() if key not in dump}
-        if is_fallback and shape.parses:
-            changes |= shape.drop_converted(self.value, apply_changes(base, changes))
+        converted = shape.drop_converted(self.value, apply_changes(base, changes)) if is_fallback and shape.parses else {}
+        changes |= converted
         state = apply_changes(base, changes) if changes else base
         shape.comparison.check(self.value, shape.load(state), _SUBJECT)
+        if unknown is not None:
+            unknown.renames += [(_SUBJECT, key) for key in converted]
         if unknown and found:
             unknown.note_write(shape.codec.root, STATE, found, lambda path: path[1] in changes if len(path) > 1 else bool(changes))
         if not changes:

@@ -104,6 +104,9 @@ class Survey:
         """Visits the values of an object's fields, and returns the keys of those in which a default has filled in."""
         found = _by_key(layout, stored)
         unset = {field.key for field in layout.fields.values() if isinstance(value, BaseModel) and field.name not in value.model_fields_set}
+        for field in layout.fields.values() if layout.former_keys else ():
+            if self._unknown is not None and not stored.keys().isdisjoint(field.accepted & layout.former_keys):
+                self._unknown.former_names[self._source].append((*path, field.key))
         incomplete = set()
         for key, part in parts(self._schema, value, plain):
             if key in found:

@@ -6,6 +6,7 @@ It never guesses: a write that might lose such fields, or give them to another o
 The same goes for the stored forms of unchanged fields, and for the fields that the stored JSON lacks.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
@@ -20,6 +21,9 @@ Path = tuple[Any, ...]
 #: The name of a collection and the key of an item, or STATE.
 Source = tuple[str, Any]
 STATE: Source = ("", None)
+
+RENAME_ADVICE = ("and an older app would not see this one's changes, nor this one its changes: keep the stored name with `alias`,"
+                 " or raise state_version, which keeps older apps away, and rename the field in `migrate`")
 
 
 class Part(NamedTuple):
@@ -58,9 +62,13 @@ class UnknownFields:
         self.forms: dict[Source, Forms] = {}
         #: The values in which Survey has met keys that are no fields.
         self.foreign: set[Source] = set()
+        #: The fields that Survey has found under a name that this version does not write.
+        self.former_names: defaultdict[Source, list[Path]] = defaultdict(list)
+        #: Where a write removes such a name, or one that a validator reads.
+        self.renames: list[Path] = []
 
     def __bool__(self) -> bool:
-        return bool(self._reads or self.forms)
+        return bool(self._reads or self.forms or self.former_names)
 
     def add(self, source: Source, value: Any, fields: dict[str, Any] | None, untraceable: set[type]) -> Origin:
         """Notes the unknown fields of an object, unless it has an origin already."""
@@ -87,15 +95,23 @@ class UnknownFields:
         for path in filter(is_changed, lost_paths(found)):
             raise ValueError(f"{format_path(path)}: the value has fields of another version of the app, and a validator, a serializer or a set"
                              " hides whose they are: leave this change to that version, or remove the fields in a migration")
+        self.renames += filter(is_changed, self.former_names.get(source, ()))
         for part in found:
             if origin := origin_of(part.value):
                 self._written.add(origin)
+                if part.plain is not None and is_changed(part.path):
+                    self.renames += [(*part.path, key) for key in origin.fields or () if key not in part.plain]
             elif id(part.value) not in self._originals and is_changed(part.path):
                 self._strangers.update(dict.fromkeys(untraceable_classes(root, part.slot, part.value), part.path))
         self.note_removal(lambda other: other == source)
 
     def note_removal(self, is_removed: Callable[[Source], bool]) -> None:
         self._replaced.update(origin for origin, read in self._reads.items() if is_removed(read.source))
+
+    def check_no_rename(self) -> None:
+        """Raises ValueError if a write has moved a field to another name."""
+        for path in self.renames:
+            raise ValueError(f"{format_path(path)}: this write would move a stored field to a new name, {RENAME_ADVICE}")
 
     def check_copies(self) -> None:
         """Raises ValueError if an object with unknown fields is gone, and a new one may be its copy."""
