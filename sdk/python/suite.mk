@@ -1,4 +1,6 @@
-SOAK += test-python
+CHECK += test-langgraph
+SOAK += test-python test-langgraph-long
+test-langgraph-long.needs = python3
 test-python.needs = python3
 
 .PHONY: test-python
@@ -6,3 +8,17 @@ test-python: build ## the Python package, installed with pip: client, handlers, 
 	sdk/python/tests/setup.sh
 	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py
 	bin/python-env/bin/pytest -q sdk/python
+
+LANGGRAPH_PYTHON = PYTHONPATH=sdk/python/src bin/langgraph-env/bin/python
+
+.PHONY: test-langgraph
+test-langgraph: ## random agents with crashes, compared with plain LangGraph; installs what it needs
+	@if python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
+	then sdk/python/tests/setup.sh lean && $(LANGGRAPH_PYTHON) sdk/python/tests/graphs/differential.py 30; \
+	else echo 'SKIPPED: the test of the adapter for LangGraph, which needs Python 3.11 or later with venv'; fi
+
+.PHONY: test-langgraph-long
+test-langgraph-long: ## many such agents, with new seeds; then they must fail without each of the adapter's fixes
+	sdk/python/tests/setup.sh lean
+	BATON_SEED=$${BATON_SEED:-$$(date +%s)} $(LANGGRAPH_PYTHON) sdk/python/tests/graphs/differential.py 1000
+	$(LANGGRAPH_PYTHON) sdk/python/tests/graphs/faults.py

@@ -4,6 +4,7 @@ import asyncio
 import os
 from collections import Counter
 from pathlib import Path
+from typing import Any
 
 from langchain_core.language_models import BaseChatModel
 from langchain_core.messages import AIMessageChunk, ToolMessage
@@ -13,7 +14,7 @@ from langgraph.types import Command, interrupt
 from pydantic import BaseModel
 
 import baton
-from baton.langgraph import BatonSaver, keep_checkpoints
+from baton.langgraph import Agent, BatonSaver, keep_checkpoints
 
 #: How often a tool has run in this process, by the key that it would give to another system.
 effects = Counter()
@@ -108,6 +109,20 @@ async def show(view, checkpoint: str | None = None):
     }
 
 
+turns = baton.SessionType("turns")
+assistant = Agent(turns, nested.compile(), history=1)
+
+
+@turns.call
+async def perform(tx, request: tuple[str, list[Any]]) -> Any:
+    return await getattr(assistant, request[0])(tx, *request[1])
+
+
+@turns.query
+async def read(view) -> Any:
+    return await assistant.messages(view)
+
+
 def streamed(text):
     """Returns what the model says to a text."""
     return answer_to(text).replace(" ", "|") + "|"
@@ -123,4 +138,4 @@ def join_outputs(outputs):
 
 
 if __name__ == "__main__":
-    baton.serve(chat).run()
+    baton.serve(chat, turns).run()

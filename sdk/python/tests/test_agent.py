@@ -103,3 +103,36 @@ def test_large_result_of_a_tool(chat):
     chat.converse("fetch")
     chat.converse("thanks")
     assert chat.session.query("show")["characters"] > 3_000_000
+
+
+def test_agent_through_a_kill_a_large_result_and_a_deletion(chat, cluster, start_agent, tmp_path):
+    with baton.Client(cluster.urls, cluster.token, timeout=60) as client:
+        session = client.session("turns:1")
+        session.open()
+        pushes = session.pushes(after=0)
+
+        def perform(method, *arguments):
+            return session.call("perform", [method, arguments])
+
+        def await_end():
+            assert next(push.value for push in pushes if push.topic == "ended")["error"] is None
+
+        perform("start", {"messages": ["ask twice"]})
+        await_end()
+        perform("answer", perform("status")["questions"][0]["id"], "yes")
+        await_end()
+        with held(tmp_path):
+            perform("answer", perform("status")["questions"][0]["id"], "please")
+            next(push for push in pushes if push.value.get("value", {}).get("text") == "yes|")
+            chat.agent.kill()
+            start_agent()
+        await_end()
+        perform("start", {"messages": ["fetch"]})
+        await_end()
+        texts = [message["text"][:10] for message in session.query("read")]
+        assert texts == ["ask twice", "Echo|of|as", "yes please", "Echo|of|ye", "fetch", "Echo|of|fe", "y" * 10, "Echo|of|yy"]
+        assert (tmp_path / "effects").read_text() == "ask twice\nfetch\n"
+        perform("delete")
+        await_end()
+        assert session.query("read") == []
+        session.close()

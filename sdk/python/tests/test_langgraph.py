@@ -2,7 +2,10 @@
 
 import asyncio
 import itertools
+import json
 import operator
+from collections import Counter
+from pathlib import Path
 from typing import Annotated, TypedDict
 
 import pytest
@@ -12,7 +15,7 @@ from langgraph.graph import START, StateGraph
 from langgraph.types import Command, Send, interrupt
 
 import baton
-from baton.langgraph import BatonSaver, _store, keep_checkpoints
+from baton.langgraph import Agent, BatonSaver, _blobs, _store, keep_checkpoints
 from baton.testing import TestSession, _tasks
 
 
@@ -217,25 +220,107 @@ async def test_nothing_is_saved_after_a_failed_write(monkeypatch):
     assert (await in_task(work)).items(_store.checkpoints) == {}
 
 
-async def test_an_answer_does_not_outlive_its_failed_run():
+async def test_an_answer_outlives_its_failed_run():
     answers = []
 
     def pay(state):
         answers.append(interrupt("pay?"))
-        if answers[-1] == "yes":
-            raise ConnectionError("the bank is down")
+        if len(answers) == 1:
+            raise ConnectionError("the bank has not replied")
 
     async def work(t):
         saver = BatonSaver(t)
         graph = one_node(pay).compile(checkpointer=saver)
-        await graph.ainvoke({"log": []}, CONFIG)
+        await saver.invoke(graph, {"log": []})
         with pytest.raises(ConnectionError):
-            await graph.ainvoke(Command(resume="yes"), CONFIG)
-        assert [question.value for question in (await graph.aget_state(CONFIG)).interrupts] == ["pay?"]
-        await graph.ainvoke(Command(resume="no"), CONFIG)
+            await saver.invoke(graph, Command(resume="yes"))
+        assert await saver.questions() == []
+        with pytest.raises(baton.AppError, match="no_question"):
+            await saver.invoke(graph, Command(resume="no"))
+        await saver.invoke(graph, Command(resume="yes"))
 
     await in_task(work)
-    assert answers == ["yes", "no"]
+    assert answers == ["yes", "yes"]
+
+
+async def test_answer_after_an_update_of_the_state():
+    async def work(t):
+        saver = BatonSaver(t)
+        graph = one_node(lambda _: {"log": [interrupt("?")]}).compile(checkpointer=saver)
+        await saver.invoke(graph, {"log": []})
+        await graph.aupdate_state(saver.config, {"log": ["edited"]})
+        assert await saver.invoke(graph, Command(resume="yes")) == {"log": ["edited", "yes"]}
+
+    await in_task(work)
+
+
+@pytest.mark.parametrize("id", ["chat:flat", "chat:nested"])
+async def test_thread_of_release_0_2_goes_on(id):
+    session = TestSession(chat, id=id)  # has had "ask twice", and the answer "yes"
+    for name, items in json.loads((Path(__file__).parent / "graphs" / "stored-by-0.2.json").read_text())[id].items():
+        session._stored.items.apply([{"op": "set", "map": name, **item} for item in items])
+    assert (await session.call(show))["questions"] == ["second?"]
+    assert await converse(session, "no", resumes=True) == "yes no" + streamed("yes no")
+    assert (await session.call(show))["messages"] == ["ask twice", streamed("ask twice"), "yes no", streamed("yes no")]
+
+
+async def test_fork_and_long_chain_do_not_add_to_what_a_handler_reads(monkeypatch):
+    monkeypatch.setattr(_blobs, "_CHAIN_PIECES_MAX", 4)
+    session = TestSession(chat)
+    await converse(session, "root")
+    root = (await session.call(show))["checkpoint"]
+    for turn in range(8):
+        await converse(session, f"turn {turn}", fork=root if turn < 4 else None)
+    links = [(key.rpartition("/")[0], _blobs.split_piece(piece)[0]) for key, piece in session.items(_store.pieces).items()]
+    assert len(set(links)) == len(links)  # no chain branches
+    assert max(Counter(chain for chain, _ in links).values()) == 4
+
+
+async def test_pruning_beside_a_run_costs_the_run_one_attempt():
+    async def work(t):
+        async def prune(_):
+            await BatonSaver(t).aprune(["t"])
+
+        with pytest.raises(baton.AppError, match="thread_pruned") as raised:
+            await one_node(prune).compile(checkpointer=BatonSaver(t)).ainvoke({"log": ["a"]}, CONFIG, durability="sync")
+        assert not raised.value.permanent
+        assert await one_node(lambda _: {"log": ["b"]}).compile(checkpointer=BatonSaver(t)).ainvoke(None, CONFIG) == {"log": ["a", "b"]}
+
+    await in_task(work)
+
+
+async def test_delta_channel_keeps_its_order_and_refuses_pruning():
+    channel = pytest.importorskip("langgraph.channels.delta").DeltaChannel(lambda log, writes: sum(writes, log), snapshot_frequency=7)
+    builder = StateGraph(TypedDict("Deltas", {"log": Annotated[list, channel]})).add_node("each", lambda n: {"log": [n]})
+    builder.add_conditional_edges(START, lambda _: [Send("each", n) for n in range(5)])
+
+    async def work(t):
+        saver = BatonSaver(t)
+        graph = builder.compile(checkpointer=saver)
+        for turn in range(1, 6):
+            await saver.invoke(graph, {"log": ["turn"]})
+            assert (await graph.aget_state(saver.config)).values["log"] == ["turn", *range(5)] * turn
+        with pytest.raises(baton.AppError, match="delta_channels"):
+            await saver.aprune(["main"])
+
+    await in_task(work)
+    with pytest.raises(TypeError, match="delta channels"):
+        Agent(baton.SessionType("s"), builder.compile(), history=1)
+
+
+async def test_conformance_suite_of_langgraph():
+    conformance = pytest.importorskip("langgraph.checkpoint.conformance")
+
+    async def work(t):
+        @conformance.checkpointer_test(name="BatonSaver")
+        async def make():
+            yield BatonSaver(t)
+
+        report = await conformance.validate(make)
+        assert report.passed_all_base() and report.results["prune"].tests_passed
+        assert [failure for result in report.results.values() for failure in result.failures] == []
+
+    await in_task(work)
 
 
 async def test_graph_without_the_saver_is_refused():

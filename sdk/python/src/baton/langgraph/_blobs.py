@@ -1,81 +1,208 @@
 """Values of any size, which share their bytes with earlier versions.
 
 LangGraph saves the whole list of messages in each step. So a large value is a chain of pieces, and a version that
-only adds bytes at the end only adds pieces. A piece never changes, and names the piece before it. So two branches
-of a thread share their common pieces, and nothing else. The first bytes of a value are kept apart, because they
-hold the length of a list.
+only adds bytes at the end only adds pieces. A piece never changes, and names the piece before it. The first bytes of
+a value are kept apart, because they hold the length of a list. A chain is read by one scan, so it must not branch: a
+fork begins a chain of its own.
+
+LangGraph also saves one image or document many times: as a node's result, in the list, and in the input of each tool.
+So the long strings of a very large value are cut out, and stored once for the thread under their hashes.
 """
 
 import base64
+import hashlib
+import re
 import secrets
+from collections.abc import Iterator
 from contextlib import aclosing
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from baton import Reader
+from langgraph.checkpoint.serde.base import SerializerProtocol
 
-from ._store import Batch, Blob, digest, pieces, scan, write
+from baton import AppError, Reader
+
+from ._store import Batch, Blob, digest, pieces, scan
 
 _INLINE_BYTES_MAX = 1024
 _HEAD_BYTES = 8
 _PIECE_BYTES = 256 << 10
 # Leaves room in the input of a call for the other changes of the last batch.
 _BATCH_BYTES_MAX = 512 << 10
+# A handler reads at most 16,384 items.
+_CHAIN_PIECES_MAX = 2000
+# Twice what a handler may read, so that no handler reads a piece again.
+_CACHE_BYTES_MAX = 32 << 20
+# Smaller values keep the format that release 0.2 can read.
+_CUT_BYTES_MIN = 1 << 20
+# Begins the type of a value with strings, so that release 0.2 fails on it.
+_CUT = "cut:"
+# The header of a string or of bytes from 64 KiB to 256 MiB in MessagePack. A false match does no harm.
+_LONG_STRING = re.compile(rb"[\xc6\xdb](?=[\x00-\x0f]...)(?!\x00\x00)", re.DOTALL)
 
 
 class Version(NamedTuple):
     """A blob with its bytes."""
 
     blob: Blob
+    #: Without the strings.
     data: bytes
+    #: The number of pieces in its chain.
+    length: int = 0
+    #: It is known to end its chain.
+    is_tip: bool = False
 
 
-async def load(source: Reader, blob: Blob) -> Version:
-    parts: list[bytes] = []
-    if blob.last:
-        chain, _, name = blob.last.rpartition("/")
-        found: dict[str, bytes] = {}
-        async with aclosing(scan(source, pieces, chain + "/")) as items:
-            async for key, piece in items:
-                found[key.rpartition("/")[2]] = piece
-                if key >= blob.last:
-                    break
+def size_of(versions: list[Version]) -> int:
+    """Returns the bytes that a handler reads for some values."""
+    strings = {hash: length for version in versions for _, hash, length in version.blob.strings}
+    return sum(len(version.data) for version in versions) + sum(strings.values())
+
+
+def string_prefix(thread: str, hash: str) -> str:
+    return f"{digest(thread)}/string/{hash}/"
+
+
+def split_piece(piece: bytes) -> tuple[str, bytes]:
+    """Returns the name of the piece before it, and its data."""
+    previous, _, data = piece.partition(b" ")
+    return previous.decode(), data
+
+
+class Loader:
+    """Reads values, and remembers their pieces."""
+
+    def __init__(self, source: Reader) -> None:
+        self.source = source
+        #: The prefixes of the strings that are known to be stored.
+        self.strings: set[str] = set()
+        self._pieces: dict[str, bytes] = {}
+        self._bytes = 0
+
+    async def load(self, blob: Blob) -> Version:
+        self._bound_cache()
+        known = self._pieces
+        chain, _, name = (blob.last or "").rpartition("/")
+        parts: list[bytes] = []
         while name:
-            previous, _, data = found[name].partition(b" ")
+            key = f"{chain}/{name}"
+            if key not in known:
+                await self._read(known, chain + "/", key)
+            name, data = split_piece(known[key])
             parts.append(data)
-            name = previous.decode()
-    return Version(blob, b"".join([base64.b64decode(blob.head), *reversed(parts)]))
+        return Version(blob, b"".join([base64.b64decode(blob.head), *reversed(parts)]), len(parts))
+
+    async def decode(self, serde: SerializerProtocol, thread: str, value: Blob | Version) -> Any:
+        blob, data, *_ = value if isinstance(value, Version) else await self.load(value)
+        self._bound_cache()
+        known = self._pieces
+        parts = []
+        start = 0
+        for offset, hash, length in blob.strings:
+            prefix = string_prefix(thread, hash)
+            keys = _string_keys(prefix, length)
+            if not all(key in known for key in keys):
+                await self._read(known, prefix, keys[-1])
+                self.strings.add(prefix)
+            parts += [data[start:offset], *(known[key] for key in keys)]
+            start = offset
+        return serde.loads_typed((blob.type.removeprefix(_CUT), b"".join([*parts, data[start:]])))
+
+    def _bound_cache(self) -> None:
+        if self._bytes > _CACHE_BYTES_MAX:
+            self._pieces = {}
+            self._bytes = 0
+
+    async def _read(self, known: dict[str, bytes], prefix: str, last: str) -> None:
+        async with aclosing(scan(self.source, pieces, prefix)) as items:
+            async for key, piece in items:
+                known[key] = piece
+                self._bytes += len(piece)
+                if key == last:
+                    return
+        raise AppError("thread_pruned", "the checkpoint was deleted while it was being read")
 
 
 class Writer:
-    """Collects one batch of a thread. Pieces that do not fit are written before it; nothing refers to them until it commits."""
+    """Collects the changes of one commit. Pieces that do not fit are in `earlier`; nothing refers to them until it commits."""
 
-    def __init__(self, source: Reader, thread: str) -> None:
+    def __init__(self, loader: Loader, thread: str) -> None:
         self.batch = Batch()
-        self._source, self._thread = source, digest(thread)
+        self.earlier: list[Batch] = []
+        #: The prefixes of the strings that it adds.
+        self.strings: set[str] = set()
+        self._loader = loader
+        self._thread = thread
         self._bytes = 0
 
     async def add(self, serialized: tuple[str, bytes], earlier: Version | None = None) -> Version:
         type, data = serialized
+        blob = Blob(type=type, head="")
+        if len(data) >= _CUT_BYTES_MIN:
+            data = self._cut_strings(blob, data)
         if len(data) <= _INLINE_BYTES_MAX and self._bytes < _BATCH_BYTES_MAX:
             self._bytes += 2 * len(data)
-            return Version(Blob(type=type, head=_base64(data)), data)
-        if earlier and earlier.blob.last and data.startswith(memoryview(earlier.data)[_HEAD_BYTES:], _HEAD_BYTES):
-            (chain, _, name), start = earlier.blob.last.rpartition("/"), len(earlier.data)
-        else:
-            chain, name, start = f"{self._thread}/{secrets.token_hex(8)}", "", _HEAD_BYTES
-        for offset in range(start, len(data), _PIECE_BYTES):
+            blob.head = _base64(data)
+            return Version(blob, data)
+        blob.head = _base64(data[:_HEAD_BYTES])
+        if not (earlier and await self._can_extend(earlier, data)):
+            earlier = Version(blob, data[:_HEAD_BYTES])
+        chain, _, name = (earlier.blob.last or f"{digest(self._thread)}/{secrets.token_hex(8)}/").rpartition("/")
+        offsets = range(len(earlier.data), len(data), _PIECE_BYTES)
+        for offset in offsets:
             part = data[offset : offset + _PIECE_BYTES]
-            piece, name = b"%b %b" % (name.encode(), part), f"{offset + len(part):08x}.{secrets.token_hex(8)}"
-            await self._add_piece(f"{chain}/{name}", _base64(piece))
-        return Version(Blob(type=type, head=_base64(data[:_HEAD_BYTES]), last=f"{chain}/{name}" if name else None), data)
+            piece = b"%b %b" % (name.encode(), part)
+            name = f"{offset + len(part):08x}.{secrets.token_hex(8)}"
+            self._add_piece(f"{chain}/{name}", piece)
+        blob.last = f"{chain}/{name}" if name else None
+        return Version(blob, data, earlier.length + len(offsets), is_tip=True)
 
-    async def _add_piece(self, key: str, text: str) -> None:
+    async def _can_extend(self, earlier: Version, data: bytes) -> bool:
+        last = earlier.blob.last
+        if not last or earlier.length >= _CHAIN_PIECES_MAX or not data.startswith(memoryview(earlier.data)[_HEAD_BYTES:], _HEAD_BYTES):
+            return False
+        return earlier.is_tip or not (await pieces.read(self._loader.source, prefix=last.rpartition("/")[0] + "/", after=last, limit=1)).items
+
+    def _cut_strings(self, blob: Blob, data: bytes) -> bytes:
+        """Stores the long strings of a value, notes them in its blob, and returns the rest."""
+        rest = bytearray()
+        position = 0
+        for start, end in _find_strings(data):
+            rest += data[position:start]
+            position = end
+            string = data[start:end]
+            hash = hashlib.sha256(string).hexdigest()[:32]
+            blob.strings.append((len(rest), hash, len(string)))
+            prefix = string_prefix(self._thread, hash)
+            if prefix not in self._loader.strings and prefix not in self.strings:
+                self.strings.add(prefix)
+                for index, key in enumerate(_string_keys(prefix, len(string))):
+                    self._add_piece(key, string[index * _PIECE_BYTES : (index + 1) * _PIECE_BYTES])
+        if blob.strings:
+            blob.type = _CUT + blob.type
+        return bytes(rest) + data[position:]
+
+    def _add_piece(self, key: str, piece: bytes) -> None:
+        text = _base64(piece)
         if self._bytes + len(text) > _BATCH_BYTES_MAX and self.batch.pieces:
-            await write(self._source, Batch(pieces=self.batch.pieces))
+            self.earlier.append(Batch(pieces=self.batch.pieces))
             self._bytes -= sum(map(len, self.batch.pieces.values()))
             self.batch.pieces = {}
         self.batch.pieces[key] = text
         self._bytes += len(text)
+
+
+def _find_strings(data: bytes) -> Iterator[tuple[int, int]]:
+    position = 0
+    while header := _LONG_STRING.search(data, position):
+        start = header.end() + 4
+        end = start + int.from_bytes(data[header.end() : start], "big")
+        if end <= len(data):
+            yield start, end
+        position = end if end <= len(data) else header.end()
+
+
+def _string_keys(prefix: str, length: int) -> list[str]:
+    return [f"{prefix}{offset // _PIECE_BYTES:04x}" for offset in range(0, length, _PIECE_BYTES)]
 
 
 def _base64(data: bytes) -> str:

@@ -5,9 +5,14 @@ All keys begin with a hash of their thread, THREAD. NS is a hash of a namespace.
     checkpoints  THREAD/NS/RANK                   a Record; RANK falls with each commit
     entries      THREAD/id/ID/NS                  the number of that checkpoint's commit
                  THREAD/value/NS/HASH             the Blob of a channel in one version
-                 THREAD/write/NS/ID/TASK/SLOT     the Blob of a node's pending writes
-                 THREAD/run/KEY                   the progress of a task's run of the graph
-    pieces       THREAD/CHAIN/END.TAG             a part of a large Blob; see _blobs
+                 THREAD/write/NS/ID/TASK/SLOT     the Writes of a node
+                 THREAD/run/KEY                   the progress of a task's run of the graph; see _runs
+                 THREAD/writer                    the token of the saver that has written last; see Claim
+                 THREAD/agent                     what an Agent is doing, and how its last task has ended
+    pieces       THREAD/CHAIN/END.TAG             a piece of a large Blob; see _blobs
+                 THREAD/string/HASH/INDEX         a piece of a long string
+
+Release 0.2 reads these maps too. It ignores the keys and fields that it does not know, except in a run's entry.
 """
 
 import base64
@@ -15,14 +20,24 @@ import hashlib
 from collections.abc import AsyncGenerator
 from typing import Any, TypeVar
 
+from langchain_core.runnables import RunnableConfig
 from pydantic import BaseModel
 
 from baton import AppError, Map, Reader, SessionType, Task, Tx
 
 T = TypeVar("T")
 
-_WRITE, _DELETE = "langgraph.write", "langgraph.delete"
+_WRITE = "langgraph.write"
+_DELETE = "langgraph.delete"
+_PRUNE = "langgraph.prune"
 _COMMITS = "commits"  # the key of the number of the session's last commit
+
+#: The task to which LangGraph attributes the writes of a Command.
+COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
+#: The slots of a node's result, of its questions, of the answers that it has taken, and of those that it was given.
+RESULT, ASKED, TAKEN, GIVEN = "0", "3", "4", "given"
+#: Begins the token of a saver that prunes.
+PRUNER = "cut."
 
 
 class Blob(BaseModel):
@@ -33,6 +48,19 @@ class Blob(BaseModel):
     head: str
     #: The key of the last piece of the other bytes, if there are any.
     last: str | None = None
+    #: The long strings that were cut out of these bytes: where each belongs, its hash and its length.
+    strings: list[tuple[int, str, int]] = []
+
+
+class Writes(Blob):
+    """The pairs of a channel and a value in one slot."""
+
+    #: LangGraph applies the writes of a step in the order of these paths.
+    path: str = ""
+    #: For questions: how many answers the node had taken before. Release 0.2 has not stored that.
+    taken: int | None = None
+    #: For questions: the namespace, checkpoint and task that have asked, by the id of the interrupt. That may be within a subgraph.
+    askers: dict[str, tuple[str, str, str]] = {}
 
 
 class Record(BaseModel):
@@ -44,6 +72,26 @@ class Record(BaseModel):
     channels: list[str]
     #: The checkpoint without these values, and its metadata.
     body: Blob
+    #: The key of the run that has saved it, and how many checkpoints that run had then saved for this call of the graph.
+    run: str = ""
+    steps: int = 0
+
+
+class Claim(BaseModel):
+    """Makes a saver the writer of a thread. A saver relies on what it has read, so it must not write after another one has."""
+
+    thread: str
+    token: str
+    #: The token that the thread must have, or "" for none. None accepts any.
+    expected: str | None
+
+
+class Removal(BaseModel):
+    """Keys that are deleted together."""
+
+    claim: Claim
+    #: By the name of their map.
+    keys: dict[str, list[str]]
 
 
 class Batch(BaseModel):
@@ -57,17 +105,20 @@ class Batch(BaseModel):
     record: Record | None = None
     #: The id of the checkpoint that must be the latest of the record's namespace, or "" for none. None accepts any.
     latest: str | None = None
+    claim: Claim | None = None
 
 
 checkpoints = Map("langgraph.checkpoints", Record)
 entries: Map[Any] = Map("langgraph.entries", Any)
 pieces = Map("langgraph.pieces", bytes)
+_MAPS: list[Map[Any]] = [checkpoints, entries, pieces]
 
 
 def keep_checkpoints(type: SessionType[Any]) -> None:
-    """Adds the two internal calls with which a BatonSaver in a task writes."""
+    """Adds the internal calls with which a BatonSaver in a task writes."""
     type.call(name=_WRITE, internal=True)(_write)
     type.call(name=_DELETE, internal=True)(_delete)
+    type.call(name=_PRUNE, internal=True)(_remove)
 
 
 def digest(text: str) -> str:
@@ -76,6 +127,40 @@ def digest(text: str) -> str:
 
 def rank(commit: int) -> str:
     return f"{(1 << 48) - commit:012x}"
+
+
+def place(config: RunnableConfig) -> tuple[str, str, str | None]:
+    """Returns the thread, the namespace and the checkpoint that a config selects."""
+    selected = config["configurable"]
+    return str(selected["thread_id"]), selected.get("checkpoint_ns", ""), selected.get("checkpoint_id")
+
+
+def to_config(thread: str, ns: str, id: str) -> RunnableConfig:
+    return {"configurable": {"thread_id": thread, "checkpoint_ns": ns, "checkpoint_id": id}}
+
+
+def id_key(thread: str, ns: str, id: str) -> str:
+    return f"{digest(thread)}/id/{id}/{digest(ns)}"
+
+
+def value_key(thread: str, ns: str, channel: str, version: object) -> str:
+    return f"{digest(thread)}/value/{digest(ns)}/{digest(f'{version} {channel}')}"
+
+
+def writes_prefix(thread: str, ns: str, id: str | None) -> str:
+    return f"{digest(thread)}/write/{digest(ns)}/{id}/"
+
+
+def writer_key(thread: str) -> str:
+    return f"{digest(thread)}/writer"
+
+
+def agent_key(thread: str) -> str:
+    return f"{digest(thread)}/agent"
+
+
+def to_entry(blob: Blob) -> dict[str, Any]:
+    return blob.model_dump(mode="json", exclude_defaults=True)
 
 
 async def scan(source: Reader, collection: Map[T], prefix: str, after: str = "", limit: int = 1000) -> AsyncGenerator[tuple[str, T], None]:
@@ -95,7 +180,7 @@ async def find_latest(source: Reader, thread: str, ns: str) -> Record | None:
 
 
 async def find_record(source: Reader, thread: str, ns: str, id: str) -> Record | None:
-    commit = await entries.get(source, f"{digest(thread)}/id/{id}/{digest(ns)}")
+    commit = await entries.get(source, id_key(thread, ns, id))
     return await checkpoints.get(source, f"{digest(thread)}/{digest(ns)}/{rank(commit)}") if commit else None
 
 
@@ -103,6 +188,24 @@ async def find_commit(source: Reader, thread: str, id: str) -> int | None:
     """Returns the number of the commit of a checkpoint in any namespace."""
     page = await entries.read(source, prefix=f"{digest(thread)}/id/{id}/", limit=1)
     return next(iter(page.items.values()), None)
+
+
+async def find_writer(source: Reader, thread: str) -> str:
+    return await entries.get(source, writer_key(thread)) or ""
+
+
+async def find_writes(source: Reader, thread: str, ns: str, id: str) -> dict[str, dict[str, Writes]]:
+    """Returns the pending writes of a checkpoint by task and slot."""
+    tasks: dict[str, dict[str, Writes]] = {}
+    prefix = writes_prefix(thread, ns, id)
+    async for key, entry in scan(source, entries, prefix):
+        task, _, slot = key.removeprefix(prefix).rpartition("/")
+        tasks.setdefault(task, {})[slot] = Writes(**entry)
+    return tasks
+
+
+async def remove(source: Reader, removal: Removal) -> None:
+    await (_remove(source, removal) if isinstance(source, Tx) else _call(source, _PRUNE, removal))
 
 
 async def write(source: Reader, batch: Batch) -> None:
@@ -126,6 +229,8 @@ async def _call(source: Reader, name: str, input: object) -> Any:
 
 
 async def _write(tx: Tx[Any], batch: Batch) -> None:
+    if batch.claim:
+        await _claim(tx, batch.claim)
     if batch.record:
         await _add_record(tx, batch.record, batch.latest)
     for key, value in batch.defaults.items():
@@ -137,13 +242,34 @@ async def _write(tx: Tx[Any], batch: Batch) -> None:
         pieces.set(tx, key, base64.b64decode(data))
 
 
+async def _claim(tx: Tx[Any], claim: Claim) -> None:
+    writer = await find_writer(tx, claim.thread)
+    if claim.expected not in (None, writer):
+        if writer.startswith(PRUNER) or claim.token.startswith(PRUNER):  # the next attempt can go on
+            raise AppError("thread_pruned", f"the thread {claim.thread!r} was pruned while a graph was running on it")
+        raise _changed(claim.thread)
+    if writer != claim.token:
+        entries.set(tx, writer_key(claim.thread), claim.token)
+
+
+def _changed(thread: str) -> AppError:
+    return AppError("thread_changed", f"another run has changed the thread {thread!r} since this one read it")
+
+
+async def _remove(tx: Tx[Any], removal: Removal) -> None:
+    await _claim(tx, removal.claim)
+    for collection in _MAPS:
+        for key in removal.keys.get(collection.name, ()):
+            collection.delete(tx, key)
+
+
 async def _add_record(tx: Tx[Any], record: Record, expected: str | None) -> None:
     if expected is not None:
         latest = await find_latest(tx, record.thread, record.ns)
         if (latest.id if latest else "") != expected:
-            raise AppError("thread_changed", f"another run has changed the thread {record.thread!r} since this one read it")
+            raise _changed(record.thread)
     thread, ns = digest(record.thread), digest(record.ns)
-    key = f"{thread}/id/{record.id}/{ns}"
+    key = id_key(record.thread, record.ns, record.id)
     if not (commit := await entries.get(tx, key)):
         commit = (await entries.get(tx, _COMMITS) or 0) + 1
         entries.set(tx, _COMMITS, commit)
@@ -153,8 +279,8 @@ async def _add_record(tx: Tx[Any], record: Record, expected: str | None) -> None
 
 async def _delete(tx: Tx[Any], thread: str) -> bool:
     """Deletes a page of a thread, and returns whether there was one. No checkpoint outlives its values."""
-    collections: list[Map[Any]] = [checkpoints, entries, pieces]
-    for collection in collections:
+    entries.delete(tx, writer_key(thread))  # stops a graph that is running
+    for collection in _MAPS:
         if keys := (await collection.read(tx, prefix=digest(thread) + "/")).items:
             for key in keys:
                 collection.delete(tx, key)

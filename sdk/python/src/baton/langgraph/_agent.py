@@ -1,0 +1,283 @@
+"""A graph as a part of a session type."""
+
+import base64
+import dataclasses
+import json
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass
+from typing import Any, Literal
+
+from langchain_core.messages import BaseMessage
+from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.serde.base import SerializerProtocol
+from langgraph.pregel import Pregel
+
+from baton import AppError, Outcome, Reader, SessionType, Task, Tx, View
+
+from . import _failures
+from . import _store as store
+from ._checkpoints import STATE_BYTES_MAX
+from ._deltas import has_deltas
+from ._messages import Graph, close_tool_calls, find_messages, read_state, show_message
+from ._prune import refuse_deltas
+from ._questions import Question
+from ._saver import BREAKPOINTS, DEFAULT_THREAD, BatonSaver, has_breakpoints
+
+# The names of the task, which is also the topic of its outputs, and of the push at its end.
+_TASK = "turn"
+_ENDED = "ended"
+# Below the 1023 KiB of a query's reply.
+_PAGE_BYTES_MAX = 900 << 10
+
+
+@dataclass(frozen=True)
+class Status:
+    """What a thread is doing."""
+
+    running: bool
+    questions: Sequence[Question]
+    #: The code with which its last run has failed, or "stopped".
+    error: str | None
+
+
+@dataclass(frozen=True)
+class Ended:
+    """The end of a run, an edit, a pruning or a deletion."""
+
+    thread: str
+    #: The code with which it has failed, or "stopped". The text of an error may hold secrets, and is only in the log.
+    error: str | None
+    #: An answer has arrived meanwhile, so that the next run has begun.
+    running: bool = False
+
+
+@dataclass
+class _Work:
+    """The input of the task."""
+
+    kind: Literal["start", "resume", "edit", "prune", "delete"]
+    #: The serialized input or update: its type, and its bytes in base64.
+    value: tuple[str, str] | None = None
+    checkpoint: str | None = None
+    as_node: str | None = None
+    keep: int = 1
+
+
+@dataclass
+class _Note:
+    """What the handlers know of a thread's task. Its entry has one size, so that a task can end in a session that is full."""
+
+    #: The kind of the work that runs, or "again" if it must resume once more for an answer.
+    work: str = ""
+    error: str = ""
+
+    def save(self, tx: Tx[Any], thread: str) -> None:
+        store.entries.set(tx, store.agent_key(thread), f"{self.work:8}{self.error:64}")
+
+    @staticmethod
+    async def read(source: Reader, thread: str) -> "_Note | None":
+        text = await store.entries.get(source, store.agent_key(thread))
+        return _Note(text[:8].strip(), text[8:].strip()) if text else None
+
+
+class Agent:
+    """Runs a compiled graph in the sessions of a type. Call its methods from your handlers: it adds none that a client can call.
+
+    It adds the task `turn`, whose outputs are the graph's tokens and messages, and pushes an Ended with the topic `ended`.
+    A thread does one thing at a time. Meanwhile the methods that begin another raise the AppError `busy`.
+
+    `history` is the number of checkpoints that a thread keeps after each run; by default it keeps all. `context` returns the
+    context of a run. `show` returns what clients get of a message or a token, or None. `attempts` and `timeout` are the task's.
+    """
+
+    def __init__(self, type: SessionType[Any], graph: Graph, *, history: int | None = None,
+                 context: Callable[[Task[Any]], Awaitable[Any]] | None = None, show: Callable[[BaseMessage], Any] = show_message,
+                 serde: SerializerProtocol | None = None, max_bytes: int | None = STATE_BYTES_MAX, attempts: int | None = None,
+                 timeout: float | None = None) -> None:
+        if not isinstance(graph, Pregel) or graph.checkpointer:
+            raise TypeError("pass a graph that is compiled without a checkpointer, such as builder.compile()")
+        if has_breakpoints(graph):
+            raise TypeError(BREAKPOINTS)
+        if history is not None and history < 1:
+            raise ValueError(f"history must be at least 1, not {history}")
+        if history and has_deltas(graph):
+            raise TypeError(refuse_deltas().message)
+        self._graph = graph
+        self._history = history
+        self._context = context
+        self._show = show
+        self._serde = serde
+        self._max_bytes = max_bytes
+        self._on_end: Callable[[Tx[Any], Ended], Awaitable[None]] | None = None
+
+        async def turn(t: Task[Any], work: _Work) -> None:
+            await self._perform(t, work)
+
+        async def done(tx: Tx[Any], outcome: Outcome[None]) -> None:
+            await self._end(tx, outcome.key, outcome.error.code if outcome.error else None)
+
+        store.keep_checkpoints(type)
+        self._task = type.task(name=_TASK, attempts=attempts, timeout=timeout)(turn)
+        type.done(self._task)(done)
+
+    def on_end(self, hook: Callable[[Tx[Any], Ended], Awaitable[None]]) -> Callable[[Tx[Any], Ended], Awaitable[None]]:
+        """Declares a function that runs in the transaction that pushes `ended`."""
+        self._on_end = hook
+        return hook
+
+    async def start(self, tx: Tx[Any], input: Any, *, thread: str = DEFAULT_THREAD, checkpoint: str | None = None) -> None:
+        """Runs the graph with an input, which withdraws the open questions. With a `checkpoint` it forks the thread there."""
+        if checkpoint and not await store.find_record(tx, thread, "", checkpoint):
+            raise AppError("no_checkpoint", "the thread has no such checkpoint: it may have been pruned")
+        self._begin(tx, thread, _Work("start", self._pack(tx, input), checkpoint))
+
+    async def answer(self, tx: Tx[Any], id: str, value: Any, *, thread: str = DEFAULT_THREAD) -> None:
+        """Saves the answer to an open question and continues, or raises the AppError `no_question`. Other answers may still be running."""
+        if not await self._takes_answers(tx, thread):
+            raise _busy()
+        await self._saver(tx).answer(id, value, _select(thread))
+        if tx.task(_TASK, key=thread):
+            _Note("again").save(tx, thread)
+        else:
+            self._begin(tx, thread, _Work("resume"))
+
+    async def retry(self, tx: Tx[Any], *, thread: str = DEFAULT_THREAD) -> None:
+        """Continues a run that has failed or was stopped, with the answers that it had."""
+        if not tx.task(_TASK, key=thread) and not await store.find_latest(tx, thread, ""):
+            raise AppError("no_checkpoint", "the thread has no run to continue")
+        self._begin(tx, thread, _Work("resume"))
+
+    async def stop(self, tx: Tx[Any], *, thread: str = DEFAULT_THREAD) -> bool:
+        """Cancels the run of the graph, and returns whether there was one. The finished steps stay."""
+        note = await _Note.read(tx, thread)
+        if not (note and note.work and tx.cancel_task(_TASK, key=thread)):
+            return False
+        _Note().save(tx, thread)
+        await self._end(tx, thread, "stopped")
+        return True
+
+    async def edit(self, tx: Tx[Any], update: Any, *, thread: str = DEFAULT_THREAD, as_node: str | None = None) -> None:
+        """Applies an update as `update_state` does, and deletes all earlier checkpoints. So what the update removes is gone."""
+        self._check_prunable()
+        self._begin(tx, thread, _Work("edit", self._pack(tx, update), as_node=as_node))
+
+    async def prune(self, tx: Tx[Any], *, keep: int = 1, thread: str = DEFAULT_THREAD) -> None:
+        """Deletes all but the latest `keep` checkpoints."""
+        if keep < 1:
+            raise ValueError(f"keep must be at least 1, not {keep}")
+        self._check_prunable()
+        self._begin(tx, thread, _Work("prune", keep=keep))
+
+    async def delete(self, tx: Tx[Any], *, thread: str = DEFAULT_THREAD) -> None:
+        """Stops the thread's run, and deletes the thread."""
+        await self.stop(tx, thread=thread)
+        self._begin(tx, thread, _Work("delete"))
+
+    async def status(self, view: View[Any], *, thread: str = DEFAULT_THREAD) -> Status:
+        """Lists the questions that `answer` would take. It does not read the state of the graph."""
+        note = await _Note.read(view, thread) or _Note()
+        questions = await self._saver(view).questions(_select(thread)) if await self._takes_answers(view, thread) else []
+        return Status(view.task(_TASK, key=thread) is not None, questions, note.error or None)
+
+    async def messages(self, source: Reader, *, before: str | None = None, limit: int = 100, thread: str = DEFAULT_THREAD) -> list[Any]:
+        """Returns the last messages before the one with an id, as `show` has them: up to `limit`, and as many as fit in a query's reply."""
+        messages = find_messages(await read_state(self.graph(source), _select(thread)))
+        end = next((index for index, message in enumerate(messages) if message.id == before), 0) if before else len(messages)
+        page: list[Any] = []
+        size = 0
+        for shown in map(self._show, reversed(messages[:end])):
+            if shown is None:
+                continue
+            size += len(json.dumps(shown, default=str))
+            if len(page) >= limit or (page and size > _PAGE_BYTES_MAX):
+                break
+            page.append(shown)
+        return page[::-1]
+
+    def graph(self, source: Reader) -> Graph:
+        """Returns the graph with a saver for a handler, as for `aget_state` and `aget_state_history`."""
+        return self._attach(self._saver(source))
+
+    def _saver(self, source: Reader) -> BatonSaver:
+        return BatonSaver(source, serde=self._serde, max_bytes=self._max_bytes)
+
+    def _attach(self, saver: BatonSaver) -> Graph:
+        return self._graph.copy({"checkpointer": saver})
+
+    def _pack(self, tx: Tx[Any], value: Any) -> tuple[str, str]:
+        type, data = self._saver(tx).serde.dumps_typed(value)
+        return type, base64.b64encode(data).decode()
+
+    def _check_prunable(self) -> None:
+        if has_deltas(self._graph):
+            raise refuse_deltas()
+
+    async def _takes_answers(self, view: View[Any], thread: str) -> bool:
+        """Other work than a resumed run may withdraw the questions."""
+        if not view.task(_TASK, key=thread):
+            return True
+        note = await _Note.read(view, thread)
+        return note is not None and note.work in ("resume", "again")
+
+    def _begin(self, tx: Tx[Any], thread: str, work: _Work) -> None:
+        if tx.task(_TASK, key=thread):
+            raise _busy()
+        if work.kind in ("start", "resume"):  # the other kinds make room, and must not need any
+            _Note(work.kind).save(tx, thread)
+        tx.start_task(self._task, work, key=thread)
+
+    async def _end(self, tx: Tx[Any], thread: str, error: str | None) -> None:
+        note = await _Note.read(tx, thread)
+        if note and (note.work or error):
+            _Note(error=error or "").save(tx, thread)
+        ended = Ended(thread, error, running=note is not None and note.work == "again")
+        if ended.running:
+            self._begin(tx, thread, _Work("resume"))
+        tx.push(_ENDED, dataclasses.asdict(ended))
+        if self._on_end:
+            await self._on_end(tx, ended)
+
+    async def _perform(self, t: Task[Any], work: _Work) -> None:
+        saver = self._saver(t)
+        value = saver.serde.loads_typed((work.value[0], base64.b64decode(work.value[1]))) if work.value else None
+        try:
+            if work.kind == "delete":
+                await saver.adelete_thread(t.key)
+            elif work.kind == "prune":
+                await saver.aprune([t.key], keep=work.keep)
+            elif work.kind == "edit":
+                await self._edit(t, saver, value, work.as_node)
+            else:
+                await self._run(t, saver, value, work.checkpoint)
+        except Exception as error:
+            if _failures.is_permanent(error):
+                raise _failures.make_permanent(error) from error
+            raise
+
+    async def _run(self, t: Task[Any], saver: BatonSaver, input: Any, checkpoint: str | None) -> None:
+        if not t.resume:
+            graph = self._attach(saver)
+            config = _select(t.key, checkpoint)
+            options = {"context": await self._context(t)} if self._context else {}
+            async with aclosing(saver.stream_messages(graph, await close_tool_calls(graph, config, input), config, **options)) as messages:
+                async for message in messages:
+                    if (shown := self._show(message)) is not None:
+                        await t.emit(shown)
+        if self._history:
+            await t.checkpoint("ran")  # keeps the outputs, which no later attempt could repeat
+            await saver.aprune([t.key], keep=self._history)
+
+    async def _edit(self, t: Task[Any], saver: BatonSaver, update: Any, as_node: str | None) -> None:
+        unsaved, config = await saver.begin([update], _select(t.key))
+        if unsaved:
+            await self._attach(saver).aupdate_state(config, update, as_node)
+        await saver.aprune([t.key])
+
+
+def _select(thread: str, checkpoint: str | None = None) -> RunnableConfig:
+    return {"configurable": {"thread_id": thread, **({"checkpoint_id": checkpoint} if checkpoint else {})}}
+
+
+def _busy() -> AppError:
+    return AppError("busy", "the agent is still working on this thread: wait for the push `ended`, or stop it")

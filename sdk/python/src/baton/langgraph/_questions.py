@@ -1,0 +1,139 @@
+"""The open questions of a thread, and their answers.
+
+LangGraph saves an answer only when the node that has taken it ends. Here it is saved first, among the pending writes
+of the node that has asked. So the node gets it in each later run, and no other question does.
+"""
+
+import re
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from langgraph.checkpoint.serde.base import SerializerProtocol
+from langgraph.checkpoint.serde.types import RESUME
+
+from baton import AppError
+
+from . import _store as store
+from ._blobs import Loader, Writer
+from ._store import ASKED, GIVEN, RESULT, TAKEN, Record, Writes, digest
+
+# The id of an interrupt, or of a Question.
+_ID = re.compile(r"[0-9a-f]{32}(\.\d+)?")
+_NONE = object()
+
+
+@dataclass(frozen=True)
+class Question:
+    """A call of `interrupt` that waits for its answer."""
+
+    #: Unlike the id of an interrupt, it differs between two questions of one node.
+    id: str
+    #: The argument of `interrupt`.
+    value: Any
+
+
+class Open(NamedTuple):
+    """A question with the node that has asked it."""
+
+    question: Question
+    #: Begins the keys of the node's writes. It is empty if the node is not known.
+    prefix: str
+    asked: Writes
+    answers: list[Any]
+
+
+class Questions:
+    """The questions at one checkpoint of a thread. It reads no values of the graph, so its cost does not grow with the thread."""
+
+    def __init__(self, loader: Loader, serde: SerializerProtocol, record: Record) -> None:
+        self.open: list[Open] = []
+        #: Some question was asked at this checkpoint.
+        self.were_asked = False
+        #: The last answer of each node that has not ended, by the id of its interrupt.
+        self._answered: dict[str, Any] = {}
+        self._loader = loader
+        self._serde = serde
+        self._record = record
+        self._writes: dict[tuple[str, str], dict[str, dict[str, Writes]]] = {}
+
+    async def read(self) -> "Questions":
+        found: dict[str, Open] = {}
+        tasks = await self._find_writes(self._record.ns, self._record.id)
+        for slots in sorted([slots for slots in tasks.values() if ASKED in slots], key=lambda slots: slots[ASKED].path):
+            self.were_asked = True
+            for interrupt in [] if RESULT in slots else await self._decode(slots[ASKED]):
+                asker = slots[ASKED].askers.get(interrupt.id) or await self._search_asker(interrupt.id)
+                if not asker:
+                    found[interrupt.id] = Open(Question(f"{interrupt.id}.0", interrupt.value), "", slots[ASKED], [])
+                elif question := await self._find_open(interrupt.id, *asker):
+                    found[interrupt.id] = question
+        self.open = list(found.values())
+        return self
+
+    def match(self, resume: Any) -> list[tuple[Open, Any]]:
+        """Pairs the `resume` of a Command with the open questions. Raises AppError if it neither answers one nor repeats an answer."""
+        if isinstance(resume, dict) and all(isinstance(id, str) and _ID.fullmatch(id) for id in resume):
+            ids = [(one, one.question.id if one.question.id in resume else one.question.id.partition(".")[0]) for one in self.open]
+            pairs = [(one, resume[id]) for one, id in ids if id in resume]
+            is_repeated = any(self._answered.get(id, _NONE) == answer for id, answer in resume.items())
+        elif len(self.open) > 1:
+            raise AppError("several_questions", "several questions are open: answer them by their ids", permanent=True)
+        else:
+            pairs = [(one, resume) for one in self.open]
+            is_repeated = resume in self._answered.values()
+        if not pairs and not is_repeated:
+            raise AppError("no_question", "this question is not open. If it has its answer and the run has failed, continue with the input None",
+                           permanent=True)
+        if not all(one.prefix for one, _ in pairs):
+            raise AppError("no_question", "release 0.2 has not saved which task has asked this: continue with the input None, and answer then",
+                           permanent=True)
+        return pairs
+
+    async def save(self, writer: Writer, pairs: list[tuple[Open, Any]]) -> None:
+        for one, answer in pairs:
+            version = await writer.add(self._serde.dumps_typed([[RESUME, [*one.answers, answer]]]))
+            writer.batch.entries[one.prefix + GIVEN] = store.to_entry(version.blob)
+            writer.batch.entries[one.prefix + ASKED] = store.to_entry(one.asked.model_copy(update={"taken": len(one.answers)}))
+
+    async def _find_open(self, id: str, ns: str, checkpoint: str, task: str) -> Open | None:
+        slots = (await self._find_writes(ns, checkpoint)).get(task, {})
+        if ASKED not in slots or RESULT in slots:
+            return None
+        taken = await self._decode(slots.get(TAKEN))
+        answers = max(taken, await self._decode(slots.get(GIVEN)), key=len)
+        asked = slots[ASKED]
+        if len(answers) > (len(taken) if asked.taken is None else asked.taken):
+            self._answered[id] = answers[-1]
+            return None
+        prefix = f"{store.writes_prefix(self._record.thread, ns, checkpoint)}{task}/"
+        questions = [Question(f"{id}.{len(answers)}", interrupt.value) for interrupt in await self._decode(asked) if interrupt.id == id]
+        return Open(questions[0], prefix, asked, answers) if questions else None
+
+    async def _search_asker(self, id: str) -> tuple[str, str, str] | None:
+        """Finds the task for an interrupt that release 0.2 has saved. It is the innermost of those that have passed it on."""
+        found = []
+        prefix = digest(self._record.thread) + "/"
+        after = ""
+        while page := (await store.checkpoints.read(self._loader.source, prefix=prefix, after=after, limit=1)).items:
+            [(key, latest)] = page.items()
+            after = key.rpartition("/")[0] + "/~"
+            record = self._record if latest.ns == self._record.ns else latest
+            for task, slots in (await self._find_writes(record.ns, record.id)).items():
+                if any(interrupt.id == id for interrupt in await self._decode(slots.get(ASKED))):
+                    found.append((record.ns, record.id, task))
+        depths = [ns.count("|") + bool(ns) for ns, _, _ in found]
+        innermost = [asker for asker, depth in zip(found, depths) if depth == max(depths)]
+        return innermost[0] if len(innermost) == 1 else None
+
+    async def _find_writes(self, ns: str, checkpoint: str) -> dict[str, dict[str, Writes]]:
+        if (ns, checkpoint) not in self._writes:
+            self._writes[ns, checkpoint] = await store.find_writes(self._loader.source, self._record.thread, ns, checkpoint)
+        return self._writes[ns, checkpoint]
+
+    async def _decode(self, writes: Writes | None) -> list[Any]:
+        """Returns the interrupts or the answers in a slot."""
+        return as_list((await self._loader.decode(self._serde, self._record.thread, writes))[-1][1]) if writes else []
+
+
+def as_list(value: Any) -> list[Any]:
+    return list(value) if isinstance(value, (list, tuple)) else [value]

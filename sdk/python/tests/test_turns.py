@@ -1,0 +1,279 @@
+"""baton.langgraph.Agent on sessions in memory: what the random scripts in graphs/ do not reach."""
+
+import asyncio
+import itertools
+import json
+import random
+from typing import Any
+
+import httpx
+import pytest
+from langchain_core.messages import AIMessage, RemoveMessage, ToolMessage
+from langchain_core.tools import tool
+from langgraph.func import entrypoint, task
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.prebuilt import ToolNode
+from langgraph.types import RetryPolicy, Send, interrupt
+
+import baton
+from baton.langgraph import Agent, _store, idempotency_key, idempotency_key_blocking
+from baton.testing import TestSession, _items, _tasks
+
+
+class App:
+    """`await app.start(input)` runs that method of an Agent in a call, and returns its reply as a client gets it."""
+
+    def __init__(self, graph, **options):
+        type = baton.SessionType("s")
+        self.agent = Agent(type, graph, **options)
+
+        @type.call
+        async def handle(tx) -> Any:
+            return await self.function(tx)
+
+        self.session = TestSession(type)
+
+    def __getattr__(self, name):
+        return lambda *args, **options: self.call(lambda tx: getattr(self.agent, name)(tx, *args, **options))
+
+    async def call(self, function):
+        self.function = function
+        return await self.session.call("handle")
+
+    async def run(self):
+        """Runs the tasks, and returns the last error."""
+        await self.session.run_tasks()
+        return self.session.pushes[-1].value["error"]
+
+    async def say(self, text):
+        await self.start({"messages": [text]})
+        return await self.run()
+
+    async def questions(self):
+        return {question["value"]: question["id"] for question in (await self.status())["questions"]}
+
+    async def texts(self):
+        return [message["text"] for message in await self.messages()]
+
+    def stored_bytes(self):
+        return sum(map(len, self.session.items(_store.pieces).values()))
+
+
+def one_node(node, **options):
+    return StateGraph(MessagesState).add_node("node", node, **options).add_edge(START, "node").compile()
+
+
+def with_tool(function, *orders):
+    """Returns a graph that calls a tool for each order, all with one id."""
+    calls = [{"name": function.__name__, "args": {"order": order}, "id": "call_0", "type": "tool_call"} for order in orders]
+    builder = StateGraph(MessagesState).add_node("model", lambda state: {"messages": [AIMessage("", tool_calls=calls)]})
+    builder.add_node("tools", ToolNode([tool(function, description="-")], handle_tool_errors=False)).add_edge(START, "model")
+    return builder.add_conditional_edges("model", lambda _: [Send("tools", [call]) for call in calls]).compile()
+
+
+def http_error(status):
+    return httpx.HTTPStatusError("refused", request=None, response=httpx.Response(status))
+
+
+@pytest.mark.parametrize("error, policy, expected", [
+    (ValueError(), None, 1), (http_error(400), None, 1), (baton.PermanentError(), None, 1), (ExceptionGroup("", [KeyError()]), None, 1),
+    (http_error(429), None, 5), (http_error(503), None, 5), (TimeoutError(), None, 5),
+    (ConnectionError(), RetryPolicy(initial_interval=0, jitter=False, max_attempts=2), 2),
+])
+@pytest.mark.parametrize("nest", [False, True])
+async def test_only_a_transient_failure_is_retried(error, policy, expected, nest):
+    runs = []
+
+    async def fail(state):
+        runs.append(None)
+        raise error
+
+    graph = one_node(fail, retry_policy=policy)
+    app = App(one_node(graph) if nest else graph)
+    assert await app.say("go") == "handler_error"
+    assert len(runs) == expected
+    assert await app.status() == {"running": False, "questions": [], "error": "handler_error"}
+
+
+@pytest.mark.parametrize("result", [{"messages": [AIMessage("", artifact=object())]}, {"messages": [RemoveMessage("unknown")]}])
+async def test_thread_goes_on_after_a_result_that_cannot_be_saved(result):
+    runs = []
+    app = App(one_node(lambda state: runs.append(None) or (result if len(runs) == 1 else {"messages": [AIMessage("fine")]})))
+    assert await app.say("first") == "handler_error"
+    assert await app.texts() == ["first"]
+    assert await app.say("second") is None
+    assert await app.texts() == ["first", "second", "fine"]
+
+
+async def test_answer_arrives_while_another_is_running():
+    began = asyncio.Event()
+    may_end = asyncio.Event()
+
+    async def refund(order: str):
+        answer = interrupt(order)
+        began.set()
+        await may_end.wait()
+        return f"{order} {answer}"
+
+    app = App(with_tool(refund, "A", "B"))
+    await app.say("go")
+    ids = await app.questions()
+    await app.answer(ids["A"], None)
+    running = asyncio.create_task(app.run())
+    await began.wait()
+    assert await app.questions() == {"B": ids["B"]}
+    await app.answer(ids["B"], {"ok": True})
+    with pytest.raises(baton.ApplicationError, match="busy"):
+        await app.start({"messages": ["more"]})
+    may_end.set()
+    assert await running is None
+    assert await app.texts() == ["go", "", "A None", "B {'ok': True}"]
+
+
+@pytest.mark.parametrize("goes_on", ["retry", "say"])
+async def test_stop_keeps_answers_and_results(goes_on):
+    began = asyncio.Event()
+
+    async def refund(order: str):
+        if order == "B" and interrupt(order) and not began.is_set():
+            began.set()
+            await asyncio.Future()
+        return f"{order} paid"
+
+    app = App(with_tool(refund, "A", "B"))
+    await app.say("go")
+    await app.answer((await app.questions())["B"], True)
+    running = asyncio.create_task(app.run())
+    await began.wait()
+    assert await app.stop()
+    assert await running == "stopped"
+    assert await app.status() == {"running": False, "questions": [], "error": "stopped"}
+    await (app.retry() if goes_on == "retry" else app.start({"messages": ["next"]}))
+    assert await app.run() is None
+    expected = ["B paid"] if goes_on == "retry" else ["This call was interrupted. It may or may not have taken effect.", "next"]
+    assert (await app.texts())[: 3 + len(expected)] == ["go", "", "A paid", *expected]
+
+
+async def test_key_of_an_entrypoint_waits_for_its_checkpoint(monkeypatch):
+    respond = _tasks._respond
+    for n in itertools.count(1):
+        keys = set()
+        commits = itertools.count(1)
+
+        async def crash_before(stored, running, message):
+            if message["type"] == "call" and next(commits) == n:
+                app.session.crash()
+                await asyncio.Future()
+            return await respond(stored, running, message)
+
+        @task
+        async def ask(order):
+            answer = interrupt(order)
+            keys.add((order, await idempotency_key()))
+            return answer
+
+        @entrypoint()
+        async def flow(input):
+            keys.add(("flow", await idempotency_key()))
+            answers = [await ask("A"), interrupt("own"), await ask("B")]
+            assert answers == ["to A", "to own", "to B"]
+
+        monkeypatch.setattr(_tasks, "_respond", crash_before)
+        app = App(flow)
+        await app.start("go")
+        for question in "A", "own", "B":
+            assert await app.run() is None
+            await app.answer((await app.questions())[question], f"to {question}")
+        assert (await app.run(), await app.questions()) == (None, {})
+        assert len(keys) == len({key for _, key in keys}) == 3
+        if next(commits) <= n:
+            break
+
+
+async def test_keys_of_blocking_tools_and_of_retries():
+    keys = []
+
+    def pay(order: str):
+        keys.append(idempotency_key_blocking())
+        if len(keys) == 1:
+            raise ConnectionError
+        return "paid"
+
+    retrying = tool(pay, description="-").with_retry(wait_exponential_jitter=False)
+
+    async def node(state):
+        for _ in range(2):
+            await retrying.ainvoke({"order": f"A{len(keys)}"})
+
+    assert await App(one_node(node)).say("go") is None
+    assert keys[0] == keys[1] != keys[2]
+
+
+async def test_key_without_a_checkpoint_is_refused():
+    async def node(state):
+        await idempotency_key()
+
+    assert await App(one_node(one_node(node).builder.compile(checkpointer=False))).say("go") == "handler_error"
+
+
+async def test_large_thread_is_stored_once_stays_readable_and_can_shrink(monkeypatch):
+    chance = random.Random(1)
+    app = App(one_node(lambda state: {"messages": [ToolMessage("x" * 2_000_000, artifact=chance.randbytes(3_000_000), tool_call_id="1")]}))
+    assert [await app.say("draw") for _ in range(5)] == [None] * 4 + ["thread_too_large"]
+    assert app.stored_bytes() < 14_100_000
+
+    sizes = []
+    read = _items.Items.read
+    monkeypatch.setattr(_items.Items, "read", lambda *args: sizes.append(len(json.dumps(page := read(*args))) * 3 // 4) or page)
+
+    async def count_history(tx):
+        return len([state async for state in app.agent.graph(tx).aget_state_history({"configurable": {"thread_id": "main"}})])
+
+    assert await app.call(count_history) == 14
+    assert sum(sizes) < 15_000_000
+
+    messages = await app.messages()
+    assert [message.get("cut", False) for message in messages] == [False, True] * 4 + [False]
+    assert await app.messages(before=messages[3]["id"], limit=2) == messages[1:3]
+    await app.edit({"messages": [RemoveMessage(message["id"]) for message in messages[:6]]})
+    assert await app.run() is None
+    assert app.stored_bytes() < 5_100_000
+    assert await app.say("draw") is None
+
+
+async def test_history_bounds_a_trimmed_thread():
+    def reply(state):
+        return {"messages": [*(RemoveMessage(message.id) for message in state["messages"][:-3]), AIMessage("y" * 10_000)]}
+
+    app = App(one_node(reply), history=1)
+    sizes = []
+    for _ in range(12):
+        await app.say("x" * 10_000)
+        sizes.append((app.stored_bytes() // 1000, len(app.session.items(_store.entries))))
+    assert sizes[-1] == sizes[4] and sizes[-1][0] < 45
+
+
+async def test_threads_context_and_hook():
+    async def context(t):
+        return {"thread": t.key}
+
+    app = App(one_node(lambda state, runtime: {"messages": [AIMessage(runtime.context["thread"])]}), context=context, show=lambda message: message.text)
+
+    @app.agent.on_end
+    async def ended(tx, end):
+        tx.push("billed", {"error": end.error})
+
+    for thread in "ab":
+        await app.start({"messages": ["hi"]}, thread=thread)
+    await app.run()
+    await app.delete(thread="a")
+    await app.run()
+    assert [await app.messages(thread=thread) for thread in "ab"] == [[], ["hi", "b"]]
+    assert [push.topic for push in app.session.pushes].count("billed") == 3
+
+
+def test_what_cannot_be_supported_is_refused_at_once():
+    builder = one_node(lambda state: None).builder
+    for graph in builder, builder.compile(checkpointer=True), one_node(builder.compile(interrupt_before=["node"])):
+        with pytest.raises(TypeError):
+            App(graph)
