@@ -1,6 +1,7 @@
 """baton.langgraph.Agent on sessions in memory: what the random scripts in graphs/ do not reach."""
 
 import asyncio
+import base64
 import itertools
 import json
 import random
@@ -152,6 +153,22 @@ async def test_stop_keeps_answers_and_results(goes_on):
     assert await app.run() is None
     expected = ["B paid"] if goes_on == "retry" else ["This call was interrupted. It may or may not have taken effect.", "next"]
     assert (await app.texts())[: 3 + len(expected)] == ["go", "", "A paid", *expected]
+
+
+async def test_edit_ends_an_unfinished_run_and_leaves_no_copy():
+    async def refund(order: str):
+        return f"{order} paid" if order == "A" else interrupt(order)
+
+    app = App(with_tool(refund, "A", "B"))
+    await app.say("my secret")
+    await app.edit({"messages": [RemoveMessage((await app.messages())[0]["id"])]})
+    assert (await app.run(), await app.questions()) == (None, {})
+    inline = [base64.b64decode(entry["head"]) for entry in app.session.items(_store.entries).values() if isinstance(entry, dict) and "head" in entry]
+    assert not any(b"my secret" in data for data in [*inline, *app.session.items(_store.pieces).values()])
+    await app.retry()
+    assert (await app.run(), await app.texts()) == (None, ["", "A paid"])
+    await app.say("next")
+    assert (await app.texts())[:4] == ["", "A paid", "This call was interrupted. It may or may not have taken effect.", "next"]
 
 
 async def test_key_of_an_entrypoint_waits_for_its_checkpoint(monkeypatch):

@@ -7,7 +7,8 @@ The intended differences are these, and docs/reference/langgraph.md has them too
 1. A transient error of a node is retried. So only the nodes on Baton get such errors.
 2. A new input closes the tool calls of an unfinished run. Plain.say does the same.
 3. An edit, a pruning and the option `history` delete checkpoints. So a script forks only where Baton still has the checkpoint.
-4. An answer to a question that is not open is refused. Baton.answer checks that, and Plain sends none.
+4. An edit runs no edges, and ends an unfinished run. So a script edits only between two turns.
+5. An answer to a question that is not open is refused. Baton.answer checks that, and Plain sends none.
 """
 
 import asyncio
@@ -54,8 +55,8 @@ class Plain:
     async def retry(self):
         await self._run(None)
 
-    async def edit(self, message, as_node):
-        await self.graph.aupdate_state(CONFIG, remove(message), as_node)
+    async def edit(self, message):
+        await self.graph.aupdate_state(CONFIG, remove(message), "model" if "model" in self.graph.nodes else "agent")
 
     async def prune(self):
         pass
@@ -137,8 +138,8 @@ class Baton:
         await self._call(self.agent.retry)
         await self._run()
 
-    async def edit(self, message, as_node):
-        await self._call(lambda tx: self.agent.edit(tx, remove(message), as_node=as_node))
+    async def edit(self, message):
+        await self._call(lambda tx: self.agent.edit(tx, remove(message)))
         await self._maintain()
         if self.script.nesting != "stateful" and message.type == "tool":  # such a subgraph has a state of its own
             assert not any(message.id.encode() in piece for piece in self.session.items(_store.pieces).values()), "the edit has left the message"
@@ -243,7 +244,7 @@ async def perform(script, plain, ours, kind, argument):
     elif kind == "edit" and not plain.questions and not plain.error and (count := len(await plain.read(list_messages))) > 2:
         index = chance.randrange(1, count - 1)
         for side in sides:
-            await side.edit((await side.read(list_messages))[index], "model" if script.nesting == "flat" else None)
+            await side.edit((await side.read(list_messages))[index])
     elif kind == "fork" and script.nesting != "stateful":  # LangGraph does not take such a subgraph back reliably
         ends = [index for index, state in enumerate(await ours.read(list_checkpoints)) if state.created_at and not state.tasks]
         for side in sides if ends else ():

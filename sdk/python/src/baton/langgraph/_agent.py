@@ -3,7 +3,8 @@
 import base64
 import dataclasses
 import json
-from collections.abc import Awaitable, Callable, Sequence
+import operator
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -11,7 +12,8 @@ from typing import Any, Literal
 from langchain_core.messages import BaseMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.pregel import Pregel
+from langgraph.constants import END
+from langgraph.pregel import NodeBuilder, Pregel
 
 from baton import AppError, Outcome, Reader, SessionType, Task, Tx, View
 
@@ -27,8 +29,11 @@ from ._saver import BREAKPOINTS, DEFAULT_THREAD, BatonSaver, has_breakpoints
 # The names of the task, which is also the topic of its outputs, and of the push at its end.
 _TASK = "turn"
 _ENDED = "ended"
+_EDITOR = "baton.edit"
 # Below the 1023 KiB of a query's reply.
 _PAGE_BYTES_MAX = 900 << 10
+# Lets an edit take in the pending writes of a thread that is full.
+_EDIT_SLACK_BYTES = 768 << 10
 
 
 @dataclass(frozen=True)
@@ -60,7 +65,6 @@ class _Work:
     #: The serialized input or update: its type, and its bytes in base64.
     value: tuple[str, str] | None = None
     checkpoint: str | None = None
-    as_node: str | None = None
     keep: int = 1
 
 
@@ -157,10 +161,15 @@ class Agent:
         await self._end(tx, thread, "stopped")
         return True
 
-    async def edit(self, tx: Tx[Any], update: Any, *, thread: str = DEFAULT_THREAD, as_node: str | None = None) -> None:
-        """Applies an update as `update_state` does, and deletes all earlier checkpoints. So what the update removes is gone."""
+    async def edit(self, tx: Tx[Any], update: Mapping[str, Any], *, thread: str = DEFAULT_THREAD) -> None:
+        """Applies an update with the state's reducers, and deletes all earlier checkpoints. So what the update removes is gone.
+
+        It ends an unfinished run, whose nodes would otherwise run again under new idempotency keys.
+        """
+        if not update or not update.keys() <= self._graph.channels.keys():
+            raise ValueError("an update needs one or more keys of the graph's state")
         self._check_prunable()
-        self._begin(tx, thread, _Work("edit", self._pack(tx, update), as_node=as_node))
+        self._begin(tx, thread, _Work("edit", self._pack(tx, dict(update))))
 
     async def prune(self, tx: Tx[Any], *, keep: int = 1, thread: str = DEFAULT_THREAD) -> None:
         """Deletes all but the latest `keep` checkpoints."""
@@ -247,7 +256,7 @@ class Agent:
             elif work.kind == "prune":
                 await saver.aprune([t.key], keep=work.keep)
             elif work.kind == "edit":
-                await self._edit(t, saver, value, work.as_node)
+                await self._edit(t, value)
             else:
                 await self._run(t, saver, value, work.checkpoint)
         except Exception as error:
@@ -268,10 +277,17 @@ class Agent:
             await t.checkpoint("ran")  # keeps the outputs, which no later attempt could repeat
             await saver.aprune([t.key], keep=self._history)
 
-    async def _edit(self, t: Task[Any], saver: BatonSaver, update: Any, as_node: str | None) -> None:
-        unsaved, config = await saver.begin([update], _select(t.key))
+    async def _edit(self, t: Task[Any], update: dict[str, Any]) -> None:
+        saver = BatonSaver(t, serde=self._serde, max_bytes=self._max_bytes and self._max_bytes + _EDIT_SLACK_BYTES)
+        has_not_ended, config = await saver.begin(True, _select(t.key))
+        if has_not_ended:
+            await self._attach(saver).aupdate_state(config, None, END)  # applies the results of the nodes that have finished
+        unsaved, config = await saver.begin(update, _select(t.key))
         if unsaved:
-            await self._attach(saver).aupdate_state(config, update, as_node)
+            # As a node of the graph, the update would run that node's edges, which may fail or schedule other nodes.
+            editor = NodeBuilder().write_to(**{key: operator.itemgetter(key) for key in update}).build()
+            graph = self._graph.copy({"checkpointer": saver, "nodes": {**self._graph.nodes, _EDITOR: editor}})
+            await graph.aupdate_state(config, update, _EDITOR)
         await saver.aprune([t.key])
 
 

@@ -68,7 +68,7 @@ async def close_tool_calls(graph: Graph, config: RunnableConfig, input: Any) -> 
     if not isinstance(input, dict) or "messages" not in input:
         return input
     state = await read_state(graph, config)
-    if not state.tasks:
+    if not state.tasks and (state.metadata or {}).get("source") != "update":
         return input
     saved = _list_messages(await graph.aget_state(state.config))
     ids = {message.id for message in saved}
