@@ -256,7 +256,7 @@ class Agent:
             elif work.kind == "prune":
                 await saver.aprune([t.key], keep=work.keep)
             elif work.kind == "edit":
-                await self._edit(t, value)
+                await self._edit(t, value or {})
             else:
                 await self._run(t, saver, value, work.checkpoint)
         except Exception as error:
