@@ -1,5 +1,6 @@
 CHECK += test-sdk
-SOAK += test-sdk-slow test-page-histories test-ai-differential
+SOAK += test-sdk-slow test-page-histories test-ai-differential test-yjs-scripts
+test-yjs-scripts.needs = node npm
 test-ai-differential.needs = node npm
 test-page-histories.needs = node npm
 test-sdk-slow.needs = node npm
@@ -21,3 +22,7 @@ test-page-histories: build sdk ## many random histories of a page on real nodes,
 .PHONY: test-ai-differential
 test-ai-differential: build sdk ## many random conversations with and without Baton, with new seeds; then one must fail without each of the chat's fixes
 	cd sdk/typescript && BATON_LONG=5 node --test-reporter=spec test/ai-differential.js
+
+.PHONY: test-yjs-scripts
+test-yjs-scripts: sdk ## many random scripts on plain Yjs and on Baton with crashes, with new seeds; then they must fail without each of the adapter's fixes
+	cd sdk/typescript && BATON_LONG=100 node --test-reporter=spec test/yjs-scripts.test.js

@@ -59,7 +59,7 @@ export function task<Input, Result, Context = TaskContext<any, any>, Done = Tx<a
 export interface NotDeclaredInInputs { readonly notDeclaredInInputs: never }
 
 /** While the compiler resolves a `call(…)`, a part that the definition lacks is `never`. */
-type Or<Part, Default> = NoInfer<[Part] extends [never] ? Default : Part>
+export type Or<Part, Default> = NoInfer<[Part] extends [never] ? Default : Part>
 
 type InputOf<Inputs, Name> = Name extends keyof Inputs ? Parsed<Inputs[Name]> : NotDeclaredInInputs
 type InputsOf<Inputs, Names extends string> = { [Name in Names]: Name extends keyof Inputs ? Accepted<Inputs[Name]> : undefined }
@@ -147,7 +147,7 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   freeMemory?: (memory: D['memory']) => unknown
 }
 
-type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> =
+export type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> =
   Declarations<Or<Topics, Schemas>, Or<Inputs, {}>, Or<Alarms, never>, Or<Tasks, never>, Or<Signals, {}>, Or<M, any>>
 
 /** The argument of `defineSession`. */

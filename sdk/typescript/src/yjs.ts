@@ -1,50 +1,76 @@
 // Yjs documents as sessions. Pages use them through yjs/provider.ts; yjs/storage.ts describes how they are stored.
 import type * as Y from 'yjs'
-import type { Definition } from './define.js'
+import type { Tx } from './context.js'
+import type { DeclaredBy, Definition, Or } from './define.js'
 import { type Collection, defineSession, type Schema, type SessionType, shape } from './index.js'
 import type { Parsed, Schemas } from './schema.js'
+import { runOnChange } from './yjs/changes.js'
 import { compact } from './yjs/compaction.js'
-import { topic, type UploadPiece } from './yjs/protocol.js'
-import { addUpdate, collections, type DocTx, type DocView, load, readPart, type Replica, state, sweep } from './yjs/storage.js'
-import { abandon, documentBytesMax, record, Writes } from './yjs/writes.js'
+import { edit } from './yjs/edits.js'
+import { closeGaps } from './yjs/gaps.js'
+import { documentBytesMax } from './yjs/limit.js'
+import { type ReadRequest, topic, type UploadPiece, type Write } from './yjs/protocol.js'
+import { read } from './yjs/reading.js'
+import { buildDoc, Replica } from './yjs/replica.js'
+import { keepsDeleted, type Rules } from './yjs/rules.js'
+import { collections, type DocTx, type DocView, readStored, state, sweep } from './yjs/storage.js'
+import { abandon, Writes } from './yjs/writes.js'
 
 /** The memory of a document's session. Read it as `tx.peekMemory().doc`, and change it only through `editYDoc`. */
 export interface YMemory { readonly doc: Y.Doc }
 
-export interface YDocOptions {
-  /** Insertions by pages fail with `document_full` once `Y.encodeStateAsUpdate` would exceed it. The default and maximum is 10 MiB. */
+/** `Context` is the type of the session's transactions. */
+export interface YDocOptions<Context = Tx<any>> {
+  /** A change fails with `document_full` if `Y.encodeStateAsUpdate` would exceed it afterwards. The default and maximum is 10 MiB. */
   maxBytes?: number
+  /**
+   * With false, deleted content stays, so that snapshots can show it. It then counts towards `maxBytes`. A document that was changed
+   * under `gc: false` goes on keeping deleted content until the option is `true`.
+   */
+  gc?: boolean
+  /**
+   * The lowest `schemaVersion` of a provider that may write. The default is 0. A document keeps the highest value under which it was
+   * changed, also after a rollback.
+   */
+  minSchemaVersion?: number
+  /** Runs two seconds after a change, once for all changes up to then. It is an alarm: if it throws, it is retried, and the changes stay. */
+  onChange?: (tx: Context) => unknown
   /** The memory is the document. */
   memory?: never
 }
 
 /**
  * Declares a type of session that holds a Yjs document. It takes all that `defineSession` takes, except `memory`. It throws a
- * TypeError for a name that it needs itself, and a RangeError for an invalid `maxBytes`.
+ * TypeError for a name that it needs itself, and a TypeError or RangeError for an invalid option.
  */
 export function defineYDoc<
   S extends object = {}, C extends Record<string, Collection> = {}, Topics extends Schemas = Schemas, Inputs extends Schemas = {},
   Alarms extends string = never, Tasks extends string = never, Calls = {}, Queries = {}, Signals extends Schemas = {},
->(options?: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Schema<any>, YMemory> & YDocOptions): SessionType<{
+>(options?: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Schema<any>, YMemory>
+  & YDocOptions<Tx<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, YMemory>>>): SessionType<{
   state: S; collections: C; calls: Calls; queries: Queries; topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }; tasks: Tasks
   signals: Signals; presence: unknown; memory: YMemory
 }>
-export function defineYDoc({ maxBytes = documentBytesMax, ...definition }: Record<string, any> = {}): SessionType {
+export function defineYDoc({ maxBytes = documentBytesMax, gc, minSchemaVersion = 0, onChange, ...definition }: Record<string, any> = {}): SessionType {
   if (!(maxBytes > 0 && maxBytes <= documentBytesMax)) throw new RangeError(`maxBytes is 1 to ${documentBytesMax}`)
+  if (!Number.isSafeInteger(minSchemaVersion) || minSchemaVersion < 0) throw new RangeError('minSchemaVersion is a whole number')
+  if (gc !== undefined && typeof gc !== 'boolean') throw new TypeError('gc is true or false')
+  if (onChange !== undefined && typeof onChange !== 'function') throw new TypeError('onChange is not a function')
   if (definition.memory) throw new TypeError('the memory of a Yjs session is its document: remove memory')
-  const writes = new Writes(maxBytes)
+  const rules: Rules = { maxBytes, gc, minSchemaVersion, onChange }, writes = new Writes(rules)
   const own = {
-    state,
+    state: { ...state, yKeepsDeleted: gc === false },
     collections,
     ...definition.topics && { topics: { [topic]: shape() } },
     calls: {
-      'yjs.write': (tx: DocTx, update: string) => writes.write(tx, update),
+      'yjs.write': (tx: DocTx, write: Write) => writes.write(tx, write),
       'yjs.upload': (tx: DocTx, piece: UploadPiece) => writes.upload(tx, piece),
     },
-    queries: { 'yjs.read': readPart },
+    queries: { 'yjs.read': (view: DocView, request?: ReadRequest) => read(view, request, rules) },
     alarms: {
       'yjs.compact': compact,
       'yjs.sweep': sweep,
+      'yjs.changed': runOnChange,
       'yjs.abandon': (tx: DocTx, _: unknown, { key }: { key: string }) => abandon(tx, key),
     },
   }
@@ -53,7 +79,7 @@ export function defineYDoc({ maxBytes = documentBytesMax, ...definition }: Recor
     if (taken) throw new TypeError(`the document needs the name "${taken}" in ${part}: rename yours`)
     definition[part] = { ...definition[part], ...members }
   }
-  return defineSession({ ...definition, memory: loadReplica })
+  return defineSession({ ...definition, memory: view => loadReplica(view as DocView, rules) })
 }
 
 /**
@@ -61,24 +87,21 @@ export function defineYDoc({ maxBytes = documentBytesMax, ...definition }: Recor
  * has the document at no cost, as `tx.peekMemory().doc`.
  */
 export async function readYDoc(context: { readonly session: string; readonly state: unknown }): Promise<Y.Doc> {
-  return (await loadReplica(context)).doc
+  const { blobs, tail, keepsDeleted } = await readStored(context), doc = buildDoc(blobs, tail, keepsDeleted)
+  closeGaps(doc)
+  return doc
 }
 
 /**
- * Changes the document in a call, an alarm or a hook. `change` must be synchronous, and its update may have up to 2 MiB. Await the
- * result. The change is committed with the transaction, and pages get it like any other.
+ * Changes the document in a call, an alarm or a hook. The change is committed with the transaction, and pages get it like any other.
+ * `change` must be synchronous. If it throws, or its update is refused as a page's would be, the result rejects and the document
+ * stays as it was. The edits of one handler may have 2 MiB. Await the result.
  */
-export async function editYDoc(tx: { readonly memory: YMemory }, change: (doc: Y.Doc) => void): Promise<void> {
-  const { doc } = tx.memory, update = record(doc, () => doc.transact(() => change(doc)))
-  if (update) await addUpdate(tx as DocTx, update)
+export function editYDoc(tx: { readonly memory: YMemory }, change: (doc: Y.Doc) => void): Promise<void> {
+  return edit(tx as DocTx, change)
 }
 
-async function loadReplica(context: { readonly state: unknown }): Promise<Replica> {
-  const isTask = typeof context.state === 'function'
-  const readBlobs = async () => (isTask ? await (context as { state(): Promise<typeof state> }).state() : (context as DocView).state).yBlobs
-  for (let attempt = 0; attempt < 3; attempt++) { // only a task can meet a compaction
-    const replica = await load(context as DocView, readBlobs)
-    if (replica) return replica
-  }
-  throw new Error('a piece of the document is missing')
+async function loadReplica(view: DocView, rules: Rules): Promise<Replica> {
+  const { blobs, tail } = await readStored(view)
+  return new Replica(rules, keepsDeleted(rules, view.state), blobs, tail)
 }

@@ -5,28 +5,40 @@ import { BatonProvider } from 'baton-sdk/yjs/provider'
 import * as Y from 'yjs'
 
 export class Pages {
-  /** Is awaited before each request, with its method. */
+  /** Are awaited before and after each request, with its method and its tab. */
   beforeRequest = () => {}
+  afterRequest = () => {}
   /** The calls that have taken effect, as [method, input]. */
   calls = []
+  /** The number of requests that are under way. */
+  pending = 0
   #life = 0
   #presence = new Map()
   #watchers = new Set()
   #wakers = []
+  #permissions = new Map()
+  #memberWatchers = new Set()
 
-  constructor(t, type) {
-    Object.assign(this, { t, type, session: testSession(type) })
+  constructor(t, type, session = testSession(type)) {
+    Object.assign(this, { t, type, session })
   }
 
-  /** Resolves to a provider that has synced, unless `connect` is false. */
-  async open(user, { permission = 'call', doc = new Y.Doc(), ...options } = {}) {
-    const tab = await this.session.join(user, { permission })
-    const provider = new BatonProvider({ session: () => this.#handle(tab) }, 'test:1', doc, options)
+  /** Resolves to a provider that has synced, unless `connect` is false. Without `hasPlace`, its WebSocket is full. */
+  async open(user, { permission, hasPlace = true, doc = new Y.Doc(), ...options } = {}) {
+    if (permission) this.#permissions.set(user, permission)
+    const tab = await this.session.join(user)
+    const provider = new BatonProvider({ session: () => this.#handle(tab, hasPlace) }, 'test:1', doc, options)
     provider.errors = []
     provider.on('error', error => provider.errors.push(error.appCode ?? error.code))
     this.t.after(provider.destroy)
     if (options.connect !== false) await until(() => provider.synced)
     return provider
+  }
+
+  /** Changes a user's permission. With `expels`, the user's tabs learn of it. */
+  permit(user, permission, expels = true) {
+    this.#permissions.set(user, permission)
+    if (expels) for (const watcher of this.#memberWatchers) queueMicrotask(watcher)
   }
 
   /** Goes back to the state after some calls, which must have been small writes. */
@@ -48,28 +60,55 @@ export class Pages {
     for (const watcher of this.#watchers) queueMicrotask(watcher)
   }
 
-  #handle(tab) {
+  #handle(tab, hasPlace) {
     const caller = () => this.isRestored ? this.session : tab
-    const checkWrite = () => { if (tab.permission === 'listen') throw new BatonError('permission_denied', 'the tab may only listen') }
+    const denial = () => this.#permissions.get(tab.identity) === 'listen' ? new BatonError('permission_denied', 'the tab may only listen') : undefined
+    const checkWrite = () => { if (denial()) throw denial() }
+    const checkPlace = () => { if (!hasPlace) throw new BatonError('connection_full', 'the WebSocket is full') }
+    const request = async (method, { idempotencyKey, signal }, work) => {
+      signal?.throwIfAborted()
+      if (!idempotencyKey) checkPlace()
+      this.pending++
+      try {
+        await this.beforeRequest(method, tab)
+        const reply = await work()
+        await this.afterRequest(method, tab)
+        return reply
+      } finally {
+        this.pending--
+      }
+    }
+    let joins = 0
     return {
       state: { is: 'live' },
-      attach: async () => checkWrite(),
+      get membership() { return { isMember: joins > 0 && !denial(), error: denial() } },
+      watch: watcher => {
+        this.#memberWatchers.add(watcher)
+        return () => this.#memberWatchers.delete(watcher)
+      },
+      join: () => {
+        joins++
+        return () => joins--
+      },
+      attach: async () => {
+        checkPlace()
+        checkWrite()
+      },
       detach: async () => this.setPresence(tab, undefined),
-      call: async (method, input) => {
-        await this.beforeRequest(method)
+      call: (method, input, options = {}) => request(method, options, async () => {
+        checkWrite()
         const reply = await caller().call(method, input)
         this.calls.push([method, input])
         this.wake()
         return reply
-      },
-      snapshot: async (method, input, { signal }) => {
-        signal.throwIfAborted()
-        await this.beforeRequest(method)
-        const lastPush = [this.#life, this.session.pushes.length]
+      }),
+      snapshot: (method, input, options) => request(method, options, async () => {
+        const lastPush = `${this.session.pushes.length}-${this.#life}`
         return { value: await caller().query(method, input), lastPush }
-      },
+      }),
       pushes: options => this.#pushes(options),
       setPresence: value => {
+        checkPlace()
         checkWrite()
         if (JSON.stringify(value)?.length > 4096) throw new BatonError('value_too_large', 'too large')
         this.setPresence(tab, value)
@@ -84,13 +123,14 @@ export class Pages {
   }
 
   /** The history has 100 pushes. */
-  async *#pushes({ after: [life, seq], signal }) {
+  async *#pushes({ after, signal }) {
+    let [seq, life] = after.split('-').map(Number)
     signal.addEventListener('abort', () => this.wake())
     while (!signal.aborted) {
       const { pushes } = this.session, missed = pushes.length - 100 - seq
-      if (life !== this.#life) yield { type: 'gap', missed: 0, id: [life = this.#life, seq = pushes.length] }
-      else if (missed > 0) yield { type: 'gap', missed, id: [life, seq += missed] }
-      else if (seq < pushes.length) yield { type: 'push', ...pushes[seq], id: [life, ++seq] }
+      if (life !== this.#life) yield { type: 'gap', missed: 0, id: `${seq = pushes.length}-${life = this.#life}` }
+      else if (missed > 0) yield { type: 'gap', missed, id: `${seq += missed}-${life}` }
+      else if (seq < pushes.length) yield { type: 'push', ...pushes[seq], id: `${++seq}-${life}` }
       else await new Promise(wake => this.#wakers.push(wake))
     }
   }

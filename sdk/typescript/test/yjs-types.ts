@@ -10,6 +10,14 @@ const doc = defineYDoc({
   state: { editors: [] as string[] },
   collections: { comments: list<string>() },
   authorize: ({ user, state }) => state.editors.includes(user) ? 'call' : 'listen',
+  gc: false,
+  minSchemaVersion: 2,
+  onChange(tx) {
+    tx.state.editors.push(tx.peekMemory().doc.getText().toString())
+    tx.startTask('index')
+    // @ts-expect-error: no such task
+    tx.startTask('indx')
+  },
   calls: {
     invite(tx, user: string) { return tx.state.editors.push(user) },
     comment: tx => tx.comments.append(tx.peekMemory().doc.getText().toString()),
@@ -26,7 +34,9 @@ const doc = defineYDoc({
 defineYDoc({ memory: () => ({ doc: new Y.Doc() }) })
 await serve({ doc, plain: defineYDoc() })
 
-const provider = new BatonProvider<typeof doc>(connect(), 'doc:7', new Y.Doc())
+const provider = new BatonProvider<typeof doc>(connect(), 'doc:7', new Y.Doc(), { schemaVersion: 2 })
+provider.on('readOnly', readOnly => readOnly satisfies boolean)
+provider.on('outdated', () => provider.outdated)
 provider.on('status', ({ status }) => status satisfies 'connecting' | 'connected' | 'disconnected')
 await provider.session.query('length') satisfies number
 // @ts-expect-error: not a string

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { shape, task } from 'baton-sdk'
-import { testSession } from 'baton-sdk/testing'
+import { testCluster, testSession } from 'baton-sdk/testing'
 import { defineYDoc, editYDoc, readYDoc } from 'baton-sdk/yjs'
 import * as Y from 'yjs'
 import { confine } from '../dist/yjs/guard.js'
@@ -153,7 +154,7 @@ test('a compaction is safe against a crash, an edit and a reader at each step', 
     pages.beforeRequest = () => steps < 4 && step() // between the parts that the reader gets
     const reader = await pages.open('bob', { permission: 'listen' })
     assert.ok(steps === 4 && session.state.yBlobs[0].bytes > 1100 * KiB && text(reader) === text(ada))
-    await session.advance(0)
+    await session.advance(15 * 60_000)
     await session.crash()
     assert.ok(text(session.memory) === text(ada))
     assertNoGarbage(pages)
@@ -270,4 +271,206 @@ test('an application adds handlers that read and change the document', async t =
   assert.deepEqual([await pages.session.query('text'), pages.session.state.exported], ['five!, 5', 'five!, 5'])
   await assert.rejects(pages.session.login('eve'), { code: 'permission_denied' })
   assert.throws(() => defineYDoc({ state: { yBlobs: 0 } }), /rename yours/)
+})
+
+const storedBytesOf = ({ session }) => Buffer.concat([...session.items('yPieces'), ...session.items('yTail')].map(item => item.value))
+
+for (const [name, stored] of Object.entries(JSON.parse(readFileSync(new URL('yjs-0.2.json', import.meta.url))))) {
+  for (const gc of [true, false]) {
+    test(`a document of release 0.2 is read and written: ${name}, gc: ${gc}`, async t => {
+      t.mock.method(console, 'warn', () => {})
+      const contentOf = doc => [doc.getText().toString(), doc.getMap('fields').get('title'), doc.getText('notes').toString()]
+      const pages = new Pages(t, defineYDoc({
+        gc,
+        calls: {
+          plant(tx) {
+            Object.assign(tx.state, stored.state)
+            for (const [key, data] of Object.entries(stored.pieces)) tx.yPieces.set(key, Buffer.from(data, 'base64'))
+            for (const data of stored.tail) tx.yTail.append(Buffer.from(data, 'base64'))
+          },
+        },
+        queries: { content: async view => contentOf(await readYDoc(view)) },
+      }))
+      await pages.session.call('plant')
+      const [words, ...rest] = name === 'intact' ? ['Report. Signed.', 'Final', ''] : ['Report.', 'Final', 'Noted.']
+      assert.deepEqual(await pages.session.query('content'), [words, ...rest])
+      const ada = await pages.open('ada'), viewer = await pages.open('eve', { permission: 'listen' })
+      append(ada, '!')
+      await ada.whenSaved()
+      await until(() => text(viewer).endsWith('!'))
+      for (const { doc } of [ada, viewer, await pages.open('bob')]) assert.deepEqual([contentOf(doc), doc.store.pendingStructs], [[`${words}!`, ...rest], null])
+      assert.deepEqual([ada.errors, viewer.saved, console.warn.mock.callCount()], [[], true, name === 'intact' ? 0 : 1])
+      await pages.session.advance(60_000)
+      await pages.session.crash()
+      assert.deepEqual([pages.session.memory.repair, storedBytesOf(pages).includes('secret')], [undefined, name === 'intact' && !gc])
+    })
+  }
+}
+
+test('a document at the largest limit can be replaced in one edit, also through a crash', async t => {
+  const stepwise = defineYDoc({ calls: { compact: type.alarms.get('yjs.compact') } })
+  const pages = new Pages(t, stepwise), { session } = pages, ada = await pages.open('ada'), size = 7.2 * KiB * KiB | 0
+  const stored = () => text(session.memory)
+  append(ada, 'a'.repeat(size))
+  await ada.whenSaved()
+  ada.doc.transact(() => {
+    ada.doc.getText().delete(0, size)
+    append(ada, 'b'.repeat(size))
+  })
+  await until(() => session.state.yCompaction)
+  await session.call('compact')
+  await session.crash()
+  await session.advance(0)
+  assert.ok(stored() === 'a'.repeat(size) && !ada.saved)
+  await until(async () => await session.advance(0) ?? ada.saved)
+  await session.crash()
+  assert.ok(stored() === 'b'.repeat(size))
+  assert.deepEqual([ada.errors, session.state.yBlobs.length], [[], 1])
+})
+
+test('a document above a lowered limit takes each change that does not enlarge it', async t => {
+  const cluster = testCluster({ doc: defineYDoc() }), session = cluster.open('doc:1'), pages = new Pages(t, undefined, session)
+  const ada = await pages.open('ada'), history = new Y.UndoManager(ada.doc.getText(), { captureTimeout: 0 })
+  append(ada, 'a'.repeat(5000))
+  await ada.whenSaved()
+  await cluster.deploy({ doc: defineYDoc({ maxBytes: 1000 }) })
+  append(ada, 'b')
+  await until(() => ada.errors.includes('document_full'))
+  history.undo()
+  await ada.whenSaved()
+  ada.doc.transact(() => {
+    ada.doc.getText().delete(0, 200)
+    append(ada, 'c'.repeat(100))
+  })
+  await ada.whenSaved()
+  assert.equal(await storedText(pages), 'a'.repeat(4800) + 'c'.repeat(100))
+})
+
+test('an invalid edit is not sent again until its author has deleted something', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), nest = depth => depth ? [nest(depth - 1)] : []
+  ada.doc.getMap('map').set('deep', nest(250))
+  await until(() => ada.errors.length > 0)
+  append(ada, 'behind it')
+  ada.doc.getMap('map').delete('deep')
+  await ada.whenSaved()
+  assert.deepEqual([ada.errors, await storedText(pages)], [['invalid_update'], 'behind it'])
+})
+
+test('a large deletion frees its bytes at once', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada')
+  append(ada, 'x'.repeat(600 * KiB))
+  await ada.whenSaved()
+  ada.doc.getText().delete(0, 500 * KiB)
+  await ada.whenSaved()
+  await pages.session.advance(0)
+  assert.ok(storedBytesOf(pages).length < 101 * KiB)
+  assertNoGarbage(pages)
+})
+
+test("a handler's edits are bounded together, and need not be awaited", async () => {
+  const add = (tx, bytes) => editYDoc(tx, doc => append({ doc }, 'x'.repeat(bytes))).then(() => 'stored', error => error.code)
+  const session = testSession(defineYDoc({
+    calls: {
+      add: (tx, sizes) => Promise.all(sizes.map(bytes => add(tx, bytes))),
+      forget(tx) { void add(tx, 1) },
+    },
+  }))
+  assert.deepEqual(await session.call('add', [1500 * KiB, 1500 * KiB, 1]), ['stored', 'update_too_large', 'stored'])
+  await session.call('forget')
+  await session.crash()
+  await session.join()
+  assert.equal(text(session.memory).length, 1500 * KiB + 2)
+})
+
+test('an open page learns that it is outdated before it gets the newer content', async t => {
+  const cluster = testCluster({ doc: defineYDoc() }), pages = new Pages(t, undefined, cluster.open('doc:1')), old = await pages.open('old'), events = []
+  for (const name of ['outdated', 'readOnly']) old.on(name, () => events.push(name))
+  old.doc.getText().observe(({ transaction }) => transaction.local || old.doc.getText().delete(0, 3)) // as an editor that lacks a mark
+  await cluster.deploy({ doc: defineYDoc({ minSchemaVersion: 2 }) })
+  const fresh = await pages.open('new', { schemaVersion: 2 })
+  append(fresh, 'new mark')
+  await until(() => text(old) === ' mark')
+  await assert.rejects(old.whenSaved(), { appCode: 'schema_outdated' })
+  assert.deepEqual([events, old.errors, old.saved, pages.calls.length, await storedText(pages)], [['readOnly', 'outdated'], ['schema_outdated'], false, 1, 'new mark'])
+  await assert.rejects(pages.session.call('yjs.upload', { bytes: 300 * KiB, offset: 0, data: '', schemaVersion: 1 }), { appCode: 'schema_outdated' })
+})
+
+test('a query can show a version as soon as the app keeps deleted content', async () => {
+  const options = { calls: { add: tx => editYDoc(tx, doc => append({ doc }, 'a')) }, queries: { gc: async view => (await readYDoc(view)).gc } }
+  const cluster = testCluster({ doc: defineYDoc(options) }), session = cluster.open('doc:1'), seen = []
+  for (const gc of [undefined, false, undefined, true, undefined]) {
+    await cluster.deploy({ doc: defineYDoc({ ...options, gc }) })
+    const before = await session.query('gc')
+    await session.call('add')
+    seen.push([before, await session.query('gc')])
+  }
+  assert.deepEqual(seen, [[true, true], [false, false], [false, false], [false, true], [true, true]])
+})
+
+test('a page that wants versions is refused by an app that does not keep them', async t => {
+  const ada = await new Pages(t, type).open('ada', { doc: new Y.Doc({ gc: false }), connect: false })
+  ada.connect()
+  await until(() => ada.errors.includes('versions_not_kept'))
+  assert.equal(ada.synced, false)
+})
+
+test("a viewer's edit is saved after a promotion of which the page was not told", async t => {
+  const pages = new Pages(t, type), eve = await pages.open('eve', { permission: 'listen' })
+  pages.permit('eve', 'call', false)
+  append(eve, 'mine')
+  await until(() => eve.saved)
+  assert.deepEqual([eve.readOnly, await storedText(pages)], [false, 'mine'])
+})
+
+test('redundant marks are no edit of a viewer or of the app', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob'), viewer = await pages.open('eve', { permission: 'listen' })
+  const block = ({ doc }) => doc.getXmlFragment('blocks').get(0)
+  ada.doc.getXmlFragment('blocks').push([new Y.XmlText('some words')])
+  await until(() => block(bob) && block(viewer))
+  const updates = [ada, bob].map(page => {
+    page.disconnect()
+    return updateOf(() => block(page).format(0, 4, { bold: true }), page.doc)
+  })
+  for (const update of updates) await pages.session.call('yjs.write', base64(update))
+  pages.wake()
+  await until(() => viewer.doc.store.clients.size === 2)
+  assert.deepEqual([viewer.saved, Y.createDeleteSetFromStructStore(pages.session.memory.doc.store).clients.size], [true, 0])
+})
+
+test('a document is saved only with its subdocuments', async t => {
+  const ada = await new Pages(t, type).open('ada'), subdoc = ada.doc.getMap().set('sub', new Y.Doc()), events = []
+  await ada.whenSaved()
+  ada.on('saved', saved => events.push(saved))
+  subdoc.getText().insert(0, 'inside')
+  await assert.rejects(ada.whenSaved(), { appCode: 'subdocument_not_stored' })
+  await until(() => ada.errors.includes('subdocument_not_stored'))
+
+  const pages = new Pages(t, type), inner = await pages.open('ada', { doc: subdoc, connect: false })
+  const saving = ada.whenSaved()
+  inner.connect()
+  await saving
+  assert.deepEqual([ada.saved, await storedText(pages)], [true, 'inside'])
+  inner.destroy()
+  assert.equal(ada.saved, true)
+  subdoc.getText().insert(0, 'later ')
+  await assert.rejects(ada.whenSaved(), /destroyed/)
+  await until(() => events.join() === 'false,true,false')
+})
+
+test('onChange may edit, and its failure stops neither edits nor its next run', async t => {
+  let isBroken = true
+  const pages = new Pages(t, defineYDoc({
+    async onChange(tx) {
+      if (isBroken) throw new Error('the index is down')
+      await editYDoc(tx, doc => doc.getMap('map').set('length', doc.getText().length))
+    },
+  })), ada = await pages.open('ada')
+  append(ada, 'one')
+  await ada.whenSaved()
+  await assert.rejects(pages.session.advance(2000), /the index is down/)
+  isBroken = false
+  append(ada, ' two')
+  await ada.whenSaved()
+  await pages.session.advance(2000)
+  assert.deepEqual([pages.session.memory.doc.getMap('map').get('length'), pages.session.alarms], [7, []])
 })

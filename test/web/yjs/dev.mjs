@@ -1,4 +1,4 @@
-// Runs app.js and page.js under baton dev. BATON_BIN replaces bin/baton.
+// Runs app.js and page.js under baton dev. BATON_BIN replaces bin/baton, and BATON_PORT the first port.
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -34,7 +34,7 @@ class Dev {
   }
 
   async start() {
-    const apps = this.#apps.length, port = '26400' // the pages must find a restored cluster
+    const apps = this.#apps.length, port = process.env.BATON_PORT ?? '26400' // the pages must find a restored cluster
     const args = ['dev', '--json', '--dir', join(this.#dir, 'data'), '--port', port, '--', process.execPath, 'app.js']
     this.#process = spawn(baton, args, { cwd: join(this.#dir, 'app'), stdio: ['ignore', 'pipe', 'pipe'] })
     createInterface(this.#process.stderr).on('line', line => { if (this.log.push(line) && /\bapp \d+$/.test(line)) this.#apps.push(Number(line.split(' ').at(-1))) })

@@ -126,11 +126,42 @@ async function testTiptap(dev, browser) {
   console.log('Tiptap has shown a caret, and merged an offline edit')
 }
 
+async function testOldPage(dev, browser) {
+  const openAs = async query => open(dev, await browser.createBrowserContext(), `id=marked:1&rich&${query}`)
+  const old = await openAs('user=bob&old'), fresh = await openAs('user=ada')
+  await fresh.evaluate(() => void editor.commands.setContent('<p>Pay 500 by Friday.</p><p>Thanks.</p>'))
+  await until('the old page has the text', () => old.evaluate(() => editor.getText().includes('Friday')))
+  await fresh.evaluate(() => void editor.chain().setTextSelection({ from: 5, to: 8 }).setBold().run())
+  await until('the old page has deleted the text', () => old.evaluate(() => !editor.getText().includes('Friday')))
+  assert.equal(await old.evaluate(() => provider.whenSaved().catch(error => error.appCode)), 'schema_outdated')
+  assert.deepEqual(await old.evaluate(() => [document.body.className, editor.isEditable, provider.saved]), ['outdated', false, false])
+  assert.match(await fresh.evaluate(() => provider.session.query('xml')), /Pay <bold>500<\/bold> by Friday/)
+  console.log('an old page has deleted a paragraph only for itself, and was told to reload')
+}
+
+// A browser has six connections for the node, which speaks HTTP/1.1 here.
+async function testManyDocuments(dev, browser) {
+  const openAs = async user => open(dev, await browser.createBrowserContext(), `id=doc:first&user=${user}`)
+  const ada = await openAs('ada'), bob = await openAs('bob')
+  await ada.evaluate(() => {
+    window.all = Array.from({ length: 300 }, (_, i) => openAnother(`doc:many-${i}`))
+    for (const { doc } of all) doc.getText('code').insert(0, 'a')
+  })
+  await until('all are saved', () => ada.evaluate(() => all.every(provider => provider.synced && provider.saved)))
+  await bob.evaluate(() => { for (const i of [0, 299]) openAnother(`doc:many-${i}`).doc.getText('code').insert(0, 'b') })
+  await until('the first and the last follow', () => ada.evaluate(() => [0, 299].every(i => all[i].doc.getText('code').length === 2)))
+  await ada.evaluate(() => all.splice(0, 290).forEach(provider => provider.destroy()))
+  await until('the last has got a place', () => ada.evaluate(() => all.at(-1).awareness.getStates().size === 2))
+  console.log('a page has saved and followed 300 documents')
+}
+
 await run(async dev => {
   const browser = await launch('chromium')
   try {
     await testCodeMirror(dev, browser)
     await testTiptap(dev, browser)
+    await testOldPage(dev, browser)
+    await testManyDocuments(dev, browser)
     assert.deepEqual(crashes, [])
   } finally {
     await browser.close()

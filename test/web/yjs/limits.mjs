@@ -1,4 +1,4 @@
-// Providers in Node.js against real nodes: the log bytes of a key press, a document at its limit, a crowd, and a restore.
+// Providers in Node.js against real nodes: the log bytes of a key press, a document at its limit, a crowd, permissions, and a restore.
 //
 //   make test-yjs
 import assert from 'node:assert/strict'
@@ -10,8 +10,8 @@ import { run, until } from './dev.mjs'
 
 const MiB = 1 << 20
 
-async function open(dev, id, user) {
-  const doc = new Y.Doc(), provider = new BatonProvider(connect({ nodes: dev.cluster.urls, credentials: user }), id, doc), errors = []
+async function open(dev, id, user, options) {
+  const doc = new Y.Doc(), provider = new BatonProvider(connect({ nodes: dev.cluster.urls, credentials: user }), id, doc, options), errors = []
   provider.on('error', error => errors.push(error.appCode ?? error.code) && dev.log.push(`${user}: ${error.stack}`))
   await until(`${user} has synced`, () => provider.synced)
   return Object.assign(provider, { text: doc.getText('code'), errors })
@@ -55,17 +55,13 @@ async function measure(dev) {
   ada.destroy()
 }
 
-// The second paste fits the document, but not the storage until the first is compacted away.
+// The replacement fits the document, but not the storage beside the old text.
 async function fill(dev) {
   const ada = await open(dev, 'doc:full', 'ada'), size = 10 * MiB - 1000
   await save(ada, text => text.insert(0, 'a'.repeat(size)))
-  await save(ada, text => text.delete(0, size))
-  await save(ada, text => text.insert(0, 'b'.repeat(size)))
-  await untilCompacted(ada)
-  await save(ada, text => text.delete(0, 4 * MiB))
-  await save(ada, text => text.insert(0, 'c'.repeat(3.99 * MiB)))
-  const { blobs } = await ada.session.query('storage')
-  assert.ok(blobs.reduce((sum, bytes) => sum + bytes) > 13.9 * MiB)
+  await save(ada, text => text.applyDelta([{ delete: size }, { insert: 'b'.repeat(size) }]))
+  await save(ada, text => text.applyDelta([{ delete: 2 * MiB }, { insert: 'c'.repeat(2 * MiB) }]))
+  assert.deepEqual(ada.errors, [])
   await dev.killApp()
   await save(ada, text => text.insert(0, 'd'))
   assert.equal(await ada.session.query('length'), ada.text.length)
@@ -76,7 +72,7 @@ async function fill(dev) {
   await save(ada, text => text.delete(0, MiB))
   const bob = await open(dev, 'doc:full', 'bob')
   assert.ok(bob.text.toString() === ada.text.toString())
-  console.log('a document of 10 MiB, of which 14 MiB are stored, loads after a crash, refuses a paste, and goes on')
+  console.log('a document of 10 MiB is replaced in one edit, loads after a crash, refuses a paste, and goes on')
   for (const provider of [ada, bob]) provider.destroy()
 }
 
@@ -90,6 +86,36 @@ async function crowd(dev) {
   assert.deepEqual([viewer.readOnly, writers.flatMap(writer => writer.errors)], [true, []])
   console.log('66 pages with a ticket have written, 64 of them as members')
   for (const provider of [viewer, ...writers]) provider.destroy()
+}
+
+async function permit(dev) {
+  const ada = await open(dev, 'doc:permitted', 'ada'), viewer = await open(dev, 'doc:permitted', 'viewer'), events = []
+  viewer.on('readOnly', readOnly => events.push(readOnly))
+  for (const round of [1, 2]) {
+    await ada.session.call('setViewers', [])
+    await until('the viewer is promoted', () => !viewer.readOnly && ada.awareness.getStates().size === 2)
+    await save(viewer, text => text.insert(0, 'v'))
+    await ada.session.call('setViewers', ['viewer'])
+    await until('the viewer is demoted', () => events.length === 2 * round)
+  }
+  await assert.rejects(save(viewer, text => text.insert(0, 'x')), { code: 'permission_denied' })
+  assert.deepEqual([events, await ada.session.query('length'), viewer.errors], [[false, true, false, true], 2, []])
+  console.log('a viewer was promoted and demoted twice without a reload')
+  for (const provider of [ada, viewer]) provider.destroy()
+}
+
+async function erase(dev) {
+  const ada = await open(dev, 'marked:erased', 'ada', { schemaVersion: 2 })
+  await save(ada, text => text.insert(0, 'secret'))
+  const { lastPush } = await ada.session.snapshot('length')
+  await save(ada, text => text.delete(0, 6))
+  await dev.killApp()
+  for await (const { topic } of ada.session.pushes({ after: lastPush })) if (topic === 'changed') break
+  await untilCompacted(ada)
+  const { pieces, tail } = await ada.session.query('yjs.read')
+  assert.deepEqual([pieces.map(({ blob, data }) => blob !== 'whole' && !atob(data).includes('secret')), tail], [[true], []])
+  console.log('after a crash, onChange has run and deleted text has left the storage')
+  ada.destroy()
 }
 
 async function restore(dev) {
@@ -112,5 +138,5 @@ async function restore(dev) {
 }
 
 await run(async dev => {
-  for (const test of [measure, fill, crowd, restore]) if (test.name.includes(process.argv[2] ?? '')) await test(dev)
+  for (const test of [measure, fill, crowd, permit, erase, restore]) if (test.name.includes(process.argv[2] ?? '')) await test(dev)
 })

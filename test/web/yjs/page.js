@@ -1,4 +1,5 @@
 // A page with CodeMirror or, with ?rich, Tiptap. Its URL names the user and the document.
+// With ?old it is a page of an earlier release, which has neither bold text nor a check of the content.
 import { Compartment, EditorState } from '@codemirror/state'
 import { EditorView } from '@codemirror/view'
 import { Editor } from '@tiptap/core'
@@ -11,16 +12,25 @@ import { yCollab } from 'y-codemirror.next'
 import * as Y from 'yjs'
 
 const query = new URLSearchParams(location.search), user = { name: query.get('user'), color: '#3070c0' }
-const doc = new Y.Doc(), provider = new BatonProvider(connect({ credentials: user.name }), query.get('id'), doc)
+const isOld = query.has('old'), client = connect({ credentials: user.name })
+const doc = new Y.Doc(), provider = new BatonProvider(client, query.get('id'), doc, { schemaVersion: isOld ? 1 : 2 })
+const askToReload = () => document.body.classList.add('outdated')
+provider.on('outdated', askToReload)
 provider.on('error', error => console.warn(`${error.appCode ?? error.code}: ${error.message}`))
-Object.assign(window, { provider })
+Object.assign(window, { provider, openAnother: id => new BatonProvider(client, id, new Y.Doc()) })
 
 if (query.has('rich')) {
   const editor = window.editor = new Editor({
     element: document.body,
-    extensions: [StarterKit.configure({ undoRedo: false }), Collaboration.configure({ document: doc }), CollaborationCaret.configure({ provider, user })],
+    extensions: [
+      StarterKit.configure({ undoRedo: false, bold: isOld ? false : {} }),
+      Collaboration.configure({ document: doc }),
+      CollaborationCaret.configure({ provider, user }),
+    ],
+    enableContentCheck: !isOld,
+    onContentError: askToReload,
   })
-  provider.on('synced', () => editor.setEditable(!provider.readOnly))
+  provider.on('readOnly', readOnly => editor.setEditable(!readOnly))
 } else {
   const editable = new Compartment()
   provider.awareness.setLocalStateField('user', user)
@@ -28,5 +38,5 @@ if (query.has('rich')) {
     parent: document.body,
     extensions: [yCollab(doc.getText('code'), provider.awareness), editable.of([]), EditorView.theme({ '&': { height: '500px' } })],
   })
-  provider.on('synced', () => view.dispatch({ effects: editable.reconfigure(EditorState.readOnly.of(provider.readOnly)) }))
+  provider.on('readOnly', readOnly => view.dispatch({ effects: editable.reconfigure(EditorState.readOnly.of(readOnly)) }))
 }

@@ -2,6 +2,7 @@
 import { createContext, Script } from 'node:vm'
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
+import { type DeleteSet, referencesOf, type Struct } from './encoding.js'
 
 /** Yjs recurses into nested values and types, and a page may have a smaller stack than the app. */
 const depthMax = 200
@@ -9,22 +10,30 @@ const depthMax = 200
 /** Sums of clocks must stay exact. */
 const clockMax = 2 ** 48
 
-type Struct = Y.Item | Y.GC
+export interface Decoded { structs: Struct[]; ds: DeleteSet }
 
 /**
- * Returns the structs of an update, and changes nothing. It throws `invalid_update`, or `missing_updates` if the update builds on
- * something that the document lacks.
+ * Decodes an update, and changes nothing. It throws `invalid_update`, or `missing_updates` if the update builds on something that
+ * the document lacks.
  */
-export function inspect(doc: Y.Doc, update: Uint8Array): Struct[] {
-  const { structs: all, ds } = Y.decodeUpdate(update)
-  const structs = all.filter((struct): struct is Struct => !(struct instanceof Y.Skip))
+export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
+  const { structs, ds } = decodeStructs(update)
+  checkStructs(structs)
+  const clockOf = simulate(doc, structs)
+  for (const [client, ranges] of ds.clients) if (ranges.some(({ clock, len }) => clock + len > clockOf(client))) throw missing()
+  return { structs, ds: Y.mergeDeleteSets([ds]) }
+}
+
+export function decodeStructs(update: Uint8Array): Decoded {
+  const { structs, ds } = Y.decodeUpdate(update)
+  return { structs: structs.filter((struct): struct is Struct => !(struct instanceof Y.Skip)), ds }
+}
+
+export function checkStructs(structs: readonly Struct[]): void {
   for (const struct of structs) {
     if (!(struct.length > 0 && struct.id.clock + struct.length < clockMax)) throw invalid('a struct is empty or too long')
     if (struct instanceof Y.Item && isTooDeep(valueOf(struct.content), 0)) throw invalid(`a value is nested more than ${depthMax} levels deep`)
   }
-  const clockOf = simulate(doc, structs)
-  for (const [client, ranges] of ds.clients) if (ranges.some(({ clock, len }) => clock + len > clockOf(client))) throw missing()
-  return structs
 }
 
 function valueOf(content: Y.Item['content']): unknown {
@@ -65,13 +74,14 @@ function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
   return clockOf
 }
 
-function referencesOf(struct: Struct): Y.ID[] {
-  return struct instanceof Y.Item ? [struct.origin, struct.rightOrigin, struct.parent].filter(reference => reference instanceof Y.ID) : []
-}
-
 /** Applies an update that has passed `inspect`. If it throws, the document must not be used again. */
 export function apply(doc: Y.Doc, update: Uint8Array, structs: Struct[]): void {
   Y.applyUpdate(doc, update)
+  checkApplied(doc, structs)
+}
+
+/** Checks what shows only when the document has the structs of an update. */
+export function checkApplied(doc: Y.Doc, structs: readonly Struct[]): void {
   if (doc.store.pendingStructs || doc.store.pendingDs) throw invalid('a part of it has no place in the document')
   for (const struct of structs) {
     if (!(struct instanceof Y.Item && struct.content instanceof Y.ContentType)) continue
@@ -82,7 +92,7 @@ export function apply(doc: Y.Doc, update: Uint8Array, structs: Struct[]): void {
   }
 }
 
-const invalid = (why: string, cause?: unknown) => new AppError('invalid_update', `the update is invalid: ${why}`, { cause })
+const invalid = (why: string, cause?: unknown) => new AppError('invalid_update', `the update is invalid: ${why}`, { cause, permanent: true })
 const missing = () => new AppError('missing_updates', 'the update builds on changes that the document lacks: send those too')
 
 const sandbox: { work?: (() => unknown) | undefined } = createContext({}), callWork = new Script('work()')

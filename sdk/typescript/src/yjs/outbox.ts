@@ -1,4 +1,5 @@
 import * as Y from 'yjs'
+import { encodeSince } from './encoding.js'
 
 /** More updates are encoded again as one, because merging them takes quadratic time. */
 const updatesMax = 200
@@ -29,14 +30,16 @@ export class Outbox {
     this.#waiters = this.#waiters.filter(waiter => waiter.number > number)
   }
 
-  /** Encodes the changes again from the document, which leaves out content that has been deleted since. */
-  condense(): void {
+  /** Encodes the changes again from the document. With `omitsDeleted`, that leaves out content that has been deleted since. */
+  condense(omitsDeleted = this.doc.gc): void {
     if (this.isEmpty) return
-    const clocks = Y.decodeStateVector(Y.encodeStateVector(this.doc))
+    const from = new Map<number, number>(), deletions = []
     for (const { update } of this.#entries) {
-      for (const [client, clock] of Y.parseUpdateMeta(update).from) clocks.set(client, Math.min(clock, clocks.get(client) ?? 0))
+      const { structs, ds } = Y.decodeUpdate(update)
+      for (const { id } of structs) from.set(id.client, Math.min(id.clock, from.get(id.client) ?? Infinity))
+      deletions.push(ds)
     }
-    this.#entries = [{ update: this.#encodeSince(clocks), number: this.#last }]
+    this.#entries = [{ update: encodeSince(this.doc, from, Y.mergeDeleteSets(deletions), omitsDeleted), number: this.#last }]
   }
 
   /** Replaces the changes with all that the document has beyond `stored`, the updates of the whole stored document. */
@@ -47,7 +50,8 @@ export class Outbox {
       for (const { id, length } of structs) clocks.set(id.client, Math.max(id.clock + length, clocks.get(id.client) ?? 0))
       deletions.push(ds)
     }
-    const update = this.#encodeSince(clocks)
+    const { doc } = this, from = new Map([...doc.store.clients.keys()].map(client => [client, clocks.get(client) ?? 0]))
+    const update = encodeSince(doc, from, Y.createDeleteSetFromStructStore(doc.store), doc.gc)
     if (Y.snapshotContainsUpdate(Y.createSnapshot(Y.mergeDeleteSets(deletions), clocks), update)) this.confirm(this.#last)
     else this.#entries = [{ update, number: ++this.#last }]
   }
@@ -58,15 +62,4 @@ export class Outbox {
   }
 
   failWaiters(error: unknown): void { for (const waiter of this.#waiters.splice(0)) waiter.reject(error) }
-
-  // Yjs would add the updates that it could not place yet, as from another provider, and the app would refuse the whole.
-  #encodeSince(clocks: Map<number, number>): Uint8Array {
-    const { store } = this.doc, { pendingStructs, pendingDs } = store
-    store.pendingStructs = store.pendingDs = null
-    try {
-      return Y.encodeStateAsUpdate(this.doc, Y.encodeStateVector(clocks))
-    } finally {
-      Object.assign(store, { pendingStructs, pendingDs })
-    }
-  }
 }

@@ -9,22 +9,31 @@ export const topic = 'yjs'
 /** The next piece that a reader wants. It has all pieces and blobs before it. */
 export interface Cursor { blob: string; piece: number }
 
+/** With `isProbe` the reply has no pieces and no tail. An app of 0.2 ignores that. */
+export interface ReadRequest extends Partial<Cursor> { isProbe?: true }
+
+/** What a page must know of the app's rules. An app of 0.2 sends none of it. */
+export interface Terms { minSchemaVersion?: number; keepsDeleted?: boolean }
+
 /** A part of a document. Only the last part has `tail`, the updates after the last blob. */
-export interface Part {
+export interface Part extends Terms {
   pieces: (Cursor & { isLast: boolean; data: string })[]
   tail?: string[]
 }
 
+/** An update of up to `pieceBytes`. A page whose schema has the version 0 sends only the update. */
+export type Write = string | { update: string; schemaVersion: number }
+
 /** A piece of an update of `bytes`. The first has no `id`, and the others have that of its reply. */
-export interface UploadPiece { id?: string; bytes: number; offset: number; data: string }
+export interface UploadPiece { id?: string; bytes: number; offset: number; data: string; schemaVersion?: number }
 
 /** With `later` the call has stored nothing, and must be repeated. */
 export interface Receipt { id?: string; later?: true }
 
 export interface Protocol {
   types: {
-    calls: { 'yjs.write'(tx: unknown, update: string): Receipt; 'yjs.upload'(tx: unknown, piece: UploadPiece): Receipt }
-    queries: { 'yjs.read'(view: unknown, cursor?: Cursor): Part }
+    calls: { 'yjs.write'(tx: unknown, write: Write): Receipt; 'yjs.upload'(tx: unknown, piece: UploadPiece): Receipt }
+    queries: { 'yjs.read'(view: unknown, request?: ReadRequest): Part }
   }
 }
 

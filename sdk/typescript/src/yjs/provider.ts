@@ -4,10 +4,16 @@ import * as Y from 'yjs'
 import type { BatonError, Client, Session } from '../client.js'
 import { notify } from '../client/listeners.js'
 import type { AnyType } from '../client/types.js'
+import { encodeSince } from './encoding.js'
+import { appCodeOf, codeOf, refusal } from './errors.js'
 import { Outbox } from './outbox.js'
+import { backoffMs, pause } from './pause.js'
 import { Peers } from './peers.js'
-import { type Cursor, fromBase64, type Protocol, topic } from './protocol.js'
-import { download, send } from './transfer.js'
+import { Places } from './places.js'
+import { type Cursor, fromBase64, type Protocol, type Terms, topic } from './protocol.js'
+import { Sender } from './sender.js'
+import { Subdocs } from './subdocs.js'
+import { Transfer } from './transfer.js'
 
 export type Status = 'connecting' | 'connected' | 'disconnected'
 
@@ -17,8 +23,11 @@ export interface ProviderEvents {
   sync(synced: boolean): void
   synced(synced: boolean): void
   saved(saved: boolean): void
+  readOnly(readOnly: boolean): void
+  /** The property `outdated` has become true. Ask the user to reload. */
+  outdated(): void
   /** Usually a BatonError. The provider tries again, unless it is `disconnected` or `readOnly` now. */
-  error(error: unknown): void
+  error(error: Error & { code?: string; appCode?: string | undefined }): void
 }
 
 export interface ProviderOptions {
@@ -26,10 +35,19 @@ export interface ProviderOptions {
   awareness?: Awareness
   /** With false, the provider waits for `connect()`. */
   connect?: boolean
+  /** The version of the editor's schema: a whole number, by default 0. The page may write unless the app's `minSchemaVersion` is higher. */
+  schemaVersion?: number
 }
 
 /** The session, or the page's access to it, has ended. */
 const finalCodes = /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
+
+/** A provider without a place looks for changes so often at most, and asks in each tenth round whether a viewer may write. */
+const pollMs = 1000, probeRounds = 10
+/** After a node has refused a place, the provider polls for so long. */
+const noPlaceMs = 60_000
+
+const emptyUpdate = new Uint8Array(2)
 
 /** Keeps a Y.Doc equal to the document of a session whose type comes from `defineYDoc`. `T` is `typeof` that type. */
 export class BatonProvider<T extends AnyType = AnyType> {
@@ -37,9 +55,13 @@ export class BatonProvider<T extends AnyType = AnyType> {
   readonly #newSession: () => Session<any>
   readonly #ownsAwareness: boolean
   readonly #outbox: Outbox
+  readonly #sender: Sender
+  readonly #subdocs: Subdocs
   readonly #peers: Peers
+  readonly #places: Places
+  readonly #schemaVersion: number
   readonly #listeners = new Map<string, Set<(value: any) => void>>()
-  readonly #reported = { status: 'disconnected' as Status, synced: false, saved: true }
+  readonly #reported = { status: 'disconnected' as Status, synced: false, saved: true, readOnly: false }
   #session: Session<Protocol>
   /** Exists from `connect` to `disconnect`. */
   #connection: AbortController | undefined
@@ -48,26 +70,43 @@ export class BatonProvider<T extends AnyType = AnyType> {
   /** What the page has read. Without it, the page reads the whole document, and finds out what that lacks. */
   #position: { cursor: Cursor | undefined; lastPush: string } | undefined
   #isSynced = false
-  #isSending = false
+  /** `socket` while the page has a place on the WebSocket, and `http` while it polls. */
+  #route: 'socket' | 'http' | undefined
+  #isDestroyed = false
+  #hasUntriedEdit = false
   #presence: string | undefined
-  /** Why the page cannot write; and why the session's handle is of no more use. */
-  #refusal: unknown
+  /** Why the user may not write; why this page may not; and why the session's handle is of no more use. */
+  #denial: unknown
+  #outdated: unknown
   #end: unknown
 
   /**
    * `session` is the id of a session, for a client with credentials, or else a ticket. It throws a TypeError for a client with an
    * API token.
    */
-  constructor(client: Client, session: string | { ticket: string }, readonly doc: Y.Doc, { awareness, connect = true }: ProviderOptions = {}) {
+  constructor(client: Client, session: string | { ticket: string }, readonly doc: Y.Doc, { awareness, connect = true, schemaVersion = 0 }: ProviderOptions = {}) {
+    if (!Number.isSafeInteger(schemaVersion) || schemaVersion < 0) throw new RangeError('schemaVersion is a whole number')
+    this.#schemaVersion = schemaVersion
     this.#newSession = () => typeof session === 'string' ? client.session(session) : client.resume(session.ticket)
     this.#session = this.#newSession()
+    this.#places = Places.of(client)
     this.#ownsAwareness = !awareness
     this.awareness = awareness ?? new Awareness(doc)
     this.#peers = new Peers(this.awareness, this)
     this.#outbox = new Outbox(doc)
-    if (doc.store.clients.size > 0) this.#outbox.add(Y.encodeStateAsUpdate(doc))
+    this.#sender = new Sender(this.#outbox, {
+      permit: () => this.#permitSending(),
+      send: (update, signal) => this.#send(update, signal),
+      saved: () => this.#report(),
+      failed: error => this.#onFailedSend(error),
+    })
+    const clocks = new Map([...doc.store.clients.keys()].map(client => [client, 0]))
+    if (clocks.size > 0) this.#outbox.add(encodeSince(doc, clocks, Y.createDeleteSetFromStructStore(doc.store), doc.gc))
+    this.#subdocs = new Subdocs(doc, this, { changed: () => this.#report(), failed: error => this.#emit('error', error) })
     this.#reported.saved = this.saved
+    this.#subdocs.tellParent()
     doc.on('update', this.#onUpdate)
+    doc.on('afterTransaction', this.#afterTransaction)
     doc.on('destroy', this.destroy)
     this.awareness.on('update', this.#showPresence)
     if (connect) this.connect()
@@ -84,19 +123,23 @@ export class BatonProvider<T extends AnyType = AnyType> {
   /** The page has loaded the document, and follows its changes. */
   get synced(): boolean { return this.#isSynced }
 
-  /** All changes of the page's document are committed. */
-  get saved(): boolean { return this.#outbox.isEmpty }
+  /** All changes of the page's document are committed, and those of its subdocuments. */
+  get saved(): boolean { return this.#outbox.isEmpty && this.#subdocs.areSaved }
 
-  /** The page has only the permission `listen`. It is known once `synced` is true. */
-  get readOnly(): boolean { return this.#refusal !== undefined }
+  /** The page has only the permission `listen`, or is `outdated`. It is known once `synced` is true. */
+  get readOnly(): boolean { return (this.#outdated ?? this.#denial) !== undefined }
+
+  /** The page's `schemaVersion` is lower than the document allows. The page follows the document, but writes no more. */
+  get outdated(): boolean { return this.#outdated !== undefined }
 
   /**
    * Resolves when all changes up to now are committed, however long the page is offline. It rejects if the page may not write,
-   * if its access ends, or at `destroy`.
+   * if its access ends, at `destroy`, and if a subdocument has changes and no provider.
    */
   async whenSaved(): Promise<void> {
-    if (!this.saved && (this.#end ?? this.#refusal)) throw this.#end ?? this.#refusal
-    await this.#outbox.wait()
+    const obstacle = this.#end ?? this.#outdated ?? this.#denial
+    if (obstacle && !this.#outbox.isEmpty) throw obstacle
+    await Promise.all([this.#outbox.wait(), this.#subdocs.whenSaved()])
   }
 
   /** Returns the user of another tab in `awareness`, as the node has verified it. It is empty for an anonymous tab. */
@@ -109,7 +152,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
   off<Name extends keyof ProviderEvents>(name: Name, listener: ProviderEvents[Name]): void { this.#listeners.get(name)?.delete(listener) }
 
   once<Name extends keyof ProviderEvents>(name: Name, listener: ProviderEvents[Name]): void {
-    const first = (value: any) => {
+    const first = (value?: any) => {
       this.off(name, first)
       listener(value as never)
     }
@@ -118,10 +161,11 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   /** Connects. After the end of the session or the access it uses a new handle, which may open the id again with this document. */
   connect(): void {
+    if (this.#isDestroyed) throw new TypeError('the provider was destroyed: create another')
     if (this.#connection) return
     if (this.#end) [this.#session, this.#position] = [this.#newSession(), undefined]
-    this.#end = this.#refusal = undefined
-    this.#session.onPresence(() => {})() // throws unless the handle is a page's
+    this.#end = this.#denial = undefined
+    if (this.#places.hasFree) this.#session.onPresence(() => {})() // throws unless the handle is a page's
     this.#session.onstate = () => this.#report()
     this.#session.onerror = error => this.#onFailedPresence(error)
     this.#connection = new AbortController()
@@ -134,7 +178,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (!this.#connection) return
     this.#connection.abort()
     this.#following?.abort()
-    this.#connection = this.#presence = undefined
+    this.#connection = this.#presence = this.#route = undefined
     this.#isSynced = false
     void this.#session.detach()
     this.#peers.show([])
@@ -143,9 +187,13 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   /** Ends the provider for good. Await `whenSaved` first, or else the latest changes may be lost. */
   readonly destroy = (): void => {
+    if (this.#isDestroyed) return
+    this.#isDestroyed = true
     this.disconnect()
     this.#outbox.failWaiters(this.#end = new Error('the provider was destroyed before the changes were saved'))
     this.doc.off('update', this.#onUpdate)
+    this.doc.once('update', this.#onUpdate) // a later edit is not saved
+    this.doc.off('afterTransaction', this.#afterTransaction)
     this.doc.off('destroy', this.destroy)
     this.awareness.off('update', this.#showPresence)
     if (this.#ownsAwareness) this.awareness.destroy()
@@ -164,21 +212,48 @@ export class BatonProvider<T extends AnyType = AnyType> {
         if (finalCodes.test(codeOf(error)) && !(error as BatonError).retryable) this.#endWith(error)
         else this.#emit('error', error)
         this.#report()
-        await pause(failures, connection)
+        await pause(backoffMs(failures), connection)
       }
     }
   }
 
-  /** Loads the document and applies its pushes, until the signal aborts. */
+  /** Loads the document and applies its changes, until the signal aborts or the route must change. */
   async #follow(signal: AbortSignal): Promise<void> {
-    await this.#join(signal)
-    const stop = this.#session.onPresence(others => signal.aborted || this.#peers.show(others))
+    const release = this.#places.take()
+    if (!release) return this.#poll(signal, 0)
+    const leave = this.#session.join() // a viewer stays a candidate, and becomes a member when the user's permission rises
     try {
-      const position = await this.#catchUp(signal)
-      signal.throwIfAborted()
-      this.#isSynced = true
-      this.#report()
-      void this.#sendAll()
+      if (await this.#attach(signal)) return await this.#listen(signal)
+    } finally {
+      leave()
+      release()
+    }
+    await this.#poll(signal, noPlaceMs)
+  }
+
+  /** Makes the page a member, which keeps the document in the app's memory. It reports whether the WebSocket has a place. */
+  async #attach(signal: AbortSignal): Promise<boolean> {
+    let denial
+    try {
+      await this.#session.attach({ signal })
+    } catch (error) {
+      if (['connection_full', 'quota_exceeded'].includes(codeOf(error))) return false
+      if (codeOf(error) === 'permission_denied') denial = error
+      else if (codeOf(error) !== 'too_many') throw error // without a place in the session, calls go over HTTP
+    }
+    signal.throwIfAborted()
+    this.#route = 'socket'
+    this.#presence = undefined
+    this.#setDenial(denial)
+    this.#showPresence()
+    return true
+  }
+
+  async #listen(signal: AbortSignal): Promise<void> {
+    const stopPresence = this.#session.onPresence(others => signal.aborted || this.#peers.show(others))
+    const stopWatching = this.#session.watch(() => signal.aborted || this.#followMembership())
+    try {
+      const position = await this.#sync(signal)
       for await (const event of this.#session.pushes({ after: position.lastPush, signal })) {
         if (event.type === 'gap' && event.missed === 0) return this.#startOver() // the cluster was restored
         if (event.type === 'push' && event.topic !== topic) continue
@@ -188,28 +263,97 @@ export class BatonProvider<T extends AnyType = AnyType> {
       }
       if (!signal.aborted) this.#endWith(Object.assign(new Error('the session was closed'), { code: 'session_closed' }))
     } finally {
-      stop()
+      stopPresence()
+      stopWatching()
     }
   }
 
-  /** Makes the page a member, which keeps the document in the app's memory. */
-  async #join(signal: AbortSignal): Promise<void> {
-    try {
-      await this.#session.attach({ signal })
-      this.#refusal = this.#presence = undefined
-      this.#showPresence()
-    } catch (error) {
-      if (codeOf(error) === 'permission_denied') this.#outbox.failWaiters(this.#refusal = error)
-      else if (codeOf(error) !== 'too_many') throw error // without a place, calls go over HTTP
+  #followMembership(): void {
+    const { isMember, error } = this.#session.membership
+    if (codeOf(error) === 'permission_denied') this.#setDenial(error)
+    else if (isMember || codeOf(error) === 'too_many') this.#setDenial(undefined)
+  }
+
+  /**
+   * Follows the document without a place, for `minMs` and then until a place is free. An event stream for each document would use up
+   * the six connections that a browser has for a host over HTTP/1.1, and block all other requests.
+   */
+  async #poll(signal: AbortSignal, minMs: number): Promise<void> {
+    const until = Date.now() + minMs
+    this.#route = 'http'
+    void this.#session.detach()
+    this.#peers.show([])
+    await this.#places.waitForTurn(signal)
+    await this.#probePermission(signal)
+    const position = await this.#sync(signal)
+    for (let round = 1; !this.#places.hasFree || Date.now() < until; round++) {
+      await pause(pollMs, signal)
+      await this.#places.waitForTurn(signal)
+      if (this.#denial && round % probeRounds === 0) await this.#probePermission(signal)
+      const lastPush = await this.#transfer.readLastPush(signal)
+      if (lifeOf(lastPush) !== lifeOf(position.lastPush)) return this.#startOver() // the cluster was restored
+      if (lastPush !== position.lastPush) await this.#catchUp(signal)
+      position.lastPush = lastPush
     }
+  }
+
+  /** Finds out by an empty write whether the user may write. Like an attach, that opens the session if it may. */
+  async #probePermission(signal: AbortSignal): Promise<void> {
+    try {
+      await this.#send(emptyUpdate, signal)
+    } catch (error) {
+      if (codeOf(error) === 'permission_denied') this.#setDenial(error)
+      else if (appCodeOf(error) !== 'schema_outdated') throw error
+    }
+  }
+
+  get #transfer(): Transfer { return new Transfer(this.#session, this.#schemaVersion, this.#route === 'http') }
+
+  async #sync(signal: AbortSignal): Promise<{ lastPush: string }> {
+    const position = await this.#catchUp(signal)
+    signal.throwIfAborted()
+    this.#isSynced = true
+    this.#report()
+    this.#sender.start()
+    return position
   }
 
   async #catchUp(signal: AbortSignal): Promise<{ lastPush: string }> {
-    const { updates, cursor, lastPush } = await download(this.#session, this.#position?.cursor, signal)
+    const { updates, cursor, lastPush } = await this.#transfer.download(this.#position?.cursor, signal, terms => this.#accept(terms))
     signal.throwIfAborted()
+    const mustReconcile = !this.#position && this.doc.store.clients.size > 0
     Y.transact(this.doc, () => updates.forEach(update => Y.applyUpdate(this.doc, update)), this, false)
-    if (!this.#position) this.#outbox.reconcile(updates)
+    if (mustReconcile) this.#outbox.reconcile(updates)
     return Object.assign(this.#position ??= { cursor, lastPush }, { cursor })
+  }
+
+  #accept({ minSchemaVersion = 0, keepsDeleted }: Terms): void {
+    if (keepsDeleted === false && !this.doc.gc) {
+      throw refusal('versions_not_kept', 'the Y.Doc has gc: false, but the app removes deleted content, so snapshots would turn empty: add gc: false to defineYDoc', true)
+    }
+    if (minSchemaVersion <= this.#schemaVersion) return
+    this.#outdate(refusal('schema_outdated', `the page has the schema version ${this.#schemaVersion}, and the document needs ${minSchemaVersion}: reload the page`))
+  }
+
+  /** This is for good, because the editor may have deleted from the page's document what it did not know. */
+  #outdate(error: unknown): void {
+    if (this.#outdated) return
+    this.#outbox.failWaiters(this.#outdated = error)
+    this.#report()
+    this.#emit('outdated', undefined)
+    this.#emit('error', error)
+  }
+
+  #setDenial(denial: unknown): void {
+    const wasDenied = this.#denial !== undefined
+    this.#denial = denial
+    if (denial) this.#outbox.failWaiters(denial)
+    this.#report()
+    if (denial || !wasDenied) return
+    this.#presence = undefined
+    this.#showPresence()
+    this.#sender.hurry()
+    this.#sender.start()
   }
 
   /** The stored document may lack what the page has seen in it. */
@@ -226,39 +370,43 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#emit('error', error)
   }
 
-  readonly #onUpdate = (update: Uint8Array, origin: unknown): void => {
+  readonly #onUpdate = (update: Uint8Array, origin: unknown, _: Y.Doc, { deleteSet }: Y.Transaction): void => {
     if (origin === this) return
     this.#outbox.add(update)
+    this.#hasUntriedEdit = true
     this.#report()
-    void this.#sendAll()
+    if (deleteSet.clients.size > 0) this.#sender.hurry()
+    this.#sender.start()
   }
 
-  /** Sends one update at a time. What is typed meanwhile shares the next. */
-  async #sendAll(): Promise<void> {
-    if (this.#isSending) return
-    this.#isSending = true
-    for (let failures = 0; this.#isSynced && !this.readOnly && !this.saved;) {
-      const { update, number } = this.#outbox.peek(), { signal } = this.#connection!
-      if (await send(this.#session, update, signal).catch(error => this.#onFailedSend(error))) {
-        failures = 0
-        this.#outbox.confirm(number)
-        this.#report()
-      } else {
-        await pause(failures++, signal)
-        this.#outbox.condense()
-      }
-    }
-    this.#isSending = false
+  // Yjs deletes redundant marks after a remote change. On a page that cannot write, that would be an edit that is never saved.
+  readonly #afterTransaction = (transaction: Y.Transaction): void => {
+    if (this.readOnly) transaction._needFormattingCleanup = false
+  }
+
+  /** A viewer's edit is tried once, since the permission may have risen unnoticed. */
+  #permitSending(): AbortSignal | undefined {
+    if (!this.#isSynced || this.#outdated || this.#denial && !this.#hasUntriedEdit) return undefined
+    this.#hasUntriedEdit = false
+    return this.#connection!.signal
+  }
+
+  async #send(update: Uint8Array, signal: AbortSignal): Promise<boolean> {
+    const isSaved = await this.#transfer.send(update, signal)
+    if (isSaved) this.#setDenial(undefined)
+    return isSaved
   }
 
   #onFailedSend(error: unknown): void {
-    if ((error as BatonError)?.appCode === 'missing_updates') return this.#startOver()
-    if (codeOf(error) === 'permission_denied') this.#outbox.failWaiters(this.#refusal = error)
-    this.#emit('error', error)
+    const isDenied = codeOf(error) === 'permission_denied'
+    if (appCodeOf(error) === 'missing_updates') return this.#startOver()
+    if (appCodeOf(error) === 'schema_outdated') return this.#outdate(error)
+    if (!isDenied || !this.#denial) this.#emit('error', error)
+    if (isDenied) this.#setDenial(error)
   }
 
   readonly #showPresence = (): void => {
-    if (!this.#connection || this.readOnly) return
+    if (this.#route !== 'socket' || this.#denial) return
     try {
       const state = this.awareness.getLocalState(), text = state ? JSON.stringify({ clientID: this.awareness.clientID, state }) : undefined
       if (text === this.#presence) return
@@ -271,36 +419,32 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   /** The end of the access is reported when the pushes end. */
   #onFailedPresence(error: unknown): void {
-    if (!finalCodes.test(codeOf(error)) && codeOf(error) !== 'too_many') this.#emit('error', error)
+    if (!finalCodes.test(codeOf(error)) && !['too_many', 'connection_full'].includes(codeOf(error))) this.#emit('error', error)
   }
 
   /** Emits the events of the properties that have changed. */
   #report(): void {
     const reported = this.#reported
     if (reported.status !== this.status) this.#emit('status', { status: reported.status = this.status })
-    if (reported.saved !== this.saved) this.#emit('saved', reported.saved = this.saved)
+    if (reported.saved !== this.saved) {
+      this.#emit('saved', reported.saved = this.saved)
+      this.#subdocs.tellParent()
+    }
+    if (this.synced && reported.readOnly !== this.readOnly) this.#emit('readOnly', reported.readOnly = this.readOnly)
     if (reported.synced === this.synced) return
     this.#emit('synced', reported.synced = this.synced)
     this.#emit('sync', reported.synced)
   }
 
   // Listeners run later, so the provider goes on if one throws, and no listener runs inside a transaction of the document.
-  #emit<Name extends keyof ProviderEvents>(name: Name, value: Parameters<ProviderEvents[Name]>[0]): void {
-    queueMicrotask(() => notify(this.#listeners.get(name) ?? new Set<(value: any) => void>(), listener => listener(value)))
+  #emit<Name extends keyof ProviderEvents>(name: Name, value: Name extends 'error' ? unknown : Parameters<ProviderEvents[Name]>[0]): void {
+    queueMicrotask(() => {
+      const listeners = this.#listeners.get(name) ?? new Set<(value: any) => void>()
+      if (name === 'error' && listeners.size === 0 && appCodeOf(value)) console.warn(value)
+      notify(listeners, listener => listener(value))
+    })
   }
 }
 
-const codeOf = (error: unknown) => String((error as BatonError | undefined)?.code)
-
-/** Waits for 0.1 to 10 seconds, longer after each failure, or until the signal aborts. */
-function pause(failures: number, signal: AbortSignal): Promise<void> {
-  return new Promise(resolve => {
-    const end = () => {
-      clearTimeout(timer)
-      signal.removeEventListener('abort', end)
-      resolve()
-    }
-    const timer = setTimeout(end, signal.aborted ? 0 : Math.min(200 * 2 ** failures, 10_000) * (1 + Math.random()) / 2)
-    signal.addEventListener('abort', end)
-  })
-}
+/** Returns the part of a position in the pushes that changes when the session is restored. */
+const lifeOf = (position: string) => position.replace(/^\d+/, '')

@@ -5,16 +5,19 @@
 // It is a part of the document from the commit that lists it in `yBlobs`.
 import { randomBytes } from 'node:crypto'
 import * as Y from 'yjs'
-import { AppError, list, map, type Tx, type View } from '../index.js'
-import { type Cursor, join, type Part, pieceBytes, toBase64, topic } from './protocol.js'
+import { list, map, type Tx, type View } from '../index.js'
+import { join, pieceBytes, toBase64, topic } from './protocol.js'
+import { lengthOf, type Replica } from './replica.js'
+import { marks } from './rules.js'
 
-/** A run reads 16 MiB. It may have to build the memory from all blobs and the tail, and then still sweep or fold. */
+/** A run reads 16 MiB. It may have to read all blobs and the tail, and then still sweep. */
 export const storedBytesMax = 14.5 * 2 ** 20
+/** A compaction begins here at the latest, so that a handler's largest edit still has room. */
+const compactAtBytes = 12 << 20
 const sweepBytes = 1 << 20
 
-/** The tail stays below both, so it is one page, and fits into a reply beside `partBytes`. */
+/** The tail stays below both, so it is one page, and fits into a reply beside two pieces. */
 const tailItemsMax = 1000, tailBytesMax = 128 << 10
-const partBytes = 512 << 10
 
 /** A larger update would displace too much of the push history. */
 const pushBytesMax = 32 << 10
@@ -31,20 +34,12 @@ export const state = {
   yCompaction: null as (Draft & { replaces: number; attempt: number }) | null,
   /** The blobs whose pieces are yet to be deleted. */
   yGarbage: [] as Blob[],
+  /** When a compaction removes deleted content, in Unix milliseconds. It is 0 if there is none, and null if that is unknown. */
+  yEraseAt: null as number | null,
+  ...marks,
 }
 
 export const collections = { yPieces: map.ofBytes(), yTail: list.ofBytes() }
-
-/** A document's memory. */
-export interface Replica {
-  readonly doc: Y.Doc
-  tailBytes: number
-  /** The size of the encoded document when it was measured, and that of the updates since. */
-  size: number
-  measuredAt: number
-  /** The content of a compaction's blob. It is a cache by id, so a run may set it without changing the memory. */
-  snapshot?: { id: string; bytes: Uint8Array } | undefined
-}
 
 export type DocView = View<typeof state, typeof collections>
 export type DocTx = Tx<typeof state, typeof collections, { topics: any; alarms: any; tasks: any; signals: any; memory: Replica }>
@@ -52,9 +47,9 @@ type Items = Pick<DocView, 'yPieces' | 'yTail'>
 
 export const newDraft = (bytes: number): Draft => ({ id: randomBytes(9).toString('base64url'), bytes, written: 0 })
 export const bytesOf = (blobs: readonly Blob[]): number => blobs.reduce((sum, blob) => sum + blob.bytes, 0)
-export const storedBytes = (tx: DocTx): number => bytesOf(tx.state.yBlobs) + tx.peekMemory().tailBytes
-const pieceCount = (bytes: number) => Math.ceil(bytes / pieceBytes)
-const keyOf = (id: string, piece: number) => `${id}/${piece}`
+export const storedBytes = (tx: DocTx): number => bytesOf(tx.state.yBlobs) + lengthOf(tx.peekMemory().tail)
+export const pieceCount = (bytes: number): number => Math.ceil(bytes / pieceBytes)
+export const keyOf = (id: string, piece: number): string => `${id}/${piece}`
 
 /** Adds bytes to a draft. Only its last bytes may be less than whole pieces. */
 export function writePieces(tx: DocTx, draft: Draft, bytes: Uint8Array): void {
@@ -73,79 +68,75 @@ export async function readBlob(items: Items, { id, bytes }: Blob): Promise<Uint8
   return join(pieces)
 }
 
-async function readTail(items: Items): Promise<Uint8Array[]> { return (await items.yTail.read()).items.map(item => item.value) }
+export async function readTail(items: Items): Promise<Uint8Array[]> { return (await items.yTail.read()).items.map(item => item.value) }
 
-/**
- * Builds a document. The session may change between the reads, as it does for a task: the tail is read first, so what is folded
- * meanwhile is in the blobs. It resolves to undefined if a compaction has removed a blob.
- */
-export async function load(items: Items, readBlobs: () => Promise<readonly Blob[]>): Promise<Replica | undefined> {
-  const tail = await readTail(items), blobs = await readBlobs(), doc = new Y.Doc()
-  for (const blob of blobs) {
-    const update = await readBlob(items, blob)
-    if (!update) return undefined
-    Y.applyUpdate(doc, update)
-  }
-  doc.transact(() => tail.forEach(update => Y.applyUpdate(doc, update)))
-  const tailBytes = tail.reduce((sum, update) => sum + update.length, 0)
-  return { doc, tailBytes, size: bytesOf(blobs) + tailBytes, measuredAt: -Infinity }
+/** Resolves to the state that a view, a transaction or a task's context has. That of `migrate` lacks the defaults. */
+async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: Blob[]; yKeepsDeleted: boolean }> {
+  const { yBlobs = [], yKeepsDeleted = false } = typeof context.state === 'function' ? await context.state() : context.state
+  return { yBlobs, yKeepsDeleted }
 }
 
-/** Returns the part of the document from a cursor on, or from its beginning if the cursor's blob is gone. */
-export async function readPart(view: DocView, cursor?: Cursor): Promise<Part> {
-  const blobs = view.state.yBlobs, known = blobs.findIndex(blob => blob.id === cursor?.blob), pieces: Part['pieces'] = []
-  let piece = known < 0 ? 0 : cursor!.piece, room = partBytes
-  if (!Number.isSafeInteger(piece) || piece < 0) throw new AppError('bad_payload', 'the piece of a cursor is a whole number')
-  for (const { id, bytes } of blobs.slice(Math.max(known, 0))) {
-    for (const count = pieceCount(bytes); piece < count; piece++) {
-      if ((room -= Math.min(pieceBytes, bytes - piece * pieceBytes)) < 0) return { pieces }
-      pieces.push({ blob: id, piece, isLast: piece === count - 1, data: toBase64((await view.yPieces.get(keyOf(id, piece)))!) })
-    }
-    piece = 0
+/**
+ * Reads all updates of a document. The session may change between the reads, as it does for a task: the tail is read first, so
+ * what is folded meanwhile is in the blobs. If a compaction has removed a blob, it begins again.
+ */
+export async function readStored(context: { readonly state: unknown }): Promise<{ blobs: Uint8Array[]; tail: Uint8Array[]; keepsDeleted: boolean }> {
+  const items = context as DocView
+  for (let attempt = 0; attempt < 3; attempt++) {
+    const tail = await readTail(items), { yBlobs, yKeepsDeleted } = await stateOf(context), blobs = []
+    for (const blob of yBlobs) blobs.push(await readBlob(items, blob))
+    if (blobs.every(blob => blob !== undefined)) return { blobs, tail, keepsDeleted: yKeepsDeleted }
   }
-  return { pieces, tail: (await readTail(view)).map(toBase64) }
+  throw new Error('a piece of the document is missing')
 }
 
 /** Stores and pushes an update that the memory has applied. */
-export async function addUpdate(tx: DocTx, update: Uint8Array): Promise<void> {
-  if (storedBytes(tx) + update.length > storedBytesMax) throw new AppError('document_full', 'the document has no room for this change')
-  const replica = tx.memory
-  replica.size += update.length
-  replica.tailBytes += update.length
+export function addUpdate(tx: DocTx, update: Uint8Array): void {
+  const { tail } = tx.memory
+  tail.push(update)
   tx.push(topic, update.length <= pushBytesMax ? toBase64(update) : null)
-  if (replica.tailBytes >= tailBytesMax) await fold(tx, [update])
-  else if (tx.yTail.append(update) >= tailItemsMax) await fold(tx, [])
+  if (tail.length >= tailItemsMax || lengthOf(tail) >= tailBytesMax) fold(tx)
+  else tx.yTail.append(update)
 }
 
 /** Lists a finished draft whose update the memory has applied. */
-export async function addBlob(tx: DocTx, { id, bytes }: Blob): Promise<void> {
-  await fold(tx, []) // the blob may depend on the tail
+export function addBlob(tx: DocTx, { id, bytes }: Blob, update: Uint8Array): void {
+  fold(tx) // the blob may depend on the tail
   tx.state.yBlobs.push({ id, bytes })
-  tx.memory.size += bytes
+  tx.memory.blobs.push(update)
   tx.push(topic, null)
   compactIfDue(tx)
 }
 
-async function fold(tx: DocTx, further: Uint8Array[]): Promise<void> {
-  const updates = [...await readTail(tx), ...further]
-  if (updates.length === 0) return
-  const merged = Y.mergeUpdates(updates), draft = newDraft(merged.length)
+/** Makes a blob of the tail, and reports whether that had updates. */
+export function fold(tx: DocTx): boolean {
+  if (tx.peekMemory().tail.length === 0) return false
+  const replica = tx.memory, merged = Y.mergeUpdates(replica.tail), draft = newDraft(merged.length)
   writePieces(tx, draft, merged)
   tx.state.yBlobs.push({ id: draft.id, bytes: draft.bytes })
   tx.yTail.clear()
-  tx.memory.tailBytes = 0
+  replica.blobs.push(merged)
+  replica.tail = []
   compactIfDue(tx)
+  return true
 }
 
-/** A compaction writes the whole document, so it waits until there are changes of half that size. Each blob costs a loader a read. */
+/**
+ * A compaction writes the whole document, so it waits until there are changes of half that size, or until it frees a quarter.
+ * Each blob costs a loader a read.
+ */
 export function compactIfDue(tx: DocTx): void {
-  const [first, ...changes] = tx.state.yBlobs
-  if (changes.length >= 128 || bytesOf(changes) >= Math.max(first!.bytes / 2, 64 << 10)) tx.setAlarm('yjs.compact', { afterMs: 0 })
+  const [first, ...changes] = tx.state.yBlobs, firstBytes = first?.bytes ?? 0, stored = storedBytes(tx)
+  const hasGrown = bytesOf(changes) >= Math.max(Math.min(firstBytes / 2, compactAtBytes - firstBytes), 64 << 10)
+  const hasShrunk = stored - tx.peekMemory().size >= Math.max(stored / 4, 64 << 10)
+  if (changes.length >= 128 || hasGrown || hasShrunk) tx.setAlarm('yjs.compact', { afterMs: 0 })
 }
 
 /** Has the pieces of blobs deleted that are not, or no longer, listed. */
 export function discard(tx: DocTx, ...blobs: (Blob | Draft)[]): void {
-  tx.state.yGarbage.push(...blobs.map(blob => ({ id: blob.id, bytes: 'written' in blob ? blob.written : blob.bytes })))
+  const garbage = blobs.map(blob => ({ id: blob.id, bytes: 'written' in blob ? blob.written : blob.bytes })).filter(blob => blob.bytes > 0)
+  if (garbage.length === 0) return
+  tx.state.yGarbage.push(...garbage)
   tx.setAlarm('yjs.sweep', { afterMs: 0 })
 }
 

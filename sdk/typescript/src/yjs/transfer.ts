@@ -1,6 +1,5 @@
-// Carries updates of any size between a page and its session.
-import type { Session } from '../client.js'
-import { type Cursor, fromBase64, join, pieceBytes, type Protocol, type Receipt, toBase64 } from './protocol.js'
+import type { Session, WriteOptions } from '../client.js'
+import { type Cursor, fromBase64, join, pieceBytes, type Protocol, type Receipt, type Terms, toBase64 } from './protocol.js'
 
 export interface Download {
   updates: Uint8Array[]
@@ -10,29 +9,49 @@ export interface Download {
   lastPush: string
 }
 
-/** Reads the document from a cursor on, or all of it. */
-export async function download(session: Session<Protocol>, cursor: Cursor | undefined, signal: AbortSignal): Promise<Download> {
-  const updates: Uint8Array[] = []
-  for (let pieces: Uint8Array[] = [], lastPush: string | undefined; ;) {
-    const reply = await session.snapshot('yjs.read', cursor, { signal }), part = reply.value
-    lastPush ??= reply.lastPush
-    for (const { blob, piece, isLast, data } of part.pieces) {
-      if (piece === 0) pieces = [] // a compaction may have replaced the blob before it
-      pieces.push(fromBase64(data))
-      if (isLast) updates.push(join(pieces))
-      cursor = { blob, piece: piece + 1 }
-    }
-    if (part.tail) return { updates: [...updates, ...part.tail.map(fromBase64)], cursor, lastPush }
-  }
-}
+/** Carries updates of any size between a page and its session. With `avoidsSocket`, it takes no place on the WebSocket. */
+export class Transfer {
+  constructor(private readonly session: Session<Protocol>, private readonly schemaVersion: number, private readonly avoidsSocket: boolean) {}
 
-/** Sends an update, and resolves to whether it is saved. If not, it must be sent again later. */
-export async function send(session: Session<Protocol>, update: Uint8Array, signal: AbortSignal): Promise<boolean> {
-  if (update.length <= pieceBytes) return !(await session.call('yjs.write', toBase64(update))).later
-  for (let at = 0, receipt: Receipt = {}; at < update.length; at += pieceBytes) {
-    if (signal.aborted) return false
-    receipt = await session.call('yjs.upload', { id: receipt.id, bytes: update.length, offset: at, data: toBase64(update.subarray(at, at + pieceBytes)) })
-    if (receipt.later) return false
+  /** Reads the document from a cursor on, or all of it. `accept` gets the terms of each reply, and may throw. */
+  async download(cursor: Cursor | undefined, signal: AbortSignal, accept: (terms: Terms) => void): Promise<Download> {
+    const updates: Uint8Array[] = []
+    for (let pieces: Uint8Array[] = [], lastPush: string | undefined; ;) {
+      const reply = await this.session.snapshot('yjs.read', cursor, this.#options(signal)), part = reply.value
+      lastPush ??= reply.lastPush
+      accept(part)
+      for (const { blob, piece, isLast, data } of part.pieces) {
+        if (piece === 0) pieces = [] // a compaction may have replaced the blob before it
+        pieces.push(fromBase64(data))
+        if (isLast) updates.push(join(pieces))
+        cursor = { blob, piece: piece + 1 }
+      }
+      if (part.tail) return { updates: [...updates, ...part.tail.map(fromBase64)], cursor, lastPush }
+    }
   }
-  return true
+
+  async readLastPush(signal: AbortSignal): Promise<string> {
+    return (await this.session.snapshot('yjs.read', { isProbe: true }, this.#options(signal))).lastPush
+  }
+
+  /** Sends an update, and resolves to whether it is saved. If not, it must be sent again later. */
+  async send(update: Uint8Array, signal: AbortSignal): Promise<boolean> {
+    const { session, schemaVersion } = this
+    if (update.length <= pieceBytes) {
+      const data = toBase64(update)
+      return !(await session.call('yjs.write', schemaVersion > 0 ? { update: data, schemaVersion } : data, this.#options())).later
+    }
+    for (let at = 0, receipt: Receipt = {}; at < update.length; at += pieceBytes) {
+      if (signal.aborted) return false
+      const data = toBase64(update.subarray(at, at + pieceBytes))
+      receipt = await session.call('yjs.upload', { id: receipt.id, bytes: update.length, offset: at, data, schemaVersion }, this.#options())
+      if (receipt.later) return false
+    }
+    return true
+  }
+
+  // A request with a key goes over HTTP, also a query.
+  #options(signal?: AbortSignal): WriteOptions {
+    return { signal, idempotencyKey: this.avoidsSocket ? crypto.getRandomValues(new Uint32Array(4)).join('-') : undefined }
+  }
 }

@@ -1,18 +1,18 @@
-// The calls that change a document.
+// The calls with which pages change a document.
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
+import { storeChange, storeRepair } from './changes.js'
+import { compactWithUpload, isCompactingUpload } from './compaction.js'
 import { apply, confine, inspect, timeLimitMs } from './guard.js'
-import { fromBase64, pieceBytes, type Receipt, type UploadPiece } from './protocol.js'
-import { addBlob, addUpdate, discard, type DocTx, newDraft, readBlob, storedBytes, storedBytesMax, writePieces } from './storage.js'
+import { checkSize, documentFull, limitOf } from './limit.js'
+import { fromBase64, pieceBytes, type Receipt, type UploadPiece, type Write } from './protocol.js'
+import { buildDoc } from './replica.js'
+import { checkSchema, type Rules } from './rules.js'
+import { deletedBytes, measureNew, splitBytes } from './size.js'
+import { discard, type DocTx, type Draft, newDraft, readBlob, storedBytes, storedBytesMax, writePieces } from './storage.js'
 
-/** The limit of a document's size leaves room for the changes that a compaction has yet to merge. */
-export const documentBytesMax = 10 << 20
-
-/** Writers wait for a compaction beyond this. What is stored for an update may be longer than the update. */
+/** Insertions wait for a compaction beyond this. The rest of the storage is for deletions. */
 const crowdedBytes = storedBytesMax - (512 << 10)
-
-/** Measuring a document takes as long as encoding it. */
-const measureEveryMs = 1000
 
 const uploadsMax = 8, uploadsOfMemberMax = 2, uploadIdleMs = 120_000
 
@@ -24,17 +24,17 @@ export class Writes {
   /** When members may write again, by session and member. It is not in the state, because a handler that throws changes nothing. */
   readonly #penalties = new Map<string, number>()
 
-  constructor(private readonly maxBytes: number) {}
+  constructor(private readonly rules: Rules) {}
 
-  async write(tx: DocTx, data: string): Promise<Receipt> {
-    const outcome = this.#admit(tx, decodePiece(data))
-    if (outcome === 'later') return { later: true }
-    if (outcome) await addUpdate(tx, outcome)
-    return {}
+  write(tx: DocTx, input: Write): Receipt {
+    const { update, schemaVersion } = typeof input === 'object' && input !== null ? input : { update: input, schemaVersion: 0 }
+    checkSchema(tx, this.rules, schemaVersion)
+    return this.#admit(tx, decodePiece(update)) === 'later' ? { later: true } : {}
   }
 
   /** Stores a piece of a large update. Nothing refers to the pieces until the last has arrived, and the whole is valid. */
   async upload(tx: DocTx, input: UploadPiece): Promise<Receipt> {
+    checkSchema(tx, this.rules, input?.schemaVersion)
     const piece = decodePiece(input?.data), id = input.id ?? this.#beginUpload(tx, input.bytes)
     if (id === undefined) return { later: true }
     const upload = tx.state.yUploads.find(upload => upload.id === id && upload.member === memberOf(tx))
@@ -45,9 +45,8 @@ export class Writes {
       tx.setAlarm('yjs.abandon', { key: id, afterMs: uploadIdleMs })
       return { id }
     }
-    const outcome = this.#makeRoom(tx, upload.bytes, false) ? this.#admit(tx, (await readBlob(tx, upload))!) : 'later'
-    if (outcome instanceof Uint8Array) await addBlob(tx, upload)
-    else discard(tx, upload)
+    const outcome = this.#admit(tx, (await readBlob(tx, upload))!, upload)
+    if (outcome !== 'listed') discard(tx, upload)
     endUpload(tx, id)
     return outcome === 'later' ? { later: true } : { id }
   }
@@ -55,67 +54,66 @@ export class Writes {
   /** Returns the id of a new upload, or undefined if there is no room at present. */
   #beginUpload(tx: DocTx, bytes: number): string | undefined {
     if (!Number.isSafeInteger(bytes) || bytes <= pieceBytes) throw new AppError('bad_payload', `an upload has more than ${pieceBytes} bytes`)
+    if (bytes > limitOf(tx.peekMemory(), false)) throw documentFull(tx.peekMemory())
+    if (isCompactingUpload(tx) || this.#isPenalized(tx)) return undefined
     const member = memberOf(tx), tab = tx.member?.tab ?? ''
     const former = tab && tx.state.yUploads.find(upload => upload.member === member && upload.tab === tab)
     if (former) abandon(tx, former.id)
     const uploads = tx.state.yUploads
-    if (!this.#makeRoom(tx, bytes, true) || uploads.length >= uploadsMax || uploads.filter(upload => upload.member === member).length >= uploadsOfMemberMax) return undefined
+    if (uploads.length >= uploadsMax || uploads.filter(upload => upload.member === member).length >= uploadsOfMemberMax) return undefined
     const upload = { ...newDraft(bytes), member, tab }
     uploads.push(upload)
     return upload.id
   }
 
-  /** Applies an update to the memory, and returns what was new in it. */
-  #admit(tx: DocTx, update: Uint8Array): Uint8Array | undefined | 'later' {
-    const key = JSON.stringify([tx.session, memberOf(tx)]), timeoutMs = timeLimitMs(update)
-    if (performance.now() < (this.#penalties.get(key) ?? 0)) return 'later'
-    const { doc } = tx.peekMemory()
+  /** Checks, applies and stores an update. `draft` has its pieces, if it was uploaded; the result `listed` means that they are now a blob. */
+  #admit(tx: DocTx, update: Uint8Array, draft?: Draft): 'stored' | 'listed' | 'later' {
+    if (this.#isPenalized(tx)) return 'later'
+    const replica = tx.peekMemory(), { doc } = replica, timeoutMs = timeLimitMs(update)
     let isApplying = false
     try {
-      const structs = confine(timeoutMs, () => inspect(doc, update))
-      if (!this.#makeRoom(tx, update.length, structs.length > 0)) return 'later'
-      const replica = tx.memory
+      const { structs, ds } = confine(timeoutMs, () => inspect(doc, update))
+      const added = measureNew(doc, structs)
+      checkSize(replica, added, () => confine(timeoutMs, () => deletedBytes(doc, ds)))
+      // Little is new in an upload that is sent again. Then only that is stored.
+      const newBytes = [...ds.clients.values()].reduce((sum, ranges) => sum + splitBytes * ranges.length, added.bytes)
+      const upload = draft && newBytes > pieceBytes ? { draft, update } : undefined
+      const room = (added.bytes > 0 ? crowdedBytes : storedBytesMax) - storedBytes(tx)
+      const hasRoom = (upload ? update.length : Math.min(newBytes, update.length)) <= room
+      if (!hasRoom && !upload) return awaitCompaction(tx)
+      storeRepair(tx)
       isApplying = true
-      return confine(timeoutMs, () => record(replica.doc, () => apply(replica.doc, update, structs)))
+      if (!hasRoom) {
+        const copy = buildDoc(replica.blobs, replica.tail, replica.keepsDeleted)
+        confine(timeoutMs, () => apply(copy, update, structs))
+        compactWithUpload(tx, update, Y.encodeStateAsUpdate(copy))
+        return 'later'
+      }
+      const changing = tx.memory
+      const change = confine(timeoutMs, () => changing.change(doc => apply(doc, update, structs)))
+      if (change) storeChange(tx, change, upload)
+      return change && upload ? 'listed' : 'stored'
     } catch (error) {
-      if (isApplying || (error as AppError).code === 'update_too_slow') this.#penalize(key) // the former costs the memory
+      if (isApplying || (error as AppError).code === 'update_too_slow') this.#penalize(tx) // the former costs the memory
       throw error
     }
   }
 
-  #penalize(key: string): void {
+  #isPenalized(tx: DocTx): boolean { return performance.now() < (this.#penalties.get(penaltyKeyOf(tx)) ?? 0) }
+
+  #penalize(tx: DocTx): void {
     for (const [other, until] of this.#penalties) if (until <= performance.now()) this.#penalties.delete(other)
-    this.#penalties.set(key, performance.now() + penaltyMs)
-  }
-
-  /** Reports whether an update can be stored now, and otherwise starts a compaction. A full document takes deletions. */
-  #makeRoom(tx: DocTx, bytes: number, inserts: boolean): boolean {
-    if (inserts) this.#checkSize(tx, bytes)
-    if (storedBytes(tx) + bytes <= crowdedBytes) return true
-    this.#checkSize(tx, bytes) // or else the compaction would not help
-    tx.setAlarm('yjs.compact', { afterMs: 0 })
-    return false
-  }
-
-  #checkSize(tx: DocTx, bytes: number): void {
-    const replica = tx.peekMemory(), fits = () => replica.size + bytes <= this.maxBytes
-    if (!fits() && Date.now() - replica.measuredAt >= measureEveryMs) {
-      replica.size = Y.encodeStateAsUpdate(replica.doc).length
-      replica.measuredAt = Date.now()
-    }
-    if (!fits()) throw new AppError('document_full', `the document would exceed ${this.maxBytes} bytes: delete something first`)
+    this.#penalties.set(penaltyKeyOf(tx), performance.now() + penaltyMs)
   }
 }
 
-/** Returns the update that `change` makes, as Yjs encodes it: without what the document had already. */
-export function record(doc: Y.Doc, change: () => void): Uint8Array | undefined {
-  const updates: Uint8Array[] = [], listener = doc.on('update', update => void updates.push(update))
-  try {
-    change()
-  } finally {
-    doc.off('update', listener)
-  }
-  return updates.length > 0 ? Y.mergeUpdates(updates) : undefined
+/** Starts a compaction for a small update that the storage has no room for. It throws if a compaction would not help. */
+function awaitCompaction(tx: DocTx): 'later' {
+  const replica = tx.peekMemory()
+  replica.measure()
+  if (replica.size + pieceBytes > crowdedBytes && !tx.state.yCompaction) throw documentFull(replica)
+  tx.setAlarm('yjs.compact', { afterMs: 0 })
+  return 'later'
 }
 
 /** Ends an upload that is not complete. */
@@ -130,6 +128,7 @@ function endUpload(tx: DocTx, id: string): void {
 }
 
 const memberOf = (tx: DocTx) => tx.member?.id ?? ''
+const penaltyKeyOf = (tx: DocTx) => JSON.stringify([tx.session, memberOf(tx)])
 
 function decodePiece(data: unknown): Uint8Array {
   try {

@@ -1,0 +1,92 @@
+// The changes that the application's handlers make.
+import * as Y from 'yjs'
+import { AppError } from '../index.js'
+import { runHasEnded } from '../strays.js'
+import { storeChange, storeRepair } from './changes.js'
+import { checkApplied, checkStructs, decodeStructs } from './guard.js'
+import { documentFull, limitOf } from './limit.js'
+import { type Change, hasChanges, type Replica } from './replica.js'
+import { holdsContent } from './size.js'
+import { type DocTx, storedBytes, storedBytesMax } from './storage.js'
+
+/** A handler writes at most 3 MiB. */
+const editBytesMax = 2 << 20
+
+/** The bytes of the edits that each running handler has made. */
+const editedBytes = new WeakMap<DocTx, number>()
+
+let isEditing = false
+
+/** See editYDoc. The edit is complete when this returns, so edits cannot overlap. */
+export function edit(tx: DocTx, work: (doc: Y.Doc) => unknown): Promise<void> {
+  if (isEditing) throw new TypeError('editYDoc was called within editYDoc: change the document that you have')
+  isEditing = true
+  try {
+    return Promise.resolve(editOrRollBack(tx, work))
+  } catch (thrown) {
+    return Promise.reject(thrown instanceof Error ? runHasEnded(thrown) : thrown) // a forgotten await must not end the app
+  } finally {
+    isEditing = false
+  }
+}
+
+function editOrRollBack(tx: DocTx, work: (doc: Y.Doc) => unknown): void {
+  const replica = replicaOf(tx)
+  storeRepair(tx)
+  let isIntact = false, change
+  try {
+    change = replica.change(doc => doc.transact(transaction => {
+      try {
+        refuseAsync(work(doc))
+      } finally {
+        isIntact = !hasChanges(transaction)
+      }
+    }))
+    check(tx, replica, change)
+  } catch (thrown) {
+    const { store } = replica.doc
+    if (!isIntact || store.pendingStructs || store.pendingDs || hasEditedSubdoc(replica.doc)) replica.rollBack()
+    throw thrown
+  }
+  if (change) storeChange(tx, change)
+}
+
+function replicaOf(tx: DocTx): Replica {
+  try {
+    return tx.peekMemory()
+  } catch (cause) {
+    if (!(cause instanceof TypeError)) throw cause
+    throw new TypeError('editYDoc needs the tx of a call, an alarm or a hook: from a task or a tick make a call, and from migrate set an alarm', { cause })
+  }
+}
+
+function refuseAsync(result: unknown): void {
+  if (!(result instanceof Promise)) return
+  result.catch(() => {}) // its later changes throw
+  throw new TypeError('the function of editYDoc must not be async: await what you need first')
+}
+
+const hasEditedSubdoc = (doc: Y.Doc) => [...doc.subdocs].some(subdoc => subdoc.store.clients.size > 0)
+
+/** Applies the rules for a page's update to a change that the document has already. */
+function check(tx: DocTx, replica: Replica, change: Change | undefined): void {
+  const { doc } = replica, { structs } = change ? decodeStructs(change.update) : { structs: [] }
+  if (hasEditedSubdoc(doc)) {
+    throw new AppError('subdocument_not_stored', "a subdocument's content is not stored with its parent: edit it in a session of its own", { permanent: true })
+  }
+  checkStructs(structs)
+  checkApplied(doc, structs)
+  if (!change) return
+  const bytes = (editedBytes.get(tx) ?? 0) + change.update.length
+  if (bytes > editBytesMax) {
+    throw new AppError('update_too_large', `the edits of one handler have at most ${editBytesMax} bytes: spread them over several calls`, { permanent: true })
+  }
+  const limit = limitOf(replica, structs.some(holdsContent)), mayExceed = structs.length > 0 && change.growth > 0 && replica.size + change.growth > limit
+  if (mayExceed) {
+    const size = Y.encodeStateAsUpdate(doc).length
+    if (size > limit) throw documentFull(replica)
+    change.growth = size - replica.size
+  }
+  if (storedBytes(tx) + change.update.length > storedBytesMax) throw new AppError('document_busy', 'the document is being compacted: try again in a few seconds')
+  editedBytes.set(tx, bytes)
+}

@@ -1,0 +1,44 @@
+// The query with which pages read a document.
+import * as Y from 'yjs'
+import { AppError } from '../index.js'
+import { closeGaps } from './gaps.js'
+import { type Cursor, type Part, pieceBytes, type ReadRequest, toBase64 } from './protocol.js'
+import { buildDoc, lengthOf } from './replica.js'
+import { keepsDeleted, minSchemaOf, type Rules } from './rules.js'
+import { bytesOf, type DocView, keyOf, pieceCount, readStored, readTail } from './storage.js'
+
+/** A reply has room for so much of the blobs, and for the tail. */
+const partBytes = 512 << 10
+
+export async function read(view: DocView, request: ReadRequest | undefined, rules: Rules): Promise<Part> {
+  const { state } = view, terms = { minSchemaVersion: minSchemaOf(rules, state), keepsDeleted: keepsDeleted(rules, state) }
+  if (request?.isProbe) return { ...terms, pieces: [] }
+  const mayHaveDeleted = !terms.keepsDeleted && (state.yEraseAt !== 0 || state.yCompaction !== null)
+  const part = mayHaveDeleted && bytesOf(state.yBlobs) <= partBytes ? await readWithoutDeleted(view) : undefined
+  return { ...terms, ...part ?? await readPart(view, request) }
+}
+
+/** Returns a small document as a compaction would store it now. No blob has the id, so the reader's next read begins anew. */
+async function readWithoutDeleted(view: DocView): Promise<Part | undefined> {
+  const { blobs, tail } = await readStored(view)
+  if (lengthOf(blobs) + lengthOf(tail) === 0) return { pieces: [], tail: [] }
+  const doc = buildDoc(blobs, tail, false)
+  closeGaps(doc)
+  const update = Y.encodeStateAsUpdate(doc)
+  return update.length > 1.25 * partBytes ? undefined : { pieces: [{ blob: 'whole', piece: 0, isLast: true, data: toBase64(update) }], tail: [] }
+}
+
+/** Returns the part of the document from a cursor on, or from its beginning if the cursor's blob is gone. */
+async function readPart(view: DocView, cursor: Partial<Cursor> | undefined): Promise<Part> {
+  const blobs = view.state.yBlobs, known = blobs.findIndex(blob => blob.id === cursor?.blob), pieces: Part['pieces'] = []
+  let piece = known < 0 ? 0 : cursor!.piece!, room = partBytes
+  if (!Number.isSafeInteger(piece) || piece < 0) throw new AppError('bad_payload', 'the piece of a cursor is a whole number')
+  for (const { id, bytes } of blobs.slice(Math.max(known, 0))) {
+    for (const count = pieceCount(bytes); piece < count; piece++) {
+      if ((room -= Math.min(pieceBytes, bytes - piece * pieceBytes)) < 0) return { pieces }
+      pieces.push({ blob: id, piece, isLast: piece === count - 1, data: toBase64((await view.yPieces.get(keyOf(id, piece)))!) })
+    }
+    piece = 0
+  }
+  return { pieces, tail: (await readTail(view)).map(toBase64) }
+}

@@ -1,0 +1,118 @@
+import * as Y from 'yjs'
+import { closeGaps } from './gaps.js'
+import type { Rules } from './rules.js'
+import { deletedBytes, splitBytes } from './size.js'
+
+/** Measuring a document takes as long as encoding it. */
+const measureEveryMs = 1000
+
+/** What has happened to a document. */
+export interface Change {
+  /** As Yjs encodes it: without what the document had already, and without content that the change has deleted again. */
+  update: Uint8Array
+  deletes: boolean
+  /** An estimate of the bytes by which the encoded document has grown. It may be negative. */
+  growth: number
+}
+
+/**
+ * A document's memory. It has only what is stored, or what the running handler stores: a later update that built on anything else
+ * could never be placed. So the replica also keeps the stored updates, and builds the document again to take a change back.
+ */
+export class Replica {
+  /** The size of the encoded document when it was measured, plus the estimated growth since. */
+  size: number
+  measuredAt = -Infinity
+  /** The update that has closed the gaps of the stored document, until it is stored too. */
+  repair: Uint8Array | undefined
+  /** The alarm of `onChange` is set. */
+  isChangeAnnounced = false
+  /** The content of a compaction's blob. It is a cache by id, so a run may set it without changing the memory. */
+  snapshot: { id: string; bytes: Uint8Array; upload?: Uint8Array } | undefined
+  #doc: Y.Doc
+  #isChanging = false
+  #isMeasured = false
+
+  /** `blobs` and `tail` are the stored updates. Whoever stores an update adds it to one of them. */
+  constructor(readonly rules: Rules, readonly keepsDeleted: boolean, public blobs: Uint8Array[], public tail: Uint8Array[]) {
+    this.size = lengthOf(blobs) + lengthOf(tail)
+    this.#doc = this.#build()
+  }
+
+  get doc(): Y.Doc { return this.#doc }
+
+  /** Returns the whole document as one update. */
+  encode(): Uint8Array {
+    const bytes = Y.encodeStateAsUpdate(this.#doc)
+    this.blobs = [bytes]
+    this.size = bytes.length
+    this.measuredAt = Date.now()
+    this.#isMeasured = true
+    return bytes
+  }
+
+  /** Makes `size` exact, unless that was done just now. */
+  measure(): void {
+    if (!this.#isMeasured && Date.now() - this.measuredAt >= measureEveryMs) this.encode()
+  }
+
+  /** Runs `work`, and returns its change. If it throws, the caller must call `rollBack`, or have the memory dropped. */
+  change(work: (doc: Y.Doc) => void): Change | undefined {
+    const doc = this.#doc, updates: Uint8Array[] = []
+    let deletes = false, growth = 0
+    const onUpdate = (update: Uint8Array) => void updates.push(update)
+    const beforeCollection = ({ deleteSet, beforeState, _mergeStructs }: Y.Transaction) => {
+      deletes ||= deleteSet.clients.size > 0
+      growth += splitBytes * _mergeStructs.length - deletedBytes(doc, deleteSet, beforeState)
+    }
+    doc.on('update', onUpdate)
+    doc.on('beforeObserverCalls', beforeCollection)
+    this.#isChanging = true
+    try {
+      work(doc)
+    } finally {
+      this.#isChanging = false
+      doc.off('update', onUpdate)
+      doc.off('beforeObserverCalls', beforeCollection)
+    }
+    if (updates.length === 0) return undefined
+    const update = Y.mergeUpdates(updates)
+    return { update, deletes, growth: growth + update.length }
+  }
+
+  /** Counts a change that is stored. */
+  grow({ growth }: Change): void {
+    this.size = Math.max(this.size + growth, 0)
+    this.#isMeasured = false
+  }
+
+  /** Replaces the document with what is stored. */
+  rollBack(): void { this.#doc = this.#build() }
+
+  #build(): Y.Doc {
+    const doc = buildDoc(this.blobs, this.tail, this.keepsDeleted)
+    this.repair = closeGaps(doc) ?? this.repair
+    doc.on('beforeObserverCalls', transaction => {
+      const isPresent = doc === this.#doc
+      if (isPresent && this.#isChanging || !hasChanges(transaction)) return
+      if (isPresent) this.rollBack()
+      throw new TypeError('change the document only within editYDoc, and through the document that its function gets')
+    })
+    return doc
+  }
+}
+
+/** Returns a document that has the given updates, and nothing else. */
+export function buildDoc(blobs: readonly Uint8Array[], tail: readonly Uint8Array[], keepsDeleted: boolean): Y.Doc {
+  const doc = new Y.Doc({ gc: !keepsDeleted })
+  doc.on('afterTransaction', transaction => { transaction._needFormattingCleanup = false }) // Yjs would delete marks; pages do that
+  for (const update of blobs) Y.applyUpdate(doc, update)
+  doc.transact(() => tail.forEach(update => Y.applyUpdate(doc, update)))
+  return doc
+}
+
+export function hasChanges({ doc, deleteSet, beforeState }: Y.Transaction): boolean {
+  return deleteSet.clients.size > 0 || [...doc.store.clients.keys()].some(client => Y.getState(doc.store, client) !== beforeState.get(client))
+}
+
+export const lengthOf = (updates: readonly Uint8Array[]): number => updates.reduce((sum, update) => sum + update.length, 0)

@@ -1,0 +1,69 @@
+import { appCodeOf } from './errors.js'
+import type { Outbox } from './outbox.js'
+import { backoffMs, pause } from './pause.js'
+
+/** The app refuses an update for what is in it. */
+const refusalCodes = ['document_full', 'invalid_update', 'update_too_slow']
+
+/** Each attempt writes a large update to the log. So a refused update is sent again at this rate, or faster after the user's deletions. */
+const retryBytesPerMs = 128, hurriedBytesPerMs = 2048
+
+export interface SenderOwner {
+  /** Returns the signal for an attempt, or undefined if the page must not send now. */
+  permit(): AbortSignal | undefined
+  /** Resolves to whether the update is saved. */
+  send(update: Uint8Array, signal: AbortSignal): Promise<boolean>
+  saved(): void
+  failed(error: unknown): void
+}
+
+/** Empties an outbox, by one update at a time. What is typed meanwhile shares the next. */
+export class Sender {
+  #isRunning = false
+  #hurry = new AbortController()
+
+  constructor(private readonly outbox: Outbox, private readonly owner: SenderOwner) {}
+
+  start(): void { if (!this.#isRunning) void this.#run() }
+
+  /** Shortens the wait after the present attempt, because its obstacle may be gone. */
+  hurry(): void { this.#hurry.abort() }
+
+  async #run(): Promise<void> {
+    const { outbox, owner } = this
+    this.#isRunning = true
+    for (let failures = 0, signal; !outbox.isEmpty && (signal = owner.permit());) {
+      const { update, number } = outbox.peek()
+      let appCode: string | undefined
+      if (this.#hurry.signal.aborted) this.#hurry = new AbortController()
+      const isSaved = await owner.send(update, signal).catch(error => {
+        appCode = appCodeOf(error)
+        owner.failed(error)
+      })
+      if (isSaved) {
+        failures = 0
+        outbox.confirm(number)
+        owner.saved()
+      } else if (refusalCodes.includes(appCode!)) {
+        await this.#recover(appCode!, update.length, backoffMs(failures++), signal)
+      } else {
+        await pause(backoffMs(0), signal)
+        await pause(failures++ && backoffMs(failures), signal, this.#hurry.signal)
+        outbox.condense()
+      }
+    }
+    this.#isRunning = false
+  }
+
+  /** Waits until a refused update is worth another attempt. What the user has deleted or undone is no longer a part of it. */
+  async #recover(appCode: string, refusedBytes: number, minMs: number, signal: AbortSignal): Promise<void> {
+    const condense = () => {
+      this.outbox.condense(true)
+      return this.outbox.isEmpty ? 0 : this.outbox.peek().update.length
+    }
+    const waitMs = appCode === 'invalid_update' ? Infinity : Math.max(minMs, refusedBytes / retryBytesPerMs)
+    if (condense() >= refusedBytes) await pause(waitMs, signal, this.#hurry.signal)
+    await pause(backoffMs(0) + condense() / hurriedBytesPerMs, signal)
+    condense()
+  }
+}

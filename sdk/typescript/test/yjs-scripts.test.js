@@ -1,0 +1,43 @@
+// The differential test of the Yjs adapter: random scripts run on plain Y.Docs, and on Baton with crashes and reloads.
+// BATON_SEED repeats one script. BATON_LONG=N runs N longer scripts with new seeds, and then takes fixes out of the adapter.
+import assert from 'node:assert/strict'
+import { spawnSync } from 'node:child_process'
+import { randomInt } from 'node:crypto'
+import { readFileSync, rmSync } from 'node:fs'
+import { test } from 'node:test'
+import { compare } from './yjs-scripts/comparison.js'
+import { copyWith, faults, sourceWith } from './yjs-scripts/faults.js'
+import { differences } from './yjs-scripts/plain.js'
+import { makeScript } from './yjs-scripts/script.js'
+
+const { BATON_SEED, BATON_LONG, PATH } = process.env
+const seedsFrom = (first, count) => Array.from({ length: count }, (_, i) => first + i)
+const run = seed => compare(makeScript(seed, seed < 1000 ? 40 : 120))
+
+test('Baton does what plain Yjs does', async () => {
+  const seeds = BATON_SEED?.split(',').map(Number) ?? (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 6))
+  for (const seed of seeds) await run(seed)
+})
+
+test('a script repeats from its seed', { skip: Boolean(BATON_SEED) }, async () => {
+  const [first, second] = [await compare(makeScript(7, 15)), await compare(makeScript(7, 15))]
+  assert.deepEqual(first, second)
+})
+
+test('the reference has the intended differences, and the faults fit the adapter', { skip: Boolean(BATON_SEED) }, () => {
+  const reference = readFileSync(new URL('../../../docs/reference/yjs.md', import.meta.url), 'utf8')
+  assert.deepEqual(differences.filter(difference => !reference.includes(difference)), [])
+  Object.keys(faults).forEach(sourceWith)
+})
+
+test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED) }, async t => {
+  for (const name of Object.keys(faults)) {
+    await t.test(name, t => {
+      const cwd = copyWith(name)
+      t.after(() => rmSync(cwd, { recursive: true }))
+      const { stdout } = spawnSync(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env: { PATH, BATON_SEED: seedsFrom(1, 30).join() }, encoding: 'utf8' })
+      const [failure] = /BATON_SEED=\d+ fails in step \d+/.exec(stdout) ?? assert.fail(`no script has noticed it:\n${stdout.slice(-1000)}`)
+      t.diagnostic(failure)
+    })
+  }
+})

@@ -1,0 +1,55 @@
+// The application that the scripts run against.
+import { AppError } from 'baton-sdk'
+import { defineYDoc, editYDoc, readYDoc } from 'baton-sdk/yjs'
+import * as Y from 'yjs'
+import { applyEdit, contentOf, handlersClientID, maxBytes } from './script.js'
+
+function applyAll(doc, edits) {
+  doc.clientID = handlersClientID
+  for (const edit of edits) applyEdit(doc, edit)
+}
+
+const nest = depth => depth ? [nest(depth - 1)] : []
+const failAfter = last => (tx, lost) => editYDoc(tx, doc => {
+  applyAll(doc, lost)
+  last(doc, tx)
+})
+
+const failingEdits = {
+  throws: failAfter(() => JSON.parse('not JSON')),
+  isAsync: (tx, lost) => editYDoc(tx, async doc => applyAll(doc, lost)),
+  isDirect: async (tx, lost) => applyAll(tx.memory.doc, lost),
+  isTooDeep: failAfter(doc => doc.getMap('fields').set('deep', nest(250))),
+  isTooLarge: failAfter(doc => doc.getText('ballast').insert(0, 'l'.repeat(maxBytes))),
+  isInSubdoc: failAfter(doc => doc.getMap('subdocs').set('lost', new Y.Doc()).getText().insert(0, 'lost')),
+  isNested: failAfter((_, tx) => void editYDoc(tx, () => {})),
+}
+
+async function handle(tx, { failure, lost, edits }) {
+  const hasFailed = await failingEdits[failure]?.(tx, lost).then(() => false, () => true)
+  await Promise.all(edits.map(edit => editYDoc(tx, doc => applyAll(doc, [edit]))))
+  if (failure === 'throwsLater') throw new AppError('regretted')
+  return hasFailed ?? false
+}
+
+/** `losesCommit` is asked after each call and alarm. After a rollback, the app lacks the options that the documents have seen. */
+export function defineApp({ keepsDeleted, isRollback, losesCommit }) {
+  const type = defineYDoc({
+    maxBytes,
+    ...!isRollback && { minSchemaVersion: 1, gc: !keepsDeleted },
+    state: { index: '' },
+    onChange(tx) { tx.state.index = tx.peekMemory().doc.getText('text').toString() },
+    calls: { handle },
+    queries: { content: async view => ({ ...contentOf(await readYDoc(view)), fields: undefined }) },
+  })
+  for (const handlers of [type.calls, type.alarms]) {
+    for (const [name, handler] of handlers) {
+      handlers.set(name, async (...args) => {
+        const reply = await handler(...args)
+        if (losesCommit()) throw new Error('the commit is lost')
+        return reply
+      })
+    }
+  }
+  return type
+}
