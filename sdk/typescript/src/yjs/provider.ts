@@ -285,6 +285,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#peers.show([])
     await this.#places.waitForTurn(signal)
     await this.#probePermission(signal)
+    signal.throwIfAborted()
     const position = await this.#sync(signal)
     for (let round = 1; !this.#places.hasFree || Date.now() < until; round++) {
       await pause(pollMs, signal)
@@ -307,7 +308,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     }
   }
 
-  get #transfer(): Transfer { return new Transfer(this.#session, this.#schemaVersion, this.#route === 'http') }
+  get #transfer(): Transfer { return new Transfer(this.#session, this.#schemaVersion, this.#route === 'http' ? this.#places : undefined) }
 
   async #sync(signal: AbortSignal): Promise<{ lastPush: string }> {
     const position = await this.#catchUp(signal)
@@ -393,7 +394,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   async #send(update: Uint8Array, signal: AbortSignal): Promise<boolean> {
     const isSaved = await this.#transfer.send(update, signal)
-    if (isSaved) this.#setDenial(undefined)
+    if (isSaved && !signal.aborted) this.#setDenial(undefined)
     return isSaved
   }
 

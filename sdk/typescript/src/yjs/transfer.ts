@@ -1,5 +1,6 @@
 import type { Session, WriteOptions } from '../client.js'
-import { type Cursor, fromBase64, join, pieceBytes, type Protocol, type Receipt, type Terms, toBase64 } from './protocol.js'
+import type { Places } from './places.js'
+import { type Cursor, fromBase64, join, type Part, pieceBytes, type Protocol, type ReadRequest, type Receipt, type Terms, toBase64 } from './protocol.js'
 
 export interface Download {
   updates: Uint8Array[]
@@ -9,15 +10,15 @@ export interface Download {
   lastPush: string
 }
 
-/** Carries updates of any size between a page and its session. With `avoidsSocket`, it takes no place on the WebSocket. */
+/** Carries updates of any size between a page and its session. With `http`, it takes no place on the WebSocket. */
 export class Transfer {
-  constructor(private readonly session: Session<Protocol>, private readonly schemaVersion: number, private readonly avoidsSocket: boolean) {}
+  constructor(private readonly session: Session<Protocol>, private readonly schemaVersion: number, private readonly http: Places | undefined) {}
 
   /** Reads the document from a cursor on, or all of it. `accept` gets the terms of each reply, and may throw. */
   async download(cursor: Cursor | undefined, signal: AbortSignal, accept: (terms: Terms) => void): Promise<Download> {
     const updates: Uint8Array[] = []
     for (let pieces: Uint8Array[] = [], lastPush: string | undefined; ;) {
-      const reply = await this.session.snapshot('yjs.read', cursor, this.#options(signal)), part = reply.value
+      const reply = await this.#read(cursor, signal), part = reply.value
       lastPush ??= reply.lastPush
       accept(part)
       for (const { blob, piece, isLast, data } of part.pieces) {
@@ -31,27 +32,31 @@ export class Transfer {
   }
 
   async readLastPush(signal: AbortSignal): Promise<string> {
-    return (await this.session.snapshot('yjs.read', { isProbe: true }, this.#options(signal))).lastPush
+    return (await this.#read({ isProbe: true }, signal)).lastPush
   }
 
   /** Sends an update, and resolves to whether it is saved. If not, it must be sent again later. */
   async send(update: Uint8Array, signal: AbortSignal): Promise<boolean> {
     const { session, schemaVersion } = this
     if (update.length <= pieceBytes) {
-      const data = toBase64(update)
-      return !(await session.call('yjs.write', schemaVersion > 0 ? { update: data, schemaVersion } : data, this.#options())).later
+      const data = toBase64(update), write = schemaVersion > 0 ? { update: data, schemaVersion } : data
+      return !(await this.#request('write', options => session.call('yjs.write', write, options))).later
     }
     for (let at = 0, receipt: Receipt = {}; at < update.length; at += pieceBytes) {
       if (signal.aborted) return false
-      const data = toBase64(update.subarray(at, at + pieceBytes))
-      receipt = await session.call('yjs.upload', { id: receipt.id, bytes: update.length, offset: at, data, schemaVersion }, this.#options())
+      const piece = { id: receipt.id, bytes: update.length, offset: at, data: toBase64(update.subarray(at, at + pieceBytes)), schemaVersion }
+      receipt = await this.#request('write', options => session.call('yjs.upload', piece, options))
       if (receipt.later) return false
     }
     return true
   }
 
+  #read(request: ReadRequest | undefined, signal: AbortSignal): Promise<{ value: Part; lastPush: string }> {
+    return this.#request('read', options => this.session.snapshot('yjs.read', request, { ...options, signal }))
+  }
+
   // A request with a key goes over HTTP, also a query.
-  #options(signal?: AbortSignal): WriteOptions {
-    return { signal, idempotencyKey: this.avoidsSocket ? crypto.getRandomValues(new Uint32Array(4)).join('-') : undefined }
+  #request<T>(kind: 'write' | 'read', send: (options: WriteOptions) => Promise<T>): Promise<T> {
+    return this.http?.request(kind, () => send({ idempotencyKey: crypto.getRandomValues(new Uint32Array(4)).join('-') })) ?? send({})
   }
 }
