@@ -96,7 +96,7 @@ class Comparison {
 
   async saveVersion({ user }) {
     await this.#bringOnline(user)
-    this.#versions.push({ snapshot: Y.snapshot(this.baton.pages.get(user).doc), content: contentOf(this.plain.hub) })
+    this.#versions.push([this.baton, this.plain].map(({ pages }) => Y.snapshot(pages.get(user).doc)))
   }
 
   /** Plain Yjs does not carry a subdocument's content either. */
@@ -134,8 +134,8 @@ class Comparison {
 
     assert.equal(session.state.index, plain.hub.getText('text').toString(), 'onChange has missed a change')
     assert.deepEqual([session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction], [[], [], [], null])
-    const { doc } = baton.pages.get('ada')
-    for (const { snapshot, content } of this.#versions) assert.deepEqual(abridge(contentOf(Y.createDocFromSnapshot(doc, snapshot))), abridge(content))
+    const versionIn = ({ pages }, snapshot) => abridge(contentOf(Y.createDocFromSnapshot(pages.get('ada').doc, snapshot)))
+    for (const [actual, expected] of this.#versions) assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected))
     this.#checkErased([...session.items('yPieces'), ...session.items('yTail')].map(item => Buffer.from(item.value)), 'the storage')
   }
 
