@@ -1,7 +1,7 @@
 // The differential test of the Yjs adapter: random scripts run on plain Y.Docs, and on Baton with crashes and reloads.
 // BATON_SEED repeats one script. BATON_LONG=N runs N longer scripts with new seeds, and then takes fixes out of the adapter.
 import assert from 'node:assert/strict'
-import { spawnSync } from 'node:child_process'
+import { execFile } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { readFileSync, rmSync } from 'node:fs'
 import { test } from 'node:test'
@@ -30,14 +30,10 @@ test('the reference has the intended differences, and the faults fit the adapter
   Object.keys(faults).forEach(sourceWith)
 })
 
-test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED) }, async t => {
-  for (const name of Object.keys(faults)) {
-    await t.test(name, t => {
-      const cwd = copyWith(name)
-      t.after(() => rmSync(cwd, { recursive: true }))
-      const { stdout } = spawnSync(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env: { PATH, BATON_SEED: seedsFrom(1, 30).join() }, encoding: 'utf8' })
-      const [failure] = /BATON_SEED=\d+ fails in step \d+/.exec(stdout) ?? assert.fail(`no script has noticed it:\n${stdout.slice(-1000)}`)
-      t.diagnostic(failure)
-    })
-  }
-})
+test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurrency: 2 }, t => Promise.all(Object.keys(faults).map(name => t.test(name, async t => {
+  const cwd = copyWith(name), env = { PATH, BATON_SEED: seedsFrom(1, 30).join() }
+  t.after(() => rmSync(cwd, { recursive: true }))
+  const output = await new Promise(resolve => execFile(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env }, (_, stdout) => resolve(stdout)))
+  const [failure] = /BATON_SEED=\d+ fails in step \d+/.exec(output) ?? assert.fail(`no script has noticed it:\n${output.slice(-1000)}`)
+  t.diagnostic(failure)
+}))))

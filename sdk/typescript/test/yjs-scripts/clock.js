@@ -11,6 +11,7 @@ export class Clock {
     this.#replace(Math, 'random', () => random.next())
     this.#replace(Date, 'now', () => 1.8e12 + this.nowMs)
     this.#replace(performance, 'now', () => this.nowMs)
+    this.#replace(globalThis, 'setInterval', () => undefined) // only Awareness has one
     this.#replace(globalThis, 'clearTimeout', timer => this.#timers.delete(timer))
     this.#replace(globalThis, 'setTimeout', (run, ms = 0) => {
       const timer = { run, dueMs: this.nowMs + Math.ceil(ms) }

@@ -28,7 +28,7 @@ export async function compare(script) {
     const step = JSON.stringify(script.steps[done] ?? 'the end')
     throw new Error(`BATON_SEED=${script.seed} fails in step ${done}, ${step}: ${error.stack.slice(0, 3000)}`)
   } finally {
-    comparison.baton.close()
+    await comparison.baton.close()
     clock.restore()
   }
 }

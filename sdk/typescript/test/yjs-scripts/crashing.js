@@ -14,12 +14,14 @@ export class Crashing {
   #world = new World(undefined)
   #hosted
   #hasLostCommit = false
+  #isRunningAlarm = false
+  #cleanUps = []
 
   constructor({ seed, keepsDeleted }, clock) {
     Object.assign(this, { keepsDeleted, clock, random: new Random(seed ^ 0x5eed) })
     this.#hosted = this.#world.open('doc:1', {}, this.#defineApp(false))
     this.session = new TestSession(this.#hosted, this.#world)
-    this.network = new Pages({ after() {} }, undefined, this.session)
+    this.network = new Pages({ after: cleanUp => this.#cleanUps.push(cleanUp) }, undefined, this.session)
     this.network.permit('eve', 'listen')
     this.network.beforeRequest = async method => {
       if (this.random.chance(0.3)) await this.#runAlarm()
@@ -70,7 +72,13 @@ export class Crashing {
     }
   }
 
-  close() { for (const { provider } of this.pages.values()) provider.destroy() }
+  /** A request that is under way may still replace its provider. */
+  async close() {
+    do {
+      for (const cleanUp of this.#cleanUps.splice(0)) cleanUp()
+      await setImmediate()
+    } while (this.network.pending > 0 || this.#cleanUps.length > 0)
+  }
 
   #strikes(fault, probability) { return this.random.chance(probability) && ++this.faults[fault] > 0 }
 
@@ -83,11 +91,11 @@ export class Crashing {
   async #crashAtRandom() { if (this.#strikes('crash', 0.06)) await this.session.crash() }
 
   async #runAlarm() {
-    if (this.isRunningAlarm || this.#hosted.dueMs > this.clock.nowMs) return false
-    this.isRunningAlarm = true
+    if (this.#isRunningAlarm || this.#hosted.dueMs > this.clock.nowMs) return false
+    this.#isRunningAlarm = true
     await this.#crashAtRandom()
     await this.#world.background.step(() => this.#hosted.dueMs <= this.clock.nowMs && this.#hosted.runDue())
-    this.isRunningAlarm = false
+    this.#isRunningAlarm = false
     this.network.wake()
     return true
   }
