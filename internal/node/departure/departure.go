@@ -252,14 +252,21 @@ func (d *Departure) drain(ctx context.Context, by string, untilRegister bool) er
 	return d.awaitDrained(ctx, j.GetId())
 }
 
-// endDrainTimeout bounds the commit that ends an unfinished drain.
+// endDrainTimeout bounds the commits that end an unfinished drain.
 const endDrainTimeout = time.Second
 
 // RecordUnfinishedDrain ends the node's drain as failed if the drain returned an error and sessions
 // remain. Otherwise the drain would count as done once a failover has taken these sessions.
 func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
+	if drainErr == nil || d.CountOwned() == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endDrainTimeout)
+	defer cancel()
+	// The replica may lack the last pivots. Without a quorum, its count is the best that there is.
+	_ = d.cfg.Cluster.Barrier(ctx)
 	left := d.CountOwned()
-	if drainErr == nil || left == 0 {
+	if left == 0 {
 		return
 	}
 	why := wire.AsError(drainErr).Message
@@ -269,8 +276,6 @@ func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
 	d.unfinished.Store(&why)
 	end := &wire.EndJob{State: wire.JobState_JOB_STATE_FAILED, Code: wire.Code_JOB_NOT_DONE, Failed: uint64(left), Reason: why + "; see `baton report`"}
 	d.cfg.Cluster.FSM().View(func(st *store.Reader) { end.Job = st.Worker(d.cfg.ID).GetJob() })
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endDrainTimeout)
-	defer cancel()
 	if err := d.apply(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}); err != nil {
 		d.cfg.Log.Debug("cannot end the drain", "job", end.Job, "err", err)
 	}
