@@ -62,13 +62,16 @@ async function checkRemoval(baton) {
 }
 
 /** Runs conversations at the same time, and returns the reports of those that fail, and the number of faults. */
-async function runAll(sdk, seeds, { length, patienceMs }) {
+async function runAll(sdk, seeds, { length, patienceMs, endsEarly }) {
   let faultCount = 0
+  const sides = []
   const reports = await Promise.all(seeds.map(async seed => {
     const actions = drawActions(seed, length)
     const baton = new BatonSide(actions, { sdk, world, seed, name: `chat${++types}`, patienceMs })
+    sides.push(baton)
     const describe = () => `${actions.slice(0, baton.player.action + 1).map(action => action.type).join(' ')}; ${baton.faults.join(', ')}; ${baton.chat?.status} ${baton.chat?.error?.message ?? ''}`
-    const report = await compare(sdk, actions, baton).then(() => [], error => `BATON_SEED=${seed}: ${error.message}\nafter ${describe()}`)
+    const report = await compare(sdk, actions, baton).then(() => [], error => baton.isCancelled ? [] : `BATON_SEED=${seed}: ${error.message}\nafter ${describe()}`)
+    if (endsEarly && report.length > 0 && !report.includes('timed out')) for (const side of sides) side.isCancelled = true
     await baton.stop()
     faultCount += baton.faults.length
     return report
@@ -93,7 +96,10 @@ test('a conversation fails if', { skip: !BATON_FAULT && (!BATON_LONG || Boolean(
     await t.test(name, async t => {
       const sdk = await loadSDK(name)
       let reports = []
-      for (let seed = 1; reports.length === 0 && seed < 48; seed += 8) ({ reports } = await runAll(sdk, seedsFrom(seed, 8), { length: 4, patienceMs: 20_000 }))
+      for (let seed = 1; reports.length === 0 && seed < 48; seed += 4) {
+        const all = await runAll(sdk, seedsFrom(seed, 4), { length: 4, patienceMs: 20_000, endsEarly: true })
+        reports = all.reports.filter(report => !/timed out[^]*; (streaming|submitted) /.test(report)) // the machine may be slow
+      }
       assert.notEqual(reports.length, 0)
       t.diagnostic(reports[0].replace(/\s+/g, ' ').slice(0, 200))
     })

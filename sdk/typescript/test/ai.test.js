@@ -132,6 +132,14 @@ test('a result that is too large is stored as an error, and an error of the mode
   assert.equal(c.session.state.error, 'An error occurred.')
 })
 
+test('a result that is too deep for a call is stored', async () => {
+  const c = startChat()
+  const deep = JSON.parse(`${'['.repeat(200)}${']'.repeat(200)}`)
+  c.execute = () => deep
+  await c.turn('q', [[{ tool: 'look' }], ['b']])
+  assert.deepEqual([(await c.messages())[1].parts[2].output, c.dump().includes('['.repeat(90))], [deep, false])
+})
+
 test('calls with one id in one step have their own parts and keys, also after a crash', async () => {
   const c = startChat()
   const stop = barrier()
@@ -323,6 +331,18 @@ test('a chat of 0.2 goes on, and loses what was edited out', async () => {
   await session.advance(1)
   assert.deepEqual([(await c.lines()).slice(3), new Set(c.keys).size], [['|a<look done>|<pay done><pay done>|Q', 'r', '|R'], 2])
   assert.doesNotMatch(JSON.stringify(session.items('content')), /secret/)
+})
+
+test('a tool that an app of 0.2 has begun does not run again under another key', async () => {
+  const c = startChat()
+  const stop = barrier()
+  c.respond = stop
+  await c.send('q', [['b']])
+  await stop.reached
+  await c.session.call('save', { at: 1, chunks: [{ type: 'start-step' }, { type: 'tool-input-available', toolCallId: 'a', toolName: 'look', input: {} }], started: 'a' })
+  c.respond = streamText
+  await c.crash()
+  assert.deepEqual([c.runs, c.prompts], [[], [['q', 'look', 'The tool was interrupted. It may have taken effect.']]])
 })
 
 test('only its user may use a chat, and only with messages of a user', async () => {

@@ -181,6 +181,26 @@ export async function checkChats(t, nodes, baton, logBytes) {
     assert.ok([url, lazy.messages[2].parts[0].url, tab.messages[2].parts[0].url].every(url => url === `data:application/octet-stream;base64,${base64}`))
   })
 
+  await t.test('a refused message or result is not lost silently, and a chat follows the login of its page', async t => {
+    const client = connect({ nodes, credentials: 'ada' })
+    const tab = new BatonChat(client, 'chat:ada:refusals')
+    t.after(tab.follow())
+    t.after(() => client.logOut())
+    await ask(tab, 'p', [{ tool: 'locate' }], ['P'])
+    await tab.addToolOutput({ tool: 'locate', toolCallId: tab.lastMessage.parts.at(-1).toolCallId, output: 'A'.repeat(44 << 20) })
+    await show([tab], 'error', 'p', '|<locate output-error>|P')
+    assert.match(script.prompts.at(-1).at(-1), /^The tool has run, but/)
+    const { id } = tab.messages[0]
+    await tab.sendMessage({ text: 'q', files: [{ type: 'file', mediaType: 'image/png', url: `baton-file:${'0'.repeat(32)}` }], messageId: id })
+    assert.match(tab.error.message, /not in this chat/)
+    await tab.removeMessages([id])
+    await show([tab], 'ready', 'p', '|<locate output-error>|P')
+    await client.logOut()
+    await show([tab], 'error')
+    client.logIn('bob')
+    await show([tab], 'ready', 'p', '|<locate output-error>|P')
+  })
+
   await t.test('errors reach the page', async t => {
     const tab = openTab(t, 3)
     await ask(tab, 'p', ['half', new Error('private')])

@@ -1,6 +1,6 @@
 // The tool calls of an answer that have no result yet. Handlers, tasks and pages all find them with `track`.
 import { isToolUIPart } from 'ai'
-import { type Chunk, isResult } from './chunks.js'
+import { type CallChunk, type Chunk, isResult } from './chunks.js'
 
 export interface OpenCall {
   /** The `toolCallId`. A later step may use it again. */
@@ -60,12 +60,22 @@ export function isWaiting(call: OpenCall): boolean { return waitsForApproval(cal
 
 /** Returns results for calls that will get no other. The model reads them. */
 export function abandon(calls: readonly OpenCall[]): Chunk[] {
-  return calls.filter(call => !call.byProvider).map(({ id: toolCallId, started, approved }) => {
-    if (approved === false) return { type: 'tool-output-denied', toolCallId }
-    const errorText = started ? 'The tool was interrupted. It may have taken effect.' : 'The tool has not run. Call it again if it is still needed.'
-    return { type: 'tool-output-error', toolCallId, errorText }
-  })
+  return calls.filter(call => !call.byProvider).map(call => call.approved === false
+    ? { type: 'tool-output-denied', toolCallId: call.id }
+    : { type: 'tool-output-error', toolCallId: call.id, errorText: abandonedText(call) })
 }
+
+function abandonedText(call: OpenCall): string {
+  if (call.started) return 'The tool was interrupted. It may have taken effect.'
+  if (waitsForResult(call)) return 'The tool has given no result. If it runs in the page, it may have taken effect.'
+  return 'The tool has not run. Call it again if it is still needed.'
+}
+
+/** Returns the result of a call whose own result was refused. */
+export function unstoredText(error: Error): string { return `The tool has run, but its result was not stored: ${error.message}` }
+
+/** Returns the key of the call whose chunk has the index `at`. 0.2 has stored none, but has given each answer a random id. */
+export function keyOf(answerId: string, at: number, chunk: Chunk): string { return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}` }
 
 /** What a page adds to a tool call: an approval, or a result. */
 export interface ToolResponse { toolCallId: string; approved?: boolean; reason?: string | undefined; output?: unknown; errorText?: string | undefined }

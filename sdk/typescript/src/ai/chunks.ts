@@ -49,7 +49,7 @@ export type Chunk = HasFiles & (
   /** The tool may have taken effect from here on. */
   | { type: 'tool-execution-start'; toolCallId: string }
   /** A part of an imported answer. These follow its first chunk. */
-  | { type: 'part'; part: UIMessage['parts'][number] }
+  | { type: 'part'; part: UIMessage['parts'][number]; idempotencyKey?: string }
 )
 
 /** A chunk with its index in the answer. */

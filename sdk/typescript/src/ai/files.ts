@@ -12,6 +12,8 @@ export const pieceBytes = 384 << 10
 export const itemBytesMax = 1000 << 10
 /** Shorter strings stay where they are. */
 const fileLengthMin = 16 << 10
+/** A node takes inputs that are nested 100 levels deep. */
+const depthMax = 90
 const pieceLength = pieceBytes / 3 * 4
 const dataURLPrefix = /^data:[ -+\--~]{0,200};base64,/
 
@@ -43,6 +45,7 @@ export class TooLargeError extends RangeError {
   readonly appCode = 'too_large'
 }
 
+export const isPlaceholder = (text: string): boolean => text.startsWith('baton-file:')
 export const placeholderOf = ({ id }: FileRef): string => `baton-file:${id}`
 export const piecesIn = (size: number): number => Math.ceil(size / pieceBytes)
 export const bytesOf = (value: unknown): number => toBytes(JSON.stringify(value)).length
@@ -103,6 +106,11 @@ export function checkFiles(refs: readonly FileRef[]): void {
   }
 }
 
+/** Reports whether a JSON value is nested too deep for the input of a call. */
+export function isTooDeep(value: unknown, depth = 0): boolean {
+  return typeof value === 'object' && value !== null && (depth === depthMax || Object.values(value).some(member => isTooDeep(member, depth + 1)))
+}
+
 /** Returns a copy of a JSON value, with `replace` of each string in it. */
 function mapStrings(value: any, replace: (text: string) => unknown): any {
   if (typeof value === 'string') return replace(value)
@@ -119,7 +127,7 @@ function toSplit<T>(item: T, files: NewFile[], stored: FileRef[] = []): Split<T>
 
 /**
  * Takes the files out of a chunk, or out of a page's response to a tool call. If it still has more than `maxBytes`, its largest
- * field becomes a file, too. It throws a TooLargeError.
+ * field becomes a file, too, as does one that is too deep. It throws a TooLargeError.
  */
 export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax): Split<T> {
   const files: NewFile[] = []
@@ -130,13 +138,17 @@ export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax):
   })
   // An imported part is tracked by its small fields, as a chunk is.
   const fields = item.type === 'part' ? item.part : item
+  const moveOut = (key: string) => {
+    const file = fileOfJSON(fields[key])
+    files.push(file)
+    fields[key] = placeholderOf(file.ref)
+  }
+  for (const key of Object.keys(fields)) if (isTooDeep(fields[key])) moveOut(key)
   while (bytesOf(item) > maxBytes) {
     const sizes = new Map(Object.keys(fields).map(key => [key, bytesOf(fields[key] ?? null)]))
     const [key, size] = [...sizes].reduce((largest, field) => field[1] > largest[1] ? field : largest)
     if (size < 1000) break
-    const file = fileOfJSON(fields[key])
-    files.push(file)
-    fields[key] = placeholderOf(file.ref)
+    moveOut(key)
   }
   return toSplit(item, files)
 }
@@ -166,7 +178,7 @@ export function withFiles<T extends HasFiles>(item: T, valueOf: (ref: FileRef) =
   // Each reference serves one placeholder, so the limits of the list also bound the result.
   const unused = [...batonFiles]
   const restore = (value: unknown): any => mapStrings(value, text => {
-    const index = text.startsWith('baton-file:') ? unused.findIndex(ref => placeholderOf(ref) === text) : -1
+    const index = isPlaceholder(text) ? unused.findIndex(ref => placeholderOf(ref) === text) : -1
     if (index < 0) return text
     const [ref] = unused.splice(index, 1)
     const stored = valueOf(ref!) ?? text

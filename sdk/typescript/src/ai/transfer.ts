@@ -89,5 +89,6 @@ async function append(session: Chat, message: UIMessage, from: number): Promise<
 }
 
 function toChunks({ id, metadata, parts }: UIMessage): Chunk[] {
-  return [{ type: 'start', messageId: id, messageMetadata: metadata }, ...parts.map(part => ({ type: 'part' as const, part })), { type: 'finish' }]
+  const toChunk = (part: UIMessage['parts'][number]): Chunk => ({ type: 'part', part, idempotencyKey: 'toolCallId' in part ? crypto.randomUUID() : undefined })
+  return [{ type: 'start', messageId: id, messageMetadata: metadata }, ...parts.map(toChunk), { type: 'finish' }]
 }

@@ -5,7 +5,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 
 export const faults = {
   'a key is the id of its call': ['task/step-calls.js', 'key: randomUUID()', 'key: given'],
-  'a key differs in each attempt': ['task/answer.js', 'key: this.#keyOf(call)', 'key: crypto.randomUUID()'],
+  'a key differs in each attempt': ['task/answer.js', 'key: keyOf(this.entry.id,', 'key: Math.random() + keyOf(this.entry.id,'],
   'steps count from zero after a crash': ['task/answer.js', 'const steps = countSteps(kept);', 'const steps = 0;'],
   'a permanent failure is retried': ['task/answer.js', 'throw toPermanent(', 'throw ('],
   'a large value stays in its chunk': ['task/recorder.js', 'splitValue(chunk)', '{ item: chunk, files: [] }'],

@@ -20,7 +20,7 @@ class Side {
   }
 
   async until(what, condition) {
-    for (const deadline = Date.now() + this.patienceMs; !await condition(); await sleep(25)) assert.ok(Date.now() < deadline, `timed out: ${what}`)
+    for (const deadline = Date.now() + this.patienceMs; !await condition(); await sleep(25)) assert.ok(Date.now() < deadline && !this.isCancelled, `timed out: ${what}`)
   }
 
   refuses(message) {
@@ -171,7 +171,7 @@ export class BatonSide extends Side {
     // A process that has crashed does nothing more.
     const point = async (name, waitsForCommit) => {
       if (life.isCrashed) return never
-      if (waitsForCommit) return this.until('the result is saved', () => life.isCrashed || life.commits.has(name)).then(() => life.isCrashed && never)
+      if (waitsForCommit) return this.until('the result is saved', () => life.isCrashed || life.commits.has(name)).then(() => life.isCrashed && never, () => never)
       const isWord = name.startsWith('word')
       const fault = this.#drawFault(name, ['crash', 'reload', isWord ? 'cut' : 'crash'])
       if (fault && fault !== 'reload') await sleep(150) // so that pages have the chunks before it

@@ -1,11 +1,14 @@
-import type { ChatInit, UIMessage } from 'ai'
-import { type OpenCall, waitsForResult } from '../calls.js'
+import type { ChatInit, ChatOnToolCallCallback, UIMessage } from 'ai'
+import { keyOf, type OpenCall, waitsForResult } from '../calls.js'
 import type { Chunk } from '../chunks.js'
 import { Serial } from './link.js'
 import type { Mirror } from './mirror.js'
 import type { Transcript } from './transcript.js'
 
-export type Listeners<M extends UIMessage> = Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish' | 'onToolCall'>
+export interface Listeners<M extends UIMessage> extends Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish'> {
+  /** The key of a call is the same in all tabs, and no other call has it. */
+  onToolCall?: (event: { toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { idempotencyKey: string } }) => void | PromiseLike<void>
+}
 
 /** A tool call that the page's `onToolCall` has got. */
 interface Handled { transcript: Transcript; at: number; id: string }
@@ -69,7 +72,7 @@ export class Callbacks {
       // Another tab may have responded while an earlier handler ran.
       if (runsInPage !== false && !transcript.calls.some(call => call.at === at)) return
       this.handling = { transcript, at, id: toolCall.toolCallId }
-      await this.listeners.onToolCall?.({ toolCall })
+      await this.listeners.onToolCall?.({ toolCall: { ...toolCall, idempotencyKey: keyOf(transcript.entry.id, at, chunk) } })
     }).then(() => undefined, (error: Error) => error).then(error => {
       if (this.handling?.transcript === transcript && this.handling.at === at) this.handling = undefined
       this.#handlersLeft--

@@ -67,7 +67,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     this.#mirror = new Mirror(this.#link, files, { pageSize: pageSize + pageSize % 2, loadFiles, dataPartSchemas, messageMetadataSchema, onchange })
     this.#outbox = new Outbox(this.#link, this.#mirror, files)
     this.#responses = new Responses(this.#link, this.#mirror, files)
-    this.#callbacks = new Callbacks(this.#mirror, options, error => error ? this.#fail(error) : this.#update())
+    this.#callbacks = new Callbacks(this.#mirror, options as Listeners<any>, error => error ? this.#fail(error) : this.#update())
     this.#takeOver(chat)
   }
 
@@ -99,8 +99,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   /** Deletes messages for all tabs and for the model, also queued ones. A failure becomes the chat's `error`. */
   removeMessages = async (ids: readonly string[]): Promise<void> => {
-    this.#outbox.drop(this.#outbox.items.filter(item => item.state === 'held' && ids.includes(item.message.id)))
-    await this.#request(async () => this.#link.exists && this.#link.session.call('remove', { ids: [...ids] }))
+    const held = this.#outbox.items.filter(item => item.state === 'held' && ids.includes(item.message.id))
+    // An edit that was not accepted has the id of the stored message, which stays.
+    const stored = ids.filter(id => !held.some(item => item.message.id === id))
+    this.#outbox.drop(held)
+    await this.#request(async () => this.#link.exists && stored.length > 0 && this.#link.session.call('remove', { ids: stored }))
   }
 
   /** Deletes all messages and files of the chat. A failure becomes the chat's `error`. */
@@ -132,7 +135,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
     if (this.#follower && !this.#follower.isEnded || this.#followers === 0) return
     this.#follower = new Follower(this.#link, this.#mirror, {
       ontransient: chunk => this.#callbacks.data(chunk),
-      onerror: error => error ? this.#fail(error) : this.#clearError(),
+      onerror: error => {
+        if (hasCode(error, 'logged_out')) this.#outbox.drop(this.#outbox.items) // the next user must not send them
+        if (error) this.#fail(error)
+        else this.#clearError()
+      },
     })
   }
 
@@ -192,7 +199,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     for (const other of [...earlier, item]) Object.assign(other, { state: 'sending', error: undefined, isForQueue })
     await this.#ask(async () => {
       try {
-        return await outbox.send(item, earlier, signal)
+        return await outbox.send(item, earlier, signal, error => this.#callbacks.error(error))
       } catch (error) {
         for (const other of [...earlier, item]) Object.assign(other, { state: 'held', isForQueue: false })
         if (hasCode(error, 'chat_changed')) Object.assign(item, { replaces: undefined, message: { ...item.message, id: this.#generateId() } })
@@ -309,7 +316,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
           await sleep(retryMs)
           continue
         }
-        this.#responses.drop(pending)
+        this.#responses.fail(pending, error as Error)
         this.#fail(error as Error)
       }
     }

@@ -7,7 +7,7 @@ const pauseMsMin = 250
 const retryMsMax = 15_000
 const lookMsMax = 2000
 
-const goneCodes = ['session_closed', 'session_expired', 'unknown_session', 'logged_out']
+const goneCodes = ['session_closed', 'session_expired', 'unknown_session']
 const finalCodes = [...goneCodes, 'revoked', 'permission_denied']
 
 export interface FollowerEvents {
@@ -58,14 +58,24 @@ export class Follower {
   }
 
   async #run(): Promise<void> {
-    await this.refresh()
-    for (let ms = pauseMsMin; !this.link.exists && !this.isEnded; ms = Math.min(2 * ms, lookMsMax)) {
-      await sleep(ms, this.#wake.signal)
-      if (!this.link.exists) await this.refresh()
+    while (!this.isEnded) {
+      await this.refresh()
+      for (let ms = pauseMsMin; !this.link.exists && !this.isEnded; ms = Math.min(2 * ms, lookMsMax)) {
+        await sleep(ms, this.#wake.signal)
+        this.#wake = new AbortController()
+        if (!this.link.exists) await this.refresh()
+      }
+      await this.#followPushes()
     }
+  }
+
+  /** Resolves when the follower has ended, or the user has logged out. */
+  async #followPushes(): Promise<void> {
+    const { session } = this.link
     let after = this.mirror.lastPush
     await this.#persist(async () => {
-      for await (const event of this.link.session.pushes({ after, signal: this.#ended.signal })) {
+      if (session !== this.link.session || !this.link.exists) return
+      for await (const event of session.pushes({ after, signal: this.#ended.signal })) {
         after = event.id
         if (event.type === 'gap' && event.missed === 0) void this.mirror.forget()
         if (event.type === 'gap' || event.topic === 'changed') void this.refresh()
@@ -91,12 +101,19 @@ export class Follower {
         return
       } catch (error) {
         if (this.isEnded) return
+        if (hasCode(error, 'logged_out') && this.link.exists) await this.#logOut()
         if (hasCode(error, ...finalCodes)) return this.#fail(error as Error)
         if (!isAway(error) && !isReported) this.events.onerror(error as Error)
         isReported ||= !isAway(error)
-        await sleep(isAway(error) ? Math.min(ms, 1000) : ms, this.#ended.signal)
+        await sleep(isAway(error) || hasCode(error, 'logged_out') ? Math.min(ms, 1000) : ms, this.#ended.signal)
       }
     }
+  }
+
+  /** Forgets what the former user has read. The next attempt takes a handle of the next user. */
+  #logOut(): Promise<void> {
+    this.link.exists = false
+    return this.mirror.forget()
   }
 
   async #fail(error: Error): Promise<void> {

@@ -37,13 +37,14 @@ export class Outbox {
 
   /**
    * Sends a message after the held ones in `earlier`, as the AI SDK sends all messages of its page. One of those that the chat refuses
-   * again is left out, so that it does not block the chat. It resolves to the number of the chat's last message.
+   * again is left out, so that it does not block the chat, and `report` gets its error. It resolves to the number of the chat's last message.
    */
-  async send(item: Unsent, earlier: readonly Unsent[], signal: AbortSignal): Promise<number> {
+  async send(item: Unsent, earlier: readonly Unsent[], signal: AbortSignal, report: (error: Error) => void): Promise<number> {
     await this.mirror.open()
     for (const other of earlier) {
       await this.#submit(other, false, signal).catch(error => {
         if (signal.aborted || isAway(error)) throw error
+        report(error)
       })
     }
     return this.#submit(item, true, signal)

@@ -1,5 +1,5 @@
 import { isToolUIPart, type UIMessage } from 'ai'
-import { chunkForResponse, isWaiting, type OpenCall, type ToolResponse } from '../calls.js'
+import { chunkForResponse, isWaiting, type OpenCall, type ToolResponse, unstoredText } from '../calls.js'
 import { type Split, splitValue } from '../files.js'
 import type { FileCache } from './file-cache.js'
 import { hasCode, type Link } from './link.js'
@@ -37,6 +37,14 @@ export class Responses {
   }
 
   drop(pending: Pending): void { this.#pending = this.#pending.filter(other => other !== pending) }
+
+  /** Handles a response that was refused. The model must not take a tool that has run for one that has not, so it gets the reason instead. */
+  fail(pending: Pending, error: Error): void {
+    const { toolCallId, approved, errorText } = pending.response
+    const isResult = approved === undefined && errorText === undefined
+    if (!isResult || !hasCode(error, 'too_large', 'too_many_files', 'bad_payload', 'collections_full', 'quota_exceeded')) return this.drop(pending)
+    Object.assign(pending, { response: { toolCallId, errorText: unstoredText(error) }, body: undefined, split: undefined })
+  }
 
   async send(pending: Pending): Promise<void> {
     const { transcript, response, body } = pending

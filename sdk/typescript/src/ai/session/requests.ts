@@ -3,7 +3,7 @@ import { isDeepEqualData, safeValidateUIMessages, type UIMessage } from 'ai'
 import { AppError } from '../../index.js'
 import { chunkForResponse, isWaiting, type ToolResponse } from '../calls.js'
 import type { Chunk, Entry } from '../chunks.js'
-import { bytesOf, filesOf, type HasFiles, isAllowedURL, itemBytesMax, placeholderOf } from '../files.js'
+import { bytesOf, filesOf, type HasFiles, isAllowedURL, isPlaceholder, itemBytesMax, placeholderOf } from '../files.js'
 import { abandonCalls, accept, addAnswer, resumeAnswer, serveQueue, serveQueueUnlessWaiting, stopAnswer } from './answers.js'
 import { checkFileRefs } from './files.js'
 import { addChunks, changeEntry, contentKey, readContent, readEntries, readOpenCalls, setOpenCalls } from './history.js'
@@ -180,6 +180,9 @@ async function checkMessage(message: UIMessage & HasFiles): Promise<void> {
   if (bytesOf(message) > itemBytesMax) throw new AppError('too_large', `a message has at most ${itemBytesMax} bytes beside its files`)
   const urls = message.parts.flatMap(part => part.type === 'file' && !part.providerReference ? part.url : [])
   if (!urls.every(url => isAllowedURL(url) && URL.canParse(url))) throw invalidMessage('a file needs a data URL, or an absolute URL that the app can read')
+  if (urls.some(url => isPlaceholder(url) && !filesOf(message).some(ref => placeholderOf(ref) === url))) {
+    throw invalidMessage('it has the placeholder of a file that is not in this chat: pass the result of loadFile')
+  }
   // Only the URL of a file part may be a placeholder, so the app's hook sees all text.
   const text = JSON.stringify(message)
   const isOnlyURL = (placeholder: string) => text.split(placeholder).length - 1 === urls.filter(url => url === placeholder).length

@@ -1,9 +1,8 @@
 // The task that writes the last answer of a chat.
-import { createHash } from 'node:crypto'
 import { convertToModelMessages, type ModelMessage, type StopCondition, type ToolSet, type UIMessage, type UIMessageChunk } from 'ai'
 import { AppError, type TaskContext } from '../../index.js'
-import { abandon, isWaiting, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
-import { type CallChunk, type Chunk, type Entry, isResult } from '../chunks.js'
+import { abandon, isWaiting, keyOf, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
+import { type Chunk, type Entry, isResult } from '../chunks.js'
 import { readAllContent, readTail } from '../session/history.js'
 import type { collections, state } from '../session/schema.js'
 import { BrokenResponseError, failedText, isNetworkError, toPermanent, TransientError } from './failures.js'
@@ -106,10 +105,14 @@ class Attempt {
   }
 
   #openCalls(): readonly OpenCall[] {
+    return trackAll([], this.recorder.chunks, 0).map(call => this.#hasBegunWithoutKey(call) ? { ...call, started: true } : call)
+  }
+
+  /** Reports whether an app of 0.2 has begun a call. It has noted that in the state, and the tool has chosen its own key. */
+  #hasBegunWithoutKey({ id, at }: OpenCall): boolean {
     const { chunks } = this.recorder
-    // A task of 0.2 notes in the state which calls have begun, and gives them no key.
-    const hasBegunBefore = ({ id, at }: OpenCall) => !(chunks[at] as CallChunk).idempotencyKey && this.request.state.started.includes(id)
-    return trackAll([], chunks, 0).map(call => hasBegunBefore(call) ? { ...call, started: true } : call)
+    const isMarked = chunks.slice(at).some(chunk => chunk.type === 'tool-execution-start' && chunk.toolCallId === id)
+    return !isMarked && !('idempotencyKey' in chunks[at]!) && this.request.state.started.includes(id)
   }
 
   /** Takes back what will be written again, and ends the calls that can neither run nor wait. */
@@ -119,24 +122,18 @@ class Attempt {
     const to = own[kept.chunks.length]?.at
     await this.recorder.save(to === undefined ? [] : [{ type: 'reset-step', to }])
     const open = this.#openCalls()
-    const runs = (call: OpenCall) => !kept.isInStep && (call.started || call.approved !== undefined)
+    const runs = (call: OpenCall) => !kept.isInStep && !this.#hasBegunWithoutKey(call) && (call.started || call.approved !== undefined)
     const waits = (call: OpenCall) => !kept.isInStep && (waitsForApproval(call) || call.runsInPage === true)
     await this.recorder.save([...endOpenParts(kept.chunks), ...abandon(open.filter(call => !runs(call) && !waits(call)))])
     const steps = countSteps(kept)
     return {
       steps,
-      calls: open.filter(runs).map(call => ({ ...call, key: this.#keyOf(call) })),
+      calls: open.filter(runs).map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
       mayAskModel: async () => !this.#openCalls().some(isWaiting) && !await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps),
       hasPrelude: kept.chunks.length > 0,
       isInStep: kept.isInStep,
       echoes: partsOfTools(kept.chunks),
     }
-  }
-
-  /** A call that was imported, or stored by 0.2, has no key of its own. */
-  #keyOf({ at }: OpenCall): string {
-    const { idempotencyKey } = this.recorder.chunks[at] as CallChunk
-    return idempotencyKey ?? createHash('sha256').update(JSON.stringify([this.task.session, this.entry.id, at])).digest('hex').slice(0, 32)
   }
 
   async #runPass(resumption: Resumption & { steps: number }): Promise<Pass> {

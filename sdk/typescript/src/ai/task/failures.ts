@@ -15,12 +15,13 @@ export class BrokenResponseError extends TransientError {
 export const failedText = 'The answer has failed.'
 
 const fullCodes = ['collections_full', 'quota_exceeded', 'budget_exceeded', 'state_too_large', 'too_many_files']
+const refusalCodes = ['bad_payload', 'value_too_large', 'request_too_large', 'too_many_items']
 
 /** Returns the error of an attempt whose write has failed. */
 export function toWriteFailure(cause: unknown): Error {
   const { code, message } = cause as AppError
   if (fullCodes.includes(code)) return new AppError(code, 'The chat has no room for the answer. Delete messages, or begin a new chat.', { cause })
-  return new TransientError(`the answer was not saved: ${message}`, { cause })
+  return new (refusalCodes.includes(code) ? PermanentError : TransientError)(`the answer was not saved: ${message}`, { cause })
 }
 
 export function isNetworkError(error: any): boolean {

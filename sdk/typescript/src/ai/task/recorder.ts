@@ -1,6 +1,7 @@
 import type { TaskContext } from '../../index.js'
+import { unstoredText } from '../calls.js'
 import { type Chunk, isResult, joinDeltas, type Progress } from '../chunks.js'
-import { splitValue, TooLargeError, upload } from '../files.js'
+import { isTooDeep, splitValue, TooLargeError, upload } from '../files.js'
 import type { Save } from '../session/writes.js'
 import { toWriteFailure } from './failures.js'
 
@@ -38,7 +39,7 @@ export class Recorder {
     if (this.#failure) throw this.#failure
     const { length } = JSON.stringify(chunk)
     if ('transient' in chunk && chunk.transient) return this.#addTransient(chunk, length)
-    if (length > plainLengthMax) return this.#addLarge(chunk)
+    if (length > plainLengthMax || isTooDeep(chunk)) return this.#addLarge(chunk)
     this.#waiting.push(chunk)
     this.#unsavedLength += length
     if (this.#unsavedLength > unsavedLengthMax || isResult(chunk) || chunk.type === 'finish') return this.save()
@@ -76,7 +77,7 @@ export class Recorder {
       await this.save([item])
     } catch (error) {
       if (!(error instanceof TooLargeError && chunk.type === 'tool-output-available')) throw error
-      const errorText = `The tool has run, but its result was not stored, because ${error.message}.`
+      const errorText = unstoredText(error)
       if (!chunk.preliminary) await this.save([{ type: 'tool-output-error', toolCallId: chunk.toolCallId, providerExecuted: chunk.providerExecuted, errorText }])
     }
   }
