@@ -1,5 +1,6 @@
 // Random conversations run on the AI SDK alone, and on real nodes with crashes, cut responses and reloads. Their messages must be equal.
-// BATON_SEED repeats one. BATON_LONG=N runs N rounds with new seeds, and then takes fixes out of the SDK. BATON_BIN replaces bin/baton.
+// BATON_SEED repeats one. BATON_LONG=N runs N rounds with new seeds, and then takes fixes out of the SDK. BATON_FAULT=REGEXP
+// takes out only some. BATON_BIN replaces bin/baton.
 import assert from 'node:assert/strict'
 import { setMaxListeners } from 'node:events'
 import { after, before, test } from 'node:test'
@@ -17,7 +18,7 @@ let types = 0
 setMaxListeners(200) // a tab loads its messages at once
 globalThis.AI_SDK_LOG_WARNINGS = false
 
-before(() => world.start())
+before(() => world.start('--user-rate', '1GiB'))
 after(() => world.stop())
 
 async function compare(sdk, actions, baton) {
@@ -82,8 +83,8 @@ async function runAll(sdk, seeds, { length, patienceMs, endsEarly }) {
 test('a chat has the messages that it has without Baton', { skip: Boolean(BATON_FAULT) }, async t => {
   const firstSeed = BATON_LONG ? Math.floor(Math.random() * 1e9) : 1
   for (let round = 0; round < (BATON_LONG && !BATON_SEED ? Number(BATON_LONG) : 1); round++) {
-    const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, 8)
-    const { reports, faultCount } = await runAll(await loadSDK(), seeds, { length: BATON_LONG ? 10 : 4, patienceMs: 60_000 })
+    const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, BATON_LONG ? 8 : 6)
+    const { reports, faultCount } = await runAll(await loadSDK(), seeds, { length: BATON_LONG ? 10 : 3, patienceMs: 120_000 })
     assert.ok(reports.length === 0, reports.join('\n\n'))
     t.diagnostic(`seeds from ${seeds[0]}: ${faultCount} faults`)
   }

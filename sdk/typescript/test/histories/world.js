@@ -46,10 +46,11 @@ export class World {
   #changes = Promise.resolve()
   #app
 
-  async start() {
+  /** `args` are further flags of the nodes. */
+  async start(...args) {
     const keys = join(this.#dir, 'keys.pem')
     writeFileSync(keys, this.#keys.publicKey.export({ type: 'spki', format: 'pem' }))
-    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', '--auth-expire'] })
+    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', '--auth-expire', ...args] })
     this.nodes = this.cluster.urls()
     const createToken = role => this.cluster.baton('token', 'create', role, '--role', role, '-q')
     this.backEnd = connect({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })
