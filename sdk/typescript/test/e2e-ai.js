@@ -104,9 +104,9 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await ask(openTab(t, 'viewed'), 'p', ['P'])
     await show([viewer], 'ready', 'p', '|P')
     await backEnd.session(viewer.id).close()
-    await show([viewer], 'error')
-    await viewer.sendMessage({ text: 'q' })
-    await assert.rejects(backEnd.session(viewer.id).query('title'), { code: 'session_closed' })
+    await show([viewer], 'ready')
+    await ask(viewer, 'q', ['Q'])
+    await show([viewer], 'ready', 'q', '|Q')
   })
 
   await t.test('all tabs see the queue, which drops the messages of users who were expelled or revoked', async t => {
@@ -142,6 +142,17 @@ export async function checkChats(t, nodes, baton, logBytes) {
     void ask(tabs[0], 'p', ...[1, 2].map(n => [{ tool: 'locate', id: 'same', input: { n } }]), ['P'])
     await show(tabs.slice(1), 'ready', 'p', '|<locate fast1>|<locate slow2>|P')
     assert.deepEqual([got.slow, new Set(got.fast).size, got.other], [got.fast, 2, []])
+  })
+
+  await t.test("a message waits for the page's tool that is running", async t => {
+    const working = barrier()
+    const onToolCall = async ({ toolCall: { toolCallId } }) => tab.addToolOutput({ tool: 'locate', toolCallId, output: await working() })
+    const tab = openTab(t, 'working', 'ada', { onToolCall })
+    void ask(tab, 'p', [{ tool: 'locate' }], ['P'])
+    await working.reached
+    await ask(tab, 'q', ['Q'])
+    working.release('home')
+    await show([tab], 'ready', 'p', '|<locate home>|P', 'q', '|Q')
   })
 
   await t.test('only an explicit request removes messages, and not from a tab that is behind', async t => {

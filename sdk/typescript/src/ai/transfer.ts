@@ -3,7 +3,7 @@ import { type UIMessage, validateUIMessages } from 'ai'
 import type { ChatSession } from '../ai.js'
 import type { Session } from '../client.js'
 import { type Chunk, type Content, type Entry, throughJSON } from './chunks.js'
-import { bytesOf, type HasFiles, itemBytesMax, type Split, splitMessage, splitValue, upload, withAllFiles } from './files.js'
+import { bytesOf, type HasFiles, isPlaceholder, itemBytesMax, type Split, splitMessage, splitValue, upload, withAllFiles } from './files.js'
 import { toMessage } from './fold.js'
 
 /** The input of the call `append`: a further message, or with `from` further chunks of the last one. */
@@ -54,6 +54,7 @@ export async function importChat(session: ChatHandle, messages: readonly UIMessa
   const copies = throughJSON(messages)
   const nonEmpty = copies.filter(message => message.role !== 'assistant' || message.parts?.length !== 0)
   if (nonEmpty.length > 0) await validateUIMessages({ messages: nonEmpty })
+  if (copies.some(({ parts }) => parts.some(part => 'url' in part && isPlaceholder(part.url)))) throw new TypeError('a file has a placeholder as its URL: take the messages from exportChat')
   if (new Set(copies.map(message => message.id)).size < copies.length) throw new TypeError('each message needs an id of its own')
   const entries = await listAll(session)
   const known = new Set(entries.map(entry => entry.id))

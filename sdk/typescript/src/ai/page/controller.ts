@@ -49,6 +49,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   #uploads = new AbortController()
   /** The requests for an answer that are under way, beside messages. Each hides the stored messages with these numbers. */
   #asking: { hidesFrom: number; last: number }[] = []
+  #stops = 0
   #isResponding = false
   #error: Error | undefined
   /** What the chat was last given. Some frameworks wrap it in proxies. */
@@ -125,7 +126,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return () => {
       if (isEnded) return
       isEnded = true
-      if (--this.#followers > 0) return
+      this.#followers--
+      if (this.#followers > 0) return
       this.#follower!.end()
       this.#wakeWaiters()
     }
@@ -171,7 +173,9 @@ export class ChatController<M extends UIMessage = UIMessage> {
     if (input == null) return this.#goOn(body)
     const { messageId, text, files, ...rest } = input as Record<string, any>
     const isShort = 'text' in input || 'files' in input
+    const stops = this.#stops
     const fileParts = files == null || Array.isArray(files) ? files ?? [] : await convertFileListToFileUIParts(files)
+    if (stops !== this.#stops) return
     const fields = isShort ? { metadata: rest.metadata, parts: [...fileParts, ...text == null ? [] : [{ type: 'text', text }]] } : rest
     const message = throughJSON({ ...fields, id: messageId ?? rest.id ?? this.#generateId(), role: rest.role ?? 'user' }) as UIMessage
     const item: Unsent = { message, body, last: this.#mirror.last?.entry.number ?? 0, state: 'held' }
@@ -186,7 +190,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const held = this.#outbox.items.filter(other => other.state === 'held')
     const index = held.findIndex(other => other.message.id === id)
     const entry = this.#mirror.transcripts.findLast(transcript => transcript.entry.id === id)?.entry
-    if (index < 0 && entry?.role !== 'user') throw new RangeError(`the chat has no message of a user with the id ${id}`)
+    if (index < 0 && entry?.role !== 'user') throw new RangeError(`the chat has no message of a user with the id ${id}; to change a queued one, remove it and send another`)
     item.replaces = entry?.number
     this.#outbox.drop(entry ? held : held.slice(index))
   }
@@ -284,6 +288,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   async #stop(next?: string): Promise<void> {
     const { last, status } = this.#mirror
+    this.#stops++
     const stop = (number: number | undefined) => this.#link.session.call('stop', { number, next })
     if (status.running && this.#asking.length === 0 && !this.#outbox.items.some(item => item.replaces !== undefined)) {
       // It does not wait for an upload that is on its way to the queue.

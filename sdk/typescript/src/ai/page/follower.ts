@@ -8,7 +8,7 @@ const retryMsMax = 15_000
 const lookMsMax = 2000
 
 const goneCodes = ['session_closed', 'session_expired', 'unknown_session']
-const finalCodes = [...goneCodes, 'revoked', 'permission_denied']
+const finalCodes = ['revoked', 'permission_denied']
 
 export interface FollowerEvents {
   /** Gets a data part that is not stored. */
@@ -17,7 +17,7 @@ export interface FollowerEvents {
   onerror(error: Error | undefined): void
 }
 
-/** Keeps a mirror up to date, whichever tab or device changes the chat, until `end`, or until the chat or the access has ended. */
+/** Keeps a mirror up to date, whichever tab or device changes the chat, until `end`, or until the access has ended. */
 export class Follower {
   readonly #ended = new AbortController()
   #wake = new AbortController()
@@ -69,7 +69,7 @@ export class Follower {
     }
   }
 
-  /** Resolves when the follower has ended, or the user has logged out. */
+  /** Resolves when the follower has ended, the chat was deleted, or the user has logged out. */
   async #followPushes(): Promise<void> {
     const { session } = this.link
     let after = this.mirror.lastPush
@@ -95,13 +95,15 @@ export class Follower {
   async #persist(work: () => Promise<void>): Promise<void> {
     let isReported = false
     for (let ms = pauseMsMin; !this.isEnded; ms = Math.min(2 * ms, retryMsMax)) {
+      const { session } = this.link
       try {
         await work()
         if (isReported) this.events.onerror(undefined)
         return
       } catch (error) {
         if (this.isEnded) return
-        if (hasCode(error, 'logged_out') && this.link.exists) await this.#logOut()
+        if (hasCode(error, 'logged_out', ...goneCodes) && session === this.link.session) await this.#startOver()
+        if (hasCode(error, ...goneCodes)) continue
         if (hasCode(error, ...finalCodes)) return this.#fail(error as Error)
         if (!isAway(error) && !isReported) this.events.onerror(error as Error)
         isReported ||= !isAway(error)
@@ -110,15 +112,15 @@ export class Follower {
     }
   }
 
-  /** Forgets what the former user has read. The next attempt takes a handle of the next user. */
-  #logOut(): Promise<void> {
+  /** Forgets the chat. The next attempt takes a new handle, which may be of another user, or reach a new chat with this id. */
+  async #startOver(): Promise<void> {
+    if (!this.link.exists) return
     this.link.exists = false
-    return this.mirror.forget()
+    await this.mirror.forget()
   }
 
-  async #fail(error: Error): Promise<void> {
+  #fail(error: Error): void {
     this.end()
-    if (hasCode(error, ...goneCodes)) await this.mirror.forget()
     this.events.onerror(error)
   }
 }

@@ -4,7 +4,7 @@ import type { BatonError, Client, Session } from '../../client.js'
 /** A page's way to its chat. Reading never opens the session, so a chat that is only viewed does not exist. */
 export class Link {
   session: Session<ChatSession>
-  /** The session has responded. Until a logout the handle then stays, and never reaches a later session of its id. */
+  /** The session has responded. The handle then stays until the page has forgotten that session's messages. */
   exists = false
 
   constructor(private readonly client: Pick<Client, 'session'>, private readonly id: string) {

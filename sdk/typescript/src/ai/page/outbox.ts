@@ -56,7 +56,7 @@ export class Outbox {
       const { item: message, files } = splitMessage(item.message, this.files.find)
       await this.files.store(files, signal)
       try {
-        return await this.link.session.call('submit', { message, body: item.body, last, needsAnswer })
+        return await this.link.session.call('submit', { message, body: item.body, last, needsAnswer, waits: item.isForQueue })
       } catch (error) {
         if (!hasCode(error, 'unknown_file') || tries > 1) throw error
         // The chat has deleted a file that had no message for an hour, or whose message was removed.

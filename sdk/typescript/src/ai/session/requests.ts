@@ -30,6 +30,8 @@ export interface SubmitInput {
   last?: number
   /** The default is true. */
   needsAnswer?: boolean
+  /** The user has written it while the answer seemed to go on. So it waits for open calls, and does not end them. */
+  waits?: boolean | undefined
 }
 
 export interface RespondInput {
@@ -49,7 +51,7 @@ export class Requests {
   constructor(private readonly hook: RequestHook | undefined) {}
 
   /** Adds a user's message, or queues it while an answer is running. It does nothing if the chat has that message. */
-  async submit(tx: ChatTx, { message, body, last, needsAnswer = true }: SubmitInput): Promise<number> {
+  async submit(tx: ChatTx, { message, body, last, needsAnswer = true, waits }: SubmitInput): Promise<number> {
     await checkMessage(message)
     const submission = { message, identity: tx.identity, body: checkBody(body), needsAnswer }
     if (last !== undefined) {
@@ -58,9 +60,9 @@ export class Requests {
       await sweep(tx)
     } else if (await hasMessage(tx, message)) {
       return tx.state.last
-    } else if (tx.task('answer') || tx.state.queue.length > 0) {
+    } else if (tx.task('answer') || tx.state.queue.length > 0 || waits) {
       await enqueue(tx, submission)
-      await serveQueue(tx)
+      await (waits ? serveQueueUnlessWaiting(tx) : serveQueue(tx))
     } else {
       await accept(tx, submission)
       await planSweep(tx)
