@@ -5,7 +5,7 @@ import { BatonProvider } from 'baton-sdk/yjs/provider'
 import * as Y from 'yjs'
 
 export class Pages {
-  /** Are awaited before and after each request, with its method and its tab. */
+  /** Are awaited before and after each request, with its method, its tab and its input. */
   beforeRequest = () => {}
   afterRequest = () => {}
   /** The calls that have taken effect, as [method, input]. */
@@ -65,14 +65,14 @@ export class Pages {
     const denial = () => this.#permissions.get(tab.identity) === 'listen' ? new BatonError('permission_denied', 'the tab may only listen') : undefined
     const checkWrite = () => { if (denial()) throw denial() }
     const checkPlace = () => { if (!hasPlace) throw new BatonError('connection_full', 'the WebSocket is full') }
-    const request = async (method, { idempotencyKey, signal }, work) => {
+    const request = async (method, input, { idempotencyKey, signal }, work) => {
       signal?.throwIfAborted()
       if (!idempotencyKey) checkPlace()
       this.pending++
       try {
-        await this.beforeRequest(method, tab)
+        await this.beforeRequest(method, tab, input)
         const reply = await work()
-        await this.afterRequest(method, tab)
+        await this.afterRequest(method, tab, input)
         return reply
       } finally {
         this.pending--
@@ -95,14 +95,14 @@ export class Pages {
         checkWrite()
       },
       detach: async () => this.setPresence(tab, undefined),
-      call: (method, input, options = {}) => request(method, options, async () => {
+      call: (method, input, options = {}) => request(method, input, options, async () => {
         checkWrite()
         const reply = await caller().call(method, input)
         this.calls.push([method, input])
         this.wake()
         return reply
       }),
-      snapshot: (method, input, options) => request(method, options, async () => {
+      snapshot: (method, input, options) => request(method, input, options, async () => {
         const lastPush = `${this.session.pushes.length}-${this.#life}`
         return { value: await caller().query(method, input), lastPush }
       }),

@@ -39,7 +39,7 @@ export function defineApp({ keepsDeleted, isRollback, losesCommit }) {
     ...!isRollback && { minSchemaVersion: 1, gc: !keepsDeleted },
     state: { index: '' },
     onChange(tx) { tx.state.index = tx.peekMemory().doc.getText('text').toString() },
-    calls: { handle },
+    calls: { handle, compact: tx => tx.setAlarm('yjs.compact', { afterMs: 0 }) },
     queries: { content: async view => ({ ...contentOf(await readYDoc(view)), fields: undefined }) },
   })
   for (const handlers of [type.calls, type.alarms]) {

@@ -128,6 +128,7 @@ class Comparison {
     await this.#checkOldPage()
     baton.setOnline('far', false) // it would poll all the time
     plain.pages.get('far').isOnline = false
+    if (this.script.keepsDeleted) await baton.call('compact') // no deletion brings that on
     await baton.run(30 * minuteMs)
     await this.reload({ user: 'ada' })
     await this.settle()

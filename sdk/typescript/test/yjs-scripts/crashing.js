@@ -27,7 +27,8 @@ export class Crashing {
       if (this.random.chance(0.3)) await this.#runAlarm()
       if (method !== 'yjs.read') await this.#crashAtRandom()
     }
-    this.network.afterRequest = async (_, { identity }) => {
+    this.network.afterRequest = async (_, { identity }, input) => {
+      if (input?.isProbe) return // a fault makes the page read again, which would hide a poll that notices nothing
       if (this.pages.has(identity) && this.#strikes('reload', 0.02)) await this.#replaceProvider(identity)
       if (this.#strikes('lostReply', 0.04)) throw new BatonError('deadline_exceeded', 'no response')
     }
