@@ -3,6 +3,7 @@ import { BatonError } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 import { BatonProvider } from 'baton-sdk/yjs/provider'
 import * as Y from 'yjs'
+import { Places } from '../dist/yjs/places.js'
 
 export class Pages {
   /** Are awaited before and after each request, with its method, its tab and its input. */
@@ -23,11 +24,13 @@ export class Pages {
     Object.assign(this, { t, type, session })
   }
 
-  /** Resolves to a provider that has synced, unless `connect` is false. Without `hasPlace`, its WebSocket is full. */
-  async open(user, { permission, hasPlace = true, doc = new Y.Doc(), ...options } = {}) {
+  /** Resolves to a provider that has synced, unless `connect` is false. Without `hasPlace` its WebSocket is full, and with `isCrowded` it knows that. */
+  async open(user, { permission, hasPlace = true, isCrowded = false, doc = new Y.Doc(), ...options } = {}) {
     if (permission) this.#permissions.set(user, permission)
     const tab = await this.session.join(user)
-    const provider = new BatonProvider({ session: () => this.#handle(tab, hasPlace) }, 'test:1', doc, options)
+    const client = { session: () => this.#handle(tab, hasPlace) }
+    while (isCrowded && Places.of(client).hasFree) Places.of(client).take()
+    const provider = new BatonProvider(client, 'test:1', doc, options)
     provider.errors = []
     provider.on('error', error => provider.errors.push(error.appCode ?? error.code))
     this.t.after(provider.destroy)

@@ -8,6 +8,8 @@ import { Plain } from './plain.js'
 import { applyEdit, contentOf, users } from './script.js'
 
 const minuteMs = 60_000
+/** The uploads of a user's former tabs may hold up the next for two minutes. */
+const patienceMs = 5 * minuteMs
 const expectedErrors = ['the commit is lost', 'no response', 'the tab may only listen', 'document_full', 'schema_outdated', 'subdocument_not_stored']
 const secretsIn = text => text.match(/secret<\d+>/g) ?? []
 
@@ -116,7 +118,7 @@ class Comparison {
     const expected = { contents: this.plain.contents, states: this.#expectedStates(refusedUser) }
     const actual = () => ({ contents: this.#mapPages(({ doc }) => contentOf(doc)), states: this.#states(refusedUser) })
     const isDone = () => isDeepStrictEqual(this.#states(refusedUser), expected.states) && isDeepStrictEqual(actual(), expected)
-    if (!await this.baton.run(2 * minuteMs, isDone)) assert.deepEqual(abridge(actual()), abridge(expected))
+    if (!await this.baton.run(patienceMs, isDone)) assert.deepEqual(abridge(actual()), abridge(expected))
     for (const { errors } of this.baton.pages.values()) assert.deepEqual(errors.filter(error => !expectedErrors.includes(error)), [])
     await this.#checkStored()
   }

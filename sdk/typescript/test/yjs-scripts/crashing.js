@@ -18,7 +18,7 @@ export class Crashing {
   #cleanUps = []
 
   constructor({ seed, keepsDeleted }, clock) {
-    Object.assign(this, { keepsDeleted, clock, random: new Random(seed ^ 0x5eed) })
+    Object.assign(this, { seed, keepsDeleted, clock, random: new Random(seed ^ 0x5eed) })
     this.#hosted = this.#world.open('doc:1', {}, this.#defineApp(false))
     this.session = new TestSession(this.#hosted, this.#world)
     this.network = new Pages({ after: cleanUp => this.#cleanUps.push(cleanUp) }, undefined, this.session)
@@ -103,7 +103,8 @@ export class Crashing {
 
   async #replaceProvider(user) {
     const page = this.pages.get(user)
-    const provider = await this.network.open(user, { doc: page.doc, connect: false, hasPlace: user !== 'far', schemaVersion: user === 'old' ? 0 : 1 })
+    const places = { hasPlace: user !== 'far', isCrowded: user === 'far' && this.seed % 2 === 0 }
+    const provider = await this.network.open(user, { ...places, doc: page.doc, connect: false, schemaVersion: user === 'old' ? 0 : 1 })
     page.provider?.destroy()
     page.provider = provider
     provider.on('error', error => page.errors.push(error.appCode ?? error.message))
