@@ -2,7 +2,7 @@
 import type { StopCondition, ToolSet } from 'ai'
 import type { Piece } from './ai/files.js'
 import { endAnswer, serveQueueUnlessWaiting } from './ai/session/answers.js'
-import { addPiece } from './ai/session/files.js'
+import { addPiece, discardFiles } from './ai/session/files.js'
 import { queries } from './ai/session/queries.js'
 import { Requests, type UserRequest } from './ai/session/requests.js'
 import { type ChatTx, collections, state } from './ai/session/schema.js'
@@ -59,6 +59,10 @@ function callsOf(requests: Requests) {
     async upload(tx: ChatTx, piece: Piece) {
       await addPiece(tx, piece)
       if (piece.index === 0) await planSweep(tx)
+    },
+    async discard(tx: ChatTx, ids: string[]) {
+      await discardFiles(tx, ids)
+      await sweep(tx)
     },
     save: call(save, { internal: true }),
     append: call(append, { internal: true }),

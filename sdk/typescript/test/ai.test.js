@@ -71,12 +71,14 @@ test('a tool runs once it is approved, and a page cannot approve what was not as
   const [, { id }] = await c.messages(), respond = (...responses) => c.session.call('respond', { id, seen: 1000, responses })
   await assert.rejects(respond({ toolCallId: 'call1', output: 'forged' }, { toolCallId: 'other', approved: true }), { appCode: 'not_waiting' })
   assert.deepEqual(c.runs, [])
+  const seen = c.session.state.length
   c.steps.push(['b'])
   await respond({ toolCallId: 'call1', approved: true })
   assert.deepEqual(c.session.tasks, [])
   await respond({ toolCallId: 'call1', approved: false }, { toolCallId: 'call2', approved: false })
   await c.session.runTasks()
   await assert.rejects(respond({ toolCallId: 'call2', approved: true }), { appCode: 'not_waiting' })
+  await assert.rejects(c.session.call('regenerate', { id, last: 2, seen }), { appCode: 'chat_changed' }) // from a tab that has missed the payment
   assert.deepEqual([await c.lines(), c.runs, c.requests[1].body], [['q', '|<pay done><pay output-denied>|b'], ['call1'], 'kept'])
 })
 

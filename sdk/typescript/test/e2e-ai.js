@@ -164,12 +164,46 @@ export async function checkChats(t, nodes, baton, logBytes) {
     leave()
     await ask(tab, 'q', ['Q'])
     for (const messages of [[], tab.messages.slice(1), tab.messages.map(message => ({ ...message, metadata: 1 }))]) assert.throws(() => { tab.messages = messages }, /removeMessages/)
+    await assert.rejects(stale.clear(), { appCode: 'chat_changed' })
     await stale.regenerate()
     assert.equal(stale.error.appCode, 'chat_changed')
     await stale.sendMessage({ text: 'r', messageId: stale.messages[0].id })
     assert.deepEqual([stale.error.appCode, summarize(stale.messages)], ['chat_changed', ['p', '|P', 'r']])
     await tab.removeMessages([tab.messages[1].id])
     await show([tab, openTab(t, 'stale')], 'ready', 'p', 'q', '|Q')
+  })
+
+  await t.test("a page's requests take effect in their order, also if it awaits none", async t => {
+    const tab = openTab(t, 'order')
+    const files = [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${'A'.repeat(2 << 20)}` }]
+    void ask(tab, 'p', ['half', barrier()], ['more'])
+    await show([tab], 'streaming', 'p', '|half')
+    await Promise.all([tab.stop(), tab.sendMessage()])
+    await show([tab], 'ready', 'p', '|half|more')
+    await Promise.all([tab.sendMessage({ text: 'unwanted', files }), tab.removeMessages([tab.lastMessage.id])])
+    script.steps.push(['P'])
+    await Promise.all([tab.removeMessages([tab.lastMessage.id]), tab.regenerate()])
+    await show([tab], 'ready', 'p', '|P')
+  })
+
+  await t.test('a full chat can be stopped, keeps nothing of a refused file, and has room again after a removal', async t => {
+    const tab = openTab(t, 'full')
+    const send = (text, size) => tab.sendMessage({ text, files: [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${'A'.repeat(size)}` }] })
+    t.after(() => baton('limits', 'set', 'session-items', '1GiB'))
+    baton('limits', 'set', 'session-items', '2MiB')
+    await send('too large', 4 << 20)
+    assert.equal(tab.error.code, 'collections_full')
+    await tab.removeMessages([tab.lastMessage.id])
+    script.steps.push([{ tool: 'look' }])
+    script.execute = barrier()
+    void send('p', 2 << 20)
+    await script.execute.reached
+    baton('limits', 'set', 'session-items', '1MiB')
+    await tab.stop()
+    assert.equal(tab.error.message, 'The answer was cut off.')
+    await tab.removeMessages([tab.messages[0].id])
+    await ask(tab, 'q', ['Q'])
+    await show([tab], 'ready', '|<look output-error>', 'q', '|Q')
   })
 
   await t.test('a file is in the log once, is loaded on request, and is not active', async t => {
@@ -199,7 +233,7 @@ export async function checkChats(t, nodes, baton, logBytes) {
     t.after(() => client.logOut())
     await ask(tab, 'p', [{ tool: 'locate' }], ['P'])
     await tab.addToolOutput({ tool: 'locate', toolCallId: tab.lastMessage.parts.at(-1).toolCallId, output: 'A'.repeat(44 << 20) })
-    await show([tab], 'error', 'p', '|<locate output-error>|P')
+    await show([tab], 'ready', 'p', '|<locate output-error>|P')
     assert.match(script.prompts.at(-1).at(-1), /^The tool has run, but/)
     const { id } = tab.messages[0]
     await tab.sendMessage({ text: 'q', files: [{ type: 'file', mediaType: 'image/png', url: `baton-file:${'0'.repeat(32)}` }], messageId: id })

@@ -25,6 +25,8 @@ export interface Content {
   /** Why the last answer has ended early. */
   error: string | null
   isLast: boolean
+  /** How many items the last message has, if it is not running and that is known. */
+  length?: number | undefined
   /** The reader has asked for the last answer, or no user has. */
   isOwn: boolean
 }

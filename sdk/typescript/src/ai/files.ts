@@ -45,6 +45,9 @@ export class TooLargeError extends RangeError {
   readonly appCode = 'too_large'
 }
 
+/** The codes with which a node refuses to store more in a chat. */
+export const fullCodes = ['collections_full', 'quota_exceeded', 'budget_exceeded', 'state_too_large', 'too_many_files']
+
 export const isPlaceholder = (text: string): boolean => text.startsWith('baton-file:')
 export const placeholderOf = ({ id }: FileRef): string => `baton-file:${id}`
 export const piecesIn = (size: number): number => Math.ceil(size / pieceBytes)

@@ -11,6 +11,7 @@
 //   6. `setMessages` cannot change stored messages. The scripts call `removeMessages` and `clear` instead.
 //   7. The URL of a file that a browser could run has the type application/octet-stream.
 //   8. A page sends each approval and result at once, without `sendAutomaticallyWhen`.
+//   9. An answer that the `timeout` of `streamText` has ended has an error.
 import { createHash } from 'node:crypto'
 
 const shorten = text => text.length > 200 ? `${text.length} characters, ${createHash('md5').update(text).digest('hex')}` : text

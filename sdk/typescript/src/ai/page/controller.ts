@@ -2,7 +2,7 @@ import { type AbstractChat, type ChatRequestOptions, type ChatState, type ChatSt
 import type { Client } from '../../client.js'
 import type { OpenCall, ToolResponse } from '../calls.js'
 import { throughJSON } from '../chunks.js'
-import { toPassiveURL } from '../files.js'
+import { fullCodes, toPassiveURL } from '../files.js'
 import type { Schemas } from '../fold.js'
 import { Callbacks, type Listeners } from './callbacks.js'
 import { FileCache } from './file-cache.js'
@@ -46,7 +46,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
   #follower: Follower | undefined
   #followers = 0
   #wasFollowed = false
-  #uploads = new AbortController()
+  /** The requests whose outcome the mirror does not have yet. */
+  readonly #unsettled = new Set<Promise<unknown>>()
   /** The requests for an answer that are under way, beside messages. Each hides the stored messages with these numbers. */
   #asking: { hidesFrom: number; last: number }[] = []
   #stops = 0
@@ -98,19 +99,21 @@ export class ChatController<M extends UIMessage = UIMessage> {
     return typeof value !== 'string' ? url : value.startsWith('data:') ? toPassiveURL(value) : value
   }
 
-  /** Deletes messages for all tabs and for the model, also queued ones. A failure becomes the chat's `error`. */
+  /** Deletes messages for all tabs and for the model, also queued ones, and those that were not sent. It rejects if the chat refuses. */
   removeMessages = async (ids: readonly string[]): Promise<void> => {
-    const held = this.#outbox.items.filter(item => item.state === 'held' && ids.includes(item.message.id))
+    const unsent = this.#outbox.items.filter(item => ids.includes(item.message.id))
     // An edit that was not accepted has the id of the stored message, which stays.
-    const stored = ids.filter(id => !held.some(item => item.message.id === id))
-    this.#outbox.drop(held)
+    const stored = ids.filter(id => !unsent.some(item => item.message.id === id && (item.state === 'held' || item.replaces !== undefined)))
+    this.#outbox.discard(unsent)
     await this.#request(async () => this.#link.exists && stored.length > 0 && this.#link.session.call('remove', { ids: stored }))
   }
 
-  /** Deletes all messages and files of the chat. A failure becomes the chat's `error`. */
+  /** Deletes all messages and files of the chat. It rejects if the chat refuses: with `chat_changed` if it has messages that the page lacks. */
   clear = async (): Promise<void> => {
-    this.#outbox.drop(this.#outbox.items.filter(item => item.state === 'held'))
-    await this.#request(async () => this.#link.exists && this.#link.session.call('clear'))
+    this.#outbox.discard(this.#outbox.items)
+    if (this.#unsettled.size > 0) await this.#settled()
+    const seen = { ...this.#mirror.seen, queue: this.#mirror.queue.map(message => message.id) }
+    await this.#request(async () => this.#link.exists && this.#link.session.call('clear', seen))
   }
 
   /** Loads the messages and follows the session, until the returned function is called. That leaves a running answer alone. */
@@ -162,7 +165,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
       stop: () => this.#stop(),
       clearError: () => this.#clearError(),
       resumeStream: async () => {}, // the follower never loses an answer
-      experimental_removeQueuedMessage: (id: string) => void (this.queue.some(message => message.id === id) && this.removeMessages([id])),
+      experimental_removeQueuedMessage: (id: string) => void (this.queue.some(message => message.id === id) && this.removeMessages([id]).catch(error => this.#callbacks.error(error))),
       experimental_sendQueuedMessageNow: (id: string) => this.#requests.run(() => {}).then(() => this.#stop(id)),
     })
     Object.defineProperty(chat, 'messages', { configurable: true, get: () => this.#state.messages, set: messages => this.#setMessages(messages) })
@@ -178,7 +181,8 @@ export class ChatController<M extends UIMessage = UIMessage> {
     if (stops !== this.#stops) return
     const fields = isShort ? { metadata: rest.metadata, parts: [...fileParts, ...text == null ? [] : [{ type: 'text', text }]] } : rest
     const message = throughJSON({ ...fields, id: messageId ?? rest.id ?? this.#generateId(), role: rest.role ?? 'user' }) as UIMessage
-    const item: Unsent = { message, body, last: this.#mirror.last?.entry.number ?? 0, state: 'held' }
+    if (messageId != null && this.#unsettled.size > 0) await this.#settled()
+    const item: Unsent = { message, body, ...this.#mirror.seen, state: 'held' }
     if (messageId != null) this.#prepareEdit(item)
     this.#outbox.items.push(item)
     return this.#send(item)
@@ -192,14 +196,15 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const entry = this.#mirror.transcripts.findLast(transcript => transcript.entry.id === id)?.entry
     if (index < 0 && entry?.role !== 'user') throw new RangeError(`the chat has no message of a user with the id ${id}; to change a queued one, remove it and send another`)
     item.replaces = entry?.number
-    this.#outbox.drop(entry ? held : held.slice(index))
+    this.#outbox.drop(entry ? held : held.slice(index)) // the edit may have their files
   }
 
   async #send(item: Unsent): Promise<void> {
     const outbox = this.#outbox
     const earlier = outbox.items.slice(0, outbox.items.indexOf(item)).filter(other => other.state === 'held')
     const isForQueue = item.replaces === undefined && this.#isBusy
-    const { signal } = this.#uploads
+    const { signal } = item.sending = new AbortController()
+    for (const other of earlier) other.sending = undefined
     for (const other of [...earlier, item]) Object.assign(other, { state: 'sending', error: undefined, isForQueue })
     await this.#ask(async () => {
       try {
@@ -220,19 +225,20 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
     const body = bodyOf(options)
+    if (this.#unsettled.size > 0) await this.#settled()
     const unsent = this.#outbox.items.findLast(item => !item.isForQueue && (messageId ?? item.message.id) === item.message.id)
-    if (unsent?.state === 'sending') return
     if (unsent) return this.#send(Object.assign(unsent, { body: body ?? unsent.body }))
     const { transcripts, last } = this.#mirror
     const entry = (messageId == null ? last : transcripts.findLast(transcript => transcript.entry.id === messageId))?.entry
     if (!entry) throw new RangeError(`the chat has no message ${messageId ?? 'to answer'}`)
-    this.#outbox.drop(this.#outbox.items.filter(item => item.state === 'held'))
-    const input = { id: entry.id, last: last!.entry.number, body }
+    this.#outbox.discard(this.#outbox.items.filter(item => item.state === 'held'))
+    const input = { id: entry.id, ...this.#mirror.seen, body }
     return this.#askWithout(entry.role === 'assistant' ? entry.number : entry.number + 1, () => this.#link.session.call('regenerate', input))
   }
 
   /** Is `sendMessage()` without a message. Programs also call that after a response, which is on its way by then. */
   async #goOn(body: unknown): Promise<void> {
+    if (this.#unsettled.size > 0) await this.#settled()
     const { last } = this.#mirror
     if (this.#isBusy || this.#responses.next) return this.#untilAnswered(last?.entry.number)
     if (this.#outbox.items.length > 0 || last?.entry.role !== 'assistant') return this.#regenerate({ body: body as object })
@@ -256,28 +262,40 @@ export class ChatController<M extends UIMessage = UIMessage> {
   async #ask(request: () => Promise<number | undefined>, settle: (isAccepted: boolean) => boolean): Promise<void> {
     const release = this.#wasFollowed ? undefined : this.#follow()
     let waits = false
-    const number = await this.#request(request, result => { waits = settle(result !== undefined) })
+    const number = await this.#request(request, result => { waits = settle(result !== undefined) }).catch(error => void this.#fail(error))
     if (waits && number !== undefined) await this.#untilAnswered(number)
     release?.()
   }
 
-  /** Makes a request in its turn, and refreshes the mirror. It resolves to undefined after a failure, which becomes the chat's error. */
-  async #request<T>(request: () => Promise<T>, settle?: (result: T | undefined) => void): Promise<T | undefined> {
+  /** Makes a request in its turn, and refreshes the mirror. `settle` gets its result, or undefined after a failure. */
+  #request<T>(request: () => Promise<T>, settle?: (result: T | undefined) => void): Promise<T> {
     this.#clearError()
     this.#startFollower() // the user's access may be back
-    let result: T | undefined
-    let failure: Error | undefined
-    try {
-      result = await this.#requests.run(request)
+    const outcome = this.#requests.run(request).then(async result => {
       this.#follower?.wake()
-      await (this.#follower && !this.#follower.isEnded ? this.#follower.refresh() : this.#mirror.refresh().catch(() => {}))
-    } catch (error) {
-      failure = error as Error
-    }
-    settle?.(result)
-    if (failure) this.#fail(failure)
-    else this.#update()
-    return result
+      await this.#refresh()
+      settle?.(result)
+      this.#update()
+      return result
+    }, error => {
+      settle?.(undefined)
+      throw error
+    })
+    return this.#track(outcome)
+  }
+
+  async #refresh(): Promise<void> {
+    await (this.#follower?.isEnded === false ? this.#follower.refresh() : this.#mirror.refresh().catch(() => {}))
+  }
+
+  #track<T>(request: Promise<T>): Promise<T> {
+    this.#unsettled.add(request)
+    return request.finally(() => this.#unsettled.delete(request))
+  }
+
+  /** Lets a request that depends on the messages wait for the page's earlier ones. The AI SDK applies those at once. */
+  async #settled(): Promise<void> {
+    while (this.#unsettled.size > 0) await Promise.allSettled(this.#unsettled)
   }
 
   async #untilAnswered(number: number | undefined): Promise<void> {
@@ -288,16 +306,18 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   async #stop(next?: string): Promise<void> {
     const { last, status } = this.#mirror
+    const stop = (number: number | undefined) => this.#link.session.call('stop', { number, next }).catch(error => {
+      if (!hasCode(error, ...fullCodes)) throw error
+      return this.#link.session.call('stop', { number, isFull: true })
+    })
+    const report = (error: Error) => this.#callbacks.error(error)
     this.#stops++
-    const stop = (number: number | undefined) => this.#link.session.call('stop', { number, next })
-    if (status.running && this.#asking.length === 0 && !this.#outbox.items.some(item => item.replaces !== undefined)) {
+    if (status.running && !this.#isAsking) {
       // It does not wait for an upload that is on its way to the queue.
-      const stopped = stop(last!.entry.number)
-      await stopped.then(() => this.#follower?.refresh(), error => this.#fail(error))
+      await this.#track(stop(last!.entry.number).then(() => this.#refresh())).catch(report)
     } else if (this.#isBusy || this.#mirror.queue.length > 0) {
-      this.#uploads.abort()
-      this.#uploads = new AbortController()
-      await this.#request(async () => this.#link.exists && stop(undefined))
+      for (const item of this.#outbox.items) if (!item.isForQueue) item.sending?.abort()
+      await this.#request(async () => this.#link.exists && stop(undefined)).catch(report)
     }
   }
 
@@ -314,15 +334,15 @@ export class ChatController<M extends UIMessage = UIMessage> {
     for (let pending; (pending = this.#responses.next);) {
       try {
         await this.#responses.send(pending)
-        await (this.#follower?.isEnded === false ? this.#follower.refresh() : this.#mirror.refresh())
+        await this.#refresh()
         this.#responses.drop(pending)
       } catch (error) {
         if (isAway(error) && this.#follower?.isEnded === false) {
           await sleep(retryMs)
           continue
         }
-        this.#responses.fail(pending, error as Error)
-        this.#fail(error as Error)
+        if (this.#responses.fail(pending, error as Error)) this.#callbacks.error(error as Error)
+        else this.#fail(error as Error)
       }
     }
     this.#isResponding = false
@@ -337,11 +357,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
     if (!stored.every((message, i) => isSame(messages[i], message)) || added.some(message => message.role !== 'user')) {
       throw new TypeError('setMessages cannot change a stored chat: call clear or removeMessages of the Baton chat, edit with sendMessage({ messageId }), or import messages in your back end')
     }
-    const last = this.#mirror.last?.entry.number ?? 0
     const held = this.#outbox.items.filter(item => item.state === 'held')
+    this.#outbox.discard(held.filter(item => !added.some(({ id }) => id === item.message.id)))
     this.#outbox.drop(held)
     for (const message of added.filter(({ id }) => !this.#outbox.items.some(item => item.message.id === id))) {
-      this.#outbox.items.push({ body: undefined, last, state: 'held', ...held.find(item => item.message.id === message.id), message: throughJSON(message) })
+      this.#outbox.items.push({ body: undefined, ...this.#mirror.seen, state: 'held', ...held.find(item => item.message.id === message.id), message: throughJSON(message) })
     }
     this.#update()
   }

@@ -32,15 +32,26 @@ export class FileCache {
     return file.loading ??= (isUrgent ? read() : this.#downloads.run(read)).finally(() => { file.loading = undefined })
   }
 
-  /** Stores files in the chat. After an abort it ends with the present piece. */
+  /** Stores files in the chat, or none of them. After an abort it ends with the present piece. */
   async store(files: readonly NewFile[], signal?: AbortSignal): Promise<void> {
-    for (const file of files) {
-      await upload(file, piece => {
-        signal?.throwIfAborted()
-        return this.link.session.call('upload', piece)
-      })
-      this.#files.set(file.ref.id, { ref: file.ref, value: file.value })
+    try {
+      for (const file of files) {
+        await upload(file, piece => {
+          signal?.throwIfAborted()
+          return this.link.session.call('upload', piece)
+        })
+      }
+    } catch (error) {
+      this.discard(files.map(file => file.ref.id))
+      throw error
     }
+    for (const { ref, value } of files) this.#files.set(ref.id, { ref, value })
+  }
+
+  /** Lets the chat delete files that no message will have. If that fails, it does so after an hour. */
+  discard(ids: readonly string[]): void {
+    this.forget(id => ids.includes(id))
+    if (ids.length > 0) this.link.session.call('discard', [...ids]).catch(() => {})
   }
 
   /** Forgets the files for which `isUnused` is true. */

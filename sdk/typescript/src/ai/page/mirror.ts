@@ -2,6 +2,7 @@ import { isDeepEqualData, type UIMessage } from 'ai'
 import type { Chunk, Content, Entry, Progress } from '../chunks.js'
 import { type FileRef, filesOf, type HasFiles, placeholderOf, withFiles } from '../files.js'
 import type { Schemas } from '../fold.js'
+import type { Seen } from '../session/requests.js'
 import { readRest } from '../transfer.js'
 import type { FileCache } from './file-cache.js'
 import { type Link, Serial } from './link.js'
@@ -15,6 +16,7 @@ export interface MirrorOptions extends Schemas {
 }
 
 const entriesMax = 1000
+const cutText = 'The answer was cut off.'
 const idle = { running: false, error: null, isOwn: true }
 
 /** A page's copy of the end of a chat. One job at a time changes it, so what the page shows is always what the session had. */
@@ -34,6 +36,7 @@ export class Mirror {
   constructor(private readonly link: Link, private readonly files: FileCache, private readonly options: MirrorOptions) {}
 
   get last(): Transcript | undefined { return this.transcripts.at(-1) }
+  get seen(): Seen { return { last: this.last?.entry.number ?? 0, seen: this.last?.length } }
   get hasOlder(): boolean { return (this.transcripts[0]?.entry.prev ?? 0) > 0 }
 
   /** Resolves when the copy has all that the session had at this call. */
@@ -120,10 +123,14 @@ export class Mirror {
     }))
     const status = contents.at(-1)
     if (status && !status.isLast) return false
+    if ((transcripts.at(-1)?.length ?? 0) > (status?.length ?? Infinity)) { // a full chat has lost the end of its answer
+      this.transcripts = this.transcripts.filter(transcript => transcript !== transcripts.at(-1))
+      return false
+    }
     await this.#readQueue(queue, hasRemovals)
     const before = this.#refs()
     this.transcripts = transcripts.filter(transcript => transcript.message)
-    this.status = status ?? idle
+    this.status = status ? { ...status, error: status.error ?? (!status.running && this.last?.isCut ? cutText : null) } : idle
     this.lastPush = snapshot.lastPush
     this.#removals = removals
     this.#showQueue()

@@ -1,15 +1,14 @@
 import type { UIMessage } from 'ai'
 import { splitMessage } from '../files.js'
+import type { Seen } from '../session/requests.js'
 import type { FileCache } from './file-cache.js'
 import { hasCode, isAway, type Link } from './link.js'
 import type { Mirror } from './mirror.js'
 
-/** A message that the page shows, and that the chat is not known to have. */
-export interface Unsent {
+/** A message that the page shows, and that the chat is not known to have. It has what the page had seen when the user wrote it. */
+export interface Unsent extends Seen {
   message: UIMessage
   body: unknown
-  /** The number of the last message that the page had when the user wrote this one. */
-  last: number
   /** The number of the message that it replaces, with all later ones. */
   replaces?: number | undefined
   /** A message that is held was refused, or stopped, or put there by `setMessages`. It goes with the next request. */
@@ -17,6 +16,10 @@ export interface Unsent {
   error?: Error | undefined
   /** It is on its way to the queue. */
   isForQueue?: boolean
+  /** Ends its upload. */
+  sending?: AbortController
+  /** The files that were stored for it. */
+  fileIds?: string[]
 }
 
 /** Keeps a user's messages until the chat has them. */
@@ -35,6 +38,13 @@ export class Outbox {
 
   drop(items: readonly Unsent[]): void { this.items = this.items.filter(item => !items.includes(item)) }
 
+  /** Drops messages that the user has given up, with their files. */
+  discard(items: readonly Unsent[]): void {
+    for (const item of items) item.sending?.abort() // only the last of the messages that go together has one
+    this.drop(items)
+    this.files.discard(items.flatMap(item => item.fileIds?.splice(0) ?? []))
+  }
+
   /**
    * Sends a message after the held ones in `earlier`, as the AI SDK sends all messages of its page. One of those that the chat refuses
    * again is left out, so that it does not block the chat, and `report` gets its error. It resolves to the number of the chat's last message.
@@ -44,6 +54,7 @@ export class Outbox {
     for (const other of earlier) {
       await this.#submit(other, false, signal).catch(error => {
         if (signal.aborted || isAway(error)) throw error
+        this.discard([other])
         report(error)
       })
     }
@@ -55,8 +66,10 @@ export class Outbox {
     for (let tries = 1; ; tries++) {
       const { item: message, files } = splitMessage(item.message, this.files.find)
       await this.files.store(files, signal)
+      item.fileIds = [...item.fileIds ?? [], ...files.map(file => file.ref.id)]
+      if (!this.items.includes(item)) signal.throwIfAborted()
       try {
-        return await this.link.session.call('submit', { message, body: item.body, last, needsAnswer, waits: item.isForQueue })
+        return await this.link.session.call('submit', { message, body: item.body, last, seen: item.seen, needsAnswer, waits: item.isForQueue })
       } catch (error) {
         if (!hasCode(error, 'unknown_file') || tries > 1) throw error
         // The chat has deleted a file that had no message for an hour, or whose message was removed.

@@ -1,6 +1,6 @@
 import { isToolUIPart, type UIMessage } from 'ai'
 import { chunkForResponse, isWaiting, type OpenCall, type ToolResponse, unstoredText } from '../calls.js'
-import { type Split, splitValue } from '../files.js'
+import { fullCodes, type Split, splitValue } from '../files.js'
 import type { FileCache } from './file-cache.js'
 import { hasCode, type Link } from './link.js'
 import type { Mirror } from './mirror.js'
@@ -38,12 +38,17 @@ export class Responses {
 
   drop(pending: Pending): void { this.#pending = this.#pending.filter(other => other !== pending) }
 
-  /** Handles a response that was refused. The model must not take a tool that has run for one that has not, so it gets the reason instead. */
-  fail(pending: Pending, error: Error): void {
+  /**
+   * Handles a response that was refused, and reports whether the answer goes on nevertheless. It does after a result, because the model
+   * must learn that the tool has run.
+   */
+  fail(pending: Pending, error: Error): boolean {
     const { toolCallId, approved, errorText } = pending.response
     const isResult = approved === undefined && errorText === undefined
-    if (!isResult || !hasCode(error, 'too_large', 'too_many_files', 'bad_payload', 'collections_full', 'quota_exceeded')) return this.drop(pending)
-    Object.assign(pending, { response: { toolCallId, errorText: unstoredText(error) }, body: undefined, split: undefined })
+    const isReplaced = isResult && hasCode(error, 'too_large', 'bad_payload', ...fullCodes)
+    if (isReplaced) Object.assign(pending, { response: { toolCallId, errorText: unstoredText(error) }, body: undefined, split: undefined })
+    else this.drop(pending)
+    return isReplaced
   }
 
   async send(pending: Pending): Promise<void> {

@@ -24,6 +24,9 @@ export class Transcript {
 
   get refs(): FileRef[] { return this.items.flatMap(filesOf) }
 
+  /** The answer lacks its end, as after a restore, and is no import that is under way. */
+  get isCut(): boolean { return this.entry.role === 'assistant' && !['finish', 'part'].includes(this.items.at(-1)?.type) }
+
   /** Adds items from the index `at` on. It returns false, and does nothing, if earlier ones are missing. */
   add(at: number, items: readonly unknown[]): boolean {
     if (at > this.items.length) return false

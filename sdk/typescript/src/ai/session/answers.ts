@@ -23,6 +23,7 @@ export async function addAnswer(tx: ChatTx, identity: string, body: unknown): Pr
 /** Lets the last answer go on. The chunk `start` tells the task where its own chunks begin. */
 export async function resumeAnswer(tx: ChatTx, body: unknown): Promise<void> {
   await addChunks(tx, [{ type: 'start' }])
+  tx.state.resumedAt = tx.state.length
   startTask(tx, tx.identity, body)
 }
 

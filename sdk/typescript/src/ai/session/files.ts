@@ -66,6 +66,12 @@ export async function releaseFiles(tx: ChatTx, items: readonly HasFiles[], owner
   }
 }
 
+/** Makes files due for deletion, unless a message has them. */
+export async function discardFiles(tx: ChatTx, ids: readonly string[]): Promise<void> {
+  if (!Array.isArray(ids) || ids.length > looseMax) throw new AppError('bad_payload', `pass the ids of up to ${looseMax} files`)
+  for (const id of ids) if (await tx.looseFiles.get(String(id)) !== undefined) tx.looseFiles.set(id, 0)
+}
+
 /** Deletes the last piece of a loose file, and with its first piece the file. It reports whether the file is gone. */
 export async function deletePiece(tx: ChatTx, id: string): Promise<boolean> {
   const record = (await tx.fileRecords.get(id))!

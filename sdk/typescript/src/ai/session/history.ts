@@ -21,6 +21,7 @@ export async function addMessage(tx: ChatTx, id: string, role: Entry['role'], fi
   state.last = tx.messages.append({ id, role, prev: state.last })
   if (state.checked === state.last - 1) state.checked = state.last
   state.length = 0
+  state.resumedAt = 0
   state.error = null
   if (role === 'user' && state.title === '') {
     state.title = titleOf(first as UIMessage)

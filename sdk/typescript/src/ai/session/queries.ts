@@ -32,7 +32,8 @@ export const queries = {
     const status = { running, error: isLast ? error : null, isLast, isOwn: asker === '' || asker === view.identity }
     if (!await mayRead(view, number)) return { items: [], more: false, ...status }
     const { items, more } = await readContent(view, number, from)
-    if (more || !running) return { items, more, ...status }
+    if (!running) return { items, more, ...status, length: isLast && view.state.length || undefined }
+    if (more) return { items, more, ...status }
     if (JSON.stringify(items).length > pageLengthMax) return { items, more: true, ...status }
     return { items: [...items, ...await readTail(view.output('answer'), from + items.length)], more, ...status }
   },

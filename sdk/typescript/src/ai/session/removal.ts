@@ -27,6 +27,7 @@ export async function removeFrom(tx: ChatTx, first: Entry): Promise<void> {
   await noteRemoval(tx, first, state.last)
   state.last = first.prev
   state.length = 0 // the call `continue` learns the length from its page
+  state.resumedAt = 0
   state.body = null
   state.error = null
   setOpenCalls(tx, [])
@@ -72,7 +73,7 @@ export async function removeAll(tx: ChatTx): Promise<void> {
   tx.cancelAlarm('sweep')
   tx.messages.trim(checked)
   for (const items of [tx.content, tx.queued, tx.fileRecords, tx.filePieces, tx.looseFiles]) items.clear()
-  Object.assign(tx.state, { title: '', last: 0, length: 0, body: null, error: null, queue: [], removed: [], checked })
+  Object.assign(tx.state, { title: '', last: 0, length: 0, resumedAt: 0, body: null, error: null, queue: [], removed: [], checked })
   tx.state.removals++
   setOpenCalls(tx, [])
 }

@@ -23,11 +23,13 @@ export type UserRequest =
 
 export type RequestHook = (tx: ChatTx, request: UserRequest) => unknown
 
-export interface SubmitInput {
+/** How much of the chat a page has: the number of the last message, and how many items of it. */
+export interface Seen { last: number; seen?: number | undefined }
+
+export interface SubmitInput extends Partial<Seen> {
+  /** With `last`, it is an edit of the message with the same id. */
   message: UIMessage & HasFiles
   body?: unknown
-  /** Makes this an edit of the message with the same id. It is the number of the last message that the page has. */
-  last?: number
   /** The default is true. */
   needsAnswer?: boolean
   /** The user has written it while the answer seemed to go on. So it waits for open calls, and does not end them. */
@@ -42,6 +44,13 @@ export interface RespondInput {
   body?: unknown
 }
 
+export interface StopInput {
+  number?: number | undefined
+  next?: string | undefined
+  /** The chat has no room for the end of the answer, so only its task ends. */
+  isFull?: boolean
+}
+
 const bodyBytesMax = 256 << 10
 const removedIdsMax = 1000
 /** A message that is sent again is recognized among so many. */
@@ -51,11 +60,11 @@ export class Requests {
   constructor(private readonly hook: RequestHook | undefined) {}
 
   /** Adds a user's message, or queues it while an answer is running. It does nothing if the chat has that message. */
-  async submit(tx: ChatTx, { message, body, last, needsAnswer = true, waits }: SubmitInput): Promise<number> {
+  async submit(tx: ChatTx, { message, body, last, seen, needsAnswer = true, waits }: SubmitInput): Promise<number> {
     await checkMessage(message)
     const submission = { message, identity: tx.identity, body: checkBody(body), needsAnswer }
     if (last !== undefined) {
-      await removeFrom(tx, await findSeen(tx, message.id, last))
+      await removeFrom(tx, await findSeen(tx, message.id, { last, seen }))
       await accept(tx, submission)
       await sweep(tx)
     } else if (await hasMessage(tx, message)) {
@@ -79,8 +88,8 @@ export class Requests {
   }
 
   /** Replaces an answer, or all that follows a user's message, by a new answer. */
-  async regenerate(tx: ChatTx, { id, last, body }: { id: string; last: number; body?: unknown }): Promise<number> {
-    const target = await findSeen(tx, id, last)
+  async regenerate(tx: ChatTx, { id, body, ...seen }: Seen & { id: string; body?: unknown }): Promise<number> {
+    const target = await findSeen(tx, id, seen)
     const first = target.role === 'assistant' ? target : await findSuccessor(tx, target)
     if (first?.prev === 0) throw new AppError('bad_payload', 'no message precedes this answer')
     if (first) await removeFrom(tx, first)
@@ -128,14 +137,18 @@ export class Requests {
   }
 
   /** Stops the answer with a number, or else the running one, and goes on with the queue. `next` is the queued message to take first. */
-  async stop(tx: ChatTx, input?: { number?: number | undefined; next?: string | undefined } | null): Promise<number> {
+  async stop(tx: ChatTx, input?: StopInput | null): Promise<number> {
     const { last, queue } = tx.state
     if ((input?.number ?? last) !== last) return last
+    tx.push('changed')
+    if (input?.isFull) {
+      tx.cancelTask('answer')
+      return last
+    }
     tx.state.queue = [...queue.filter(item => item.id === input?.next), ...queue.filter(item => item.id !== input?.next)]
     await stopAnswer(tx)
     if (queue.length > 0) await abandonCalls(tx)
     await serveQueue(tx)
-    tx.push('changed')
     return tx.state.last
   }
 
@@ -151,7 +164,9 @@ export class Requests {
     return this.#finish(tx, { type: 'remove', ids })
   }
 
-  async clear(tx: ChatTx): Promise<number> {
+  /** Removes all messages. A page passes what it has seen, with the ids in the queue. */
+  async clear(tx: ChatTx, seen?: Seen & { queue: string[] } | null): Promise<number> {
+    if (seen && !(hasSeenAll(tx, seen) && tx.state.queue.every(({ id }) => seen.queue?.includes(id)))) throw chatChanged()
     await removeAll(tx)
     return this.#finish(tx, { type: 'clear' })
   }
@@ -204,10 +219,14 @@ async function hasMessage(tx: ChatTx, message: UIMessage): Promise<boolean> {
   return stored !== undefined
 }
 
-/** Resolves to the entry of a message, if the page has seen all messages after it. */
-async function findSeen(tx: ChatTx, id: string, last: number): Promise<Entry> {
-  const entry = last === tx.state.last ? await findEntry(tx, id) : undefined
-  if (!entry) throw new AppError('chat_changed', 'the chat has changed meanwhile, so nothing was replaced: look at it, and try again')
+function hasSeenAll({ state }: ChatTx, { last, seen = Infinity }: Seen): boolean { return last === state.last && seen >= state.resumedAt }
+
+function chatChanged(): AppError { return new AppError('chat_changed', 'the chat has changed meanwhile, so nothing was removed: look at it, and try again') }
+
+/** Resolves to the entry of a message, if the page has seen all that was asked for after it. */
+async function findSeen(tx: ChatTx, id: string, seen: Seen): Promise<Entry> {
+  const entry = hasSeenAll(tx, seen) ? await findEntry(tx, id) : undefined
+  if (!entry) throw chatChanged()
   return entry
 }
 

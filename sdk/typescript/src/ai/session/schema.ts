@@ -51,6 +51,8 @@ export const state = {
   /** The ids of those calls, and of the ones among them that have begun to run. Apps of 0.2 have only these. */
   open: [] as string[],
   started: [] as string[],
+  /** The number of chunks that the last answer had when it last went on, after responses or to continue. */
+  resumedAt: 0,
   /** Who has made the last request for an answer, and its `body`. */
   asker: '',
   body: null as unknown,

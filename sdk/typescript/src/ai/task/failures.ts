@@ -1,6 +1,6 @@
 // Which failures of an answer are tried again, and what pages are told. A further attempt asks the model again, and costs money.
 import { AppError, PermanentError } from '../../index.js'
-import { TooLargeError } from '../files.js'
+import { fullCodes, TooLargeError } from '../files.js'
 
 /** An attempt has ended early, and the next one may get further. */
 export class TransientError extends Error {
@@ -14,7 +14,6 @@ export class BrokenResponseError extends TransientError {
 
 export const failedText = 'The answer has failed.'
 
-const fullCodes = ['collections_full', 'quota_exceeded', 'budget_exceeded', 'state_too_large', 'too_many_files']
 const refusalCodes = ['bad_payload', 'value_too_large', 'request_too_large', 'too_many_items']
 
 /** Returns the error of an attempt whose write has failed. */

@@ -1,7 +1,7 @@
 import type { TaskContext } from '../../index.js'
 import { unstoredText } from '../calls.js'
 import { type Chunk, isResult, joinDeltas, type Progress } from '../chunks.js'
-import { isTooDeep, splitValue, TooLargeError, upload } from '../files.js'
+import { isTooDeep, type NewFile, splitValue, TooLargeError, upload } from '../files.js'
 import type { Save } from '../session/writes.js'
 import { toWriteFailure } from './failures.js'
 
@@ -73,12 +73,21 @@ export class Recorder {
     await this.save()
     try {
       const { item, files } = splitValue(chunk)
-      for (const file of files) await upload(file, piece => this.#call('upload', piece))
-      await this.save([item])
+      await this.#saveWithFiles(item, files)
     } catch (error) {
       if (!(error instanceof TooLargeError && chunk.type === 'tool-output-available')) throw error
       const errorText = unstoredText(error)
       if (!chunk.preliminary) await this.save([{ type: 'tool-output-error', toolCallId: chunk.toolCallId, providerExecuted: chunk.providerExecuted, errorText }])
+    }
+  }
+
+  async #saveWithFiles(chunk: Chunk, files: readonly NewFile[]): Promise<void> {
+    try {
+      for (const file of files) await upload(file, piece => this.#call('upload', piece))
+      await this.save([chunk])
+    } catch (error) {
+      await this.task.call('discard', files.map(file => file.ref.id)).catch(() => {}) // otherwise they stay for an hour
+      throw error
     }
   }
 
