@@ -156,6 +156,9 @@ export interface Definition<S, C, Topics, Inputs, Alarms extends string, Tasks e
   Code<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Inputs, {}>, Alarms, Tasks, Calls, Queries>,
   LiveCode<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Signals, {}>> {}
 
+/** An adapter's definition may have a function under this key. It gets the `tx` of each call, alarm and hook before the handler does. */
+export const beforeHandler = Symbol('beforeHandler')
+
 /** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. */
 export interface Types { state: any; collections: any; calls: any; queries: any; topics: any; tasks: any; signals: any; presence: any; memory: any }
 
@@ -184,8 +187,9 @@ export class SessionType<T extends Types = Types> {
   readonly freeMemory: ((memory: unknown) => unknown) | undefined
   readonly tick: { hz: number; run: (live: Live) => unknown } | undefined
   readonly logins: LoginHooks<any, any>
+  readonly beforeHandler: ((tx: Tx<any>) => void) | undefined
 
-  constructor(definition: Record<string, any>) {
+  constructor(definition: Record<string | symbol, any>) {
     this.shape = new StateShape(definition.state ?? {})
     this.stateVersion = definition.stateVersion ?? 0
     this.migrate = definition.migrate
@@ -207,6 +211,7 @@ export class SessionType<T extends Types = Types> {
     this.freeMemory = definition.freeMemory
     this.tick = definition.tick
     this.logins = loginHooksOf(definition)
+    this.beforeHandler = definition[beforeHandler]
     this.#checkVersion()
     this.#checkNames()
     this.#checkLiveCode()

@@ -13,6 +13,9 @@ export function estimateBytes(sourceLength: number): number { return minBytes + 
 /** Why a memory was dropped before its changes were saved; see docs/reference/rooms.md. */
 export type LossReason = 'handler_failed' | 'not_committed' | 'state_changed' | 'owner_lost' | 'replaced'
 
+/** A value may have a method of this name. It is called before each run, and whenever a tick or a signal handler takes the value. */
+export const beforeUse = Symbol('beforeUse')
+
 /** Whoever keeps a memory. */
 export interface Keeper {
   /** Bounds the estimate of a memory that is being built. */
@@ -120,9 +123,16 @@ export class Memory {
     this.keeper.free(value)
   }
 
+  /** Returns the value for a new user. */
+  use(): unknown {
+    const value = this.value as { [beforeUse]?: () => void } | undefined
+    value?.[beforeUse]?.()
+    return value
+  }
+
   /** Lends the value to a run for whose version it is valid. */
   lend(run: RunMessage): Loan {
-    const generation = this.#generation, value = this.value
+    const generation = this.#generation, value = this.use()
     const loan: Loan = {
       value,
       isChanged: false,

@@ -44,7 +44,7 @@ export class Room {
       session,
       get memory() {
         if (!room.#isStopped && memory.isBuilt) memory.isUnsaved = true
-        return memory.value
+        return memory.use()
       },
       get members() { return room.#members },
       sendSignal: (name: string, value?: unknown) => this.#sendSignal(undefined, name, value),

@@ -71,6 +71,7 @@ function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
     if (!handler) throw unknownHandler(run)
     return handler
   }
+  if (kind !== 'query' && kind !== 'load' && kind !== 'migrate') type.beforeHandler?.(tx)
   switch (kind) {
     case 'call': return validateAndCall(found(type.calls.get(name)), tx, input)
     case 'query': return validateAndCall(found(type.queries.get(name)), tx, input)

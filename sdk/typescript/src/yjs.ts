@@ -1,7 +1,7 @@
 // Yjs documents as sessions. Pages use them through yjs/provider.ts; yjs/storage.ts describes how they are stored.
 import type * as Y from 'yjs'
 import type { Tx } from './context.js'
-import type { DeclaredBy, Definition, Or } from './define.js'
+import { beforeHandler, type DeclaredBy, type Definition, type Or } from './define.js'
 import { type Collection, defineSession, type Schema, type SessionType, shape } from './index.js'
 import type { Parsed, Schemas } from './schema.js'
 import { runOnChange } from './yjs/changes.js'
@@ -12,7 +12,7 @@ import { documentBytesMax } from './yjs/limit.js'
 import { type ReadRequest, topic, type UploadPiece, type Write } from './yjs/protocol.js'
 import { read } from './yjs/reading.js'
 import { buildDoc, Replica } from './yjs/replica.js'
-import { keepsDeleted, type Rules } from './yjs/rules.js'
+import { keepsDeleted, markVersions, type Rules } from './yjs/rules.js'
 import { collections, type DocTx, type DocView, readStored, state, sweep } from './yjs/storage.js'
 import { abandon, Writes } from './yjs/writes.js'
 
@@ -24,8 +24,8 @@ export interface YDocOptions<Context = Tx<any>> {
   /** A change fails with `document_full` if `Y.encodeStateAsUpdate` would exceed it afterwards. The default and maximum is 10 MiB. */
   maxBytes?: number
   /**
-   * With false, deleted content stays, so that snapshots can show it. It then counts towards `maxBytes`. A document that was changed
-   * under `gc: false` goes on keeping deleted content until the option is `true`.
+   * With false, deleted content stays, so that snapshots can show it. It then counts towards `maxBytes`. A document that has run a
+   * call, an alarm or a hook under `gc: false` goes on keeping deleted content until the option is `true`.
    */
   gc?: boolean
   /**
@@ -79,6 +79,7 @@ export function defineYDoc({ maxBytes = documentBytesMax, gc, minSchemaVersion =
     if (taken) throw new TypeError(`the document needs the name "${taken}" in ${part}: rename yours`)
     definition[part] = { ...definition[part], ...members }
   }
+  if (gc === false) Object.assign(definition, { [beforeHandler]: markVersions })
   return defineSession({ ...definition, memory: view => loadReplica(view as DocView, rules) })
 }
 

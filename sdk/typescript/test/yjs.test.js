@@ -474,3 +474,181 @@ test('onChange may edit, and its failure stops neither edits nor its next run', 
   await pages.session.advance(2000)
   assert.deepEqual([pages.session.memory.doc.getMap('map').get('length'), pages.session.alarms], [7, []])
 })
+
+const compacting = options => defineYDoc({ ...options, calls: { ...options.calls, compact: tx => tx.setAlarm('yjs.compact', { afterMs: 0 }) } })
+
+async function compactAndReload(session) {
+  await session.call('compact')
+  await session.advance(0)
+  await session.crash()
+}
+
+/** Each place for a plain value, as functions that put one there and get it back. */
+const places = {
+  map: [(doc, value) => doc.getMap('map').set('key', value), doc => doc.getMap('map').toJSON().key],
+  array: [(doc, value) => doc.getArray('list').push([0, value, 1]), doc => doc.getArray('list').get(1)],
+  'merged and split array': [(doc, value) => {
+    doc.getArray('list').push([0, 1])
+    doc.getArray('list').push([value])
+    doc.getArray('list').insert(1, ['between'])
+  }, doc => [...doc.getArray('list')][3]],
+  embed: [(doc, value) => doc.getText().insertEmbed(0, value), doc => doc.getText().toDelta()[0].insert],
+  format: [(doc, value) => doc.getText().insert(0, 'a', { link: value }), doc => doc.getText().toDelta()[0].attributes.link],
+  attribute: [(doc, value) => doc.getMap('map').set('p', new Y.XmlElement('p')).setAttribute('a', value), doc => doc.getMap('map').get('p').getAttribute('a')],
+  meta: [(doc, meta) => doc.getMap('map').set('sub', new Y.Doc({ meta })), doc => doc.getMap('map').get('sub').meta],
+}
+
+for (const [place, make] of [...Object.keys(places).map(place => [place, () => [1, 2]]), ['map', () => Uint8Array.of(1, 2)], ['array', () => Uint8Array.of(1, 2)]]) {
+  test(`a change in place reaches neither later handlers nor the storage: ${make().constructor.name} in ${place}`, async () => {
+    const [put, get] = places[place], read = tx => [...get(tx.peekMemory().doc)]
+    for (const author of ['handler', 'page']) {
+      const session = testSession(compacting({
+        calls: {
+          read,
+          async put(tx) {
+            const value = make()
+            await editYDoc(tx, doc => put(doc, value))
+            value[0] = 7
+          },
+          reverse(tx) { get(tx.peekMemory().doc).reverse() },
+          fail: tx => editYDoc(tx, doc => JSON.parse(get(doc).fill(9))).catch(() => read(tx)),
+        },
+      }))
+      await (author === 'page' ? session.call('yjs.write', base64(updateOf(doc => put(doc, make())))) : session.call('put'))
+      for (const memory of ['changed', 'loaded', 'loaded again']) {
+        assert.deepEqual(await session.call('read'), [1, 2], memory)
+        assert.deepEqual(await session.call('fail'), [1, 2], memory)
+        await session.call('reverse')
+        assert.deepEqual(await session.call('read'), [1, 2], memory)
+        await session.call('reverse')
+        await compactAndReload(session)
+      }
+    }
+  })
+}
+
+test('a value can be changed and set again, and a version keeps the former', async () => {
+  let version
+  const session = testSession(compacting({
+    gc: false,
+    state: { list: [1] },
+    calls: {
+      async begin(tx) {
+        await editYDoc(tx, doc => doc.getMap().set('o', { n: 1, list: tx.state.list }))
+        tx.state.list.push(2)
+        version = Y.snapshot(tx.peekMemory().doc)
+      },
+      async count(tx) {
+        tx.peekMemory().doc.getMap().get('o').n++
+        await editYDoc(tx, doc => doc.getMap().set('o', doc.getMap().get('o')))
+      },
+    },
+    queries: { both: view => readYDoc(view).then(doc => [Y.createDocFromSnapshot(doc, version), doc].map(doc => doc.getMap().get('o'))) },
+  }))
+  for (const call of ['begin', 'count', 'count']) await session.call(call)
+  await compactAndReload(session)
+  assert.deepEqual(await session.query('both'), [{ n: 1, list: [1] }, { n: 3, list: [1] }])
+})
+
+test('a version of a document that has not changed under gc: false outlasts a rollback', async () => {
+  let version
+  const options = {
+    calls: {
+      add: tx => editYDoc(tx, doc => append({ doc }, 'first')),
+      cut: tx => editYDoc(tx, doc => doc.getText().delete(0, 3)),
+      async save(tx) { version = Y.snapshot(await readYDoc(tx)) },
+    },
+    queries: { version: async view => text({ doc: Y.createDocFromSnapshot(await readYDoc(view), version) }) },
+  }
+  const cluster = testCluster({ doc: compacting(options) }), session = cluster.open('doc:1')
+  for (const [gc, call] of [[undefined, 'add'], [false, 'save'], [undefined, 'cut']]) {
+    await cluster.deploy({ doc: compacting({ ...options, gc }) })
+    await session.call(call)
+  }
+  await compactAndReload(session)
+  await cluster.deploy({ doc: compacting({ ...options, gc: false }) })
+  assert.equal(await session.query('version'), 'first')
+})
+
+test('with gc: false, the undo of a replacement needs room for a second copy', async t => {
+  const cluster = testCluster({ doc: defineYDoc({ gc: false, maxBytes: 1000 }) }), pages = new Pages(t, undefined, cluster.open('doc:1'))
+  const ada = await pages.open('ada')
+  append(ada, 'a'.repeat(600))
+  await ada.whenSaved()
+  const history = new Y.UndoManager(ada.doc.getText())
+  ada.doc.getText().delete(0, 600)
+  append(ada, 'b'.repeat(1500))
+  await until(() => ada.errors.length === 1)
+  history.undo()
+  await until(() => ada.errors.length === 2)
+  await cluster.deploy({ doc: defineYDoc({ gc: false, maxBytes: 1300 }) })
+  await ada.whenSaved()
+  assert.deepEqual([ada.errors[1], await storedText(pages)], ['document_full', 'a'.repeat(600)])
+})
+
+/** Resolves to the provider of a document, and that of its subdocument at some depth, which has an edit that cannot be sent yet. */
+async function withUnsavedSubdoc(t, depth = 1) {
+  const root = await new Pages(t, type).open('ada')
+  let inner = root, pages, release
+  for (let i = 0; i < depth; i++) {
+    pages = new Pages(t, type)
+    inner = await pages.open('ada', { doc: inner.doc.getMap().set('sub', new Y.Doc()) })
+  }
+  await root.whenSaved()
+  const held = new Promise(resolve => { release = resolve })
+  pages.beforeRequest = () => held
+  for (const words of ['one', ' two']) append(inner, words)
+  return { root, inner, pages, release }
+}
+
+for (const depth of [1, 2]) {
+  test(`an unloaded subdocument is saved before its parent is, at depth ${depth}`, async t => {
+    const { root, inner, pages, release } = await withUnsavedSubdoc(t, depth)
+    root.doc.getMap().get('sub').destroy()
+    assert.deepEqual([root.saved, inner.status], [false, 'connected'])
+    const saving = root.whenSaved()
+    release()
+    await saving
+    assert.deepEqual([root.saved, text(pages.session.memory)], [true, 'one two'])
+    await until(() => inner.status === 'disconnected')
+  })
+}
+
+for (const end of ['disconnect', 'destroy']) {
+  test(`a subdocument that is loaded again gets the edits that were left at ${end}`, async t => {
+    const { root, inner, pages, release } = await withUnsavedSubdoc(t)
+    inner.disconnect()
+    inner[end]()
+    inner.doc.destroy()
+    release()
+    await until(() => pages.pending === 0)
+    assert.equal(root.saved, false)
+    await pages.open('ada', { doc: root.doc.getMap().get('sub') })
+    await root.whenSaved()
+    assert.deepEqual([root.saved, await storedText(pages)], [true, 'one two'])
+  })
+}
+
+test('an edit in a subdocument that is loaded again is not taken for an earlier edit', async t => {
+  const { root, inner, pages, release } = await withUnsavedSubdoc(t)
+  release()
+  await root.whenSaved()
+  inner.doc.destroy()
+  const again = await pages.open('ada', { doc: root.doc.getMap().get('sub'), connect: false })
+  append(again, '!')
+  again.connect()
+  await root.whenSaved()
+  assert.match(await storedText(pages), /^(!one two|one two!)$/)
+})
+
+for (const [name, end] of Object.entries({ provider: ({ inner }) => inner.destroy(), document: ({ root }) => root.doc.destroy() })) {
+  test(`unsaved edits are sent once more when the ${name} is destroyed`, async t => {
+    const setting = await withUnsavedSubdoc(t), { root, inner, pages, release } = setting
+    end(setting)
+    assert.deepEqual([root.saved, inner.status], [false, 'disconnected'])
+    await assert.rejects(root.whenSaved(), /destroyed/)
+    release()
+    await until(() => root.saved)
+    assert.equal(await storedText(pages), 'one two')
+  })
+}

@@ -41,9 +41,10 @@ function editOrRollBack(tx: DocTx, work: (doc: Y.Doc) => unknown): void {
       } finally {
         isIntact = !hasChanges(transaction)
       }
-    }))
+    }), { sharesValues: true })
     check(tx, replica, change)
   } catch (thrown) {
+    replica.resetValues()
     const { store } = replica.doc
     if (!isIntact || store.pendingStructs || store.pendingDs || hasEditedSubdoc(replica.doc)) replica.rollBack()
     throw thrown

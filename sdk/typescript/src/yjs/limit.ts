@@ -1,4 +1,4 @@
-// The limit of a document's size. It applies to the result of a change, so an author can always undo or delete a way out.
+// The limit of a document's size. It applies to the result of a change, so an author can remove what does not fit.
 import { AppError } from '../index.js'
 import type { Replica } from './replica.js'
 
@@ -21,6 +21,6 @@ export function checkSize(replica: Replica, added: { bytes: number; hasContent: 
 }
 
 export function documentFull({ rules, keepsDeleted }: Replica): AppError {
-  const remedy = keepsDeleted ? 'undo the change; with gc: false, deleted content counts too' : 'undo the change, or delete something'
+  const remedy = keepsDeleted ? 'remove what the change has added, or raise maxBytes; with gc: false, deleted content counts too, and an undo adds a copy of it' : 'undo the change, or delete something'
   return new AppError('document_full', `the document would exceed ${rules.maxBytes} bytes: ${remedy}`, { permanent: true })
 }

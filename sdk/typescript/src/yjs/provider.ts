@@ -12,7 +12,7 @@ import { Peers } from './peers.js'
 import { Places } from './places.js'
 import { type Cursor, fromBase64, type Protocol, type Terms, topic } from './protocol.js'
 import { Sender } from './sender.js'
-import { Subdocs } from './subdocs.js'
+import { inheritChanges, Subdocs } from './subdocs.js'
 import { Transfer } from './transfer.js'
 
 export type Status = 'connecting' | 'connected' | 'disconnected'
@@ -42,7 +42,7 @@ export interface ProviderOptions {
 /** The session, or the page's access to it, has ended. */
 const finalCodes = /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
 
-/** A provider without a place looks for changes so often at most, and asks in each tenth round whether a viewer may write. */
+/** A provider without a place looks for changes so often at most, and asks in each tenth round whether the user may write. */
 const pollMs = 1000, probeRounds = 10
 /** After a node has refused a place, the provider polls for so long. */
 const noPlaceMs = 60_000
@@ -73,6 +73,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
   /** `socket` while the page has a place on the WebSocket, and `http` while it polls. */
   #route: 'socket' | 'http' | undefined
   #isDestroyed = false
+  /** The document is a subdocument that was unloaded. The provider stays until it is saved. */
+  #isUnloaded = false
   #hasUntriedEdit = false
   #presence: string | undefined
   /** Why the user may not write; why this page may not; and why the session's handle is of no more use. */
@@ -90,6 +92,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#newSession = () => typeof session === 'string' ? client.session(session) : client.resume(session.ticket)
     this.#session = this.#newSession()
     this.#places = Places.of(client)
+    inheritChanges(doc)
     this.#ownsAwareness = !awareness
     this.awareness = awareness ?? new Awareness(doc)
     this.#peers = new Peers(this.awareness, this)
@@ -102,12 +105,16 @@ export class BatonProvider<T extends AnyType = AnyType> {
     })
     const clocks = new Map([...doc.store.clients.keys()].map(client => [client, 0]))
     if (clocks.size > 0) this.#outbox.add(encodeSince(doc, clocks, Y.createDeleteSetFromStructStore(doc.store), doc.gc))
-    this.#subdocs = new Subdocs(doc, this, { changed: () => this.#report(), failed: error => this.#emit('error', error) })
+    this.#subdocs = new Subdocs(doc, this, {
+      changed: () => this.#report(),
+      failed: error => this.#emit('error', error),
+      isDestroyed: () => this.#isDestroyed,
+    })
     this.#reported.saved = this.saved
     this.#subdocs.tellParent()
     doc.on('update', this.#onUpdate)
     doc.on('afterTransaction', this.#afterTransaction)
-    doc.on('destroy', this.destroy)
+    doc.on('destroy', this.#onDestroyedDoc)
     this.awareness.on('update', this.#showPresence)
     if (connect) this.connect()
   }
@@ -185,19 +192,35 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#report()
   }
 
-  /** Ends the provider for good. Await `whenSaved` first, or else the latest changes may be lost. */
+  /** Ends the provider for good. Unsaved changes get one last attempt; to be sure of them, await `whenSaved` first. */
   readonly destroy = (): void => {
     if (this.#isDestroyed) return
     this.#isDestroyed = true
+    if (this.#connection && this.#position && !this.readOnly && !this.#outbox.isEmpty) void this.#sendLast()
     this.disconnect()
+    this.#subdocs.destroy()
     this.#outbox.failWaiters(this.#end = new Error('the provider was destroyed before the changes were saved'))
     this.doc.off('update', this.#onUpdate)
     this.doc.once('update', this.#onUpdate) // a later edit is not saved
     this.doc.off('afterTransaction', this.#afterTransaction)
-    this.doc.off('destroy', this.destroy)
+    this.doc.off('destroy', this.#onDestroyedDoc)
     this.awareness.off('update', this.#showPresence)
     if (this.#ownsAwareness) this.awareness.destroy()
     this.#listeners.clear()
+  }
+
+  readonly #onDestroyedDoc = (): void => {
+    if (this.saved || !this.#subdocs.hasLiveParent) this.destroy()
+    else this.#isUnloaded = true
+  }
+
+  /** Sends the outbox once, over HTTP, because the provider leaves the WebSocket. If that fails, `saved` stays false. */
+  async #sendLast(): Promise<void> {
+    const { update, number } = this.#outbox.peek()
+    const transfer = new Transfer(this.#session, this.#schemaVersion, this.#places)
+    const isSaved = await transfer.send(update, new AbortController().signal).catch(() => false)
+    if (isSaved) this.#outbox.confirm(number)
+    this.#report()
   }
 
   async #stayConnected(connection: AbortSignal): Promise<void> {
@@ -290,7 +313,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     for (let round = 1; !this.#places.hasFree || Date.now() < until; round++) {
       await pause(pollMs, signal)
       await this.#places.waitForTurn(signal)
-      if (this.#denial && round % probeRounds === 0) await this.#probePermission(signal)
+      if (round % probeRounds === 0) await this.#probePermission(signal)
       const lastPush = await this.#transfer.readLastPush(signal)
       if (lifeOf(lastPush) !== lifeOf(position.lastPush)) return this.#startOver() // the cluster was restored
       if (lastPush !== position.lastPush) await this.#catchUp(signal)
@@ -430,6 +453,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (reported.saved !== this.saved) {
       this.#emit('saved', reported.saved = this.saved)
       this.#subdocs.tellParent()
+      if (this.#isUnloaded && this.saved) queueMicrotask(this.destroy) // after the listeners
     }
     if (this.synced && reported.readOnly !== this.readOnly) this.#emit('readOnly', reported.readOnly = this.readOnly)
     if (reported.synced === this.synced) return

@@ -1,7 +1,9 @@
 import * as Y from 'yjs'
+import { beforeUse } from '../memory.js'
 import { closeGaps } from './gaps.js'
 import type { Rules } from './rules.js'
 import { deletedBytes, splitBytes } from './size.js'
+import { Values } from './values.js'
 
 /** Measuring a document takes as long as encoding it. */
 const measureEveryMs = 1000
@@ -29,6 +31,7 @@ export class Replica {
   isChangeAnnounced = false
   /** The content of a compaction's blob. It is a cache by id, so a run may set it without changing the memory. */
   snapshot: { id: string; bytes: Uint8Array; upload?: Uint8Array } | undefined
+  readonly #values = new Values()
   #doc: Y.Doc
   #isChanging = false
   #isMeasured = false
@@ -40,6 +43,11 @@ export class Replica {
   }
 
   get doc(): Y.Doc { return this.#doc }
+
+  [beforeUse](): void { this.resetValues() }
+
+  /** Takes back what handlers have done in place to the plain values that they have read. */
+  resetValues(): void { this.#values.reset() }
 
   /** Returns the whole document as one update. */
   encode(): Uint8Array {
@@ -56,12 +64,16 @@ export class Replica {
     if (!this.#isMeasured && Date.now() - this.measuredAt >= measureEveryMs) this.encode()
   }
 
-  /** Runs `work`, and returns its change. If it throws, the caller must call `rollBack`, or have the memory dropped. */
-  change(work: (doc: Y.Doc) => void): Change | undefined {
+  /**
+   * Runs `work`, and returns its change. If it throws, the caller must call `rollBack`, or have the memory dropped. With
+   * `sharesValues`, the application may keep the values that `work` inserts.
+   */
+  change(work: (doc: Y.Doc) => void, { sharesValues = false } = {}): Change | undefined {
     const doc = this.#doc, updates: Uint8Array[] = []
     let deletes = false, growth = 0
     const onUpdate = (update: Uint8Array) => void updates.push(update)
     const beforeCollection = ({ deleteSet, beforeState, _mergeStructs }: Y.Transaction) => {
+      this.#values.protectSince(doc, beforeState, sharesValues)
       deletes ||= deleteSet.clients.size > 0
       growth += splitBytes * _mergeStructs.length - deletedBytes(doc, deleteSet, beforeState)
     }
@@ -92,6 +104,7 @@ export class Replica {
   #build(): Y.Doc {
     const doc = buildDoc(this.blobs, this.tail, this.keepsDeleted)
     this.repair = closeGaps(doc) ?? this.repair
+    this.#values.protectSince(doc, new Map(), false)
     doc.on('beforeObserverCalls', transaction => {
       const isPresent = doc === this.#doc
       if (isPresent && this.#isChanging || !hasChanges(transaction)) return

@@ -24,6 +24,9 @@ export function checkSchema(tx: DocTx, rules: Rules, version: unknown = 0): void
   if (version as number < lowest) throw new AppError('schema_outdated', `the page has the schema version ${version}, and the document needs ${lowest}: reload the page`)
 }
 
+/** Runs before each handler under `gc: false`. Any of them may save a version, also of a document that does not change. */
+export function markVersions(tx: DocTx): void { tx.state.yKeepsDeleted = true }
+
 /** Is called before a change is pushed. */
 export function leaveMarks(tx: DocTx): void {
   const { rules, keepsDeleted } = tx.peekMemory(), { state } = tx

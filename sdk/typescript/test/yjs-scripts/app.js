@@ -6,7 +6,15 @@ import { applyEdit, contentOf, handlersClientID, maxBytes } from './script.js'
 
 function applyAll(doc, edits) {
   doc.clientID = handlersClientID
-  for (const edit of edits) applyEdit(doc, edit)
+  return edits.map(edit => applyEdit(doc, { ...edit, isInPlace: true }))
+}
+
+/** Changes all values in place, which is no edit. */
+function spoil(doc) {
+  for (const { list, bytes } of doc.getMap('fields').values()) {
+    list.push('spoiled')
+    bytes.fill(0)
+  }
 }
 
 const nest = depth => depth ? [nest(depth - 1)] : []
@@ -16,7 +24,7 @@ const failAfter = last => (tx, lost) => editYDoc(tx, doc => {
 })
 
 const failingEdits = {
-  throws: failAfter(() => JSON.parse('not JSON')),
+  throws: failAfter(doc => JSON.parse(spoil(doc))),
   isAsync: (tx, lost) => editYDoc(tx, async doc => applyAll(doc, lost)),
   isDirect: async (tx, lost) => applyAll(tx.memory.doc, lost),
   isTooDeep: failAfter(doc => doc.getMap('fields').set('deep', nest(250))),
@@ -27,7 +35,10 @@ const failingEdits = {
 
 async function handle(tx, { failure, lost, edits }) {
   const hasFailed = await failingEdits[failure]?.(tx, lost).then(() => false, () => true)
-  await Promise.all(edits.map(edit => editYDoc(tx, doc => applyAll(doc, [edit]))))
+  const results = []
+  await Promise.all(edits.map(edit => editYDoc(tx, doc => results.push(...applyAll(doc, [edit])))))
+  for (const value of results) value?.list?.push('spoiled')
+  spoil(tx.peekMemory().doc)
   if (failure === 'throwsLater') throw new AppError('regretted')
   return hasFailed ?? false
 }

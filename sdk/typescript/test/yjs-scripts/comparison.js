@@ -109,6 +109,8 @@ class Comparison {
     await this.settle()
     this.#inBoth(user, ({ doc }) => doc.getMap('subdocs').get(key).getText().insert(0, 'not stored'))
     assert.equal(this.baton.pages.get(user).provider.saved, false, 'an edit in a subdocument is reported as saved')
+    this.#inBoth(user, ({ doc }) => doc.getMap('subdocs').get(key).destroy())
+    assert.equal(this.baton.pages.get(user).provider.saved, false, 'an edit in an unloaded subdocument is reported as saved')
     this.#inBoth(user, ({ doc }) => doc.getMap('subdocs').delete(key))
   }
 
@@ -128,8 +130,7 @@ class Comparison {
     for (const user of users) this.connect({ user, isOnline: true })
     await this.settle()
     await this.#checkOldPage()
-    baton.setOnline('far', false) // it would poll all the time
-    plain.pages.get('far').isOnline = false
+    for (const user of ['far', 'eve']) if (baton.polls(user)) this.connect({ user, isOnline: false }) // it would poll all the time
     if (this.script.keepsDeleted) await baton.call('compact') // no deletion brings that on
     await baton.run(30 * minuteMs)
     await this.reload({ user: 'ada' })

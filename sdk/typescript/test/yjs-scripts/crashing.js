@@ -40,6 +40,8 @@ export class Crashing {
     await this.#replaceProvider(user)
   }
 
+  polls(user) { return user === 'far' || user === 'eve' && this.seed % 4 === 2 }
+
   setOnline(user, isOnline) {
     const page = this.pages.get(user)
     page.isOnline = isOnline
@@ -103,7 +105,7 @@ export class Crashing {
 
   async #replaceProvider(user) {
     const page = this.pages.get(user)
-    const places = { hasPlace: user !== 'far', isCrowded: user === 'far' && this.seed % 2 === 0 }
+    const places = { hasPlace: !this.polls(user), isCrowded: this.polls(user) && this.seed % 2 === 0 }
     const provider = await this.network.open(user, { ...places, doc: page.doc, connect: false, schemaVersion: user === 'old' ? 0 : 1 })
     page.provider?.destroy()
     page.provider = provider

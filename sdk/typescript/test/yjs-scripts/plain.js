@@ -5,6 +5,7 @@ import { applyEdit, contentOf, handlersClientID, newPage } from './script.js'
 /** Where Baton differs from plain Yjs on purpose. The model follows these rules, and docs/reference/yjs.md has each of them. */
 export const differences = [
   "A handler's edit that throws or is refused has no effect at all. Yjs would keep its first part.",
+  'A handler that changes a plain value in place, and does not set it again, changes nothing for later handlers or in the storage.',
   'A change that would exceed `maxBytes` stays in its page.',
   'The edits of a viewer stay in its page until the user may write.',
   'The edits of an outdated page stay in that page.',

@@ -51,14 +51,18 @@ export function makeScript(seed, length) {
   return { seed, keepsDeleted, steps: [first, ...Array.from({ length }, () => random.pick(steps)())] }
 }
 
-/** `history` is the UndoManager of a page. */
-export function applyEdit(doc, { kind, at, words, key, bytes, serial }, history) {
+/** `history` is the UndoManager of a page. With `isInPlace`, a value is changed and set again without a copy. */
+export function applyEdit(doc, { kind, at, words, key, bytes, serial, isInPlace }, history) {
   const text = doc.getText('text'), blocks = doc.getXmlFragment('blocks'), fields = doc.getMap('fields')
   const placeIn = ({ length }) => Math.floor(at * (length + 1)), itemOf = ({ length }) => Math.floor(at * length)
   switch (kind) {
     case 'insert': return text.insert(placeIn(text), words)
     case 'delete': return text.delete(itemOf(text), Math.min(3, text.length - itemOf(text)))
-    case 'set': return fields.set(key, { secret: `secret<${serial}>`, bytes: new Uint8Array([serial]), list: [null, -1.5] })
+    case 'set': {
+      const former = fields.get(key) ?? { list: [null, -1.5] }, value = isInPlace ? former : structuredClone(former)
+      value.list.push(serial)
+      return fields.set(key, Object.assign(value, { secret: `secret<${serial}>`, bytes: new Uint8Array([serial]) }))
+    }
     case 'unset': return fields.delete(key)
     case 'addBlock': return blocks.insert(placeIn(blocks), [new Y.XmlText(`secret<${serial}>`)])
     case 'typeInBlock': return blocks.get(itemOf(blocks))?.insert(0, words)
