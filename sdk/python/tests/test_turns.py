@@ -11,10 +11,11 @@ import httpx
 import pytest
 from langchain_core.messages import AIMessage, RemoveMessage, ToolMessage
 from langchain_core.tools import tool
+from langgraph.errors import GraphInterrupt
 from langgraph.func import entrypoint, task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
-from langgraph.types import RetryPolicy, Send, interrupt
+from langgraph.types import Interrupt, RetryPolicy, Send, interrupt
 
 import baton
 from baton.langgraph import Agent, _store, idempotency_key, idempotency_key_blocking
@@ -55,6 +56,13 @@ class App:
 
     async def texts(self):
         return [message["text"] for message in await self.messages()]
+
+    async def checkpoints(self):
+        async def read(tx):
+            states = self.agent.graph(tx).aget_state_history({"configurable": {"thread_id": "main"}})
+            return [state.config["configurable"]["checkpoint_id"] async for state in states]
+
+        return await self.call(read)
 
     def stored_bytes(self):
         return sum(map(len, self.session.items(_store.pieces).values()))
@@ -169,6 +177,98 @@ async def test_edit_ends_an_unfinished_run_and_leaves_no_copy():
     assert (await app.run(), await app.texts()) == (None, ["", "A paid"])
     await app.say("next")
     assert (await app.texts())[:4] == ["", "A paid", "This call was interrupted. It may or may not have taken effect.", "next"]
+
+
+async def test_failed_edit_changes_nothing_and_its_error_goes():
+    app = App(one_node(lambda state: {"messages": [AIMessage(interrupt("ok?"))]}))
+    await app.say("go")
+    questions = await app.questions()
+    for mend in app.prune, lambda: app.answer(questions["ok?"], "yes"), lambda: app.edit({"messages": ["more"]}):
+        before = await app.questions()
+        await app.edit({"messages": [RemoveMessage("unknown")]})
+        assert await app.run() == (await app.status())["error"] == "handler_error"
+        assert await app.questions() == before
+        await mend()
+        assert await app.run() is (await app.status())["error"] is None
+    assert await app.texts() == ["go", "yes", "more"]
+
+
+async def test_edit_reaches_a_subgraph_with_a_state_of_its_own():
+    app = App(one_node(one_node(lambda state: {"messages": [AIMessage("reply")]}).builder.compile(checkpointer=True)))
+    await app.say("my secret")
+    first, second = await app.messages()
+    await app.edit({"messages": [RemoveMessage(first["id"]), AIMessage("changed", id=second["id"])]})
+    assert await app.run() is None
+    inline = [base64.b64decode(entry["head"]) for entry in app.session.items(_store.entries).values() if isinstance(entry, dict) and "head" in entry]
+    assert not any(b"my secret" in data or b"reply" in data for data in [*inline, *app.session.items(_store.pieces).values()])
+    await app.say("next")
+    assert await app.texts() == ["changed", "next", "reply"]
+
+
+@pytest.mark.parametrize("end", ["stopped", "handler_error"])
+@pytest.mark.parametrize("earlier", [[], ["ask"]])
+async def test_retry_has_an_input_that_no_checkpoint_has(end, earlier):
+    faults = []
+
+    async def context(t):
+        if faults:
+            raise faults.pop()
+
+    app = App(one_node(lambda state: interrupt("ok?") if state["messages"][-1].text == "ask" else None), context=context)
+    for text in earlier:
+        await app.say(text)
+    await app.start({"messages": ["kept"]})
+    if end == "stopped":
+        await app.stop()
+    else:
+        faults.append(KeyError())
+    assert (await app.run(), await app.questions()) == (end, {})
+    await app.prune()
+    await app.run()
+    assert (await app.status())["error"] == end
+    for _ in range(2):
+        await app.retry()
+        assert (await app.run(), await app.texts()) == (None, [*earlier, "kept"])
+    assert _store.input_key("main") not in app.session.items(_store.entries)
+
+
+@pytest.mark.parametrize("nest", [False, True])
+async def test_replay_asks_again(nest):
+    graph = one_node(lambda state: {"messages": [AIMessage(interrupt("ok?"))]})
+    app = App(one_node(graph) if nest else graph)
+    await app.say("go")
+    checkpoint = (await app.checkpoints())[0]
+    for answer in "no", "yes", "maybe":
+        await app.start(None, checkpoint=checkpoint)
+        assert await app.run() is None
+        await app.answer((await app.questions())["ok?"], answer)
+        assert (await app.run(), await app.texts()) == (None, ["go", answer])
+
+
+async def test_question_that_cannot_be_answered_is_an_error():
+    def node(state):
+        raise GraphInterrupt([Interrupt("ok?", id="0" * 32)])  # takes no answer
+
+    app = App(one_node(node))
+    await app.say("go")
+    await app.answer((await app.questions())["ok?"], "yes")
+    assert await app.run() == "question_lost"
+
+
+@pytest.mark.parametrize("nest", [False, True])
+async def test_cancelled_error_of_a_node_is_an_error(nest):
+    async def node(state):
+        raise asyncio.CancelledError
+
+    assert await App(one_node(one_node(node)) if nest else one_node(node)).say("go") == "handler_error"
+
+
+@pytest.mark.parametrize("options", [{}, {"show": lambda message: [message.text]}])
+async def test_reply_may_have_a_lone_surrogate(options):
+    app = App(one_node(lambda state: {"messages": [AIMessage("smile \ud83d")]}), **options)
+    assert await app.say("go") is None
+    assert "smile \ufffd" in str(app.session.pushes[0].value)
+    assert len(await app.messages()) == 2
 
 
 async def test_key_of_an_entrypoint_waits_for_its_checkpoint(monkeypatch):

@@ -7,8 +7,9 @@ The intended differences are these, and docs/reference/langgraph.md has them too
 1. A transient error of a node is retried. So only the nodes on Baton get such errors.
 2. A new input closes the tool calls of an unfinished run. Plain.say does the same.
 3. An edit, a pruning and the option `history` delete checkpoints. So a script forks only where Baton still has the checkpoint.
-4. An edit runs no edges, and ends an unfinished run. So a script edits only between two turns.
+4. An edit runs no edges, and ends an unfinished run. So within a turn a script makes only an edit that fails.
 5. An answer to a question that is not open is refused. Baton.answer checks that, and Plain sends none.
+6. An edit also changes the messages of a subgraph with checkpointer=True. Plain.edit does the same.
 """
 
 import asyncio
@@ -19,6 +20,7 @@ import os
 import random
 import sys
 
+from langchain_core.messages import RemoveMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphRecursionError
 from langgraph.types import Command
@@ -37,6 +39,7 @@ class Plain:
     """The library alone."""
 
     def __init__(self, script):
+        self.script = script
         self.world = World(make_key=lambda: asyncio.sleep(0))
         self.graph = make_graph(script, self.world).copy({"checkpointer": InMemorySaver()})
         self.questions = {}
@@ -57,6 +60,8 @@ class Plain:
 
     async def edit(self, message):
         await self.graph.aupdate_state(CONFIG, remove(message), "model" if "model" in self.graph.nodes else "agent")
+        if self.script.nesting == "stateful":
+            await self.graph.aupdate_state({"configurable": {"thread_id": "main", "checkpoint_ns": "agent"}}, remove(message), "model")
 
     async def prune(self):
         pass
@@ -117,6 +122,9 @@ class Baton:
 
     async def say(self, text, checkpoint=None):
         await self._call(lambda tx: self.agent.start(tx, {"messages": [text]}, checkpoint=checkpoint))
+        if self.chance.random() < 0.2:  # before the graph has its input
+            await self._call(self.agent.stop)
+            await self._call(self.agent.retry)
         await self._run()
 
     async def answer(self, answers):
@@ -141,9 +149,16 @@ class Baton:
     async def edit(self, message):
         await self._call(lambda tx: self.agent.edit(tx, remove(message)))
         await self._maintain()
-        if self.script.nesting != "stateful" and message.type == "tool":  # such a subgraph has a state of its own
+        if message.type == "tool":
             assert not any(message.id.encode() in piece for piece in self.session.items(_store.pieces).values()), "the edit has left the message"
             assert len(await self.read(list_checkpoints)) == 1, "the edit has left a checkpoint"
+
+    async def fail_to_edit(self):
+        error = self.error
+        await self._call(lambda tx: self.agent.edit(tx, {"messages": [RemoveMessage("unknown")]}))
+        await self._run()
+        assert self.error == "handler_error", self.error
+        self.error = error
 
     async def prune(self):
         await self._call(self.agent.prune)
@@ -241,7 +256,9 @@ async def perform(script, plain, ours, kind, argument):
             side.world.is_broken = False
             await side.retry()
             side.world.is_broken = True
-    elif kind == "edit" and not plain.questions and not plain.error and (count := len(await plain.read(list_messages))) > 2:
+    elif kind == "edit" and (plain.questions or plain.error):
+        await ours.fail_to_edit()
+    elif kind == "edit" and (count := len(await plain.read(list_messages))) > 2:
         index = chance.randrange(1, count - 1)
         for side in sides:
             await side.edit((await side.read(list_messages))[index])

@@ -10,7 +10,7 @@ from langchain_core.tools import tool
 from langgraph.graph import END, START, MessagesState, StateGraph
 from langgraph.managed import RemainingSteps
 from langgraph.prebuilt import ToolNode
-from langgraph.types import Send, interrupt
+from langgraph.types import RetryPolicy, Send, interrupt
 
 
 @dataclass
@@ -26,6 +26,8 @@ class Script:
     #: Answers go into a Command, and not to Agent.answer.
     commands: bool
     actions: list[tuple]
+    #: The nodes with a RetryPolicy.
+    retried: list[str]
 
 
 def make_script(seed):
@@ -36,7 +38,7 @@ def make_script(seed):
         actions += [("answer", chance.random()) for _ in range(chance.choice([0, 2, 4, 4]))]
         actions += [(kind, chance.random()) for kind in chance.sample(["mend", "mend", "edit", "fork", "prune", "delete"], 2) if chance.random() < 0.6]
     return Script(chance.random() < 0.6, chance.choice(["flat", "flat", "subgraph", "stateful"]), chance.choice([5, 6, 25]), chance.random() < 0.4,
-                  chance.choice([None, None, 1, 3]), chance.random() < 0.4, actions)
+                  chance.choice([None, None, 1, 3]), chance.random() < 0.4, actions, chance.choice([[], [], ["tools"], ["agent"], ["model", "tools"]]))
 
 
 def _make_round(chance, name):
@@ -100,11 +102,13 @@ def make_graph(script, world):
         calls = getattr(state["messages"][-1], "tool_calls", None) if state["messages"] else None
         return END if not calls else [Send("tools", [call]) for call in calls] if script.sends else "tools"
 
-    builder = StateGraph(State).add_node(model).add_node("tools", ToolNode([pay], handle_tool_errors=False))
+    policies = dict.fromkeys(script.retried, RetryPolicy(initial_interval=0, jitter=False, retry_on=ConnectionError))
+    builder = StateGraph(State).add_node(model, retry_policy=policies.get("model"))
+    builder.add_node("tools", ToolNode([pay], handle_tool_errors=False), retry_policy=policies.get("tools"))
     builder.add_edge(START, "model").add_conditional_edges("model", route).add_edge("tools", "model")
     if script.nesting != "flat":
         inner = builder.compile(checkpointer=script.nesting == "stateful" or None)
-        builder = StateGraph(MessagesState).add_node("agent", inner).add_edge(START, "agent")
+        builder = StateGraph(MessagesState).add_node("agent", inner, retry_policy=policies.get("agent")).add_edge(START, "agent")
     return builder.compile().with_config(recursion_limit=script.recursion_limit)
 
 

@@ -3,7 +3,6 @@
 import base64
 import dataclasses
 import json
-import operator
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -12,16 +11,16 @@ from typing import Any, Literal
 from langchain_core.messages import BaseMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.constants import END
-from langgraph.pregel import NodeBuilder, Pregel
+from langgraph.pregel import Pregel
+from langgraph.types import Command
 
 from baton import AppError, Outcome, Reader, SessionType, Task, Tx, View
 
-from . import _failures
+from . import _edits, _failures
 from . import _store as store
 from ._checkpoints import STATE_BYTES_MAX
 from ._deltas import has_deltas
-from ._messages import Graph, close_tool_calls, find_messages, read_state, show_message
+from ._messages import Graph, close_tool_calls, find_messages, mend_text, read_state, show_message
 from ._prune import refuse_deltas
 from ._questions import Question
 from ._saver import BREAKPOINTS, DEFAULT_THREAD, BatonSaver, has_breakpoints
@@ -29,7 +28,6 @@ from ._saver import BREAKPOINTS, DEFAULT_THREAD, BatonSaver, has_breakpoints
 # The names of the task, which is also the topic of its outputs, and of the push at its end.
 _TASK = "turn"
 _ENDED = "ended"
-_EDITOR = "baton.edit"
 # Below the 1023 KiB of a query's reply.
 _PAGE_BYTES_MAX = 900 << 10
 # Lets an edit take in the pending writes of a thread that is full.
@@ -42,7 +40,7 @@ class Status:
 
     running: bool
     questions: Sequence[Question]
-    #: The code with which its last run has failed, or "stopped".
+    #: The code with which its last run has failed, or "stopped". An edit or a pruning that has failed since comes first.
     error: str | None
 
 
@@ -74,15 +72,41 @@ class _Note:
 
     #: The kind of the work that runs, or "again" if it must resume once more for an answer.
     work: str = ""
+    #: How the last run has ended.
     error: str = ""
+    #: How the last edit, pruning or deletion since then has ended.
+    upkeep_error: str = ""
+    #: The last run has ended before a checkpoint had its input.
+    has_input: bool = False
 
     def save(self, tx: Tx[Any], thread: str) -> None:
-        store.entries.set(tx, store.agent_key(thread), f"{self.work:8}{self.error:64}")
+        store.entries.set(tx, store.agent_key(thread), f"{self.work:8}{self.error:64}{self.upkeep_error:64}{self.has_input:d}")
 
     @staticmethod
     async def read(source: Reader, thread: str) -> "_Note | None":
         text = await store.entries.get(source, store.agent_key(thread))
-        return _Note(text[:8].strip(), text[8:].strip()) if text else None
+        return _Note(text[:8].strip(), text[8:72].strip(), text[72:136].strip(), text[136:] == "1") if text else None
+
+
+class _Input:
+    """The input of a run, which is kept so that `retry` has it if the run ends before its first checkpoint."""
+
+    @staticmethod
+    async def save(tx: Tx[Any], thread: str, work: _Work) -> None:
+        entry = {"value": list(work.value or ()), "checkpoint": work.checkpoint, "latest": await _find_latest_id(tx, thread)}
+        store.entries.set(tx, store.input_key(thread), entry)
+
+    @staticmethod
+    async def read(tx: Tx[Any], thread: str) -> _Work | None:
+        """Returns nothing if the thread has got a checkpoint since."""
+        entry = await store.entries.get(tx, store.input_key(thread))
+        if not entry or entry["latest"] != await _find_latest_id(tx, thread):
+            return None
+        return _Work("start", (entry["value"][0], entry["value"][1]), entry["checkpoint"])
+
+    @staticmethod
+    def delete(tx: Tx[Any], thread: str) -> None:
+        store.entries.delete(tx, store.input_key(thread))
 
 
 class Agent:
@@ -115,11 +139,12 @@ class Agent:
         self._max_bytes = max_bytes
         self._on_end: Callable[[Tx[Any], Ended], Awaitable[None]] | None = None
 
-        async def turn(t: Task[Any], work: _Work) -> None:
+        async def turn(t: Task[Any], work: _Work) -> str:
             await self._perform(t, work)
+            return work.kind
 
-        async def done(tx: Tx[Any], outcome: Outcome[None]) -> None:
-            await self._end(tx, outcome.key, outcome.error.code if outcome.error else None)
+        async def done(tx: Tx[Any], outcome: Outcome[str]) -> None:
+            await self._end(tx, outcome.key, outcome.error.code if outcome.error else None, has_edited=outcome.result == "edit")
 
         store.keep_checkpoints(type)
         self._task = type.task(name=_TASK, attempts=attempts, timeout=timeout)(turn)
@@ -132,14 +157,18 @@ class Agent:
 
     async def start(self, tx: Tx[Any], input: Any, *, thread: str = DEFAULT_THREAD, checkpoint: str | None = None) -> None:
         """Runs the graph with an input, which withdraws the open questions. With a `checkpoint` it forks the thread there."""
-        if checkpoint and not await store.find_record(tx, thread, "", checkpoint):
-            raise AppError("no_checkpoint", "the thread has no such checkpoint: it may have been pruned")
-        self._begin(tx, thread, _Work("start", self._pack(tx, input), checkpoint))
+        await _check_checkpoint(tx, thread, checkpoint)
+        work = _Work("start", self._pack(tx, input), checkpoint)
+        self._begin(tx, thread, work)
+        if isinstance(input, Command) or (input is None and not checkpoint):  # these continue a run, and may take effect without a checkpoint
+            _Input.delete(tx, thread)
+        else:
+            await _Input.save(tx, thread, work)
 
     async def answer(self, tx: Tx[Any], id: str, value: Any, *, thread: str = DEFAULT_THREAD) -> None:
         """Saves the answer to an open question and continues, or raises the AppError `no_question`. Other answers may still be running."""
         if not await self._takes_answers(tx, thread):
-            raise _busy()
+            raise _busy() if tx.task(_TASK, key=thread) else AppError("no_question", "a new input has withdrawn this question", permanent=True)
         await self._saver(tx).answer(id, value, _select(thread))
         if tx.task(_TASK, key=thread):
             _Note("again").save(tx, thread)
@@ -148,23 +177,27 @@ class Agent:
 
     async def retry(self, tx: Tx[Any], *, thread: str = DEFAULT_THREAD) -> None:
         """Continues a run that has failed or was stopped, with the answers that it had."""
-        if not tx.task(_TASK, key=thread) and not await store.find_latest(tx, thread, ""):
+        if tx.task(_TASK, key=thread):
+            raise _busy()
+        if work := await _Input.read(tx, thread):
+            await _check_checkpoint(tx, thread, work.checkpoint)
+        elif not await store.find_latest(tx, thread, ""):
             raise AppError("no_checkpoint", "the thread has no run to continue")
-        self._begin(tx, thread, _Work("resume"))
+        self._begin(tx, thread, work or _Work("resume"))
 
     async def stop(self, tx: Tx[Any], *, thread: str = DEFAULT_THREAD) -> bool:
         """Cancels the run of the graph, and returns whether there was one. The finished steps stay."""
         note = await _Note.read(tx, thread)
         if not (note and note.work and tx.cancel_task(_TASK, key=thread)):
             return False
-        _Note().save(tx, thread)
+        _Note("resume").save(tx, thread)  # not again
         await self._end(tx, thread, "stopped")
         return True
 
     async def edit(self, tx: Tx[Any], update: Mapping[str, Any], *, thread: str = DEFAULT_THREAD) -> None:
         """Applies an update with the state's reducers, and deletes all earlier checkpoints. So what the update removes is gone.
 
-        It ends an unfinished run, whose nodes would otherwise run again under new idempotency keys.
+        It ends an unfinished run, whose nodes would otherwise run again under new idempotency keys. If it fails, it changes nothing.
         """
         if not update or not update.keys() <= self._graph.channels.keys():
             raise ValueError("an update needs one or more keys of the graph's state")
@@ -187,7 +220,7 @@ class Agent:
         """Lists the questions that `answer` would take. It does not read the state of the graph."""
         note = await _Note.read(view, thread) or _Note()
         questions = await self._saver(view).questions(_select(thread)) if await self._takes_answers(view, thread) else []
-        return Status(view.task(_TASK, key=thread) is not None, questions, note.error or None)
+        return Status(view.task(_TASK, key=thread) is not None, questions, note.upkeep_error or note.error or None)
 
     async def messages(self, source: Reader, *, before: str | None = None, limit: int = 100, thread: str = DEFAULT_THREAD) -> list[Any]:
         """Returns the last messages before the one with an id, as `show` has them: up to `limit`, and as many as fit in a query's reply."""
@@ -224,10 +257,8 @@ class Agent:
 
     async def _takes_answers(self, view: View[Any], thread: str) -> bool:
         """Other work than a resumed run may withdraw the questions."""
-        if not view.task(_TASK, key=thread):
-            return True
-        note = await _Note.read(view, thread)
-        return note is not None and note.work in ("resume", "again")
+        note = await _Note.read(view, thread) or _Note()
+        return note.work in ("resume", "again") if view.task(_TASK, key=thread) else not note.has_input
 
     def _begin(self, tx: Tx[Any], thread: str, work: _Work) -> None:
         if tx.task(_TASK, key=thread):
@@ -236,10 +267,15 @@ class Agent:
             _Note(work.kind).save(tx, thread)
         tx.start_task(self._task, work, key=thread)
 
-    async def _end(self, tx: Tx[Any], thread: str, error: str | None) -> None:
+    async def _end(self, tx: Tx[Any], thread: str, error: str | None, *, has_edited: bool = False) -> None:
         note = await _Note.read(tx, thread)
-        if note and (note.work or error):
-            _Note(error=error or "").save(tx, thread)
+        if note and (note.work or has_edited):
+            has_input = bool(error and await _Input.read(tx, thread))
+            if not has_input:
+                _Input.delete(tx, thread)
+            _Note(error=error or "", has_input=has_input).save(tx, thread)
+        elif note:
+            dataclasses.replace(note, upkeep_error=error or "").save(tx, thread)
         ended = Ended(thread, error, running=note is not None and note.work == "again")
         if ended.running:
             self._begin(tx, thread, _Work("resume"))
@@ -272,27 +308,34 @@ class Agent:
             async with aclosing(saver.stream_messages(graph, await close_tool_calls(graph, config, input), config, **options)) as messages:
                 async for message in messages:
                     if (shown := self._show(message)) is not None:
-                        await t.emit(shown)
+                        await t.emit(mend_text(shown))
+            # The note is read last, because an answer that closes the question changes it too.
+            if await saver.is_stalled(_select(t.key)) and (await _Note.read(t, t.key) or _Note()).work != "again":
+                raise AppError("question_lost", "a node has asked a question that cannot be answered: continue with retry, or begin anew", permanent=True)
         if self._history:
             await t.checkpoint("ran")  # keeps the outputs, which no later attempt could repeat
             await saver.aprune([t.key], keep=self._history)
 
     async def _edit(self, t: Task[Any], update: dict[str, Any]) -> None:
         saver = BatonSaver(t, serde=self._serde, max_bytes=self._max_bytes and self._max_bytes + _EDIT_SLACK_BYTES)
-        has_not_ended, config = await saver.begin(True, _select(t.key))
-        if has_not_ended:
-            await self._attach(saver).aupdate_state(config, None, END)  # applies the results of the nodes that have finished
         unsaved, config = await saver.begin(update, _select(t.key))
         if unsaved:
-            # As a node of the graph, the update would run that node's edges, which may fail or schedule other nodes.
-            editor = NodeBuilder().write_to(**{key: operator.itemgetter(key) for key in update}).build()
-            graph = self._graph.copy({"checkpointer": saver, "nodes": {**self._graph.nodes, _EDITOR: editor}})
-            await graph.aupdate_state(config, update, _EDITOR)
+            await _edits.edit(t, saver, self._graph, config, update)
         await saver.aprune([t.key])
 
 
 def _select(thread: str, checkpoint: str | None = None) -> RunnableConfig:
     return {"configurable": {"thread_id": thread, **({"checkpoint_id": checkpoint} if checkpoint else {})}}
+
+
+async def _find_latest_id(source: Reader, thread: str) -> str:
+    latest = await store.find_latest(source, thread, "")
+    return latest.id if latest else ""
+
+
+async def _check_checkpoint(source: Reader, thread: str, checkpoint: str | None) -> None:
+    if checkpoint and not await store.find_record(source, thread, "", checkpoint):
+        raise AppError("no_checkpoint", "the thread has no such checkpoint: it may have been pruned")
 
 
 def _busy() -> AppError:

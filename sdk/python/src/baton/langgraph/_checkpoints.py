@@ -3,6 +3,7 @@
 import asyncio
 import secrets
 from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from datetime import UTC, datetime
 from typing import Any, TypeVar
 
 from langchain_core.runnables import RunnableConfig
@@ -15,6 +16,7 @@ from langgraph.checkpoint.base import (
     CheckpointTuple,
     get_checkpoint_metadata,
 )
+from langgraph.checkpoint.base.id import uuid6
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
 
@@ -28,6 +30,7 @@ from ._deltas import read_history
 from ._prune import prune
 from ._questions import as_list
 from ._runs import Progress, StepLimit, run_key
+from ._scopes import find_scope
 from ._store import ASKED, COMMAND_TASK, GIVEN, RESULT, TAKEN, Blob, Record, Writes, digest, place, to_config
 
 T = TypeVar("T")
@@ -89,6 +92,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
                     return
 
     async def aput(self, config: RunnableConfig, checkpoint: Checkpoint, metadata: CheckpointMetadata, new_versions: ChannelVersions) -> RunnableConfig:
+        _check_writer(config)
         thread, ns, parent = place(config)
         values = checkpoint["channel_values"]
         commits = self._commits
@@ -110,10 +114,12 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 record.run = progress.key
                 record.steps = progress.steps[ns] = 1 if metadata.get("source") == "input" else progress.steps.get(ns, 0) + 1
                 progress.checkpoints.add(record.id)
+                progress.is_asking &= bool(ns)
                 progress.save(writer.batch.entries, advanced=progress.run.advanced or not ns)
         return to_config(thread, ns, checkpoint["id"])
 
     async def aput_writes(self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = "") -> None:
+        _check_writer(config)
         thread, ns, id = place(config)
         if task_id == COMMAND_TASK:  # the Command's copy of an answer would also answer the node's next question
             writes = [write for write in writes if write[0] != RESUME]
@@ -137,7 +143,20 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 target[f"{store.writes_prefix(thread, ns, id)}{task_id}/{slot}"] = store.to_entry(entry)
             if progress := self._runs.get(thread):
                 run = progress.run
+                progress.is_asking |= ASKED in slots and not ns
                 progress.save(writer.batch.entries, updated=run.updated or task_id == COMMAND_TASK, resumed=run.resumed or TAKEN in slots)
+
+    async def copy_checkpoint(self, saved: CheckpointTuple, values: dict[str, Any]) -> RunnableConfig:
+        """Saves a checkpoint again as the latest, with a new id, some new values and no pending writes."""
+        thread, ns, _ = place(saved.config)
+        checkpoint = saved.checkpoint.copy()
+        versions: ChannelVersions = {channel: self.get_next_version(str(checkpoint["channel_versions"][channel]), None) for channel in values}
+        checkpoint["id"] = str(uuid6(clock_seq=saved.metadata.get("step", 0)))
+        checkpoint["ts"] = datetime.now(UTC).isoformat()
+        checkpoint["channel_values"] = {**checkpoint["channel_values"], **values}
+        checkpoint["channel_versions"] = {**checkpoint["channel_versions"], **versions}
+        parent = saved.parent_config or {"configurable": {"thread_id": thread, "checkpoint_ns": ns}}
+        return await self.aput(parent, checkpoint, {**saved.metadata, "source": "fork"}, versions)
 
     async def adelete_thread(self, thread_id: str) -> None:
         """Deletes a thread. A call can delete up to 16 MiB, and a task any thread."""
@@ -209,11 +228,15 @@ class Checkpoints(BaseCheckpointSaver[str]):
                            " remove messages, or keep large files elsewhere", permanent=True)
 
     def _continue_run(self, config: RunnableConfig, record: Record, metadata: CheckpointMetadata) -> None:
-        """Lets a graph that has just loaded a checkpoint go on as it would have without a crash. It changes the graph's config."""
-        progress = self._runs.get(record.thread)
-        if not progress or not progress.is_repeated or record.id in progress.checkpoints:
-            return
+        """Lets a graph that has just loaded a checkpoint go on as it would have without a crash or a retry. It changes the graph's config."""
         selected = config["configurable"]
+        scope = find_scope(config)
+        is_retry = bool(record.ns and scope and scope.is_retry)
+        if is_retry:
+            selected[_RESUMING] = metadata.get("parents") == selected.get("checkpoint_map")
+        progress = self._runs.get(record.thread)
+        if not progress or not (is_retry or (progress.is_repeated and record.id not in progress.checkpoints)):
+            return
         if record.ns and selected.get(_RESUMING) and progress.run.advanced and metadata.get("parents") != selected.get("checkpoint_map"):
             selected[_RESUMING] = False  # a subgraph with checkpointer=True has only the checkpoints of an earlier call, and must take its input
         if record.run == progress.key and (not record.ns or selected.get(_RESUMING)) and "recursion_limit" in config:
@@ -283,3 +306,9 @@ class Checkpoints(BaseCheckpointSaver[str]):
 
         while saved := self._wait(next_one()):
             yield saved
+
+
+def _check_writer(config: RunnableConfig) -> None:
+    """A subgraph that a failed run has left running must not write beside its retry."""
+    if scope := find_scope(config):
+        scope.check_not_replaced()

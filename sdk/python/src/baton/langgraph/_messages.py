@@ -3,12 +3,14 @@
 from collections.abc import Sequence
 from typing import Any
 
-from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
+from langchain_core.messages import AIMessage, BaseMessage, RemoveMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph.pregel import Pregel
 from langgraph.types import StateSnapshot
 
 from baton import AppError
+
+from ._scopes import NODE_RUN
 
 Graph = Pregel[Any, Any, Any, Any]
 
@@ -22,6 +24,41 @@ def show_message(message: BaseMessage) -> dict[str, Any]:
     text = message.text
     shown = {"id": message.id, "type": "ai" if isinstance(message, AIMessage) else message.type, "text": text[:_CHARACTERS_MAX]}
     return {**shown, "cut": True} if len(text) > _CHARACTERS_MAX else shown
+
+
+def mend_text(value: Any) -> Any:
+    """Replaces lone surrogates, which a model may send and an output cannot have."""
+    if isinstance(value, str):
+        return value.encode("utf-16", "surrogatepass").decode("utf-16", "replace")
+    if type(value) in (list, tuple):
+        return [mend_text(item) for item in value]
+    if type(value) is dict:
+        return {mend_text(key): mend_text(item) for key, item in value.items()}
+    return value
+
+
+class Retractions:
+    """Voids what a node has streamed when it runs again within the process."""
+
+    def __init__(self) -> None:
+        #: The number of the last run of each node and the ids of its messages, by the node's namespace.
+        self._nodes: dict[str, tuple[int, list[str]]] = {}
+
+    def add(self, message: BaseMessage, metadata: dict[str, Any]) -> list[BaseMessage]:
+        """Returns what clients get for a message or a token."""
+        ns = metadata.get("langgraph_checkpoint_ns", "")
+        run = metadata.get(NODE_RUN, 0)
+        last, ids = self._nodes.setdefault(ns, (run, []))
+        if run < last:  # the failed run has left a model running
+            return []
+        removals: list[BaseMessage] = []
+        if run > last:
+            removals = [RemoveMessage(id) for id in ids]
+            ids = []
+            self._nodes[ns] = run, ids
+        if message.id and message.id not in ids:
+            ids.append(message.id)
+        return [*removals, message]
 
 
 def find_messages(state: StateSnapshot) -> list[BaseMessage]:

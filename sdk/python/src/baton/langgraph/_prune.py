@@ -35,7 +35,7 @@ async def prune(loader: Loader, serde: SerializerProtocol, thread: str, keep: in
         raise refuse_deltas()
 
     kept = _select(records, {key: metadata.get("parents", {}).get("") for key, (_, metadata) in bodies.items()}, keep)
-    needed = {store.writer_key(thread), store.agent_key(thread)}
+    needed = {store.writer_key(thread), store.agent_key(thread), store.input_key(thread)}
     for key, record in kept.items():
         needed |= {record.run, store.id_key(thread, record.ns, record.id)}
         needed |= {store.value_key(thread, record.ns, *version) for version in bodies[key][0]["channel_versions"].items()}

@@ -34,6 +34,8 @@ class Progress:
         self.steps: dict[str, int] = {}
         #: The checkpoints that this attempt has saved.
         self.checkpoints: set[str] = set()
+        #: The outermost graph has asked a question since its last checkpoint.
+        self.is_asking = False
         self._stored = dataclasses.asdict(run) if is_repeated else None
 
     def save(self, entries: dict[str, Any], **stages: Any) -> None:

@@ -16,7 +16,7 @@ from baton import AppError, PermanentError, Reader, Task
 from . import _failures
 from . import _store as store
 from ._checkpoints import STATE_BYTES_MAX, Checkpoints
-from ._messages import Graph, read_added
+from ._messages import Graph, Retractions, read_added
 from ._questions import Question, Questions
 from ._runs import Progress, Run, run_key
 from ._store import place, to_config
@@ -82,7 +82,7 @@ class BatonSaver(Checkpoints):
         """Is `stream` for the tokens and messages of the graph's nodes and subgraphs.
 
         A later attempt first yields the messages that earlier ones have saved, each as a whole, because the clients discard
-        the outputs of an attempt that has failed.
+        the outputs of an attempt that has failed. If a node runs again within an attempt, a RemoveMessage voids each of its earlier messages.
         """
         check_graph(graph, options)
         progress, config = await self._find_run(config)
@@ -97,10 +97,17 @@ class BatonSaver(Checkpoints):
             if message.id not in shown:
                 shown.update([message.id] if message.id else [])
                 yield message
+        retractions = Retractions()
         async with aclosing(self._stream(graph, input, config, {**options, "stream_mode": "messages", "subgraphs": True})) as stream:
-            async for _, (message, _) in stream:
+            async for _, (message, metadata) in stream:
                 if message.id not in shown:  # the end of a subgraph repeats the messages of its earlier runs
-                    yield message
+                    for one in retractions.add(message, metadata):
+                        yield one
+
+    async def is_stalled(self, config: RunnableConfig) -> bool:
+        """Returns whether the run has stopped at a question, and yet none is open."""
+        progress = self._runs.get(place(config)[0])
+        return bool(progress and progress.is_asking) and not await self.questions(config)
 
     def _complete(self, config: RunnableConfig | None) -> RunnableConfig:
         selected = {**self.config["configurable"], **(config or {}).get("configurable", {})}
@@ -134,6 +141,8 @@ class BatonSaver(Checkpoints):
         """Returns what the graph has not yet saved of its input. It saves the answers in a Command itself."""
         if progress.run.advanced:
             return None
+        if input is None:
+            await self._prepare_replay(progress, config)
         if not isinstance(input, Command):
             return input
         if input.resume is not None:
@@ -142,6 +151,19 @@ class BatonSaver(Checkpoints):
         if progress.run.updated:
             return None if resume is None else Command(resume=resume)
         return dataclasses.replace(input, resume=resume)
+
+    async def _prepare_replay(self, progress: Progress, config: RunnableConfig) -> None:
+        """LangGraph 1.1 would ask again at the old checkpoint, which has its answers and is not the latest. So a copy takes its place."""
+        thread, ns, id = place(config)
+        questions = await self._read_questions(config) if id and not ns else None
+        if not questions or not questions.were_asked:
+            return
+        latest = await store.find_latest(self._source, thread, ns)
+        if latest and latest.id == id:
+            del config["configurable"]["checkpoint_id"]
+        elif saved := await self.aget_tuple(to_config(thread, ns, id or "")):
+            progress.steps[ns] = -1  # the copy is no step
+            config["configurable"]["checkpoint_id"] = place(await self.copy_checkpoint(saved, {}))[2]
 
     async def _save_answers(self, progress: Progress, resume: Any, config: RunnableConfig) -> None:
         thread, ns, id = place(config)

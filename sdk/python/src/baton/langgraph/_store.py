@@ -9,6 +9,7 @@ All keys begin with a hash of their thread, THREAD. NS is a hash of a namespace.
                  THREAD/run/KEY                   the progress of a task's run of the graph; see _runs
                  THREAD/writer                    the token of the saver that has written last; see Claim
                  THREAD/agent                     what an Agent is doing, and how its last task has ended
+                 THREAD/input                     the input of an Agent's run, while a checkpoint may not have it
     pieces       THREAD/CHAIN/END.TAG             a piece of a large Blob; see _blobs
                  THREAD/string/HASH/INDEX         a piece of a long string
 
@@ -157,6 +158,10 @@ def writer_key(thread: str) -> str:
 
 def agent_key(thread: str) -> str:
     return f"{digest(thread)}/agent"
+
+
+def input_key(thread: str) -> str:
+    return f"{digest(thread)}/input"
 
 
 def to_entry(blob: Blob) -> dict[str, Any]:
