@@ -1,4 +1,5 @@
 // The application that the scripts run against.
+import assert from 'node:assert/strict'
 import { AppError } from 'baton-sdk'
 import { defineYDoc, editYDoc, readYDoc } from 'baton-sdk/yjs'
 import * as Y from 'yjs'
@@ -17,6 +18,7 @@ function spoil(doc) {
   }
 }
 
+const assertUnspoiled = tx => assert.doesNotMatch(JSON.stringify(tx.peekMemory().doc.getMap('fields')), /spoiled/)
 const nest = depth => depth ? [nest(depth - 1)] : []
 const failAfter = last => (tx, lost) => editYDoc(tx, doc => {
   applyAll(doc, lost)
@@ -24,7 +26,7 @@ const failAfter = last => (tx, lost) => editYDoc(tx, doc => {
 })
 
 const failingEdits = {
-  throws: failAfter(doc => JSON.parse(spoil(doc))),
+  throws: failAfter(() => JSON.parse('not JSON')),
   isAsync: (tx, lost) => editYDoc(tx, async doc => applyAll(doc, lost)),
   isDirect: async (tx, lost) => applyAll(tx.memory.doc, lost),
   isTooDeep: failAfter(doc => doc.getMap('fields').set('deep', nest(250))),
@@ -35,6 +37,9 @@ const failingEdits = {
 
 async function handle(tx, { failure, lost, edits }) {
   const hasFailed = await failingEdits[failure]?.(tx, lost).then(() => false, () => true)
+  assertUnspoiled(tx)
+  await assert.rejects(editYDoc(tx, doc => JSON.parse(spoil(doc))), SyntaxError)
+  assertUnspoiled(tx)
   const results = []
   await Promise.all(edits.map(edit => editYDoc(tx, doc => results.push(...applyAll(doc, [edit])))))
   for (const value of results) value?.list?.push('spoiled')
