@@ -87,13 +87,17 @@ test('memory is built from collections', async t => {
 })
 
 /** Gives the app a room, and serves its first load. */
-async function host(peer, id = 100, session = 's:1') {
+async function host(peer, id = 100, session = 's:1', { ticks } = {}) {
   peer.send({ type: 'room', id, session, epoch: '1' }, { type: 'update', id, members: [ada], version: 'v1' })
   const first = await peer.receive()
   if (first.type === 'busy') return first
   assert.deepEqual([first.type, first.kind], ['call', 'load'])
   await run(peer, 'memory', 'v1', 'v2', { kind: 'load', session })
   peer.send({ type: 'reply', id }, { type: 'update', id, version: 'v1' })
+  if (ticks) return
+  // A run that overtakes the end of the load would make the room doubt its memory, and load again after a while.
+  peer.send({ type: 'update', id, mark: 1 })
+  assert.equal((await peer.receive()).type, 'mark')
 }
 
 const add = value => ({ name: 'add', value, from: ada })
@@ -125,7 +129,7 @@ test('a room loads its memory again when the node has dropped a change', async t
 test('a tick commits when it calls, and learns that its room has ended', async t => {
   let ticks = 0, reply
   const { peer } = await connectApp(t, counter([], { tick: { hz: 100, run(live) { if (++ticks === 3) reply = live.call('add', live.members.length) } } }))
-  await host(peer)
+  await host(peer, 100, 's:1', { ticks: true })
   assert.deepEqual(await peer.receive(), { type: 'call', id: 100, kind: 'call', name: 'add', value: 1 })
   peer.send({ type: 'cancel', id: 100 })
   await assert.rejects(reply, { code: 'client_gone' })
