@@ -263,3 +263,19 @@ async def test_retry_removes_the_tokens_of_the_failed_run(nest):
         if output["type"] == "remove":
             del texts[output["id"]]
     assert list(texts.values()) == ["kept", "c d"]
+
+
+async def test_retry_does_not_renew_the_limit_of_steps():
+    async def count_runs(failing):
+        runs = []
+
+        async def step(state):
+            runs.append(None)
+            if len(runs) == failing:
+                raise ConnectionError
+
+        loop = StateGraph(MessagesState).add_node(step).add_edge(START, "step").add_edge("step", "step").compile()
+        assert await App(one_node(loop, retry_policy=POLICY).with_config(recursion_limit=6)).say("go") == "recursion_limit"
+        return len(runs)
+
+    assert await count_runs(4) == await count_runs(None) + 1

@@ -30,7 +30,6 @@ FAULTS = {
     "tools-of-a-node-share-a-key": ("_keys.py", 'selected["checkpoint_ns"], scope.call])', 'selected["checkpoint_ns"]])'),
     "equal-calls-share-a-key": ("_scopes.py", "{parent.draw(kind)}", "0"),
     "retry-counts-on": ("_scopes.py", "self._spare.clear()", "self._spare.clear(); self._counts = failed.node._counts"),
-    "retry-has-new-steps": ("_checkpoints.py", "not (is_retry or (", "not (False or ("),
     "stopped-input-lost": ("_agent.py", "await _Input.save(tx, thread, work)", "pass"),
     "failed-edit-ends-run": ("_edits.py", "    base = await saver.aget_tuple(config)",
                              '    await graph.copy({"checkpointer": saver}).aupdate_state(config, None, END)\n    base = await saver.aget_tuple(config)'),
