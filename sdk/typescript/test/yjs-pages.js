@@ -54,6 +54,16 @@ export class Pages {
     this.wake()
   }
 
+  /** Resolves to the pages of a new session that has the state and the items of this one, but not its alarms. */
+  async restoreSession(state = {}) {
+    const restored = new Pages(this.t, this.type)
+    const pieces = this.session.items('yPieces').map(({ key, value }) => [key, [...value]])
+    const tail = this.session.items('yTail').map(({ value }) => [...value])
+    await restored.session.call('plant', { state: { ...this.session.state, ...state }, pieces, tail })
+    await restored.session.crash()
+    return restored
+  }
+
   /** Delivers the pushes that were made by others than the pages. */
   wake() { for (const wake of this.#wakers.splice(0)) wake() }
 
@@ -137,6 +147,13 @@ export class Pages {
       else await new Promise(wake => this.#wakers.push(wake))
     }
   }
+}
+
+/** The call that `restoreSession` needs. */
+export function plant(tx, { state, pieces, tail }) {
+  Object.assign(tx.state, state)
+  for (const [key, bytes] of pieces) tx.yPieces.set(key, Uint8Array.from(bytes))
+  for (const bytes of tail) tx.yTail.append(Uint8Array.from(bytes))
 }
 
 export async function until(isDone) {

@@ -6,7 +6,7 @@ import { testCluster, testSession } from 'baton-sdk/testing'
 import { defineYDoc, editYDoc, readYDoc } from 'baton-sdk/yjs'
 import * as Y from 'yjs'
 import { confine } from '../dist/yjs/guard.js'
-import { Pages, until } from './yjs-pages.js'
+import { Pages, plant, until } from './yjs-pages.js'
 
 const type = defineYDoc()
 const text = ({ doc }) => doc.getText().toString()
@@ -652,3 +652,148 @@ for (const [name, end] of Object.entries({ provider: ({ inner }) => inner.destro
     assert.equal(await storedText(pages), 'one two')
   })
 }
+
+function copyOf(doc) {
+  const copy = new Y.Doc()
+  Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc))
+  return copy
+}
+
+for (const [kind, change, want] of [['insertion', doc => append({ doc }, '!'), 'base!'], ['deletion', doc => doc.getText().delete(0, 1), 'ase']]) {
+  for (const moment of ['before the provider', 'before the first sync', 'while synced']) {
+    test(`an update that Yjs has held back is sent: ${kind} ${moment}`, async t => {
+      const pages = new Pages(t, type), author = new Y.Doc(), doc = new Y.Doc()
+      const base = updateOf(doc => append({ doc }, 'base'), author), draft = updateOf(change, copyOf(author))
+      if (moment === 'before the provider') Y.applyUpdate(doc, draft)
+      const bob = await pages.open('bob', { doc, connect: moment === 'while synced' })
+      if (moment !== 'before the provider') Y.applyUpdate(doc, draft, 'channel')
+      assert.equal(bob.saved, bob.synced)
+      await pages.session.call('yjs.write', base64(base))
+      pages.wake()
+      bob.connect()
+      await until(() => text(bob) === want)
+      await bob.whenSaved()
+      assert.equal(await storedText(pages), want)
+    })
+  }
+}
+
+test('a viewer is saved again when a writer has brought back what a restore has lost', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), viewer = await pages.open('eve', { permission: 'listen' })
+  const map = ada.doc.getMap('map')
+  for (const change of [() => append(ada, 'one'), () => map.set('in', new Y.Text('gone')), () => map.delete('in'), () => ada.doc.getText().delete(0, 1)]) {
+    change()
+    await ada.whenSaved()
+  }
+  await until(() => text(viewer) === 'ne')
+  ada.disconnect()
+  await pages.restore(1)
+  await until(() => !viewer.saved)
+  ada.connect()
+  await until(() => viewer.saved)
+  assert.equal(await storedText(pages), 'ne')
+})
+
+test('each Y.Doc of a subdocument has a client id of its own', async t => {
+  const doc = new Y.Doc(), list = doc.getArray(), ids = [doc.clientID], twin = () => new Y.Doc({ guid: 'sub' })
+  list.push([twin()])
+  doc.on('subdocs', ({ added }) => ids.push(...[...added].map(subdoc => subdoc.clientID))) // before the provider's listener
+  await new Pages(t, type).open('ada', { doc })
+  ids.push(list.get(0).clientID)
+  list.push([twin(), twin(), new Y.Doc()])
+  list.get(1).destroy()
+  ids.push(list.get(3).getMap().set('nested', twin()).clientID)
+  assert.deepEqual([ids.length, new Set(ids).size], [7, 7])
+})
+
+for (const steps of ['delete insert provide', 'insert delete provide', 'insert provide delete', 'delete deleteFolder insert provide']) {
+  test(`the edits of a disconnected subdocument follow it to another parent: ${steps}`, async t => {
+    const root = await new Pages(t, type).open('ada'), pages = new Pages(t, type), [from, to] = [new Y.Doc(), new Y.Doc()]
+    root.doc.getArray().push([from, to])
+    for (const doc of [from, to]) await new Pages(t, type).open('ada', { doc })
+    const inner = await pages.open('ada', { doc: from.getMap().set('sub', new Y.Doc()) }), moved = new Y.Doc({ guid: inner.doc.guid })
+    await root.whenSaved()
+    inner.disconnect()
+    append(inner, 'offline')
+    const actions = {
+      delete: () => from.getMap().delete('sub'),
+      deleteFolder: () => root.doc.getArray().delete(0),
+      insert: () => to.getMap().set('sub', moved),
+      async provide() {
+        await until(() => pages.pending === 0)
+        assert.equal(root.saved, false)
+        await pages.open('ada', { doc: moved })
+      },
+    }
+    for (const step of steps.split(' ')) await actions[step]()
+    await root.whenSaved()
+    assert.equal(await storedText(pages), 'offline')
+  })
+}
+
+for (const finder of ['page', 'app']) {
+  test(`a collision of ids is never saved, if the ${finder} finds it`, async t => {
+    const pages = new Pages(t, type), ada = await pages.open('ada', { connect: finder === 'app' }), twin = new Y.Doc()
+    twin.clientID = ada.doc.clientID
+    await pages.session.call('yjs.write', base64(updateOf(doc => append({ doc }, 'one'), twin)))
+    append(ada, 'TWO')
+    ada.connect()
+    await assert.rejects(ada.whenSaved(), { appCode: 'client_id_collision' })
+    assert.deepEqual([ada.saved, ada.status, await storedText(pages)], [false, 'disconnected', 'one'])
+  })
+}
+
+test('an edit that comes back is no collision', async t => {
+  const pages = new Pages(t, type), ada = await pages.open('ada'), value = { n: 1 }
+  append(ada, '\ufeffa😀b\ud800')
+  ada.doc.getArray('list').push([value, NaN, -0, null, '\udc00', '\ufeff', 0.1])
+  ada.doc.getText().delete(3, 1)
+  await ada.whenSaved()
+  value.n++
+  await pages.session.call('yjs.write', base64(Y.encodeStateAsUpdate(ada.doc)))
+  ada.disconnect()
+  ada.connect()
+  await until(() => ada.synced || ada.errors.length > 0)
+  assert.deepEqual([ada.saved, ada.errors], [true, []])
+})
+
+for (const trigger of ['an upload', 'an edit of a handler', 'a page that opens']) {
+  test(`the work that a restored session had planned is resumed by ${trigger}`, async t => {
+    const pages = new Pages(t, defineYDoc({
+      state: { indexed: '' },
+      onChange(tx) { tx.state.indexed = text(tx.peekMemory()) },
+      calls: { plant, edit: tx => editYDoc(tx, () => {}) },
+    })), ada = await pages.open('ada'), piece = { bytes: 300 * KiB, offset: 0, data: base64(new Uint8Array(256 * KiB)) }
+    for (const change of [() => append(ada, 'good secret'), () => ada.doc.getText().delete(4, 7)]) {
+      change()
+      await ada.whenSaved()
+    }
+    await (await pages.session.join('ada')).call('yjs.upload', piece)
+    const restored = await pages.restoreSession({ yEraseAt: 1 }), { session } = restored
+    assert.deepEqual(session.alarms, [])
+    if (trigger === 'an upload') await (await session.join('ada')).call('yjs.upload', piece)
+    else if (trigger === 'an edit of a handler') await session.call('edit')
+    else await restored.open('bob')
+    await until(() => restored.pending === 0)
+    await session.advance(121_000)
+    assert.deepEqual([session.state.indexed, storedBytesOf(restored).includes('secret')], ['good', false])
+    assertNoGarbage(restored)
+  })
+}
+
+test('a format that was changed in place is stored only if it is set again', async () => {
+  const session = testSession(defineYDoc({
+    calls: {
+      begin: tx => editYDoc(tx, doc => doc.getText().insert(0, 'abc', { ids: [2, 1] })),
+      edit: tx => editYDoc(tx, doc => {
+        const { ids } = doc.getText().toDelta()[0].attributes
+        ids.sort()
+        doc.getText().format(0, 1, { ids: null })
+        doc.getText().format(2, 1, { ids })
+      }),
+    },
+    queries: { ids: async view => (await readYDoc(view)).getText().toDelta().map(part => part.attributes?.ids ?? null) },
+  }))
+  for (const call of ['begin', 'edit']) await session.call(call)
+  assert.deepEqual(await session.query('ids'), [null, [2, 1], [1, 2]])
+})

@@ -31,7 +31,12 @@ export function noteChange(tx: DocTx, change: Change, hasDebris = false): void {
   replica.grow(change)
   if (!replica.rules.onChange || replica.isChangeAnnounced) return
   replica.isChangeAnnounced = true
+  state.yChangeAt = Date.now() + changeDelayMs
   tx.setAlarm('yjs.changed', { afterMs: changeDelayMs })
+}
+
+export function setChangeAlarm(tx: DocTx): void {
+  tx.setAlarm('yjs.changed', { afterMs: tx.state.yChangeAt - Date.now() })
 }
 
 /** Stores the update that has closed the gaps of the document, if there is one. It must precede all other changes. */
@@ -59,6 +64,7 @@ export function setErasureAlarm(tx: DocTx): void {
 export async function runOnChange(tx: DocTx): Promise<void> {
   const replica = tx.peekMemory()
   replica.isChangeAnnounced = true
+  tx.state.yChangeAt = 0
   try {
     await replica.rules.onChange?.(tx)
     void tx.memory // outdates the memories of other apps, which take the alarm for set

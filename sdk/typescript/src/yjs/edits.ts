@@ -5,6 +5,7 @@ import { runHasEnded } from '../strays.js'
 import { storeChange, storeRepair } from './changes.js'
 import { checkApplied, checkStructs, decodeStructs } from './guard.js'
 import { documentFull, limitOf } from './limit.js'
+import { resumePlans } from './plans.js'
 import { type Change, hasChanges, type Replica } from './replica.js'
 import { holdsContent } from './size.js'
 import { type DocTx, storedBytes, storedBytesMax } from './storage.js'
@@ -50,6 +51,7 @@ function editOrRollBack(tx: DocTx, work: (doc: Y.Doc) => unknown): void {
     throw thrown
   }
   if (change) storeChange(tx, change)
+  resumePlans(tx)
 }
 
 function replicaOf(tx: DocTx): Replica {

@@ -1,4 +1,5 @@
 import * as Y from 'yjs'
+import type { Delivered } from './delivered.js'
 import { encodeSince } from './encoding.js'
 
 /** More updates are encoded again as one, because merging them takes quadratic time. */
@@ -42,18 +43,16 @@ export class Outbox {
     this.#entries = [{ update: encodeSince(this.doc, from, Y.mergeDeleteSets(deletions), omitsDeleted), number: this.#last }]
   }
 
-  /** Replaces the changes with all that the document has beyond `stored`, the updates of the whole stored document. */
-  reconcile(stored: readonly Uint8Array[]): void {
-    const clocks = new Map<number, number>(), deletions = []
-    for (const update of stored) {
-      const { structs, ds } = Y.decodeUpdate(update)
-      for (const { id, length } of structs) clocks.set(id.client, Math.max(id.clock + length, clocks.get(id.client) ?? 0))
-      deletions.push(ds)
-    }
-    const { doc } = this, from = new Map([...doc.store.clients.keys()].map(client => [client, clocks.get(client) ?? 0]))
-    const update = encodeSince(doc, from, Y.createDeleteSetFromStructStore(doc.store), doc.gc)
-    if (Y.snapshotContainsUpdate(Y.createSnapshot(Y.mergeDeleteSets(deletions), clocks), update)) this.confirm(this.#last)
-    else this.#entries = [{ update, number: ++this.#last }]
+  /** Replaces the changes with all that the document has beyond `stored`, which is the whole stored document. */
+  reconcile(stored: Delivered): void {
+    const { doc } = this, from = new Map([...doc.store.clients.keys()].map(client => [client, stored.clockOf(client)]))
+    this.#entries = [{ update: encodeSince(doc, from, Y.createDeleteSetFromStructStore(doc.store), doc.gc), number: ++this.#last }]
+    this.confirmIfIn(stored)
+  }
+
+  /** Confirms the changes if the session has them all, from whichever page. */
+  confirmIfIn(stored: Delivered): void {
+    if (this.#entries.every(entry => stored.has(entry.update))) this.confirm(this.#last)
   }
 
   /** Resolves when all changes up to now are saved. */

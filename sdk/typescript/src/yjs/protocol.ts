@@ -13,7 +13,12 @@ export interface Cursor { blob: string; piece: number }
 export interface ReadRequest extends Partial<Cursor> { isProbe?: true }
 
 /** What a page must know of the app's rules. An app of 0.2 sends none of it. */
-export interface Terms { minSchemaVersion?: number; keepsDeleted?: boolean }
+export interface Terms {
+  minSchemaVersion?: number
+  keepsDeleted?: boolean
+  /** Planned work is due, and its alarm may be lost. Any write sets that again. */
+  wantsWrite?: true
+}
 
 /** A part of a document. Only the last part has `tail`, the updates after the last blob. */
 export interface Part extends Terms {

@@ -4,6 +4,8 @@ import * as Y from 'yjs'
 import type { BatonError, Client, Session } from '../client.js'
 import { notify } from '../client/listeners.js'
 import type { AnyType } from '../client/types.js'
+import { collides, collisionCode, collisionMessage } from './collisions.js'
+import { Delivered } from './delivered.js'
 import { encodeSince } from './encoding.js'
 import { appCodeOf, codeOf, refusal } from './errors.js'
 import { Outbox } from './outbox.js'
@@ -69,6 +71,11 @@ export class BatonProvider<T extends AnyType = AnyType> {
   #following: AbortController | undefined
   /** What the page has read. Without it, the page reads the whole document, and finds out what that lacks. */
   #position: { cursor: Cursor | undefined; lastPush: string } | undefined
+  #delivered = new Delivered()
+  /** The running transaction has only what the session has delivered. */
+  #isPureDelivery = false
+  /** The document has other edits than the session under the same ids, and so can never be saved. */
+  #collision: unknown
   #isSynced = false
   /** `socket` while the page has a place on the WebSocket, and `http` while it polls. */
   #route: 'socket' | 'http' | undefined
@@ -105,6 +112,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     })
     const clocks = new Map([...doc.store.clients.keys()].map(client => [client, 0]))
     if (clocks.size > 0) this.#outbox.add(encodeSince(doc, clocks, Y.createDeleteSetFromStructStore(doc.store), doc.gc))
+    else if (holdsBack(doc)) this.#outbox.add(emptyUpdate)
     this.#subdocs = new Subdocs(doc, this, {
       changed: () => this.#report(),
       failed: error => this.#emit('error', error),
@@ -131,7 +139,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
   get synced(): boolean { return this.#isSynced }
 
   /** All changes of the page's document are committed, and those of its subdocuments. */
-  get saved(): boolean { return this.#outbox.isEmpty && this.#subdocs.areSaved }
+  get saved(): boolean { return !this.#collision && this.#outbox.isEmpty && this.#subdocs.areSaved }
 
   /** The page has only the permission `listen`, or is `outdated`. It is known once `synced` is true. */
   get readOnly(): boolean { return (this.#outdated ?? this.#denial) !== undefined }
@@ -144,6 +152,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
    * if its access ends, at `destroy`, and if a subdocument has changes and no provider.
    */
   async whenSaved(): Promise<void> {
+    if (this.#collision) throw this.#collision
     const obstacle = this.#end ?? this.#outdated ?? this.#denial
     if (obstacle && !this.#outbox.isEmpty) throw obstacle
     await Promise.all([this.#outbox.wait(), this.#subdocs.whenSaved()])
@@ -280,7 +289,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
       for await (const event of this.#session.pushes({ after: position.lastPush, signal })) {
         if (event.type === 'gap' && event.missed === 0) return this.#startOver() // the cluster was restored
         if (event.type === 'push' && event.topic !== topic) continue
-        if (event.type === 'push' && event.value) Y.applyUpdate(this.doc, fromBase64(event.value), this)
+        if (event.type === 'push' && event.value) this.#receive([fromBase64(event.value)])
         else await this.#catchUp(signal)
         position.lastPush = event.id
       }
@@ -343,12 +352,38 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   async #catchUp(signal: AbortSignal): Promise<{ lastPush: string }> {
-    const { updates, cursor, lastPush } = await this.#transfer.download(this.#position?.cursor, signal, terms => this.#accept(terms))
+    let wantsWrite = false
+    const { updates, cursor, lastPush } = await this.#transfer.download(this.#position?.cursor, signal, terms => {
+      this.#accept(terms)
+      wantsWrite = terms.wantsWrite === true
+    })
     signal.throwIfAborted()
-    const mustReconcile = !this.#position && this.doc.store.clients.size > 0
-    Y.transact(this.doc, () => updates.forEach(update => Y.applyUpdate(this.doc, update)), this, false)
-    if (mustReconcile) this.#outbox.reconcile(updates)
+    const mustReconcile = !this.#position && (this.doc.store.clients.size > 0 || !this.#outbox.isEmpty)
+    if (!this.#position) this.#delivered = new Delivered()
+    this.#receive(updates)
+    if (mustReconcile) this.#outbox.reconcile(this.#delivered)
+    if (wantsWrite && !this.#position && !this.readOnly) this.#transfer.send(emptyUpdate, signal).catch(() => {}) // the next write does as well
     return Object.assign(this.#position ??= { cursor, lastPush }, { cursor })
+  }
+
+  /** Applies updates of the session. Yjs applies with them what it has held back for lack of them, which may come from elsewhere. */
+  #receive(updates: readonly Uint8Array[]): void {
+    const { doc } = this
+    for (const update of updates) {
+      const decoded = Y.decodeUpdate(update)
+      if (collides(doc, decoded.structs)) this.#collision ??= refusal(collisionCode, collisionMessage)
+      this.#delivered.add(decoded)
+    }
+    if (this.#collision) throw this.#collision
+    this.#isPureDelivery = !holdsBack(doc)
+    try {
+      Y.transact(doc, () => updates.forEach(update => Y.applyUpdate(doc, update)), this, false)
+    } finally {
+      this.#isPureDelivery = false
+    }
+    if (!this.readOnly || this.#outbox.isEmpty) return
+    this.#outbox.confirmIfIn(this.#delivered) // another page may have saved what this one cannot send
+    this.#report()
   }
 
   #accept({ minSchemaVersion = 0, keepsDeleted }: Terms): void {
@@ -395,17 +430,20 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   readonly #onUpdate = (update: Uint8Array, origin: unknown, _: Y.Doc, { deleteSet }: Y.Transaction): void => {
-    if (origin === this) return
-    this.#outbox.add(update)
+    if (origin === this && (this.#isPureDelivery || this.#delivered.has(update))) return
+    this.#outbox.add(origin === this ? this.#delivered.subtractFrom(update) : update)
     this.#hasUntriedEdit = true
     this.#report()
     if (deleteSet.clients.size > 0) this.#sender.hurry()
     this.#sender.start()
   }
 
-  // Yjs deletes redundant marks after a remote change. On a page that cannot write, that would be an edit that is never saved.
   readonly #afterTransaction = (transaction: Y.Transaction): void => {
+    // Yjs deletes redundant marks after a remote change. On a page that cannot write, that would be an edit that is never saved.
     if (this.readOnly) transaction._needFormattingCleanup = false
+    if (this.#isSynced || transaction.origin === this || !this.#outbox.isEmpty || !holdsBack(this.doc)) return
+    this.#outbox.add(emptyUpdate) // it stands for the update that the next sync may release
+    this.#report()
   }
 
   /** A viewer's edit is tried once, since the permission may have risen unnoticed. */
@@ -423,6 +461,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   #onFailedSend(error: unknown): void {
     const isDenied = codeOf(error) === 'permission_denied'
+    if (appCodeOf(error) === collisionCode) return this.#endWith(this.#collision = error)
     if (appCodeOf(error) === 'missing_updates') return this.#startOver()
     if (appCodeOf(error) === 'schema_outdated') return this.#outdate(error)
     if (!isDenied || !this.#denial) this.#emit('error', error)
@@ -470,6 +509,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
     })
   }
 }
+
+/** Reports whether Yjs has updates that it cannot apply yet, because it lacks those that they build on. */
+const holdsBack = ({ store }: Y.Doc) => store.pendingStructs !== null || store.pendingDs !== null
 
 /** Returns the part of a position in the pushes that changes when the session is restored. */
 const lifeOf = (position: string) => position.replace(/^\d+/, '')

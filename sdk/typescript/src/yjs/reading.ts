@@ -2,6 +2,7 @@
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
 import { closeGaps } from './gaps.js'
+import { hasDueWork } from './plans.js'
 import { type Cursor, type Part, pieceBytes, type ReadRequest, toBase64 } from './protocol.js'
 import { buildDoc, lengthOf } from './replica.js'
 import { keepsDeleted, minSchemaOf, type Rules } from './rules.js'
@@ -15,7 +16,7 @@ export async function read(view: DocView, request: ReadRequest | undefined, rule
   if (request?.isProbe) return { ...terms, pieces: [] }
   const mayHaveDeleted = !terms.keepsDeleted && (state.yEraseAt !== 0 || state.yCompaction !== null)
   const part = mayHaveDeleted && bytesOf(state.yBlobs) <= partBytes ? await readWithoutDeleted(view) : undefined
-  return { ...terms, ...part ?? await readPart(view, request) }
+  return { ...terms, ...hasDueWork(state) && { wantsWrite: true }, ...part ?? await readPart(view, request) }
 }
 
 /** Returns a small document as a compaction would store it now. No blob has the id, so the reader's next read begins anew. */

@@ -29,6 +29,8 @@ export class Replica {
   repair: Uint8Array | undefined
   /** The alarm of `onChange` is set. */
   isChangeAnnounced = false
+  /** The alarms of the work in the state are set. */
+  hasResumedPlans = false
   /** The content of a compaction's blob. It is a cache by id, so a run may set it without changing the memory. */
   snapshot: { id: string; bytes: Uint8Array; upload?: Uint8Array } | undefined
   readonly #values = new Values()

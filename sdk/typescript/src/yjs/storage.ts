@@ -27,15 +27,20 @@ export interface Blob { id: string; bytes: number }
 /** A blob that is being written. `written` counts bytes. */
 export interface Draft extends Blob { written: number }
 
+/** `expiresAt` is in Unix milliseconds. An app of 0.2 does not store it. */
+export interface Upload extends Draft { member: string; tab: string; expiresAt?: number }
+
 export const state = {
   yBlobs: [] as Blob[],
-  yUploads: [] as (Draft & { member: string; tab: string })[],
+  yUploads: [] as Upload[],
   /** The blob that is to take the place of the first `replaces` blobs. */
   yCompaction: null as (Draft & { replaces: number; attempt: number }) | null,
   /** The blobs whose pieces are yet to be deleted. */
   yGarbage: [] as Blob[],
   /** When a compaction removes deleted content, in Unix milliseconds. It is 0 if there is none, and null if that is unknown. */
   yEraseAt: null as number | null,
+  /** When `onChange` is due, in Unix milliseconds, or 0. */
+  yChangeAt: 0,
   ...marks,
 }
 

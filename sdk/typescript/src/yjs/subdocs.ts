@@ -1,7 +1,7 @@
 // A subdocument's content is not a part of its parent's updates. It is stored only if it has a provider of its own.
 //
 // `subdoc.destroy()` unloads a subdocument: Yjs puts an empty Y.Doc with the same guid in its place. The former Y.Doc still belongs
-// to its parent until its changes are saved.
+// to its parent until its changes are saved. Deleting a subdocument unloads it too; if its guid is elsewhere in the tree, it has moved.
 import * as Y from 'yjs'
 import { refusal } from './errors.js'
 
@@ -16,8 +16,10 @@ export interface SubdocsOwner {
 
 /** The latest provider of each document. One that was destroyed still knows whether its document has unsaved changes. */
 const providers = new WeakMap<Y.Doc, { provider: Provider; owner: SubdocsOwner }>()
-/** For each watched document: its subdocuments, also unloaded ones that may have changes, and the guids that were ever unloaded. */
-const families = new WeakMap<Y.Doc, { children: Set<Y.Doc>; unloadedGuids: Set<string> }>()
+/** For each watched document: its subdocuments, also unloaded ones that may have changes. */
+const families = new WeakMap<Y.Doc, Set<Y.Doc>>()
+/** For each root: the Y.Docs that have left its tree at any depth, and may have changes. */
+const formers = new WeakMap<Y.Doc, Set<Y.Doc>>()
 const parents = new WeakMap<Y.Doc, Y.Doc>()
 const reported = new WeakSet<Y.Doc>()
 
@@ -47,21 +49,55 @@ export class Subdocs {
 /** Gives a subdocument that is loaded again the changes of its former Y.Docs that nothing is sending. Call it before it has a provider. */
 export function inheritChanges(doc: Y.Doc): void {
   watch(doc)
-  const parent = parentOf(doc)
-  if (!parent) return
-  for (const former of unloadedOf(parent)) {
-    const provider = providers.get(former)?.provider
-    if (former === doc || former.guid !== doc.guid || isSaved(former) || provider && provider.status !== 'disconnected') continue
-    Y.applyUpdate(doc, Y.encodeStateAsUpdate(former))
-    for (const nested of unloadedOf(former)) adopt(doc, nested)
-    families.get(former)!.children.clear()
-    families.get(parent)!.children.delete(former)
-    provider?.destroy()
+  if (!parentOf(doc)) return
+  for (const former of formersOf(doc)) if (former !== doc && former.guid === doc.guid && isStranded(former)) handOver(former, doc)
+}
+
+/** Has the changes of each former Y.Doc follow its guid: to a Y.Doc with a provider, or else to the parent that has the guid now. */
+function followMoves(doc: Y.Doc): void {
+  for (const former of formersOf(doc)) {
+    if (!former.isDestroyed) continue
+    if (isSaved(former)) {
+      formersOf(doc).delete(former)
+      continue
+    }
+    const successors = descendantsOf(rootOf(doc)).filter(subdoc => subdoc.guid === former.guid)
+    const heir = successors.find(subdoc => providers.get(subdoc)?.owner.isDestroyed() === false)
+    if (heir && isStranded(former)) handOver(former, heir)
+    else if (successors.length > 0) adopt(parentOf(successors[0]!)!, former)
   }
 }
 
+function handOver(former: Y.Doc, heir: Y.Doc): void {
+  formersOf(former).delete(former)
+  Y.applyUpdate(heir, Y.encodeStateAsUpdate(former))
+  for (const nested of unloadedOf(former)) adopt(heir, nested)
+  families.get(former)!.clear()
+  families.get(parentOf(former)!)?.delete(former)
+  providers.get(former)?.provider.destroy()
+  ownerOf(parentOf(former))?.changed()
+}
+
+function formersOf(doc: Y.Doc): Set<Y.Doc> {
+  const root = rootOf(doc)
+  if (!formers.has(root)) formers.set(root, new Set())
+  return formers.get(root)!
+}
+
+function rootOf(doc: Y.Doc): Y.Doc {
+  const parent = parentOf(doc)
+  return parent ? rootOf(parent) : doc
+}
+
+function descendantsOf(doc: Y.Doc): Y.Doc[] {
+  return doc.isDestroyed ? [] : [...doc.subdocs].filter(subdoc => !subdoc.isDestroyed).flatMap(subdoc => [subdoc, ...descendantsOf(subdoc)])
+}
+
+/** The Y.Doc was unloaded with changes that nothing is sending. */
+const isStranded = (doc: Y.Doc) => doc.isDestroyed && !isSaved(doc) && (providers.get(doc)?.provider.status ?? 'disconnected') === 'disconnected'
+
 const parentOf = (doc: Y.Doc) => parents.get(doc) ?? (doc._item?.parent as Y.AbstractType<unknown> | undefined)?.doc ?? undefined
-const unloadedOf = (doc: Y.Doc) => [...families.get(doc)?.children ?? []].filter(child => child.isDestroyed)
+const unloadedOf = (doc: Y.Doc) => [...families.get(doc) ?? []].filter(child => child.isDestroyed)
 const isUnstored = (doc: Y.Doc) => doc.store.clients.size > 0 && !providers.has(doc)
 
 // A subdocument without a provider and without content has no subdocuments.
@@ -82,14 +118,19 @@ function unsavedOf(doc: Y.Doc): Y.Doc[] {
 
 function watch(doc: Y.Doc): void {
   if (families.has(doc)) return
-  const family = { children: new Set<Y.Doc>(), unloadedGuids: new Set<string>() }
-  families.set(doc, family)
-  renewClientID(doc)
+  const children = new Set<Y.Doc>()
+  families.set(doc, children)
+  keepOwnClientID(doc)
   doc.on('update', () => check(doc))
+  doc.on('afterTransactionCleanup', ({ subdocsAdded }) => { // before the application's listeners of `subdocs`
+    for (const subdoc of subdocsAdded) adopt(doc, subdoc)
+  })
   doc.on('subdocs', ({ added, removed }) => {
-    for (const { guid } of removed) family.unloadedGuids.add(guid)
     for (const subdoc of added) adopt(doc, subdoc)
-    for (const subdoc of unloadedOf(doc)) if (isSaved(subdoc)) family.children.delete(subdoc)
+    for (const subdoc of removed) if (children.has(subdoc)) formersOf(doc).add(subdoc)
+    if ([...removed].some(subdoc => !subdoc.isDestroyed)) return // Yjs destroys them next, and emits the event again
+    followMoves(doc)
+    for (const subdoc of unloadedOf(doc)) if (isSaved(subdoc)) children.delete(subdoc)
     ownerOf(doc)?.changed()
   })
   for (const subdoc of doc.subdocs) adopt(doc, subdoc)
@@ -97,15 +138,26 @@ function watch(doc: Y.Doc): void {
 }
 
 function adopt(parent: Y.Doc, subdoc: Y.Doc): void {
+  const before = parents.get(subdoc)
   parents.set(subdoc, parent)
-  families.get(parent)!.children.add(subdoc)
+  watch(parent)
+  families.get(parent)!.add(subdoc)
   watch(subdoc)
+  if (!before || before === parent) return
+  families.get(before)!.delete(subdoc)
+  for (const doc of [parent, before]) ownerOf(doc)?.changed()
 }
 
-/** Yjs gives each Y.Doc of a subdocument the parent's client id. An edit before it has synced would get the id of an earlier edit. */
-function renewClientID(doc: Y.Doc): void {
-  const parent = parentOf(doc)
-  if (parent && families.get(parent)?.unloadedGuids.has(doc.guid)) doc.clientID = new Y.Doc().clientID
+/**
+ * Yjs gives each Y.Doc of a subdocument its parent's client id, so two Y.Docs of one guid would give different edits the same ids.
+ * This replaces that id, and keeps Yjs from assigning it later.
+ */
+function keepOwnClientID(doc: Y.Doc): void {
+  let clientID = parentOf(doc) ? new Y.Doc().clientID : doc.clientID
+  Object.defineProperty(doc, 'clientID', {
+    get: () => clientID,
+    set(id: number) { if (id !== parentOf(doc)?.clientID) clientID = id },
+  })
 }
 
 /** Reports a subdocument that has content and no provider. The page has until the next turn of the event loop to give it one. */

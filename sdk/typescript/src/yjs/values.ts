@@ -1,4 +1,5 @@
 // Yjs keeps the very object, array or bytes that it is given, hands the same out, and encodes them as they are by then.
+import { isDeepStrictEqual } from 'node:util'
 import * as Y from 'yjs'
 
 type Content = Y.Item['content']
@@ -19,6 +20,12 @@ export class Values {
     if (!isObject(original)) return original
     if (!this.#copies.has(original)) this.#copies.set(original, clone(original))
     return this.#copies.get(original)
+  }
+
+  /** Yjs itself reads a format's value, and writes it into the marks around an edit. So a copy that was changed is not used again. */
+  #intactCopyOf(original: unknown): unknown {
+    if (!isDeepStrictEqual(this.copyOf(original), original)) this.#copies.delete(original as object)
+    return this.copyOf(original)
   }
 
   /** Protects what a document has beyond the clocks in `from`. With `areShared`, the application may still have those values. */
@@ -47,8 +54,9 @@ export class Values {
   #protectField<C extends Content>(content: C, field: keyof C, detach: false | ((value: unknown) => unknown)): void {
     if (Object.hasOwn(content, 'write') || !isObject(content[field])) return
     const original = { ...content, [field]: detach ? detach(content[field]) : content[field] }
+    const isFormat = content instanceof Y.ContentFormat
     content.write = content.write.bind(original)
-    Object.defineProperty(content, field, { get: () => this.copyOf(original[field]) })
+    Object.defineProperty(content, field, { get: () => isFormat ? this.#intactCopyOf(original[field]) : this.copyOf(original[field]) })
   }
 
   #protectSubdoc(content: Y.ContentDoc): void {

@@ -2,9 +2,11 @@
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
 import { storeChange, storeRepair } from './changes.js'
+import { collides, collisionCode, collisionMessage } from './collisions.js'
 import { compactWithUpload, isCompactingUpload } from './compaction.js'
 import { apply, confine, inspect, timeLimitMs } from './guard.js'
 import { checkSize, documentFull, limitOf } from './limit.js'
+import { resumePlans, setUploadAlarm, uploadIdleMs } from './plans.js'
 import { fromBase64, pieceBytes, type Receipt, type UploadPiece, type Write } from './protocol.js'
 import { buildDoc } from './replica.js'
 import { checkSchema, type Rules } from './rules.js'
@@ -14,7 +16,7 @@ import { discard, type DocTx, type Draft, newDraft, readBlob, storedBytes, store
 /** Insertions wait for a compaction beyond this. The rest of the storage is for deletions. */
 const crowdedBytes = storedBytesMax - (512 << 10)
 
-const uploadsMax = 8, uploadsOfMemberMax = 2, uploadIdleMs = 120_000
+const uploadsMax = 8, uploadsOfMemberMax = 2
 
 /** A member whose update has failed at a high cost must wait for so long. */
 const penaltyMs = 30_000
@@ -29,11 +31,19 @@ export class Writes {
   write(tx: DocTx, input: Write): Receipt {
     const { update, schemaVersion } = typeof input === 'object' && input !== null ? input : { update: input, schemaVersion: 0 }
     checkSchema(tx, this.rules, schemaVersion)
-    return this.#admit(tx, decodePiece(update)) === 'later' ? { later: true } : {}
+    const outcome = this.#admit(tx, decodePiece(update))
+    resumePlans(tx)
+    return outcome === 'later' ? { later: true } : {}
+  }
+
+  async upload(tx: DocTx, input: UploadPiece): Promise<Receipt> {
+    const receipt = await this.#storePiece(tx, input)
+    if (input.id === undefined) resumePlans(tx) // the later pieces do not need the memory
+    return receipt
   }
 
   /** Stores a piece of a large update. Nothing refers to the pieces until the last has arrived, and the whole is valid. */
-  async upload(tx: DocTx, input: UploadPiece): Promise<Receipt> {
+  async #storePiece(tx: DocTx, input: UploadPiece): Promise<Receipt> {
     checkSchema(tx, this.rules, input?.schemaVersion)
     const piece = decodePiece(input?.data), id = input.id ?? this.#beginUpload(tx, input.bytes)
     if (id === undefined) return { later: true }
@@ -42,7 +52,8 @@ export class Writes {
     if (piece.length !== Math.min(pieceBytes, upload.bytes - upload.written)) throw new AppError('bad_payload', `a piece has ${pieceBytes} bytes, or the rest of its update`)
     writePieces(tx, upload, piece)
     if (upload.written < upload.bytes) {
-      tx.setAlarm('yjs.abandon', { key: id, afterMs: uploadIdleMs })
+      upload.expiresAt = Date.now() + uploadIdleMs
+      setUploadAlarm(tx, upload)
       return { id }
     }
     const outcome = this.#admit(tx, (await readBlob(tx, upload))!, upload)
@@ -73,6 +84,8 @@ export class Writes {
     let isApplying = false
     try {
       const { structs, ds } = confine(timeoutMs, () => inspect(doc, update))
+      const isRepeat = structs.some(({ id }) => id.clock < Y.getState(doc.store, id.client))
+      if (isRepeat && confine(timeoutMs, () => collides(doc, structs))) throw new AppError(collisionCode, collisionMessage)
       const added = measureNew(doc, structs)
       checkSize(replica, added, () => confine(timeoutMs, () => deletedBytes(doc, ds)))
       // Little is new in an upload that is sent again. Then only that is stored.
