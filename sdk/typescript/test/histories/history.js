@@ -42,7 +42,9 @@ export class History {
   #troubles = []
   #asked = 0
   #users = 0
-  /** How often the neighbour may still see the user go. */
+  /** The last presence that the user has ended. The neighbour may see it come and go long afterwards. */
+  #lastHidden = 0
+  /** How often the neighbour may still see a banned user go. */
   #departures = 0
   #isExcused = false
   /** What the neighbour sees of the others. */
@@ -91,7 +93,7 @@ export class History {
   async #startNeighbour() {
     this.neighbour = this.#excuseLongAbsence(this.neighbours.session(this.id))
     this.neighbour.onPresence(others => {
-      const hasGone = this.#seen.some(({ tab }) => !others.some(other => other.tab === tab))
+      const hasGone = this.#seen.some(({ tab, value }) => value > this.#lastHidden && !others.some(other => other.tab === tab))
       if (hasGone && --this.#departures < 0 && !this.#isExcused) this.#faults.push('the presence has blinked')
       this.#seen = others
     })
@@ -149,7 +151,7 @@ export class History {
   }
 
   #noteHidden() {
-    if (this.wishes.presence !== undefined) this.#departures++
+    this.#lastHidden = this.wishes.presence ?? this.#lastHidden
     this.wishes.presence = undefined
   }
 
