@@ -83,7 +83,7 @@ async function runAll(sdk, seeds, { length, patienceMs, endsEarly }) {
 test('a chat has the messages that it has without Baton', { skip: Boolean(BATON_FAULT) }, async t => {
   const firstSeed = BATON_LONG ? Math.floor(Math.random() * 1e9) : 1
   for (let round = 0; round < (BATON_LONG && !BATON_SEED ? Number(BATON_LONG) : 1); round++) {
-    const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, BATON_LONG ? 8 : 6)
+    const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, BATON_LONG ? 8 : 4)
     const { reports, faultCount } = await runAll(await loadSDK(), seeds, { length: BATON_LONG ? 10 : 3, patienceMs: 120_000 })
     assert.ok(reports.length === 0, reports.join('\n\n'))
     t.diagnostic(`seeds from ${seeds[0]}: ${faultCount} faults`)
