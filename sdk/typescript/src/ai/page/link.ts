@@ -14,15 +14,22 @@ export class Link {
   /** Resolves to the result of a first request, or to undefined if the session does not exist. With `open`, that request opens it. */
   async reach<T>(request: (session: Session<ChatSession>) => Promise<T>, open: boolean): Promise<T | undefined> {
     if (this.exists) return request(this.session)
-    const session = this.client.session<ChatSession>(this.id, { open })
     try {
-      const result = await request(session)
-      this.session = session
-      this.exists = true
-      return result
+      return await this.#reachWithNewHandle(request, open)
     } catch (error) {
-      if (open || !hasCode(error, 'unknown_session', 'session_closed', 'session_expired')) throw error
+      const hasEnded = hasCode(error, 'session_closed', 'session_expired')
+      if (!open && (hasEnded || hasCode(error, 'unknown_session'))) return undefined
+      if (!hasEnded) throw error
+      return this.#reachWithNewHandle(request, open) // the handle has met the former session of this id as it ended
     }
+  }
+
+  async #reachWithNewHandle<T>(request: (session: Session<ChatSession>) => Promise<T>, open: boolean): Promise<T> {
+    const session = this.client.session<ChatSession>(this.id, { open })
+    const result = await request(session)
+    this.session = session
+    this.exists = true
+    return result
   }
 }
 
