@@ -78,7 +78,7 @@ class DevCluster:
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
-    command = [BATON, "dev", "--json", "--", sys.executable, Path(__file__).with_name("app.py")]
+    command = [BATON, "dev", "--port", "0", "--json", "--", sys.executable, Path(__file__).with_name("app.py")]
     with running(command, cwd=tmp_path_factory.mktemp("dev"), stdout=subprocess.PIPE, text=True) as dev:
         yield DevCluster(json.loads(dev.stdout.readline()))
 

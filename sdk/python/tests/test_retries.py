@@ -279,3 +279,251 @@ async def test_retry_does_not_renew_the_limit_of_steps():
         return len(runs)
 
     assert await count_runs(4) == await count_runs(None) + 1
+
+
+def make_callee(kind, function):
+    """Returns an async function of a text that runs `function` in a subgraph or a task."""
+    if kind == "task":
+        return task(function)
+
+    async def step(state):
+        return {"messages": [AIMessage(await function(state["messages"][-1].text))]}
+
+    graph = StateGraph(MessagesState).add_node(function.__name__, step).add_edge(START, function.__name__).compile(checkpointer=kind == "stateful" or None)
+    graph = one_node(graph) if kind == "nested" else graph
+
+    async def call(text):
+        return (await graph.ainvoke({"messages": [text]}))["messages"][-1].text
+
+    return call
+
+
+def retrying(how, function):
+    """Returns an app whose node answers with the result of a function, which is retried."""
+    runnable = RunnableLambda(function)
+    runnable = runnable if how == "policy" else runnable.with_retry(retry_if_exception_type=(ConnectionError,), wait_exponential_jitter=False)
+
+    async def node(state):
+        return {"messages": [AIMessage(await runnable.ainvoke(None))]}
+
+    return App(one_node(node, retry_policy=POLICY if how == "policy" else None))
+
+
+each_callee = pytest.mark.parametrize("kind", ["subgraph", "nested", "task"])
+each_retry = pytest.mark.parametrize("how", ["policy", "with_retry"])
+
+
+@each_callee
+@each_retry
+async def test_retry_that_skips_a_call_does_not_get_its_result(kind, how):
+    keys = []
+    paid = []
+
+    async def pay(order):
+        keys.append(await idempotency_key())
+        if len(keys) == 2:
+            raise ConnectionError
+        return f"paid {order}"
+
+    call = make_callee(kind, pay)
+
+    async def pay_the_rest(_):
+        if not paid:
+            paid.append(await call("A"))
+        results = [await call("B"), await call("C")]
+        return f"{results} {interrupt('ok?')}"
+
+    app = retrying(how, pay_the_rest)
+    await app.say("go")
+    await app.answer((await app.questions())["ok?"], "yes")
+    assert (await app.run(), await app.texts()) == (None, ["go", "['paid B', 'paid C'] yes"])
+    assert len(keys) == 4 and keys[1] == keys[2] and len(set(keys)) == 3
+
+
+@each_callee
+@each_retry
+@pytest.mark.parametrize("change", ["nothing", "input", "callee"])
+async def test_retry_runs_a_finished_call_anew(kind, how, change):
+    keys = []
+
+    async def draft(text):
+        keys.append(await idempotency_key())
+        return f"draft {len(keys)}"
+
+    async def other(text):
+        return await draft(text)
+
+    first = make_callee(kind, draft)
+    second = make_callee(kind, other) if change == "callee" else first
+
+    async def validate(_):
+        result = await (second("b" if change == "input" else "a") if keys else first("a"))
+        if result == "draft 1":
+            raise ConnectionError
+        return result
+
+    app = retrying(how, validate)
+    assert (await app.say("go"), await app.texts()) == (None, ["go", "draft 2"])
+    assert (keys[0] == keys[1]) == (change == "nothing")
+
+
+async def test_agent_that_runs_anew_keeps_the_keys_of_its_tools():
+    keys = []
+
+    @tool
+    async def pay() -> str:
+        """Pays."""
+        keys.append(await idempotency_key())
+        return "paid"
+
+    async def run(_):
+        await calling(ToolNode([pay])).ainvoke({"messages": []})
+        if len(keys) == 1:
+            raise ConnectionError
+        return "done"
+
+    assert await retrying("policy", run).say("go") is None
+    assert keys == [keys[0]] * 2
+
+
+async def test_node_that_runs_anew_with_another_state_has_another_key():
+    keys = []
+
+    async def send(state):
+        keys.append(await idempotency_key())
+
+    builder = StateGraph(MessagesState).add_sequence([("draft", lambda _: {"messages": [str(len(keys))]}), send])
+    graph = builder.add_edge(START, "draft").compile()
+
+    async def run(_):
+        await graph.ainvoke({"messages": []})
+        if len(keys) == 1:
+            raise ConnectionError
+        return "done"
+
+    assert await retrying("policy", run).say("go") is None
+    assert len(set(keys)) == 2
+
+
+async def test_subgraph_that_resumes_keeps_its_keys_whatever_its_input():
+    keys = []
+
+    async def pay(text):
+        keys.append(await idempotency_key())
+        return interrupt("ok?")
+
+    call = make_callee("subgraph", pay)
+
+    async def run(_):
+        return await call(uuid4().hex)
+
+    app = retrying("policy", run)
+    await app.say("go")
+    await app.answer((await app.questions())["ok?"], "yes")
+    assert (await app.run(), keys) == (None, [keys[0]] * 2)
+
+
+@each_callee
+@each_retry
+async def test_answer_goes_only_to_its_question(kind, how):
+    drafts = []
+
+    async def draft(text):
+        drafts.append(f"draft {len(drafts)}")
+        return drafts[-1]
+
+    call = make_callee(kind, draft)
+
+    async def review(_):
+        text = await call("a")
+        answer = interrupt(text)
+        if len(drafts) < 3:
+            raise ConnectionError
+        return f"{text}: {answer}, {interrupt('more?')}"
+
+    app = retrying(how, review)
+    await app.say("go")
+    for question in ["draft 0", "draft 1", "draft 2", "more?"]:
+        await app.answer((await app.questions())[question], f"yes to {question}")
+        assert await app.run() is None
+    assert await app.texts() == ["go", "draft 2: yes to draft 2, yes to more?"]
+
+
+@each_callee
+async def test_later_attempt_does_not_get_a_result_of_the_failed_run(kind):
+    runs = []
+
+    async def echo(text):
+        return text
+
+    call = make_callee(kind, echo)
+
+    async def run(_):
+        runs.append(None)
+        text = "old" if len(runs) == 1 else "new"
+        first = await call(text)
+        if len(runs) == 2:
+            interrupt("ok?")
+        second = await call(text + "er")
+        if len(runs) == 1:
+            raise ConnectionError
+        return f"{first} {second}"
+
+    app = retrying("policy", run)
+    await app.say("go")
+    await app.answer((await app.questions())["ok?"], "yes")
+    assert (await app.run(), await app.texts()) == (None, ["go", "new newer"])
+
+
+@pytest.mark.parametrize("kind", ["subgraph", "task", "chain", "graph"])
+@pytest.mark.parametrize("how", ["abatch", "map", "batch"])
+async def test_items_of_a_batch_keep_their_keys_and_results(kind, how):
+    keys = {"A": [], "B": [], "C": []}
+
+    def pay(order: str):
+        keys[order].append(idempotency_key_blocking())
+        return order
+
+    def check(order):
+        if order == "B" and len(keys[order]) == 1:
+            raise ConnectionError
+        return f"paid {order}"
+
+    def both(order):
+        return check(pay(order))
+
+    graph = StateGraph(str).add_node(both).add_edge(START, "both").compile()
+    job = task(both)
+    runnable = {"graph": graph, "subgraph": RunnableLambda(lambda order: graph.invoke(order)), "task": RunnableLambda(lambda order: job(order).result()),
+                "chain": tool(pay, description="-") | RunnableLambda(check)}[kind].with_retry(wait_exponential_jitter=False)
+
+    async def node(state):
+        orders = list(keys)
+        results = {"abatch": runnable.abatch, "map": runnable.map().ainvoke, "batch": lambda orders: asyncio.to_thread(runnable.batch, orders)}[how]
+        return {"messages": await results(orders)}
+
+    app = App(one_node(node))
+    assert (await app.say("go"), await app.texts()) == (None, ["go", "paid A", "paid B", "paid C"])
+    assert keys["B"] == [keys["B"][0]] * 2
+    assert len({key for some in keys.values() for key in some}) == 3
+
+
+@pytest.mark.parametrize("case, advice", [("stateful", "loop with an edge"), ("new callee", "create it once"), ("opaque", "arguments of its task")])
+async def test_call_that_cannot_be_matched_is_refused(case, advice, caplog):
+    keys = []
+
+    def make():
+        async def pay(order):
+            keys.append(await idempotency_key())
+            return "paid"
+
+        return make_callee("stateful" if case == "stateful" else "task", pay)
+
+    call = make()
+
+    async def run(_):
+        await (make()("a") if case == "new callee" else call(object() if case == "opaque" else str(len(keys))))
+        raise ConnectionError
+
+    assert await retrying("policy", run).say("go") == "handler_error"
+    assert advice in caplog.text and len(keys) == (case != "opaque")

@@ -389,6 +389,23 @@ async def test_threads_context_and_hook():
     assert [push.topic for push in app.session.pushes].count("billed") == 3
 
 
+async def test_hook_that_raises_does_not_block_the_thread(caplog):
+    app = App(one_node(lambda state: None))
+
+    @app.agent.on_end
+    async def ended(tx, end):
+        raise KeyError("no tariff")
+
+    assert await app.say("a") is None
+    assert await app.status() == {"running": False, "questions": [], "error": "on_end_failed"}
+    assert "no tariff" in caplog.text
+    await app.start({"messages": ["b"]})
+    assert await app.stop()
+    await app.start({"messages": ["c"]})
+    await app.delete()
+    assert (await app.run(), await app.texts()) == (None, [])
+
+
 def test_what_cannot_be_supported_is_refused_at_once():
     builder = one_node(lambda state: None).builder
     for graph in builder, builder.compile(checkpointer=True), one_node(builder.compile(interrupt_before=["node"])):

@@ -3,6 +3,7 @@
 import base64
 import dataclasses
 import json
+import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -24,6 +25,8 @@ from ._messages import Graph, close_tool_calls, find_messages, mend_text, read_s
 from ._prune import refuse_deltas
 from ._questions import Question
 from ._saver import BREAKPOINTS, DEFAULT_THREAD, BatonSaver, has_breakpoints
+
+log = logging.getLogger("baton")
 
 # The names of the task, which is also the topic of its outputs, and of the push at its end.
 _TASK = "turn"
@@ -151,7 +154,7 @@ class Agent:
         type.done(self._task)(done)
 
     def on_end(self, hook: Callable[[Tx[Any], Ended], Awaitable[None]]) -> Callable[[Tx[Any], Ended], Awaitable[None]]:
-        """Declares a function that runs in the transaction that pushes `ended`."""
+        """Declares a function that runs in the transaction that pushes `ended`. If it raises, the run ends all the same."""
         self._on_end = hook
         return hook
 
@@ -280,8 +283,17 @@ class Agent:
         if ended.running:
             self._begin(tx, thread, _Work("resume"))
         tx.push(_ENDED, dataclasses.asdict(ended))
-        if self._on_end:
-            await self._on_end(tx, ended)
+        await self._call_hook(tx, ended)
+
+    async def _call_hook(self, tx: Tx[Any], ended: Ended) -> None:
+        """A hook that failed the transaction would keep the thread busy for good."""
+        try:
+            if self._on_end:
+                await self._on_end(tx, ended)
+        except Exception:
+            log.exception("on_end has failed for the thread %r of %s", ended.thread, tx.session)
+            if not ended.error and (note := await _Note.read(tx, ended.thread)):
+                dataclasses.replace(note, upkeep_error="on_end_failed").save(tx, ended.thread)
 
     async def _perform(self, t: Task[Any], work: _Work) -> None:
         saver = self._saver(t)

@@ -2,9 +2,9 @@
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Coroutine, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import (
@@ -25,8 +25,10 @@ from baton import AppError, Reader, Task, Tx
 from . import _keys
 from . import _store as store
 from ._blobs import Loader, Version, size_of
+from ._calls import CALL, Call
 from ._commits import Commits
 from ._deltas import read_history
+from ._fingerprint import fingerprint, sketch
 from ._prune import prune
 from ._questions import as_list
 from ._runs import Progress, StepLimit, run_key
@@ -41,6 +43,8 @@ STATE_BYTES_MAX = 14 << 20
 _WRITE_SLACK_BYTES = 512 << 10
 # The flag with which LangGraph tells a subgraph to continue from its last checkpoint.
 _RESUMING = "__pregel_resuming"
+# In the metadata of a subgraph's checkpoint: what the keys of its nodes derive from.
+_ORIGIN = "baton_origin"
 
 
 class Checkpoints(BaseCheckpointSaver[str]):
@@ -78,6 +82,8 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 return None
             saved = await self._load(record, *await self._load_body(record))
             self._continue_run(config, record, saved.metadata)
+            if call := config["configurable"].get(CALL):
+                await self._restore_origin(call, config, record, saved.metadata)
             return saved
 
     async def alist(self, config: RunnableConfig | None, *, filter: dict[str, Any] | None = None, before: RunnableConfig | None = None,
@@ -96,6 +102,9 @@ class Checkpoints(BaseCheckpointSaver[str]):
         thread, ns, parent = place(config)
         values = checkpoint["channel_values"]
         commits = self._commits
+        if call := config["configurable"].get(CALL):
+            state = call.states[checkpoint["id"]] = sketch(values)
+            metadata = cast(CheckpointMetadata, {**metadata, _ORIGIN: [call.origin, state]})
         changed = {channel: await self._serialize(thread, values[channel]) for channel in new_versions if channel in values}
         body = await self._serialize(thread, [{**checkpoint, "channel_values": {}}, get_checkpoint_metadata(config, metadata)])
         async with commits.writing(thread) as writer:
@@ -242,6 +251,14 @@ class Checkpoints(BaseCheckpointSaver[str]):
         if record.run == progress.key and (not record.ns or selected.get(_RESUMING)) and "recursion_limit" in config:
             limit = config["recursion_limit"] = StepLimit(config["recursion_limit"])
             limit.used = progress.steps[record.ns] = record.steps
+
+    async def _restore_origin(self, call: Call, config: RunnableConfig, record: Record, metadata: Mapping[str, Any]) -> None:
+        """Gives a subgraph that resumes the keys that it had, and one that forks new keys."""
+        origin, call.states[record.id] = metadata.get(_ORIGIN, (record.id, record.id))
+        if call.is_stateful and metadata.get("parents") != config["configurable"].get("checkpoint_map"):  # the checkpoint of an earlier call
+            return
+        latest = await store.find_latest(self._source, record.thread, record.ns) if place(config)[2] else None
+        call.origin = fingerprint([origin, latest.id]) if latest and latest.id != record.id else origin
 
     async def _find_record(self, config: RunnableConfig) -> Record | None:
         thread, ns, id = place(config)

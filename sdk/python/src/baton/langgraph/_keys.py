@@ -11,7 +11,7 @@ from langgraph.config import get_config
 
 from baton import PermanentError, Task
 
-from . import _nodes
+from . import _loops, _nodes
 from ._commits import Commits
 from ._fingerprint import Opaque, fingerprint
 from ._scopes import Scopes, find_scope
@@ -21,7 +21,8 @@ class Keys(Scopes):
     """Makes the keys in one attempt of a task.
 
     LangGraph derives a node's namespace from the id of a checkpoint, so it is the same in each run once that is saved.
-    But the tools of one node share the namespace, and a provider may give them one id.
+    Within a subgraph or a task, the call takes the place of the namespace, which is new if a retry runs the call anew.
+    The tools of one node share the namespace, and a provider may give them one id.
     """
 
     def __init__(self, task: Task[Any]) -> None:
@@ -45,13 +46,22 @@ class Keys(Scopes):
             raise PermanentError(f"a key stands for the arguments of its tool, and {scope.call} cannot be compared between runs:"
                                  " pass plain data, dataclasses or Pydantic models, or annotate the argument with InjectedToolArg")
         scope.check_not_replaced()
-        return fingerprint([self.task.session, selected["checkpoint_ns"], scope.call])
+        within = scope.node.within
+        if within and within.opaque:
+            raise PermanentError(f"a key stands for the arguments of its task, and {within.opaque} cannot be compared between runs:"
+                                 " pass plain data, dataclasses or Pydantic models")
+        if within and within.is_ambiguous and not scope.call:
+            raise PermanentError(f"a retry has called another {within.kind} with the same names and input, which may or may not have the same effect:"
+                                 " create it once, outside the node, and give different ones different names")
+        state = next((within.states[id] for id in ids if id in within.states), None) if within and not scope.call else None
+        return fingerprint([self.task.session, scope.node.place, state, scope.call])
 
 
 #: LangChain adds this handler to all that runs within the task.
 current: ContextVar[Keys | None] = ContextVar("baton.langgraph.keys", default=None)
 register_configure_hook(current, inheritable=True)
 _nodes.install(current.get)
+_loops.install(current.get)
 
 
 def follow(task: Task[Any]) -> None:

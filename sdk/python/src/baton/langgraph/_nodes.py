@@ -6,36 +6,50 @@ The wrappers change nothing outside a task that has a BatonSaver.
 
 import asyncio
 import dataclasses
-import functools
 import itertools
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 from uuid import uuid4
 
 from langchain_core.runnables import RunnableConfig
+from langgraph.checkpoint.serde.types import RESUME
 from langgraph.pregel import _runner
 from langgraph.types import PregelExecutableTask
 
+from ._calls import CALL, Call, Calls
+from ._fingerprint import fingerprint, sketch
 from ._scopes import NODE_RUN, NodeRun, Scopes, find_scope
 
-_SCRATCHPAD = "__pregel_scratchpad"
-_REPLAY = "__pregel_replay_state"
+SCRATCHPAD = "__pregel_scratchpad"
+REPLAY = "__pregel_replay_state"
+#: The key of LangGraph's loop in the config of its nodes.
+LOOP = "__pregel_baton_loop"
 _numbers = itertools.count()
 
 
-class _Node:
+class Node:
     """Takes the place of the runnable of a node."""
 
     def __init__(self, task: PregelExecutableTask, scopes: Scopes) -> None:
+        selected = task.config["configurable"]
+        ns = selected["checkpoint_ns"]
+        self.run: NodeRun | None = None
         self._runnable = task.proc
         self._scopes = scopes
-        self._scratchpad = task.config["configurable"][_SCRATCHPAD]
+        self._scratchpad = selected[SCRATCHPAD]
         self._caller = scopes.runs.get(getattr(task.config.get("callbacks"), "parent_run_id", None)) or find_scope(task.config)
-        self._run: NodeRun | None = None
-        if self._caller:  # LangGraph forgets the answers of a task that fails before it has taken them
-            answers = self._caller.node.answers
-            self._scratchpad.resume[:] = answers[task.id] = max(self._scratchpad.resume, answers.get(task.id, []), key=len)
+        self._within: Call | None = selected.get(CALL)
+        self._place: str = ns
+        if self._within:
+            self._place = fingerprint([self._within.origin, [self._scratchpad.step, task.name, task.path] if self._within.kind == "subgraph" else None])
+        self._family = self._caller.node.family if self._caller else {}
+        self._calls = self._family.setdefault(ns, Calls(ns))
+        self._calls.attach(selected[LOOP])
+        # LangGraph forgets the answers of a task that fails before it has taken them.
+        self._scratchpad.resume[:] = max(self._scratchpad.resume, self._calls.answers, key=len)
+        self._calls.answers = self._scratchpad.resume
 
     def invoke(self, input: Any, config: RunnableConfig) -> Any:
         return self._runnable.invoke(input, self._begin(config))
@@ -51,32 +65,36 @@ class _Node:
 
     def _begin(self, config: RunnableConfig) -> RunnableConfig:
         id = uuid4()
-        run = self._scopes.runs[id] = NodeRun(self._caller, self._scopes)
-        if self._run:
+        run = self._scopes.runs[id] = NodeRun(self._caller, self._scopes, self._place, self._within, self._calls, self._family)
+        if self.run:
             with self._scopes.lock:
-                run.replace(self._run)
-        self._run = run
-        object.__setattr__(self._scratchpad, "call_counter", functools.partial(run.count, "task"))  # LangGraph reads this one from the original
-        scratchpad = dataclasses.replace(self._scratchpad, interrupt_counter=functools.partial(run.count, "question"),
-                                         subgraph_counter=functools.partial(run.count, "subgraph"))
-        selected = {**config["configurable"], NODE_RUN: run, _SCRATCHPAD: scratchpad}
-        if selected.get(_REPLAY) is not None and not isinstance(selected[_REPLAY], _Replay):
-            selected[_REPLAY] = _Replay(selected[_REPLAY])
+                run.replace(self.run)
+        self.run = run
+
+        def number_question() -> int:
+            value = sys._getframe(1).f_locals["value"]  # interrupt() calls this, and passes its argument to nothing before it returns an answer
+            scope = find_scope()
+            call = Call("question", scope if scope and scope.node is run else run, sketch(value))
+            run.add(call)
+            if 0 < len(self._scratchpad.resume) <= call.number:  # the question is saved with the number of answers before it
+                config["configurable"]["__pregel_send"]([(RESUME, self._scratchpad.resume)])
+            return call.number
+
+        scratchpad = dataclasses.replace(self._scratchpad, interrupt_counter=number_question)
+        selected = {**config["configurable"], NODE_RUN: run, SCRATCHPAD: scratchpad, CALL: None}
+        if isinstance(selected.get(REPLAY), SuspendedReplay):
+            selected[REPLAY] = selected[REPLAY].state
         return {**config, "run_id": id, "configurable": selected, "metadata": {**config.get("metadata", {}), NODE_RUN: next(_numbers)}}
 
 
-class _Replay:
-    """LangGraph's state of a fork, which makes each call of a subgraph begin anew. It is false in a retry, which must continue."""
+@dataclasses.dataclass
+class SuspendedReplay:
+    """Hides LangGraph's state of a fork from a subgraph that continues, which it would make begin anew. The subgraph's nodes get it back."""
 
-    def __init__(self, state: Any) -> None:
-        self._state = state
+    state: Any
 
     def __bool__(self) -> bool:
-        scope = find_scope()
-        return not (scope and scope.is_retry)
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._state, name)
+        return False
 
 
 @contextmanager
@@ -95,8 +113,8 @@ def install(find_scopes: Callable[[], Scopes | None]) -> None:
     """Follows the nodes that begin while `find_scopes` returns something."""
 
     def prepare(task: PregelExecutableTask) -> PregelExecutableTask:
-        if scopes := find_scopes():
-            object.__setattr__(task, "proc", _Node(task, scopes))
+        if (scopes := find_scopes()) and LOOP in task.config["configurable"]:
+            object.__setattr__(task, "proc", Node(task, scopes))
         return task
 
     runner: Any = _runner

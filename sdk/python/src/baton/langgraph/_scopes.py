@@ -1,8 +1,7 @@
 """The calls within a node, and which of them repeat a call that has failed.
 
-LangGraph tells the questions, subgraphs and tasks of a node apart by counting them. It goes on counting when something
-is retried within the process, so a retry would ask again, and would repeat finished effects under new keys.
-Here a retry gets the numbers of the call that it repeats, as it does after a crash.
+Equal calls, and the positions of calls, are told apart by counting. A retry draws the numbers of the run that it repeats,
+as a node does after a crash.
 """
 
 import asyncio
@@ -19,6 +18,7 @@ from langgraph.errors import GraphBubbleUp
 
 from baton import PermanentError
 
+from ._calls import Call, Calls
 from ._fingerprint import Opaque, fingerprint
 
 #: The key of the NodeRun in a node's config, and of its number in the metadata.
@@ -30,9 +30,12 @@ _RETRY_TAG = "retry:attempt:"
 class Scope:
     """One run of a node, or of something within it."""
 
-    def __init__(self, parent: "Scope | None") -> None:
+    def __init__(self, parent: "Scope | None", name: str | None = None) -> None:
         self.parent = parent
-        #: Identifies the call of a tool to which it belongs, if any, or says why nothing does.
+        self.name = name
+        #: The call of a subgraph or a task that ends with it.
+        self.performs: Call | None = None
+        #: Identifies the call of a tool to which it belongs within its node, if any, or says why nothing does.
         self.call: str | Opaque | None = parent.call if parent else None
         self._repeats = False
         self._is_replaced = False
@@ -98,25 +101,34 @@ class ToolRun(Scope):
 class NodeRun(Scope):
     """One run of a node or of a task of the functional API. It counts from 0."""
 
-    def __init__(self, parent: Scope | None, scopes: "Scopes") -> None:
+    def __init__(self, parent: Scope | None, scopes: "Scopes", place: str, within: Call | None, calls: Calls, family: dict[str, Calls]) -> None:
         super().__init__(parent)
+        self.call = None
+        self.performs = within if within and within.kind == "task" else None
         self.scopes = scopes
+        #: Identifies the node. Unlike its namespace, it stays the same when a retry runs its subgraph or task anew.
+        self.place = place
+        #: The call of its subgraph, or of the task that it is.
+        self.within = within
+        #: The calls of each node below one node of the outermost graph, by namespace.
+        self.family = family
+        self._calls = calls
         #: By the fingerprint of their tool and arguments.
         self.tools: dict[str, list[ToolRun]] = defaultdict(list)
-        #: The answers of the tasks that it and its earlier runs have called, by their ids.
-        self.answers: dict[str, list[Any]] = {}
         self._counts: Counter[str] = Counter()
 
     def replace(self, failed: Scope) -> None:
         super().replace(failed)
         self._spare.clear()
-        self.answers = failed.node.answers
 
-    def count(self, kind: str) -> int:
-        """Draws a number for what is running in the present context."""
-        scope = find_scope()
+    def find(self, id: UUID | None) -> Scope:
+        """Returns one of LangChain's runs within this node or an earlier run of it, or else the node."""
+        scope = self.scopes.runs.get(id)
+        return scope if scope and scope.node._calls is self._calls else self
+
+    def add(self, call: Call) -> None:
         with self.scopes.lock:
-            return (scope if scope and scope.node is self else self).draw(kind)
+            self._calls.add(call)
 
     def _draw_new(self, kind: str) -> int:
         self._counts[kind] += 1
@@ -137,7 +149,11 @@ class Scopes(BaseCallbackHandler):
                        **options: Any) -> None:
         with self.lock:
             if run_id not in self.runs and (parent := self._find_parent(parent_run_id, tags)):
-                self.runs[run_id] = Scope(parent)
+                self.runs[run_id] = Scope(parent, options.get("name"))
+
+    def on_chain_end(self, outputs: Any, *, run_id: UUID, **options: Any) -> None:
+        if (scope := self.runs.get(run_id)) and scope.performs:
+            scope.performs.has_finished = True
 
     def on_tool_start(self, serialized: dict[str, Any], input_str: str, *, run_id: UUID, parent_run_id: UUID | None = None,
                       tags: list[str] | None = None, inputs: dict[str, Any] | None = None, **options: Any) -> None:
@@ -149,16 +165,18 @@ class Scopes(BaseCallbackHandler):
             if isinstance(parent.call, Opaque):
                 return
             try:
-                kind = fingerprint([parent.call, serialized.get("name"), options.get("tool_call_id"), input_str if inputs is None else inputs])
+                signature = fingerprint([parent.call, serialized.get("name"), input_str if inputs is None else inputs])
             except Opaque as error:
                 run.call = error
                 return
+            kind = fingerprint([signature, options.get("tool_call_id")])
             equal = parent.node.tools[kind]  # equal calls can stand for each other, so their order does not matter
             if failed := next((one for one in equal if one.has_failed() and not one.is_replaced), None):
                 run.replace(failed)
                 run.call = failed.call
             else:
-                run.call = f"{kind}.{parent.draw(kind)}"
+                name = signature if parent.node.within else kind  # if a retry runs a subgraph anew, its model makes new ids
+                run.call = f"{name}.{parent.draw(name)}"
             equal.append(run)
 
     def on_tool_end(self, output: Any, *, run_id: UUID, **options: Any) -> None:
