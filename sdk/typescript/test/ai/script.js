@@ -22,7 +22,7 @@ export function drawActions(seed, length) {
     n,
     type: n === 0 ? 'send' : pick('send', 'send', 'send', 'send', 'edit', 'regenerate', 'continue', 'remove', 'clear'),
     target: next(),
-    fileSize: pick(0, 0, 0, 300, 40_000, 1_100_000),
+    fileSize: pick(0, 0, 0, 300, 40_000, 40_000, 1_100_000),
     isRefusedOnce: next() < 0.12,
     plan: drawPlan(next, pick, n),
   }))
@@ -31,12 +31,13 @@ export function drawActions(seed, length) {
 /** Returns the steps of the model for one question, and what the app's function does around them. */
 function drawPlan(next, pick, n) {
   const repeatsIds = next() < 0.5
+  const usesBudget = next() < 0.25 // it never waits for the page
   let items = 0
   const drawCall = i => {
-    const name = pick('work', 'work', 'work', 'pay', 'pay', 'locate', 'broken')
+    const name = usesBudget ? 'work' : pick('work', 'work', 'work', 'pay', 'pay', 'locate', 'broken')
     // Without Baton, a page's result overwrites the earlier calls with its id.
     const id = repeatsIds && name !== 'locate' ? `call_${i}` : `call_${n}_${items}`
-    return { item: items++, call: name, id, approves: next() < 0.75, result: pick('short', 'short', 'short', 'image', 'rows'), writes: next() < 0.3 }
+    return { item: items++, call: name, id, approves: next() < 0.75, result: next() < 0.15 ? pick('image', 'rows') : 'short', writes: next() < 0.3 }
   }
   const drawStep = isLast => [
     { item: items++, say: true },
@@ -45,7 +46,7 @@ function drawPlan(next, pick, n) {
     ...next() < 0.1 ? [{ item: items++, image: pick(2000, 1_200_000) }] : [],
     ...isLast ? next() < 0.12 ? [{ item: items++, error: true }] : [] : Array.from({ length: pick(1, 1, 2, 3) }, (_, i) => drawCall(i)),
   ]
-  const count = pick(1, 2, 2, 3, 4, 5)
+  const count = usesBudget ? 5 : pick(1, 2, 2, 3, 4, 5)
   return { steps: Array.from({ length: count }, (_, i) => drawStep(i === count - 1)), hasPrelude: next() < 0.5, throws: next() < 0.08 }
 }
 
