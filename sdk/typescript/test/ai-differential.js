@@ -62,17 +62,18 @@ async function checkRemoval(baton) {
   })
 }
 
-/** Runs conversations at the same time, and returns the reports of those that fail, and the number of faults. */
+/** Runs conversations at the same time, and returns the reports of those that fail, and the number of faults. With `endsEarly`, one failure ends all. */
 async function runAll(sdk, seeds, { length, patienceMs, endsEarly }) {
   let faultCount = 0
-  const sides = []
+  let endAll
+  const ended = new Promise(resolve => { endAll = () => resolve([]) })
   const reports = await Promise.all(seeds.map(async seed => {
     const actions = drawActions(seed, length)
     const baton = new BatonSide(actions, { sdk, world, seed, name: `chat${++types}`, patienceMs })
-    sides.push(baton)
     const describe = () => `${actions.slice(0, baton.player.action + 1).map(action => action.type).join(' ')}; ${baton.faults.join(', ')}; ${baton.chat?.status} ${baton.chat?.error?.message ?? ''}`
-    const report = await compare(sdk, actions, baton).then(() => [], error => baton.isCancelled ? [] : `BATON_SEED=${seed}: ${error.message}\nafter ${describe()}`)
-    if (endsEarly && report.length > 0 && !report.includes('timed out')) for (const side of sides) side.isCancelled = true
+    const compared = compare(sdk, actions, baton).then(() => [], error => `BATON_SEED=${seed}: ${error.message}\nafter ${describe()}`)
+    const report = await Promise.race([compared, ended])
+    if (endsEarly && report.length > 0 && !report.includes('timed out')) endAll()
     await baton.stop()
     faultCount += baton.faults.length
     return report

@@ -20,7 +20,7 @@ class Side {
   }
 
   async until(what, condition) {
-    for (const deadline = Date.now() + this.patienceMs; !await condition(); await sleep(25)) assert.ok(Date.now() < deadline && !this.isCancelled, `timed out: ${what}`)
+    for (const deadline = Date.now() + this.patienceMs; !await condition(); await sleep(25)) assert.ok(Date.now() < deadline && !this.isStopped, `timed out: ${what}`)
   }
 
   refuses(message) {
@@ -117,6 +117,7 @@ export class BatonSide extends Side {
   }
 
   async stop() {
+    this.isStopped = true
     this.#leave?.()
     await (await this.#app)?.close()
   }
@@ -126,6 +127,7 @@ export class BatonSide extends Side {
 
   reload() {
     this.#leave?.()
+    if (this.isStopped) return
     const client = connect({ nodes: this.world.nodes, credentials: this.world.token(this.name, 3600), timeoutMs: 60_000 })
     const chat = new this.sdk.BatonChat(client, this.id, { ...this.pageOptions(() => chat), pageSize: 100 })
     this.chat = chat
@@ -165,7 +167,7 @@ export class BatonSide extends Side {
     const never = new Promise(() => {})
     const crash = () => {
       life.isCrashed = true
-      this.#app = this.#app.then(app => app.close()).then(() => this.#startApp())
+      this.#app = this.#app.then(app => app?.close()).then(() => this.isStopped ? undefined : this.#startApp())
       return never
     }
     // A process that has crashed does nothing more.
