@@ -263,7 +263,7 @@ func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), endDrainTimeout)
 	defer cancel()
-	// The replica may lack the last pivots. Without a quorum, its count is the best that there is.
+	// Wait until this replica has applied the last moves. If that fails, as without a quorum, count what it has.
 	_ = d.cfg.Cluster.Barrier(ctx)
 	left := d.CountOwned()
 	if left == 0 {

@@ -13,7 +13,7 @@ type accessQuery struct {
 	Since *accessMark `json:"since"`
 }
 
-// accessMark holds the latest measures against a user in a session. Comparing two marks needs no clock.
+// accessMark records the expulsions and revocations at one moment. A later mark that is higher shows that there were more.
 type accessMark struct {
 	Expulsions uint64 `json:"expulsions,string"` // wire.Expulsions.Count
 	RevokedUS  int64  `json:"revoked,string"`    // the highest wire.Revocation.IssuedUs that applies to the user
