@@ -43,6 +43,17 @@ func TestLeaseAnswerTooLate(t *testing.T) {
 	}
 }
 
+// A distant client does not go on sending each query twice.
+func TestDistantClientHasQueriesConfirmed(t *testing.T) {
+	s := attached(t)
+	s.m.cfg.rtt = func(int) time.Duration { return 200 * ms }
+	s.read("r")
+	s.pass(200 * ms)
+	s.frame(1, leasedFrame(1, 1, 150*ms, "x"))
+	s.frame(1, replyFrame(1, 5, "x"))
+	s.want(s.read("next"), "send 1 read next seq=2 try=1 prev=0 ack=2 confirmed")
+}
+
 // TestLeaseAnswerAfterASleep: the machine slept, and its timers with it.
 func TestLeaseAnswerAfterASleep(t *testing.T) {
 	s := attached(t)

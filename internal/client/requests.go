@@ -83,7 +83,8 @@ type requestTable struct {
 	entered       []*call // new in order since the last flush
 	waitWrite     []*call // for a place in the table
 	waitRead      []*call
-	lateResponses int // leased responses that arrived too late
+	lateResponses int           // leased responses that arrived too late
+	confirmUntil  time.Duration // if not 0, queries before that time are confirmed; see farRTT
 }
 
 // all returns a copy of the queued calls and of the calls in the table.
@@ -201,6 +202,7 @@ func (m *sessionMachine) send(now time.Duration, r *route, p *call) {
 	p.attempt++
 	p.route = r.id
 	p.sentAt = now
+	p.confirmed = p.confirmed || p.readOnly && m.calls.confirmUntil != 0 && now < m.calls.confirmUntil
 	if p.readOnly && !p.confirmed {
 		p.bootAt = m.boot.before(now)
 	}

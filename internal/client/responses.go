@@ -63,6 +63,13 @@ func outcomeOf(p *call, resp *wire.Response) error {
 	return errorOf(resp)
 }
 
+// A short lease may run out within one round trip of a distant client. After a late response, such a client has its
+// queries confirmed for a while, instead of sending each twice.
+const (
+	farRTT         = 100 * time.Millisecond
+	farConfirmTime = time.Minute
+)
+
 // checkLease reports whether an answer may be used. An answer under the owner's
 // lease may not be used once that lease may have run out: since then the owner
 // may have been fenced and another node may have written. Such a query is sent
@@ -82,6 +89,9 @@ func (m *sessionMachine) checkLease(now time.Duration, p *call, resp *wire.Respo
 		return true
 	}
 	m.calls.lateResponses++
+	if m.cfg.rtt(p.route) >= farRTT {
+		m.calls.confirmUntil = now + farConfirmTime
+	}
 	p.confirmed = true
 	m.calls.markUnsent(p)
 	m.flush(now)
