@@ -168,7 +168,11 @@ func (c *Cluster) groupConfig() group.Config {
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
 		Stopping: c.declines.Load, Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
-		Clock: cfg.Clock, Log: cfg.Log,
+		Clock: cfg.Clock, Log: cfg.Log, Probe: cfg.Probe,
+		ProbeAfter: func() (after time.Duration) {
+			c.fsm.View(func(st *store.Reader) { after = st.LeaseDuration() / 2 })
+			return after
+		},
 		Zone: func(id string) (zone string) {
 			c.fsm.View(func(st *store.Reader) { zone = st.Worker(id).GetZone() })
 			return zone

@@ -11,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -71,6 +72,9 @@ type Config struct {
 	RaftDial func(ctx context.Context, addr string) (net.Conn, error)
 	// Alive is gossip's view of a node id; nil: there is no gossip.
 	Alive func(id string) (alive, known bool)
+	// Probe, if set, probes the management address of a leader whose heartbeats are missing for half a lease. If a
+	// majority finds it lost, the election does not wait for Raft's timeout.
+	Probe func(ctx context.Context, addr string) probe.Finding
 	// Where returns the address at which gossip sees a node alive, or "". It is
 	// nil without gossip.
 	Where func(id string) string

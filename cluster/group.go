@@ -49,6 +49,9 @@ func (c *Cluster) TransferLeadership(ctx context.Context) error {
 	return c.group.TransferLeadership(ctx)
 }
 
+// FoundSilent calls [group.Group.FoundSilent].
+func (c *Cluster) FoundSilent(id string) bool { return c.group.FoundSilent(id) }
+
 // ReportServerEnded calls [group.Group.ReportServerEnded].
 func (c *Cluster) ReportServerEnded(id string) { c.group.ReportServerEnded(id) }
 

@@ -61,8 +61,8 @@ var (
 		GossipEvery: 50 * time.Millisecond, PushPullEvery: 5 * time.Second, StreamTimeout: 2 * time.Second,
 		RejoinEvery: time.Second, KeepDead: 15 * time.Second,
 	}
-	// LAN, the default, detects a failure in just over a second, about when a
-	// lease expires. It suits one site.
+	// LAN, the default, detects a failure in just over a second, which
+	// outlasts a stall. It suits one site.
 	LAN = Profile{
 		ProbeEvery: 250 * time.Millisecond, ProbeTimeout: 125 * time.Millisecond, SuspectRounds: 3,
 		GossipEvery: 200 * time.Millisecond, PushPullEvery: 15 * time.Second, StreamTimeout: 5 * time.Second,

@@ -170,7 +170,7 @@ type Config struct {
 	Profile string
 	// Lease is how long a worker may serve reads from memory after a majority has
 	// renewed its lease. A failover waits for the lease to expire. The range is
-	// 200 ms to 5 s; the default is 1 s, or 3 s in profile wan. It applies to the
+	// 200 ms to 5 s; the default is 250 ms in profile lan, 1 s in local and 3 s in wan. It applies to the
 	// whole cluster: a node that restarts with another value changes it, as
 	// admin.Client.SetLimits does.
 	Lease time.Duration

@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/raft/lease"
@@ -40,15 +41,45 @@ func (c Config) leaseDuration() time.Duration {
 	if c.Lease > 0 {
 		return c.Lease
 	}
-	if c.Profile == string(cluster.ProfileWAN) {
+	switch cluster.Profile(c.profile()) {
+	case cluster.ProfileLAN:
+		return leaseLAN
+	case cluster.ProfileWAN:
 		return leaseWAN
 	}
 	return lease.TDefault
 }
 
-// leaseWAN is the default lease in the wan profile, where elections take three
-// times as long. A lease should outlast an election.
-const leaseWAN = 3 * time.Second
+const (
+	// leaseLAN is the default lease in the lan profile. The failover of a lost machine takes little longer.
+	leaseLAN = 250 * time.Millisecond
+	// leaseWAN is the default lease in the wan profile, where elections take three
+	// times as long. A lease should outlast an election.
+	leaseWAN = 3 * time.Second
+)
+
+// addressProbe returns the function that probes other machines, or nil if the profile has none. Between regions a round
+// trip takes longer than a probe, and the nodes of the profile local lose their machine together.
+func (n *Node) addressProbe() func(context.Context, string) probe.Finding {
+	if cluster.Profile(n.cfg.profile()) != cluster.ProfileLAN {
+		return nil
+	}
+	return probe.Prober{Network: n.cfg.Network, Clock: n.cfg.Clock, Self: n.mgmt.Addr().String()}.Probe
+}
+
+// workerProbe is addressProbe for the director.
+func (n *Node) workerProbe() func(context.Context, *wire.WorkerRow) probe.Finding {
+	probeAddress := n.addressProbe()
+	if probeAddress == nil {
+		return nil
+	}
+	return func(ctx context.Context, w *wire.WorkerRow) probe.Finding {
+		if n.cluster.FoundSilent(w.GetId()) {
+			return probe.Silent
+		}
+		return probeAddress(ctx, w.GetEndpoint().MgmtAddr())
+	}
+}
 
 // fencing implements director.Fencing.
 type fencing struct {

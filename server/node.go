@@ -362,7 +362,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		TargetVoters: n.cfg.TargetVoters, ReplaceAfter: n.cfg.ReplaceDeadAfter,
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNRaft),
-		Alive: n.members.Alive, Where: n.members.AddrIfAlive,
+		Alive: n.members.Alive, Where: n.members.AddrIfAlive, Probe: n.addressProbe(),
 		Disk: n.cfg.Disk, Room: n.volume, CacheBytes: n.cfg.memory().CacheBytes(),
 		ByteBudget: cmp.Or(n.cfg.ByteBudget, n.cfg.memory().ByteBudget()), DiskBudget: cmp.Or(n.cfg.DiskBudget, n.cfg.disk().Budget()),
 		Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
@@ -445,6 +445,7 @@ func (n *Node) openDirector(context.Context) error {
 			Order: callOrder.Via(n.peers), MoveIdle: callMoveIdle.Via(n.peers), Confirm: callConfirm.Via(n.peers),
 		},
 		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
+		Probe:    n.workerProbe(),
 		Tunables: director.Tunables{Placement: placement}, ExpiryHook: n.cfg.Mux.onExpiry != nil, Meter: n.meter,
 		FormerLeader: func() (string, time.Duration) {
 			st := n.cluster.Stats()

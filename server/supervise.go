@@ -9,7 +9,7 @@ import "github.com/baton-cluster/baton/internal/node/supervise"
 // the first process of a container is started again, as a child of its
 // supervisor.
 //
-// Without a supervisor everything works, but a failover takes a second, so an
+// Without a supervisor everything works, but a failover waits for the lease, so an
 // error is safe to ignore. Supervisors exist only on Linux.
 func Supervise() error { return supervise.Start() }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -47,6 +48,9 @@ type Config struct {
 	Find func(ctx context.Context, addr string) (*wire.FindResp, error)
 	// Alive returns gossip's view of a server. nil: there is no gossip.
 	Alive func(id string) (alive, known bool)
+	// Probe, if set, probes the leader's management address after ProbeAfter without a message from it. See silence.go.
+	Probe      func(ctx context.Context, addr string) probe.Finding
+	ProbeAfter func() time.Duration
 	// Zone, if set, returns a server's failure zone, or "" if it is unknown. Votes are spread over the zones.
 	Zone func(id string) string
 

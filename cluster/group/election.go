@@ -30,25 +30,30 @@ func (g *Group) ReportServerEnded(id string) {
 		if leader, _ := g.Leader(); leader != id {
 			return
 		}
-		// An election may fail because the leader's last entries reached this node
-		// and not the candidate. Then there is no leader, and it is the next
-		// voter's turn.
-		for turn, first := g.electionRank(id), true; g.NeedsElection(id); first = false {
-			if turn <= 0 {
-				g.startElection()
-				return
-			}
-			if env.Sleep(g.ctx, g.cfg.Clock, g.cfg.Timings.Heartbeat/electionStepDivisor) != nil {
-				return
-			}
-			// While those entries arrived, two voters may each have ranked the other first. Both
-			// would stand now and split the vote, so they compare their final logs.
-			turn--
-			if first && g.NeedsElection(id) {
-				turn = g.electionRank(id)
-			}
-		}
+		g.replaceLeader(id, "the leader's process has ended", g.NeedsElection)
 	})
+}
+
+// replaceLeader starts an election when it is this voter's turn, unless isNeeded reports false for the leader id by then.
+func (g *Group) replaceLeader(id, why string, isNeeded func(id string) bool) {
+	// An election may fail because the leader's last entries reached this node
+	// and not the candidate. Then there is no leader, and it is the next
+	// voter's turn.
+	for turn, first := g.electionRank(id), true; isNeeded(id); first = false {
+		if turn <= 0 {
+			g.startElection(why)
+			return
+		}
+		if env.Sleep(g.ctx, g.cfg.Clock, g.cfg.Timings.Heartbeat/electionStepDivisor) != nil {
+			return
+		}
+		// While those entries arrived, two voters may each have ranked the other first. Both
+		// would stand now and split the vote, so they compare their final logs.
+		turn--
+		if first && isNeeded(id) {
+			turn = g.electionRank(id)
+		}
+	}
 }
 
 // NeedsElection reports whether this node is a voting follower that knows no leader other
@@ -91,8 +96,8 @@ func (g *Group) electionRank(ended string) (before int) {
 }
 
 // startElection starts an election with this node as candidate.
-func (g *Group) startElection() {
-	g.cfg.Log.Info("the leader's process has ended: standing for election")
+func (g *Group) startElection(why string) {
+	g.cfg.Log.Info(why + ": standing for election")
 	self, addr := raft.ServerID(g.cfg.ID), raft.ServerAddress(g.cfg.Advertise)
 	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: []byte(addr)}}
 	if err := g.trans.TimeoutNow(self, addr, req, &raft.TimeoutNowResponse{}); err != nil {

@@ -40,6 +40,7 @@ type Group struct {
 	logTime logClock
 	voters  *Voters
 	health  health
+	watch   leaderWatch
 	// otherLeader is the id of the latest leader other than this server.
 	otherLeader atomic.Pointer[raft.ServerID]
 
@@ -63,6 +64,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop.apply, g.prop.forward, g.prop.retry = g.commitBatch, g.forwardBatch, g.updateProposalRoute
 	g.prop.expedite = func() { g.trans.Expedite() }
 	g.compactor.init(g.cfg.ID)
+	g.watch.g = g
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
 	return g
@@ -83,6 +85,10 @@ func (g *Group) Open() error {
 	methodPropose.Register(g.cfg.Services, g.servePropose)
 	methodTerm.Register(g.cfg.Services, g.serveTerm)
 	methodSecureQuorum.Register(g.cfg.Services, g.voters.serveSecureQuorum)
+	methodLeaderLost.Register(g.cfg.Services, g.watch.serveLeaderLost)
+	if g.cfg.Probe != nil {
+		g.wg.Go(func() { g.watch.run(g.ctx) })
+	}
 	g.compacts.Go(func() { g.compactLoop(g.ctx) })
 	return nil
 }

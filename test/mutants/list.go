@@ -260,7 +260,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "silence-at-once", Fault: "a worker renews its lease only while a leader is heard", Package: "test/sim", Tests: "TestReadsRideThroughElections",
-		Edits: []Edit{{"internal/raft/lease/holder.go", "return now-h.leaderContact > SilenceLeases*t", "return now-h.leaderContact > t/2"}},
+		Edits: []Edit{{"internal/raft/lease/holder.go", "return now-h.leaderContact > SilenceLeases*Patience(t)", "return now-h.leaderContact > t/2"}},
 	},
 	{
 		Name: "no-self-fence", Fault: "a worker whose machine has slept goes on", Package: "test/sim", Tests: "TestSuspendedMachine",

@@ -182,6 +182,7 @@ var faults = []fault{
 			}
 		}
 	}},
+	{"false-silence", func(n *nemesis) func() { return n.falseSilence() }},
 	{"late-copies", func(n *nemesis) func() { return n.lateCopies() }},
 	{"late-copies-tight-budget", func(n *nemesis) func() {
 		one, two := n.lateCopies(), n.tightBudget()

@@ -66,6 +66,7 @@ type link struct {
 	jitter    time.Duration
 	late      float64 // the part of the large writes to streams that is diverted; see lateCopies
 	loss, dup float64 // packets only: streams repeat what is lost by themselves
+	dials     dialFate
 }
 
 func newNetwork(seed uint64) *network {
@@ -296,6 +297,12 @@ func (h host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	for {
 		wait := synRetry
 		there, back := h.n.transitStream(h.ip, to), h.n.transitStream(to, h.ip)
+		switch h.n.dialFate(h.ip, to) {
+		case dialsAccepted:
+			return h.connect(addr, to)
+		case dialsDropped:
+			there = -1
+		}
 		if there >= 0 && back >= 0 {
 			wait = there + back
 		}

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -16,7 +18,7 @@ const (
 	// claimTime is how long a restarted worker's report that its former incarnation has ended
 	// stays valid, unless the worker repeats it.
 	claimTime = 3 * time.Second
-	// probesPerLease is how often per lease length the management port of a worker that may be
+	// probesPerLease is how often per lease.Patience the management port of a worker that may be
 	// dead is probed.
 	probesPerLease = 4
 )
@@ -44,7 +46,7 @@ type claim struct {
 }
 
 // firstSeen records when this director first saw an incarnation. A new incarnation gets
-// one lease length to start renewing.
+// lease.Patience to start renewing.
 type firstSeen struct {
 	incarnation uint64
 	at          time.Duration
@@ -57,8 +59,8 @@ type suspect struct {
 	why   string
 	since time.Duration
 	// gone and refused are evidence of death besides missed renewals (lease.Conditions.Dead).
-	// gone means that gossip, the restarted worker or an operator reported the death. refused
-	// means that the worker's port refuses connections.
+	// gone means that gossip, the restarted worker or an operator reported the death, or that the
+	// worker's machine is silent. refused means that the worker's port refuses connections.
 	gone, refused bool
 	// ended is true if the process is proven to have ended, so that promises do not
 	// matter.
@@ -89,6 +91,7 @@ type Detection struct {
 // promises have their own lock, under which the store is read.
 func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 	k := &r.maint
+	k.nextOverdue = math.MaxInt64
 	present := map[string]bool{}
 	for _, w := range workers {
 		id := w.GetId()
@@ -124,6 +127,9 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 			k.suspects[id] = &suspect{row: w, why: why, since: now, gone: gone, ended: ended, wake: now}
 		case ended && !sus.ended:
 			sus.why, sus.gone, sus.ended, sus.wake = why, true, true, now
+		case why == reasonSilent && !sus.gone:
+			sus.why = why
+			sus.gone = true
 		case why != "":
 			sus.gone = gone || len(sus.waiters) > 0 // an operator's pending Fence call still counts as evidence of death
 		}
@@ -137,6 +143,7 @@ func (r *run) updateSuspicions(now time.Duration, workers []*wire.WorkerRow) {
 	for id := range k.seen {
 		if !present[id] {
 			delete(k.seen, id)
+			delete(k.overdue, id)
 		}
 	}
 }
@@ -156,13 +163,17 @@ func (r *run) suspicionReason(now time.Duration, w *wire.WorkerRow) (why string,
 	if own.Withdrawn {
 		return "a fence was begun", false
 	}
-	if now-k.seen[id].at <= k.lease {
+	if now-k.seen[id].at <= lease.Patience(k.lease) {
 		return "", false // too new to have renewed, or for gossip to know that it is back
 	}
+	late := r.trackRenewals(now, w, own)
 	if alive, known := r.cfg.Alive(id); known && !alive {
 		return "dead by gossip", true
 	}
-	if !own.Quiet && own.Left <= k.lease/2 {
+	if late != nil && late.finding == probe.Silent {
+		return reasonSilent, true
+	}
+	if late != nil && late.isSuspicious(now, k.lease) {
 		return "missed renewals", false
 	}
 	return "", false
@@ -278,8 +289,9 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 		return
 	}
 	sus.probing = true
-	ctx, cancel := context.WithTimeout(r.ctx, r.maint.lease)
-	row, again := sus.row, r.maint.lease/probesPerLease
+	ctx, cancel := context.WithTimeout(r.ctx, lease.Patience(r.maint.lease))
+	row := sus.row
+	again := lease.Patience(r.maint.lease) / probesPerLease
 	r.wg.Go(func() {
 		defer cancel()
 		refused := r.cfg.Fencing.Refused(ctx, row)

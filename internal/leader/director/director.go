@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/measure/meter"
+	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
@@ -124,6 +125,8 @@ type DirectorConfig struct {
 	Call  Calls
 	// Fencing gives access to the voters, whose promises must expire before a fence.
 	Fencing Fencing
+	// Probe, if set, probes the machine of a worker whose renewals are overdue. Silence is evidence of death.
+	Probe func(context.Context, *wire.WorkerRow) probe.Finding
 	// FormerLeader, if set, returns the id of the node that led before this node, and the time since
 	// the last contact with it.
 	FormerLeader func() (id string, silence time.Duration)

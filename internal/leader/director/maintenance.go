@@ -25,6 +25,9 @@ type maintenance struct {
 	seen     map[string]firstSeen
 	scanned  bool          // the workers have been scanned in this term
 	lease    time.Duration // the lease length at the last scan
+	overdue  map[string]*overdue
+	// nextOverdue is when the next worker becomes overdue unless it renews. A scan is due then.
+	nextOverdue time.Duration
 	*counts
 
 	assigning, waking bool

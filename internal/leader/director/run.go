@@ -85,6 +85,7 @@ func newRun(ctx context.Context, cfg *DirectorConfig, c *counts) *run {
 		lastScan:     cfg.Clock.Now() - cfg.ScanEvery,
 	}
 	r.maint.suspects, r.maint.claims, r.maint.seen = map[string]*suspect{}, map[string]claim{}, map[string]firstSeen{}
+	r.maint.overdue = map[string]*overdue{}
 	r.maint.counts = c
 	return r
 }
@@ -210,10 +211,11 @@ func (r *run) nextMoveDeadline() time.Duration {
 
 // nextScanTime returns the time of the next scan.
 func (r *run) nextScanTime() time.Duration {
+	earliest := r.lastScan + r.cfg.ScanEvery/scansPerPeriod
 	if r.scanSoon {
-		return r.lastScan + r.cfg.ScanEvery/scansPerPeriod
+		return earliest
 	}
-	return r.lastScan + r.cfg.ScanEvery
+	return max(earliest, min(r.lastScan+r.cfg.ScanEvery, r.maint.nextOverdue))
 }
 
 // nextRefillTime returns the earliest time at which refillJobs may run again.

@@ -46,6 +46,7 @@ type world struct {
 	refuses   map[string]bool   // no process listens at its port
 	ended     map[string]uint64 // incarnations whose processes have ended, by worker
 	mayFence  bool
+	lease     time.Duration // of the promises
 
 	// on, by call, runs before (…) and after (…+) the worker does its part.
 	on map[string]func(ctx context.Context) error
@@ -66,7 +67,7 @@ const logLatency = 2 * time.Millisecond
 
 func newWorld(t *testing.T, workers ...string) *world {
 	w := &world{
-		t: t, start: time.Now(), epochs: map[string]uint64{},
+		t: t, start: time.Now(), lease: lease.TDefault, epochs: map[string]uint64{},
 		gossip: map[string]bool{}, silent: map[string]time.Duration{}, withdrawn: map[uint64]bool{},
 		refuses: map[string]bool{}, ended: map[string]uint64{}, mayFence: true, on: map[string]func(context.Context) error{},
 	}
@@ -172,9 +173,9 @@ func (p promises) Ask(_ context.Context, a lease.Request) (lease.Promise, error)
 	})
 	p.w.gossipMu.Lock()
 	defer p.w.gossipMu.Unlock()
-	got := lease.Promise{Left: lease.TDefault, Withdrawn: p.w.withdrawn[a.Incarnation]}
+	got := lease.Promise{Left: p.w.lease, Withdrawn: p.w.withdrawn[a.Incarnation]}
 	if since, silent := p.w.silent[id]; silent {
-		got.Left = max(since+lease.TDefault-p.w.Now(), 0)
+		got.Left = max(since+p.w.lease-p.w.Now(), 0)
 	}
 	if a.Withdraw && got.Left == 0 {
 		got.Withdrawn, p.w.withdrawn[a.Incarnation] = true, true

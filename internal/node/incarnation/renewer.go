@@ -11,8 +11,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// eagerFactor is how many times as often a worker renews while it has no lease. The followers
-// learn of a new incarnation only a moment after its registration.
+// eagerFactor is how many times as often a worker renews while it has no lease, for leases of a second or more. The
+// followers learn of a new incarnation only a moment after its registration.
 const eagerFactor = 8
 
 // renewer renews the worker's lease by requesting promises from all voters, including this
@@ -129,7 +129,7 @@ func (r *renewer) sendRenewals(ctx context.Context, slept time.Duration) time.Du
 	if holds {
 		return t / lease.RenewalsPerLease
 	}
-	return t / lease.RenewalsPerLease / eagerFactor
+	return lease.Patience(t) / lease.RenewalsPerLease / eagerFactor
 }
 
 // sendRenewal sends a renewal to its voter, and passes the response to the holder.

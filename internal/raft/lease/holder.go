@@ -91,7 +91,7 @@ func (h *Holder) SetVoters(config uint64, voters []string) {
 }
 
 // NextRenewals returns one renewal for each voter, to be sent now, or nil without an
-// incarnation. t is the lease length. If no leader has responded for SilenceLeases·t, the
+// incarnation. t is the lease length. If the leader is silent (IsLeaderSilent), the
 // renewals have T = 0: they request no promise and only probe for a leader (L6). Otherwise a
 // worker that cannot reach the log would block its sessions forever.
 func (h *Holder) NextRenewals(now, t time.Duration) []Renewal {
@@ -119,9 +119,9 @@ func (h *Holder) newRenewal(server string, now, t time.Duration) Renewal {
 }
 
 // IsLeaderSilent reports whether no leader in contact with a majority has responded for
-// SilenceLeases·t.
+// SilenceLeases·Patience(t).
 func (h *Holder) IsLeaderSilent(now, t time.Duration) bool {
-	return now-h.leaderContact > SilenceLeases*t
+	return now-h.leaderContact > SilenceLeases*Patience(t)
 }
 
 // ReceiveGrant processes the response to a renewal. It reports whether the incarnation has

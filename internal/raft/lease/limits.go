@@ -8,7 +8,7 @@ import (
 
 const (
 	// TDefault is the lease length unless the cluster's record sets another. It is long
-	// enough that a busy CPU does not lose a lease. A failover waits about this long.
+	// enough that a busy CPU does not lose a lease. See also Patience.
 	TDefault = wire.LeaseUSDefault * time.Microsecond
 	// TMin and TMax bound T. TMax is a compile-time constant because a restarted server
 	// that has no recorded bound waits for TMax (L3). A build with a lower TMax must
@@ -29,10 +29,14 @@ const (
 	// RenewalsPerLease is how often a worker renews per T. The lease survives two lost
 	// renewals.
 	RenewalsPerLease = 4
-	// SilenceLeases is the number of lease lengths without a leader after which a
-	// worker stops renewing (L6). Leases survive shorter elections.
+	// SilenceLeases is how many times its Patience a worker goes on renewing
+	// without a leader (L6). Leases survive shorter elections.
 	SilenceLeases = 2
 )
+
+// Patience returns the unit of the waits that must outlast a stall or an election, for leases of length t. A lease below
+// TDefault shortens only the failover of a worker whose death has other evidence. No wait of this kind is needed for safety.
+func Patience(t time.Duration) time.Duration { return max(t, TDefault) }
 
 // ShrinkForDrift returns the longest local duration in which d has certainly not yet elapsed on
 // another process's clock.

@@ -29,8 +29,8 @@ type Request struct {
 // Conditions holds the leader's inputs to Poll.Step.
 type Conditions struct {
 	// Dead is true if there is evidence besides missed renewals: gossip reports the worker
-	// dead, its management port refuses connections, or an operator ordered the fence. Without
-	// it the poll waits one more lease length after the promises expire.
+	// dead, its management port refuses connections, its machine is silent, or an operator ordered
+	// the fence. Without it the poll waits for Patience(T) after the promises expire.
 	Dead bool
 	T    time.Duration
 	// MayFence is true if the poll's configuration is current, no change of voters is
@@ -50,7 +50,7 @@ const (
 	// worker is healthy. The poll can be abandoned without harm to the worker.
 	PollAlive
 	// PollExpired: a majority has no promise left, and the poll waits for
-	// Conditions.Dead, for one more T, or for Conditions.MayFence.
+	// Conditions.Dead, for Patience(T), or for Conditions.MayFence.
 	PollExpired
 	// PollWithdrawing: withdrawals have been requested, so the poll must be finished: a
 	// single withdrawal makes the worker register again. If a majority renewed its
@@ -183,8 +183,8 @@ func (p *Poll) Step(now time.Duration, k Conditions) (reqs []Request, wake time.
 		if !p.isOut {
 			p.out, p.isOut = now, true
 		}
-		if at := p.out + StretchForDrift(k.T); !k.Dead && now < at {
-			p.next = at // no other evidence of death: wait one more lease length, then poll again
+		if at := p.out + StretchForDrift(Patience(k.T)); !k.Dead && now < at {
+			p.next = at // no other evidence of death: wait longer, then poll again
 		} else if k.MayFence && now < p.next {
 			p.withdrawing = true
 			return p.requestWithdrawals(), p.next
