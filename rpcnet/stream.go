@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -84,10 +85,25 @@ type Meter interface {
 	AwaitFrame(ctx context.Context, f *wire.ClientFrame) error
 	// ChargeResponse accounts for a response of some bytes. It must not block.
 	ChargeResponse(bytes int)
+	// ChargeWrites accounts for bytes that a handler has written beyond the payload of its call. It must not block.
+	ChargeWrites(bytes int)
 }
 
 // SetMeter makes m see the further frames of the stream. It must be called before Recv, Send or Relay.
 func (st *Stream) SetMeter(m Meter) { st.meter = m }
+
+// ChargeWrites calls the method of the stream's meter, if it has one.
+func (st *Stream) ChargeWrites(bytes int) {
+	if st.meter != nil {
+		st.meter.ChargeWrites(bytes)
+	}
+}
+
+// RelayName returns the name of the node that relays the stream. Relayed must be true.
+func (st *Stream) RelayName() string {
+	_, name, _ := strings.Cut(st.conn.tlsParameters(st.srv.cfg.Identify).identity, " ")
+	return name
+}
 
 // recvRaw returns the next frame's body, valid until the next call.
 func (st *Stream) recvRaw() ([]byte, error) {

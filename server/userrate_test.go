@@ -3,10 +3,12 @@ package server_test
 import (
 	"context"
 	"log/slog"
+	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
@@ -83,5 +85,54 @@ func TestUserRate(t *testing.T) {
 	for _, exempt := range []*baton.Session{open("backend"), open("")} {
 		rig.Must(t, put(exempt))
 		rig.Must(t, put(exempt))
+	}
+}
+
+// P9: a small call whose handler writes much uses up its caller's rate, whichever node owns the session.
+func TestHandlerWritesAreCharged(t *testing.T) {
+	t.Parallel()
+	delayed := make(delayedUsers, 16)
+	newMux := func() *server.Mux {
+		mux := server.NewMux()
+		mux.Handle("fill", func(tx *server.Tx, _ []byte) ([]byte, error) { return nil, tx.Put("k", make([]byte, 600<<10)) })
+		return mux
+	}
+	const rate = 1 << 20
+	c := startCluster(t, testcluster.Options{Mux: newMux, Edit: func(_ int, cfg *server.Config) {
+		cfg.UserRate = rate
+		cfg.Log = slog.New(slog.NewTextHandler(delayed, nil))
+		cfg.Authorize = byName
+		cfg.Web = &server.Web{}
+	}})
+	ctx := rig.Context(t)
+	awaitDelay := func(caller string, fill func()) {
+		rig.Eventually(t, caller+" is delayed", func() bool {
+			fill()
+			return len(delayed) > 0 && strings.Contains(<-delayed, caller)
+		})
+	}
+	for _, owner := range []string{"n1", "n2"} { // all callers connect to n1
+		s, err := c.clientWith(owner, c.User[0]).Open(ctx, baton.OpenOptions{ID: owner})
+		rig.Must(t, err)
+		if s.Owner().Name != owner {
+			_, err = c.Nodes[0].Migrate(ctx, s.ID(), owner)
+			rig.Must(t, err)
+		}
+		awaitDelay("identity="+owner, func() {
+			_, err := s.Call(ctx, "fill", nil)
+			rig.Must(t, err)
+		})
+
+		token, _, err := c.Admin().CreateAPIToken(ctx, admin.APITokenRequest{Name: owner, Limits: admin.TokenLimits{Rate: rate}})
+		rig.Must(t, err)
+		awaitDelay("token="+owner, func() {
+			req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.User[0]+"/v1/sessions/"+s.ID()+"/calls/fill", nil)
+			rig.Must(t, err)
+			req.Header.Set("Authorization", "Bearer "+token)
+			req.Close = true
+			resp, err := http.DefaultClient.Do(req)
+			rig.Must(t, err)
+			rig.Must(t, resp.Body.Close())
+		})
 	}
 }

@@ -90,7 +90,7 @@ func TestDependentCommandsShareAnEntry(t *testing.T) {
 	rig.Must(t, err)
 	var q queue
 	rig.Must(t, q.add(g))
-	if b := q.takeBatch(); b.commands != 2 {
+	if b := q.takeBatch(true); b.commands != 2 {
 		t.Errorf("the first entry has %d commands, want 2", b.commands)
 	}
 }

@@ -18,6 +18,8 @@ const (
 	PendingBytesMax    = 64 << 20
 	// commandOverheadBytes is the framing of a command in an entry.
 	commandOverheadBytes = 8
+	// lightBytesMax is the size above which a command counts as bulk; see queue.
+	lightBytesMax = 16 << 10
 
 	// retryMin and retryMax bound the exponential backoff before a batch of
 	// unknown outcome is proposed again. A change of leader ends the wait.

@@ -48,6 +48,8 @@ type proposer struct {
 	queue    queue
 	route    *route
 	inflight int
+	// bulkInFlight counts the bulk batches among them.
+	bulkInFlight int
 	// round rises before a batch is sent again; see forward.go.
 	round uint64
 	// gathering is set while a batch has been started but not yet taken from the
@@ -127,7 +129,7 @@ func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Resul
 // batch would get their own entry, and all others would wait for it. Commands
 // are held back for at most one batch.
 func (p *proposer) startBatch() {
-	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() || p.queue.empty() {
+	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() || !p.queue.hasBatch(p.maySendBulk()) {
 		return
 	}
 	if p.inflight > 0 && p.route.isLocal() && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {
@@ -138,6 +140,10 @@ func (p *proposer) startBatch() {
 	r := p.route
 	p.jobs.Go(func() { p.sendBatch(r) })
 }
+
+// maySendBulk reports whether another bulk batch may be in flight. A follower forwards no more than the leader appends at
+// once, so that its light batches find a free slot, and a connection that is not busy. The caller holds the lock.
+func (p *proposer) maySendBulk() bool { return p.bulkInFlight < p.batches }
 
 // maxInFlight returns how many batches may be in flight. The caller holds the lock.
 func (p *proposer) maxInFlight() int {
@@ -165,12 +171,15 @@ func (p *proposer) gatherBatch(r *route) *batch {
 	}
 	defer p.mu.Unlock()
 	p.gathering = false
-	if p.closed || p.paused != nil || p.route != r || p.queue.empty() {
+	if p.closed || p.paused != nil || p.route != r || !p.queue.hasBatch(p.maySendBulk()) {
 		p.inflight--
 		p.startBatch()
 		return nil
 	}
-	b := p.queue.takeBatch()
+	b := p.queue.takeBatch(p.maySendBulk())
+	if b.bulk {
+		p.bulkInFlight++
+	}
 	b.term, b.round = r.term, p.round
 	p.recent = max(b.commands, p.recent-p.recent/8)
 	p.startBatch()
@@ -219,6 +228,9 @@ func (p *proposer) sendBatch(r *route) {
 	completeProposals(left, ErrClosing())
 	p.mu.Lock()
 	p.inflight--
+	if b.bulk {
+		p.bulkInFlight--
+	}
 	if awaited && p.queue.empty() {
 		p.queueNoop()
 	}

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -13,11 +14,15 @@ import (
 //
 // Invariant: at most one unit of a proposal is queued or in a batch at a time. A failed call
 // could swap two units, and the commands would apply out of order.
+//
+// Light and bulk units wait in two lanes, whose batches take turns. So a small write waits for one entry of large
+// writes, however many are queued (P9).
 type queue struct {
-	units    []*unit
-	commands int // remaining in all proposals, queued or in flight
-	bytes    int
-	// waiting and waitingBytes are the number and size of the commands in units.
+	light, bulk []*unit
+	bulkTurn    bool // the last batch was light
+	commands    int  // remaining in all proposals, queued or in flight
+	bytes       int
+	// waiting and waitingBytes are the number and size of the commands in the lanes.
 	waiting, waitingBytes int
 	fewer                 int // a reduced limit on commands per batch, or 0; see requeueInHalves
 }
@@ -49,6 +54,8 @@ type unit struct {
 	// alone is set if the unit must be sent in its own batch, because a batch
 	// that contained it was refused as a whole.
 	alone bool
+	// bulk is set if a command, with those that follow it, has more than lightBytesMax.
+	bulk bool
 }
 
 func (u *unit) commandCount() int { return u.to - u.from }
@@ -56,6 +63,7 @@ func (u *unit) commandCount() int { return u.to - u.from }
 // batch becomes one entry, or one call to the leader.
 type batch struct {
 	units       []*unit
+	bulk        bool // of all its units
 	commands    int
 	bytes       int
 	term, round uint64 // of the route and of the proposer when the batch was taken
@@ -129,16 +137,30 @@ func (q *queue) pushNextUnit(g *proposal, from int) {
 		u = new(unit)
 	}
 	*u = unit{g: g, from: from, to: from}
+	chain := 0 // the bytes of the latest command, and of those that it follows
 	for u.to < len(g.cmds) && u.commandCount() < q.commandsMax() {
 		size := u.bytes + g.sizes[u.to]
 		if u.commandCount() > 0 && size > wire.EntryBytesMax && (size > CommandBytesMax || !g.classifier.FollowsPrevious(g.cmds[u.to])) {
 			break
 		}
+		if chain > 0 && !g.classifier.FollowsPrevious(g.cmds[u.to]) {
+			chain = 0
+		}
+		chain += g.sizes[u.to]
+		u.bulk = u.bulk || chain > lightBytesMax
 		u.bytes += g.sizes[u.to]
 		u.to++
 	}
-	q.units = append(q.units, u)
+	lane := q.lane(u.bulk)
+	*lane = append(*lane, u)
 	q.adjustWaitingTotals(u, 1)
+}
+
+func (q *queue) lane(bulk bool) *[]*unit {
+	if bulk {
+		return &q.bulk
+	}
+	return &q.light
 }
 
 // adjustWaitingTotals adds a unit to the waiting totals (sign 1) or subtracts it (-1).
@@ -148,7 +170,12 @@ func (q *queue) adjustWaitingTotals(u *unit, sign int) {
 }
 
 // empty reports whether nothing waits for a batch.
-func (q *queue) empty() bool { return len(q.units) == 0 }
+func (q *queue) empty() bool { return !q.hasBatch(true) }
+
+// hasBatch reports whether takeBatch would return a batch.
+func (q *queue) hasBatch(mayBeBulk bool) bool {
+	return len(q.light) > 0 || mayBeBulk && len(q.bulk) > 0
+}
 
 // commandsMax is how many commands a batch may hold.
 func (q *queue) commandsMax() int {
@@ -158,16 +185,17 @@ func (q *queue) commandsMax() int {
 	return wire.EntryCommandsMax
 }
 
-// takeBatch removes a batch from the front of the queue, or returns nil if the queue
-// is empty. A batch holds at most commandsMax commands and EntryBytesMax bytes;
+// takeBatch removes a batch from the front of the lane whose turn it is, or returns nil if there
+// is none. A batch holds at most commandsMax commands and EntryBytesMax bytes;
 // a larger command gets its own batch.
-func (q *queue) takeBatch() *batch {
-	if len(q.units) == 0 {
+func (q *queue) takeBatch(mayBeBulk bool) *batch {
+	if !q.hasBatch(mayBeBulk) {
 		return nil
 	}
-	b := &batch{}
-	for len(q.units) > 0 {
-		u := q.units[0]
+	b := &batch{bulk: mayBeBulk && len(q.bulk) > 0 && (q.bulkTurn || len(q.light) == 0)}
+	q.bulkTurn = !b.bulk
+	for lane := q.lane(b.bulk); len(*lane) > 0; {
+		u := (*lane)[0]
 		if len(b.units) > 0 && (u.alone || b.units[0].alone ||
 			b.bytes+u.bytes > wire.EntryBytesMax || b.commands+u.commandCount() > q.commandsMax()) {
 			break
@@ -176,8 +204,8 @@ func (q *queue) takeBatch() *batch {
 		b.bytes += u.bytes
 		b.commands += u.commandCount()
 		q.adjustWaitingTotals(u, -1)
-		q.units[0] = nil
-		q.units = q.units[1:]
+		(*lane)[0] = nil
+		*lane = (*lane)[1:]
 	}
 	return b
 }
@@ -216,7 +244,7 @@ func (q *queue) requeue(b *batch) []*proposal {
 		}
 		kept = append(kept, u)
 	}
-	q.putBack(kept)
+	q.putBack(b.bulk, kept)
 	return told
 }
 
@@ -231,7 +259,7 @@ func (q *queue) handleRefusedBatch(b *batch) []*proposal {
 	for _, u := range b.units {
 		u.alone = true
 	}
-	q.putBack(b.units)
+	q.putBack(b.bulk, b.units)
 	return nil
 }
 
@@ -247,45 +275,42 @@ func (q *queue) requeueInHalves(b *batch) {
 			u.bytes += n
 		}
 	}
-	q.putBack(b.units)
+	q.putBack(b.bulk, b.units)
 }
 
-// putBack puts units of a batch in front.
-func (q *queue) putBack(units []*unit) {
+// putBack puts units of a batch in front of their lane.
+func (q *queue) putBack(bulk bool, units []*unit) {
 	for _, u := range units {
 		q.adjustWaitingTotals(u, 1)
 	}
-	q.units = append(units, q.units...)
+	lane := q.lane(bulk)
+	*lane = append(units, *lane...)
 }
 
 // takeForwarded removes the waiting proposals that came from other nodes.
 func (q *queue) takeForwarded() []*proposal {
-	var told []*proposal
-	kept := q.units[:0]
-	for _, u := range q.units {
-		if u.g.forwarded {
-			told = append(told, u.g)
-			q.adjustWaitingTotals(u, -1)
-			q.releaseRestOfProposal(u)
-			continue
-		}
-		kept = append(kept, u)
-	}
-	clear(q.units[len(kept):])
-	q.units = kept
-	return told
+	return q.takeProposals(func(g *proposal) bool { return g.forwarded })
 }
 
 // takeAll empties the queue.
 func (q *queue) takeAll() []*proposal {
-	var all []*proposal
-	for _, u := range q.units {
-		all = append(all, u.g)
+	return q.takeProposals(func(*proposal) bool { return true })
+}
+
+// takeProposals removes the waiting proposals that match.
+func (q *queue) takeProposals(match func(*proposal) bool) (taken []*proposal) {
+	take := func(u *unit) bool {
+		if !match(u.g) {
+			return false
+		}
+		taken = append(taken, u.g)
 		q.adjustWaitingTotals(u, -1)
 		q.releaseRestOfProposal(u)
+		return true
 	}
-	q.units = nil
-	return all
+	q.light = slices.DeleteFunc(q.light, take)
+	q.bulk = slices.DeleteFunc(q.bulk, take)
+	return taken
 }
 
 // releaseUnit subtracts a finished unit from the queue's totals.

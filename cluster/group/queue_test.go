@@ -63,7 +63,7 @@ func TestQueueKeepsItsPromises(t *testing.T) {
 		var flying []*batch
 		for steps := 0; !q.empty() || len(flying) > 0; steps++ {
 			if !q.empty() && len(flying) < 2 {
-				b := q.takeBatch()
+				b := q.takeBatch(true)
 				checkBatch(t, b)
 				flying = append(flying, b)
 				continue
@@ -130,7 +130,7 @@ func TestQueueIsBounded(t *testing.T) {
 	if err := one(); wire.CodeOf(err) != wire.Code_OVERLOADED {
 		t.Errorf("%v", err)
 	}
-	b := q.takeBatch()
+	b := q.takeBatch(true)
 	if err := one(); wire.CodeOf(err) != wire.Code_OVERLOADED {
 		t.Errorf("with a batch under way: %v", err)
 	}
@@ -156,7 +156,7 @@ func TestRefusedBatchSparesItsNeighbours(t *testing.T) {
 		}
 	}
 	for !q.empty() {
-		b := q.takeBatch()
+		b := q.takeBatch(true)
 		bad := false
 		for _, c := range b.commandList() {
 			bad = bad || c.GetLocate().GetSession() == "bad"

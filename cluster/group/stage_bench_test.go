@@ -33,7 +33,7 @@ func BenchmarkStageBatch(b *testing.B) {
 				b.Fatal(err)
 			}
 		}
-		batch := q.takeBatch()
+		batch := q.takeBatch(true)
 		if _, err := (&toy{}).Encode(&wire.Entry{TimeUs: 1, Commands: batch.commandList()}); err != nil {
 			b.Fatal(err)
 		}

@@ -159,7 +159,9 @@ func (b *batch) addWrite(r *request, w *wire.Write) {
 		w.Reply = nil
 	}
 	w.Digest = wire.Digest(w)
-	b.bytes += handler.EffectBytes(w) + len(w.GetReply().GetPayload())
+	written := handler.EffectBytes(w)
+	b.s.w.chargeWrites(r, written)
+	b.bytes += written + len(w.GetReply().GetPayload())
 	c := &struct { // one allocation
 		cmd  wire.Command
 		kind wire.Command_Write

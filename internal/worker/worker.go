@@ -135,6 +135,9 @@ type Config struct {
 	// Leader and Unused, if set, are those of locate.Config.
 	Leader locate.Leader
 	Unused func(ctx context.Context, sessions []string) ([]string, error)
+	// ChargeWrites, if set, is told of the bytes that a handler has written beyond the payload of an external caller, and of
+	// the id of the caller's node. It must not block.
+	ChargeWrites func(node string, caller *wire.ExternalCaller, bytes int)
 	// WaitApplied returns when View shows the entry with the given index.
 	WaitApplied func(ctx context.Context, index uint64) error
 	// LogTime, if set, returns the cluster's log time in microseconds, as well as this

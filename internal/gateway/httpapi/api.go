@@ -82,13 +82,14 @@ type API struct {
 	polls   polls
 	cells   foreignCells
 	counts  counters
+	replies replyChecker
 	// strangers paces the requests that show no valid credentials.
 	strangers *rate.Limiter
 }
 
 // New returns an API. The caller must pass the state machine's events to Observe, and call Run.
 func New(cfg Config) *API {
-	a := &API{cfg: cfg, limits: defaultLimits}
+	a := &API{cfg: cfg, limits: defaultLimits, replies: newReplyChecker()}
 	a.auth.cfg = &a.cfg
 	a.pending.Limits = a.limits.pending
 	a.streams = newStreams(a.limits.streams)

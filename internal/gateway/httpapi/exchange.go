@@ -317,7 +317,7 @@ func (x *exchange) writeReply(reply []byte) {
 		x.write(http.StatusOK, typeBytes, reply)
 	case len(reply) == 0:
 		x.write(http.StatusOK, typeJSON, []byte("null"))
-	case isJSON(reply):
+	case x.api.replies.check(reply):
 		x.write(http.StatusOK, typeJSON, reply)
 	default:
 		x.write(http.StatusOK, typeBytes, reply)

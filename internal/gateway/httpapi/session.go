@@ -199,6 +199,9 @@ func (x *exchange) query(method string, payload []byte) ([]byte, error) {
 	if u := x.chargeReply(resp.Payload); u.Bytes > 0 {
 		err = x.reserve(u)
 	}
+	if err == nil && len(resp.Payload) > largeReplyBytes {
+		err = x.caller.AwaitReply(x.ctx, admission.WorkOfReading(len(resp.Payload)))
+	}
 	return resp.Payload, err
 }
 

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/admission"
@@ -25,12 +27,14 @@ type CallersConfig struct {
 	Serve  func(*rpcnet.Stream, *wire.ClientFrame, worker.Admission)
 	Roster *roster.Roster
 	Cells  *cells.Client
+	Clock  env.Clock
 }
 
 // Callers passes the streams of authorized clients through the gate, and finds out which sessions are in use.
 type Callers struct {
-	cfg    CallersConfig
-	losses *lossWatch
+	cfg     CallersConfig
+	losses  *lossWatch
+	charges *chargeReporter
 }
 
 // NewCallers returns Callers. Run must follow.
@@ -38,17 +42,28 @@ func NewCallers(cfg CallersConfig) *Callers {
 	losses := &lossWatch{view: cfg.View, lost: cfg.Gate.RecordLostNode, changed: make(chan struct{}, 1)}
 	cfg.Subscribe(losses.observe)
 	losses.check()
-	return &Callers{cfg, losses}
+	return &Callers{cfg, losses, &chargeReporter{roster: cfg.Roster, clock: cfg.Clock, added: make(chan struct{}, 1)}}
 }
 
-// Run tells the gate of lost nodes until ctx ends.
-func (c *Callers) Run(ctx context.Context) { c.losses.run(ctx) }
+// Run tells the gate of lost nodes, and other nodes of their callers' work, until ctx ends.
+func (c *Callers) Run(ctx context.Context) {
+	var reporter sync.WaitGroup
+	defer reporter.Wait()
+	reporter.Go(func() { c.charges.run(ctx) })
+	c.losses.run(ctx)
+}
 
-// RegisterPeerCalls serves the requests of FindUnused.
-func (c *Callers) RegisterPeerCalls(s *peer.Services) { callInUse.Register(s, c.serveInUse) }
+// RegisterPeerCalls serves the requests of FindUnused, and the charges of other nodes.
+func (c *Callers) RegisterPeerCalls(s *peer.Services) {
+	callInUse.Register(s, c.serveInUse)
+	callCharge.Register(s, c.serveCharge)
+}
 
 // ServeClient serves the stream of an authorized client, within the limits of its user or address.
 func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who worker.Admission) {
+	if st.Relayed() && who.Grant != nil && !admission.IsExempt(who.Grant) {
+		st.SetMeter(relayedMeter{c.charges, st.RelayName(), who.Grant.Key()})
+	}
 	if st.Relayed() || who.Grant == nil { // the client's own node limits it; a byte stream has its own flow control
 		c.cfg.Serve(st, first, who)
 		return
@@ -105,6 +120,8 @@ func (m clientMeter) AwaitFrame(ctx context.Context, f *wire.ClientFrame) error 
 }
 
 func (m clientMeter) ChargeResponse(bytes int) { m.caller.Charge(admission.WorkOfReading(bytes)) }
+
+func (m clientMeter) ChargeWrites(bytes int) { m.caller.Charge(admission.WorkOfWriting(bytes)) }
 
 // callInUse requests those of some sessions that are in use at a node.
 var callInUse = peer.Method[[]string, []string]{Name: "node.in-use", ServedBy: peer.AnyNode}

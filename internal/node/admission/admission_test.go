@@ -111,7 +111,7 @@ func TestGateForgetsIdleCallers(t *testing.T) {
 func TestTokenHasItsOwnRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGate()
-		for perSecond, want := range map[uint64]time.Duration{0: 0, 1 << 20: 8 * time.Second, 2 << 20: 3 * time.Second} {
+		for perSecond, want := range map[uint64]time.Duration{0: 0, 1 << 20: 8750 * time.Millisecond, 2 << 20: 4375 * time.Millisecond} {
 			began := time.Now()
 			for range 10 {
 				c := g.Admit(Credentials{Port: HTTP, Token: &wire.APIToken{Name: "shop", Rate: perSecond}})
@@ -127,7 +127,7 @@ func TestTokenHasItsOwnRate(t *testing.T) {
 	})
 }
 
-// P9: a caller cannot start more queries than a burst pays for before their replies are charged.
+// P9: a caller cannot start more queries than a second pays for before their replies are charged.
 func TestQueriesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, running := newGate(), make(chan *Caller, 20)
@@ -140,7 +140,7 @@ func TestQueriesAtOnce(t *testing.T) {
 		}
 		for range 2 {
 			synctest.Wait()
-			if len(running) != 8 {
+			if len(running) != 4 {
 				t.Errorf("%d queries run at 1 MiB a second", len(running))
 			}
 			(<-running).Leave()

@@ -9,7 +9,6 @@ type Caller struct {
 	account  *account
 	limiter  *limiter // nil: no limit
 	queries  bool     // the caller has a place in limiter.queries
-	prepaid  int      // the work that its query has paid for the reply
 	held     []holding
 	listener *listener
 	nextUse  time.Duration // before which Use records nothing

@@ -95,7 +95,7 @@ func (g *Gate) Admit(who Credentials) *Caller {
 		g.accounts[key] = c.account
 	}
 	c.account.callers++
-	c.limiter = c.account.limiterFor(g.rateOf(&who))
+	c.limiter = c.account.limiterFor(now, g.rateOf(&who))
 	if !who.Port.attaches() {
 		c.account.recordUse(&who, now)
 	}

@@ -4,10 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
-	"sync/atomic"
 	"time"
-
-	"golang.org/x/time/rate"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -25,8 +22,6 @@ const (
 const (
 	// readDivisor discounts bytes that are sent but not logged.
 	readDivisor = 4
-	// burstSeconds is the work that an idle caller may do at once, in seconds of its rate.
-	burstSeconds = 2
 	// workOfQueryMax is the cost of the largest reply.
 	workOfQueryMax = wire.QueryReplyBytesMax / readDivisor
 )
@@ -34,59 +29,53 @@ const (
 // WorkOfReading returns the cost of bytes that are sent but not logged: a response, or the state that an owner loads.
 func WorkOfReading(bytes int) int { return bytes / readDivisor }
 
+// WorkOfWriting returns the cost of the bytes that a handler has written beyond its call's payload. WorkCall covers
+// the first of them.
+func WorkOfWriting(bytes int) int { return max(bytes-WorkCall, 0) }
+
+// IsExempt reports whether the holder of a grant has no rate at any port.
+func IsExempt(g *wire.Grant) bool { return g.GetAllowed() == wire.Permission_PERMISSION_INTERNAL }
+
 // rateOf returns the work that a caller may cause in a second, or 0 for no limit. Programs that use the Go client
 // without an identity, or with the permission internal, work for many users.
 func (g *Gate) rateOf(who *Credentials) int64 {
 	switch {
 	case who.Token != nil:
 		return int64(min(who.Token.GetRate(), math.MaxInt32))
-	case who.Grant.GetAllowed() == wire.Permission_PERMISSION_INTERNAL, who.Port == QUIC && who.Grant.GetIdentity() == "":
+	case IsExempt(who.Grant), who.Port == QUIC && who.Grant.GetIdentity() == "":
 		return 0
 	}
 	return max(g.cfg.UserRate, 0)
 }
 
-// limiter limits the work of one account.
-type limiter struct {
-	*rate.Limiter
-	// queries has an element for each running query. The cost of a reply is known only afterwards, so only as many
-	// queries run at once as a burst could pay for.
-	queries chan struct{}
-	// replyWork is the cost of the recent large replies. A query pays it in advance, so that such replies come one by one
-	// and not in bursts.
-	replyWork atomic.Int64
-}
-
 // limiterFor returns the account's limiter, or nil if perSecond is 0.
-func (a *account) limiterFor(perSecond int64) *limiter {
+func (a *account) limiterFor(now time.Duration, perSecond int64) *limiter {
 	if perSecond == 0 {
 		return nil
 	}
-	if a.limiter == nil || a.limiter.Limit() != rate.Limit(perSecond) { // a token may have been created again
-		burst := max(burstSeconds*int(perSecond), wire.FrameBytesMax+WorkCall)
-		a.limiter = &limiter{Limiter: rate.NewLimiter(rate.Limit(perSecond), burst), queries: make(chan struct{}, burst/workOfQueryMax)}
+	if a.limiter == nil || a.limiter.work.perSecond != perSecond { // a token may have been created again
+		a.limiter = newLimiter(now, perSecond)
 	}
 	return a.limiter
 }
-
-func timeOf(now time.Duration) time.Time { return time.Unix(0, int64(now)) }
 
 // HasRate reports whether the caller's work is limited.
 func (c *Caller) HasRate() bool { return c.limiter != nil }
 
 // Charge charges work that has been done. It delays the caller's next requests.
 func (c *Caller) Charge(work int) {
-	if c.queries {
-		c.limiter.replyWork.Store(max(int64(work), c.limiter.replyWork.Load()/2))
-		work -= c.prepaid
-	}
 	if c.limiter != nil && work > 0 {
-		c.reserveWork(work)
+		c.limiter.work.charge(c.gate.cfg.Clock.Now(), work)
 	}
 }
 
-func (c *Caller) reserveWork(work int) *rate.Reservation {
-	return c.limiter.ReserveN(timeOf(c.gate.cfg.Clock.Now()), min(work, c.limiter.Burst()))
+// Charge is Caller.Charge for the callers with a key, if they have a rate at this node.
+func (g *Gate) Charge(key wire.CallerKey, work int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if a := g.accounts[key]; a != nil && a.limiter != nil {
+		a.limiter.work.charge(g.cfg.Clock.Now(), work)
+	}
 }
 
 // Await charges work, and blocks until the caller's rate allows it. It fails with TOO_MANY if ctx ends first.
@@ -94,17 +83,31 @@ func (c *Caller) Await(ctx context.Context, work int) error {
 	if c.limiter == nil {
 		return nil
 	}
-	reservation, clock := c.reserveWork(work), c.gate.cfg.Clock
-	delay := reservation.DelayFrom(timeOf(clock.Now()))
+	err := c.wait(ctx, c.limiter.work.charge(c.gate.cfg.Clock.Now(), work))
+	if err != nil {
+		c.limiter.work.refund(work)
+	}
+	return err
+}
+
+// AwaitReply blocks until the caller's earlier large replies allow one more. It fails like Await, but does not replace Charge.
+func (c *Caller) AwaitReply(ctx context.Context, work int) error {
+	if c.limiter == nil {
+		return nil
+	}
+	return c.wait(ctx, c.limiter.replies.charge(c.gate.cfg.Clock.Now(), work))
+}
+
+// wait delays a caller that is over its rate.
+func (c *Caller) wait(ctx context.Context, delay time.Duration) error {
 	if delay == 0 {
 		return nil
 	}
 	c.gate.delayed.Add(int64(delay))
 	c.account.warning.Do(func() {
-		c.gate.cfg.Log.Warn("a caller is over its rate limit: its requests are delayed", describe(c.account.key), "bytes_per_second", int64(c.limiter.Limit()))
+		c.gate.cfg.Log.Warn("a caller is over its rate limit: its requests are delayed", describe(c.account.key), "bytes_per_second", c.limiter.work.perSecond)
 	})
-	if env.Sleep(ctx, clock, delay) != nil {
-		reservation.CancelAt(timeOf(clock.Now()))
+	if env.Sleep(ctx, c.gate.cfg.Clock, delay) != nil {
 		return c.refuseOverRate()
 	}
 	return nil
@@ -117,8 +120,8 @@ func (c *Caller) AwaitQuery(ctx context.Context) error {
 	}
 	select {
 	case c.limiter.queries <- struct{}{}:
-		c.queries, c.prepaid = true, int(c.limiter.replyWork.Load())
-		return c.Await(ctx, c.prepaid)
+		c.queries = true
+		return nil
 	case <-ctx.Done():
 		return c.refuseOverRate()
 	}
