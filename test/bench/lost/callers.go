@@ -9,7 +9,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -23,7 +22,7 @@ import (
 type writer func() error
 
 // sessionTTL lets the sessions of earlier losses expire.
-const sessionTTL = 15 * time.Second
+const sessionTTL = lossTimeout
 
 //go:embed page.mjs
 var pageScript string

@@ -1,9 +1,15 @@
 // A page with one session. It writes once for each line of its input, and then prints a line.
 import { createInterface } from 'node:readline'
 
+// A stack would quote the whole client, which is its own URL.
+process.on('uncaughtException', error => {
+  console.error(`the page has failed: ${error.code}: ${error.message}`)
+  process.exit(1)
+})
+
 const [node, id] = process.argv.slice(1)
 const source = await (await fetch(`${node}/baton.js`)).text()
 const { connect } = await import(`data:text/javascript,${encodeURIComponent(source)}`)
 const session = connect({ nodes: [node] }).session(id)
-await session.open({ disposable: false, ttlSeconds: 15 })
+await session.open({ disposable: false, ttlSeconds: 60 })
 for await (const _ of createInterface({ input: process.stdin })) console.log(await session.incr('count'))
