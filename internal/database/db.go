@@ -150,8 +150,10 @@ func (db *DB) getBelow(layers []table.Source, key []byte) ([]byte, bool) {
 		return value, exists
 	}
 	value, exists, found := db.cache.get(key)
+	if !found && db.probe(key) {
+		value, exists, found = db.cache.get(key)
+	}
 	if !found {
-		db.probe(key)
 		value, exists = db.read(db.pebble, key)
 		db.cache.add(span{from: bytes.Clone(key), end: table.Key(key).Next(), value: value, endsInKey: exists})
 	}
@@ -159,13 +161,15 @@ func (db *DB) getBelow(layers []table.Source, key []byte) ([]byte, bool) {
 }
 
 // probe lets the cache learn where the table of a key begins. Commands look into several tables that are usually empty,
-// and those then cost no further read.
-func (db *DB) probe(key []byte) {
-	if len(key) > 0 && db.cache.isFirstMiss(key[0]) {
-		c := cursor{db: db, reader: db.pebble, cache: &db.cache, to: table.Key(key[:1]).PrefixEnd()}
-		c.advance(key[:1])
-		c.close()
+// and those then cost no further read. It reports false if the cache has learnt that before.
+func (db *DB) probe(key []byte) bool {
+	if len(key) == 0 || !db.cache.isFirstMiss(key[0]) {
+		return false
 	}
+	c := cursor{db: db, reader: db.pebble, cache: &db.cache, to: table.Key(key[:1]).PrefixEnd()}
+	c.advance(key[:1])
+	c.close()
+	return true
 }
 
 // Scan implements table.Source.

@@ -214,6 +214,21 @@ func TestShortLivedRowsStayInMemory(t *testing.T) {
 	}
 }
 
+func TestEmptyTableCostsOneRead(t *testing.T) {
+	for name, read := range map[string]func(db *DB, key table.Key){
+		"get":  func(db *DB, key table.Key) { db.Get(key) },
+		"scan": func(db *DB, key table.Key) { db.Scan(key, key.PrefixEnd(), func(_, _ []byte) bool { return true }) },
+	} {
+		db := open(t, openDir(t, Config{FS: vfs.NewMem()}), nil)
+		for _, i := range []int{5, 9, 1, 7, 3} {
+			read(db, numbered(i))
+		}
+		if reads := db.Stats().Reads; reads != 1 {
+			t.Errorf("%s: %d reads of pebble", name, reads)
+		}
+	}
+}
+
 // flipBit damages the middle of the checkpoint's file with a suffix.
 func flipBit(d *Dir, c *Checkpoint, suffix string) {
 	f := c.Files[slices.IndexFunc(c.Files, func(f File) bool { return strings.HasSuffix(f.Name, suffix) })]

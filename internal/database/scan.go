@@ -106,11 +106,9 @@ type cursor struct {
 // advance moves to the first key at or after from. After the first call, from directly follows the present key.
 func (c *cursor) advance(from []byte) {
 	if c.iter == nil && c.cache != nil {
-		var found bool
-		if c.key, c.value, found = c.cache.first(from, c.to); found {
+		if c.advanceInCache(from) || c.db.probe(from) && c.advanceInCache(from) {
 			return
 		}
-		c.db.probe(from)
 	}
 	if err := c.read(from); err != nil {
 		c.close()
@@ -124,6 +122,12 @@ func (c *cursor) advance(from []byte) {
 	} else if c.to != nil {
 		c.cache.add(span{from: bytes.Clone(from), end: bytes.Clone(c.to)})
 	}
+}
+
+// advanceInCache is advance without pebble. It reports false if the cache does not know the next key.
+func (c *cursor) advanceInCache(from []byte) (found bool) {
+	c.key, c.value, found = c.cache.first(from, c.to)
+	return found
 }
 
 func (c *cursor) close() {
