@@ -56,10 +56,6 @@ func DecodeEntry(b []byte) (*wire.Entry, error) {
 	case len(b) > EntryBytesMax:
 		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "the entry has %d bytes, at most %d are valid", len(b), EntryBytesMax)
 	}
-	items := itemsMax
-	if err := entrySchema.validate(b[1:], &items); err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the entry is unreadable: %v", err)
-	}
 	e, err := unmarshalEntry(b[1:])
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the entry is unreadable: %v", err)

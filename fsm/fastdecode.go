@@ -9,9 +9,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Every node decodes every entry, and most commands are plain Writes of clients. This file decodes
-// them by hand, with half the allocations of protobuf. A command with any other field falls back to
-// protobuf, so a new field needs no change here. FuzzUnmarshalEntry compares the two.
+// Every node decodes every entry, and most commands are plain Writes of clients and nodes. This file
+// decodes them by hand, with half the allocations of protobuf, and without a pass for the schema. A command
+// with any other field falls back to both, so a new field needs no change here. FuzzUnmarshalEntry compares the two ways.
 
 // decodedWrite holds a Write with up to one change in one allocation.
 type decodedWrite struct {
@@ -26,11 +26,42 @@ type decodedWrite struct {
 	changes [1]*wire.Change
 }
 
-// writeField is the field number of a Write in a Command.
-const writeField = 10
+// decodedNode holds the origin of a node's call in one allocation.
+type decodedNode struct {
+	origin wire.Write_Node
+	node   wire.NodeOrigin
+	caller wire.Owner
+	record wire.KeyedCall
+}
 
-// unmarshalEntry has the same result as proto.Unmarshal.
+const (
+	commandsField = 3  // of an Entry
+	writeField    = 10 // of a Command
+)
+
+// unmarshalEntry has the same result as unmarshalValid.
 func unmarshalEntry(b []byte) (*wire.Entry, error) {
+	// A field takes at least two bytes, so only a larger entry can have too many.
+	if len(b) <= 2*itemsMax {
+		if e, ok := scanEntry(b); ok {
+			return e, nil
+		}
+	}
+	e := &wire.Entry{}
+	return e, unmarshalValid(b, entrySchema, e)
+}
+
+// unmarshalValid checks b against the schema of m, and then lets protobuf decode it.
+func unmarshalValid(b []byte, s *schema, m proto.Message) error {
+	items := itemsMax
+	if err := s.validate(b, &items); err != nil {
+		return err
+	}
+	return proto.Unmarshal(b, m)
+}
+
+// scanEntry decodes an entry, or reports false if it is invalid or has a further field.
+func scanEntry(b []byte) (*wire.Entry, bool) {
 	e := &wire.Entry{}
 	ok := wire.ScanFields(b, func(num protowire.Number, v uint64) bool {
 		switch num {
@@ -43,22 +74,20 @@ func unmarshalEntry(b []byte) (*wire.Entry, error) {
 		}
 		return true
 	}, func(num protowire.Number, v []byte) bool {
-		if num != 3 {
+		if num != commandsField {
 			return false
 		}
 		c := decodePlainWrite(v)
 		if c == nil {
-			if c = new(wire.Command); proto.Unmarshal(v, c) != nil {
+			c = new(wire.Command)
+			if unmarshalValid(v, entrySchema.fields[commandsField].child, c) != nil {
 				return false
 			}
 		}
 		e.Commands = append(e.Commands, c)
 		return true
 	})
-	if ok {
-		return e, nil
-	}
-	return e, proto.Unmarshal(b, e)
+	return e, ok
 }
 
 // decodePlainWrite decodes a command, or returns nil if protobuf must decode it. The command does
@@ -103,8 +132,14 @@ func (c *decodedWrite) setBytes(num protowire.Number, v []byte) bool {
 		w.Owner = &c.owner
 		return decodeOwner(v, w.Owner)
 	case 4:
+		isFirst := w.Origin == nil // protobuf has rules for a repeated origin
 		c.origin.Client, w.Origin = &c.client, &c.origin
-		return decodeClient(v, &c.client)
+		return isFirst && decodeClient(v, &c.client)
+	case 5:
+		isFirst := w.Origin == nil
+		n := new(decodedNode)
+		n.origin.Node, w.Origin = &n.node, &n.origin
+		return isFirst && wire.ScanFields(v, n.setNumber, n.setBytes)
 	case 8:
 		change := &c.change
 		if w.Changes == nil {
@@ -119,6 +154,50 @@ func (c *decodedWrite) setBytes(num protowire.Number, v []byte) bool {
 		return decodeReply(v, w.Reply)
 	}
 	return false
+}
+
+func (n *decodedNode) setNumber(num protowire.Number, v uint64) bool {
+	switch num {
+	case 2:
+		n.node.Seq = v
+	case 3:
+		n.node.Ack = v
+	case 5:
+		n.node.Renew = v != 0
+	default:
+		return false
+	}
+	return true
+}
+
+func (n *decodedNode) setBytes(num protowire.Number, v []byte) bool {
+	switch num {
+	case 1:
+		n.node.Caller = &n.caller
+		return decodeOwner(v, &n.caller)
+	case 4:
+		n.node.Record = &n.record
+		return decodeKeyedCall(v, &n.record)
+	}
+	return false
+}
+
+func decodeKeyedCall(b []byte, k *wire.KeyedCall) bool {
+	return wire.ScanFields(b, func(num protowire.Number, v uint64) bool {
+		switch num {
+		case 1:
+			k.KeyHigh = v
+		case 2:
+			k.KeyLow = v
+		case 3:
+			k.Share = v
+		case 4:
+			k.Digest = v
+		case 5:
+			k.Secret = v
+		}
+		return 1 <= num && num <= 5
+	}, func(protowire.Number, []byte) bool { return false })
 }
 
 func decodeOwner(b []byte, o *wire.Owner) bool {

@@ -18,35 +18,55 @@ func plainWrite() *wire.Command {
 	}}}
 }
 
+func plainNodeWrite() *wire.Command {
+	c := plainWrite()
+	c.GetWrite().Origin = &wire.Write_Node{Node: &wire.NodeOrigin{
+		Caller: &wire.Owner{Worker: "v", Incarnation: 9}, Seq: 5, Ack: 3, Renew: true,
+		Record: &wire.KeyedCall{KeyHigh: 10, KeyLow: 11, Share: 12, Digest: 13, Secret: 14},
+	}}
+	return c
+}
+
 func TestPlainWriteIsDecodedByHand(t *testing.T) {
-	b, err := proto.Marshal(plainWrite())
-	got := decodePlainWrite(b)
-	clear(b)
-	if err != nil || !proto.Equal(got, plainWrite()) {
-		t.Errorf("got %v, %v", got, err)
+	for _, want := range []*wire.Command{plainWrite(), plainNodeWrite()} {
+		b, err := proto.Marshal(want)
+		got := decodePlainWrite(b)
+		clear(b)
+		if err != nil || !proto.Equal(got, want) {
+			t.Errorf("got %v, %v; want %v", got, err, want)
+		}
 	}
 }
 
 func FuzzUnmarshalEntry(f *testing.F) {
 	f.Add(encode(f, plainWrite(), &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}})[1:])
-	f.Add(encode(f, plainWrite(), plainWrite())[1:])
+	f.Add(encode(f, plainWrite(), plainNodeWrite())[1:])
 	nest := func(b []byte, path ...protowire.Number) []byte {
 		for _, field := range path {
 			b = protowire.AppendBytes(protowire.AppendTag(nil, field, protowire.BytesType), b)
 		}
 		return b
 	}
-	// One field at a time in an entry, a Write, and its owner, client, change and reply.
-	for _, path := range [][]protowire.Number{{}, {10, 3}, {3, 10, 3}, {4, 10, 3}, {8, 10, 3}, {10, 10, 3}} {
+	// One field at a time in an entry, a command, a Write, and its owner, client, node, record, change and reply.
+	for _, path := range [][]protowire.Number{{}, {3}, {10, 3}, {3, 10, 3}, {4, 10, 3}, {5, 10, 3}, {4, 5, 10, 3}, {8, 10, 3}, {10, 10, 3}} {
 		for field := protowire.Number(1); field <= 18; field++ {
 			f.Add(nest(append(protowire.AppendTag(nil, field, protowire.VarintType), 1), path...))
 			f.Add(nest(nest([]byte("text"), field), path...))
 			f.Add(nest(nest([]byte{0xff}, field), path...))
 		}
 	}
+	// A Write with several origins, each of which sets another number.
+	for _, origins := range [][]protowire.Number{{4, 4}, {5, 5}, {4, 5, 4}} {
+		var write []byte
+		for i, origin := range origins {
+			number := append(protowire.AppendTag(nil, protowire.Number(2+i), protowire.VarintType), 1)
+			write = append(write, nest(number, origin)...)
+		}
+		f.Add(nest(write, 10, 3))
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		want := &wire.Entry{}
-		wantErr := proto.Unmarshal(b, want)
+		wantErr := unmarshalValid(b, entrySchema, want)
 		got, err := unmarshalEntry(b)
 		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(got, want) {
 			t.Errorf("got %v, %v; want %v, %v", got, err, want, wantErr)
