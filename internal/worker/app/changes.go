@@ -27,8 +27,8 @@ type changes struct {
 }
 
 func (c changes) apply(m *message) error {
-	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), c.applyPushes(m.Pushes), c.applyAlarms(m.Alarms), c.applyTasks(m.Tasks), c.applyMessages(m.Messages),
-		c.applySignals(m.Signals), c.applyExpulsions(m.Expel))
+	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), ifAny(m.Pushes, c.applyPushes), ifAny(m.Alarms, c.applyAlarms),
+		ifAny(m.Tasks, c.applyTasks), ifAny(m.Messages, c.applyMessages), ifAny(m.Signals, c.applySignals), ifAny(m.Expel, c.applyExpulsions))
 	if m.Advance {
 		c.tx.AdvanceLabel()
 	}
@@ -36,6 +36,14 @@ func (c changes) apply(m *message) error {
 		return c.tx.Close()
 	}
 	return err
+}
+
+// ifAny applies a list of effects, unless the result lacks it. Most results lack most lists, and each costs an allocation.
+func ifAny(list []byte, apply func(list []byte) error) error {
+	if len(list) == 0 {
+		return nil
+	}
+	return apply(list)
 }
 
 // applyState deletes first, to make room.
