@@ -1,8 +1,10 @@
 package fsm
 
 import (
+	"sync/atomic"
 	"unicode/utf8"
 
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -20,13 +22,14 @@ type decodedWrite struct {
 	write   wire.Write
 	origin  wire.Write_Client
 	client  wire.ClientOrigin
+	node    decodedNode
 	owner   wire.Owner
 	reply   wire.Reply
 	change  wire.Change
 	changes [1]*wire.Change
 }
 
-// decodedNode holds the origin of a node's call in one allocation.
+// decodedNode holds the origin of a node's call.
 type decodedNode struct {
 	origin wire.Write_Node
 	node   wire.NodeOrigin
@@ -137,7 +140,7 @@ func (c *decodedWrite) setBytes(num protowire.Number, v []byte) bool {
 		return isFirst && decodeClient(v, &c.client)
 	case 5:
 		isFirst := w.Origin == nil
-		n := new(decodedNode)
+		n := &c.node
 		n.origin.Node, w.Origin = &n.node, &n.origin
 		return isFirst && wire.ScanFields(v, n.setNumber, n.setBytes)
 	case 8:
@@ -205,9 +208,23 @@ func decodeOwner(b []byte, o *wire.Owner) bool {
 		o.Incarnation = v
 		return num == 2
 	}, func(num protowire.Number, v []byte) bool {
-		o.Worker = string(v)
+		o.Worker = workerID(v)
 		return num == 1 && utf8.Valid(v)
 	})
+}
+
+// workerIDs holds recent ids of workers by their hash. Each Write names one or two of the few that there are.
+var workerIDs [256]atomic.Pointer[string]
+
+// workerID returns string(b), usually without an allocation.
+func workerID(b []byte) string {
+	slot := &workerIDs[xxhash.Sum64(b)%uint64(len(workerIDs))]
+	if id := slot.Load(); id != nil && *id == string(b) {
+		return *id
+	}
+	id := string(b)
+	slot.Store(&id)
+	return id
 }
 
 func decodeClient(b []byte, c *wire.ClientOrigin) bool {
