@@ -25,6 +25,8 @@ type Memory struct {
 	// generation rises with each view. Only the blocks of the present generation may be changed in place.
 	generation atomic.Uint64
 	viewMu     sync.Mutex // View marks the tree as shared, and may run concurrently with itself
+	// recent is the block of the last Find, until the tree changes. A command changes neighbouring rows of its session.
+	recent block
 }
 
 // NewMemory returns an empty engine.
@@ -60,12 +62,13 @@ func (t blocks) Scan(from, to []byte, yield func(key, value []byte) bool) {
 // scan yields copies of the entries in the blocks of a generation, and all other entries themselves.
 func (t blocks) scan(from, to []byte, changing uint64, yield func(key, value []byte) bool) {
 	visit := func(b block, entries []byte) bool {
+		mayChange := b.generation() == changing
 		for len(entries) > 0 {
 			key, value, rest := cutEntry(entries)
 			if to != nil && bytes.Compare(key, to) >= 0 {
 				return false
 			}
-			if b.generation == changing {
+			if mayChange {
 				key, value, _ = cutEntry(bytes.Clone(entries[:len(entries)-len(rest)]))
 			}
 			entries = rest
@@ -93,7 +96,7 @@ func (m *Memory) Get(key []byte) ([]byte, bool) {
 
 // detach returns a part of a block or, if the block may change, a copy that may lie in spare.
 func (m *Memory) detach(b block, part, spare []byte) []byte {
-	if b.generation == m.generation.Load() {
+	if b.generation() == m.generation.Load() {
 		return append(spare[:0], part...)
 	}
 	return part
@@ -116,9 +119,21 @@ type Slot struct {
 
 // Find returns the slot of a key, so that one search serves to read the key and to change it.
 func (m *Memory) Find(key []byte) Slot {
-	b := m.blockOf(key)
-	from, to, value := find(b.entries(), key)
-	return Slot{value, to > from, b, from, to}
+	if m.isNearRecent(key) {
+		entries := m.recent.entries()
+		if from, to, value := find(entries, key); from < len(entries) { // a higher key may belong in the next block
+			return Slot{value, to > from, m.recent, from, to}
+		}
+	}
+	m.recent = m.blockOf(key)
+	from, to, value := find(m.recent.entries(), key)
+	return Slot{value, to > from, m.recent, from, to}
+}
+
+// isNearRecent reports whether key has the first byte of the recent block's bound, and is not below that bound.
+func (m *Memory) isNearRecent(key []byte) bool {
+	at := blockAt(key)
+	return at.head>>56 == m.recent.head>>56 && !lessBlock(at, m.recent)
 }
 
 // Keep returns a part of a slot's value that does not change. It may be a copy in the memory of spare.
@@ -145,6 +160,7 @@ func (m *Memory) Clear(s *Slot) {
 	case s.from == s.to:
 	case s.to-s.from == len(s.block.entries()):
 		m.tree.Delete(s.block)
+		m.recent = block{}
 	default:
 		if b, _, isNew := m.resize(s.block, s.from, s.to, 0); isNew {
 			m.store(b)
@@ -200,11 +216,12 @@ func (m *Memory) Discard(prefix []byte) {
 func (m *Memory) resize(b block, from, to, n int) (_ block, gap []byte, isNew bool) {
 	old := b.entries()
 	size := len(old) - (to - from) + n
-	if slack := cap(old) - size; b.generation != m.generation.Load() || size > blockBytesMax || slack < 0 || slack > slackMax {
-		b, isNew = m.newBlock(b.bound(), size), true
+	if slack := cap(old) - size; b.generation() != m.generation.Load() || size > blockBytesMax || slack < 0 || slack > slackMax {
+		b, isNew = m.newBlock(b.bound, size), true
 		copy(b.entries(), old[:from])
 	}
-	entries := b.setSize(size)
+	b.setSize(size)
+	entries := b.entries()
 	if isNew || n != to-from {
 		copy(entries[from+n:], old[to:])
 	}
@@ -214,15 +231,10 @@ func (m *Memory) resize(b block, from, to, n int) (_ block, gap []byte, isNew bo
 // newBlock returns a block with room for entries of the given size. A large one is never changed in place, so that its
 // value can be read without a copy.
 func (m *Memory) newBlock(bound []byte, size int) block {
-	b := blockAt(bound)
-	b.data = append([]byte(nil), make([]byte, len(bound)+sizeBytes+size)...) // with the rest of its size class
-	b.data = b.data[:cap(b.data)]
-	copy(b.data, bound)
-	b.setSize(size)
-	if size <= blockBytesMax {
-		b.generation = m.generation.Load()
+	if size > blockBytesMax {
+		return allocateBlock(bound, size, 0)
 	}
-	return b
+	return allocateBlock(bound, size, m.generation.Load())
 }
 
 // store adds or replaces a block. It splits a block that is too large near its middle, and reports whether it did.
@@ -231,6 +243,7 @@ func (m *Memory) store(b block) (split bool) {
 	last, _, rest := cutEntry(entries)
 	if len(entries) <= blockBytesMax || len(rest) == 0 {
 		m.tree.Set(b)
+		m.recent = block{}
 		return false
 	}
 	next, _, after := cutEntry(rest)
@@ -238,7 +251,7 @@ func (m *Memory) store(b block) (split bool) {
 		last, rest = next, after
 		next, _, after = cutEntry(rest)
 	}
-	lower, upper := m.newBlock(b.bound(), len(entries)-len(rest)), m.newBlock(boundBetween(last, next), len(rest))
+	lower, upper := m.newBlock(b.bound, len(entries)-len(rest)), m.newBlock(boundBetween(last, next), len(rest))
 	copy(lower.entries(), entries)
 	copy(upper.entries(), rest)
 	m.store(lower)
