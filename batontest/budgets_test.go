@@ -3,14 +3,14 @@ package batontest_test
 // budgets has what each replica may spend on one operation. TestWorkBudgets fails above a budget, and also well below it.
 // Set a budget 3 % above the figure that the test prints. Lower it with each gain; a higher one needs a reason.
 var budgets = map[string]work{
-	"write":      {logBytes: 169, allocations: 28.3, rowOperations: 8.2, pebbleReads: 0},
-	"keyed call": {logBytes: 207, allocations: 60.5, rowOperations: 20.6, pebbleReads: 0.7},
-	"open":       {logBytes: 218, allocations: 143, rowOperations: 36, pebbleReads: 3.4},
-	"append":     {logBytes: 185, allocations: 48.2, rowOperations: 10.3, pebbleReads: 0},
-	"wake":       {logBytes: 99, allocations: 89, rowOperations: 20.7, pebbleReads: 2.4},
-	"failover":   {logBytes: 200, allocations: 138, rowOperations: 27.1, pebbleReads: 0},
+	"write":      {logBytes: 169, allocations: 23.1, rowOperations: 6.2, pebbleReads: 0},
+	"keyed call": {logBytes: 207, allocations: 26.6, rowOperations: 12.4, pebbleReads: 0},
+	"open":       {logBytes: 218, allocations: 100, rowOperations: 25.8, pebbleReads: 0},
+	"append":     {logBytes: 185, allocations: 42.8, rowOperations: 7.3, pebbleReads: 0},
+	"wake":       {logBytes: 99, allocations: 84, rowOperations: 13.6, pebbleReads: 2.3},
+	"failover":   {logBytes: 200, allocations: 60.7, rowOperations: 13.7, pebbleReads: 0},
 	// A worker of batontest has no lease, so an entry confirms each query.
-	"query": {logBytes: 30, allocations: 19.6, rowOperations: 4.1, pebbleReads: 0},
+	"query": {logBytes: 30, allocations: 18.6, rowOperations: 2.1, pebbleReads: 0},
 	// Whether a move reads pebble depends on its random id.
-	"move": {logBytes: 244, allocations: 204, rowOperations: 47.4, pebbleReads: 1.1},
+	"move": {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
 }

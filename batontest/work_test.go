@@ -133,7 +133,7 @@ func (r *replica) apply(t *testing.T, entries [][]byte) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.store.Apply(r.store.Index()+1, e)
+		r.store.ApplyWithoutResults(r.store.Index()+1, e)
 	}
 }
 

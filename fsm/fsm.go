@@ -62,9 +62,21 @@ func New(log *slog.Logger) *FSM {
 //
 // It panics if the entry is unreadable or out of order. Skipping the entry would make
 // this replica diverge, so the node stops (S5).
-func (f *FSM) Apply(l *raft.Log) any {
+func (f *FSM) Apply(l *raft.Log) any { return f.applyLog(l, (*store.Store).Apply) }
+
+// ApplyWithoutResults is Apply for an entry whose results nobody reads.
+func (f *FSM) ApplyWithoutResults(l *raft.Log) {
+	f.applyLog(l, func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []store.Event) {
+		return nil, s.ApplyWithoutResults(index, e)
+	})
+}
+
+// applyFunc applies an entry to a store.
+type applyFunc func(s *store.Store, index uint64, e *wire.Entry) ([]*wire.Result, []store.Event)
+
+func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 	if l.Type != raft.LogCommand {
-		return []*wire.Result(nil)
+		return nil
 	}
 	e, err := DecodeEntry(l.Data)
 	if err != nil {
@@ -75,13 +87,13 @@ func (f *FSM) Apply(l *raft.Log) any {
 	f.changing.Lock()
 	defer f.changing.Unlock()
 	if f.closed {
-		return []*wire.Result(nil)
+		return nil
 	}
 	if f.db != nil {
 		f.db.AwaitRoom() // before readers are locked out
 	}
 	began := f.now()
-	results, events, keys := f.apply(l.Index, e)
+	results, events, keys := f.applyEntry(l.Index, e, apply)
 	f.backlog.addEntry(len(l.Data), f.now()-began)
 	f.subs.notify(l.Index, events)
 	f.watchers.wake(f.store.PushedSessions(), events)
@@ -91,7 +103,7 @@ func (f *FSM) Apply(l *raft.Log) any {
 	return results
 }
 
-func (f *FSM) apply(index uint64, e *wire.Entry) ([]*wire.Result, []store.Event, []store.KeyEvent) {
+func (f *FSM) applyEntry(index uint64, e *wire.Entry, apply applyFunc) ([]*wire.Result, []store.Event, []store.KeyEvent) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if last := f.store.Index(); index <= last {
@@ -99,7 +111,7 @@ func (f *FSM) apply(index uint64, e *wire.Entry) ([]*wire.Result, []store.Event,
 			"entry twice would make it differ from the others. Its log and its snapshots do not belong together: remove "+
 			"its data directory and let it join again under a new id.", index, last))
 	}
-	results, events := f.store.Apply(index, e)
+	results, events := apply(f.store, index, e)
 	f.hashes.add(point{index, f.store.Hash()})
 	return results, events, f.store.TakeKeyEvents()
 }

@@ -171,9 +171,12 @@ func replyBytesMax(s *state.Session, w *state.Window) int {
 // recordReply adds a reply to its window, and drops the replies acked, which lie below ack.
 func recordReply(tx *state.Tx, s *state.Session, w *state.Window, ack uint64, acked state.Replies, p *state.Reply, res *wire.Result) {
 	w.Ack = max(w.Ack, ack)
-	tx.AddReply(s, w, p)
 	tx.DropReplies(s, w, acked)
-	res.Digest, res.Reply = p.Digest, p.Proto()
+	tx.AddReply(s, w, p)
+	res.Digest = p.Digest
+	if tx.NeedsResults {
+		res.Reply = p.Proto()
+	}
 }
 
 // windowsToEvict chooses detached clients whose windows must be evicted, so that the remaining replies of detached clients

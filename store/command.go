@@ -94,8 +94,10 @@ func FollowersAwait(c *wire.Command, forwarded bool) bool {
 	return d != nil && d.followers(c, forwarded)
 }
 
-func applyCommand(tx *state.Tx, c *wire.Command) *wire.Result {
-	res, cells := &wire.Result{Position: tx.Position()}, tx.Cells()
+// applyCommand applies c, and overwrites res with its result.
+func applyCommand(tx *state.Tx, c *wire.Command, res *wire.Result) {
+	*res = wire.Result{Position: tx.Position()}
+	cells := tx.Cells()
 	switch d := declarationOf(c); {
 	case d == nil:
 		panic(fmt.Sprintf("store: unknown command kind %T at position %d", c.GetKind(), tx.Position()))
@@ -111,7 +113,6 @@ func applyCommand(tx *state.Tx, c *wire.Command) *wire.Result {
 			res.Cell, _ = cells.OtherHomeOf(c.Session())
 		}
 	}
-	return res
 }
 
 const (

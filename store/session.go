@@ -58,7 +58,10 @@ func markChanged(tx *state.Tx, s *state.Session, res *wire.Result) {
 
 // reportSession adds the session to a result, from which its owner activates it.
 func reportSession(tx *state.Tx, s *state.Session, res *wire.Result) {
-	res.Epoch, res.Row = s.Epoch, tx.Describe(s)
+	res.Epoch = s.Epoch
+	if tx.NeedsResults {
+		res.Row = tx.Describe(s)
+	}
 }
 
 // applyClaim changes nothing.

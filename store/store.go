@@ -56,17 +56,34 @@ func (s *Store) Snapshot() *Snapshot { return s.machine.Snapshot() }
 // It panics if index is not above the last index, if the entry holds more than wire.EntryCommandsMax commands, or if a
 // command is not CanApply. The caller must check these and stop the node first (S5).
 func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
-	list := e.GetCommands()
-	if index <= s.Index() || len(list) > wire.EntryCommandsMax {
-		panic(fmt.Sprintf("store: entry %d of %d commands after entry %d", index, len(list), s.Index()))
-	}
-	tx := s.machine.BeginEntry(index, e)
-	results := make([]*wire.Result, len(list))
-	for place, c := range list {
+	tx := s.beginEntry(index, e)
+	tx.NeedsResults = true
+	results := make([]*wire.Result, len(e.GetCommands()))
+	for place, c := range e.GetCommands() {
 		s.machine.BeginCommand(place)
-		results[place] = applyCommand(tx, c)
+		results[place] = new(wire.Result)
+		applyCommand(tx, c, results[place])
 	}
 	return results, s.machine.Commit()
+}
+
+// ApplyWithoutResults is Apply for an entry whose results nobody reads, as on a follower.
+func (s *Store) ApplyWithoutResults(index uint64, e *wire.Entry) []Event {
+	tx := s.beginEntry(index, e)
+	tx.NeedsResults = false
+	unread := new(wire.Result)
+	for place, c := range e.GetCommands() {
+		s.machine.BeginCommand(place)
+		applyCommand(tx, c, unread)
+	}
+	return s.machine.Commit()
+}
+
+func (s *Store) beginEntry(index uint64, e *wire.Entry) *state.Tx {
+	if n := len(e.GetCommands()); index <= s.Index() || n > wire.EntryCommandsMax {
+		panic(fmt.Sprintf("store: entry %d of %d commands after entry %d", index, n, s.Index()))
+	}
+	return s.machine.BeginEntry(index, e)
 }
 
 // SetVoters applies the Raft configuration at log index, given the ids of its voters. It must be called in log order,

@@ -15,7 +15,8 @@ import (
 )
 
 // testStore is the store of all tests. It applies each entry on two engines, and panics if the outcomes differ. The second
-// engine keeps only encoded bytes, and its store is opened again after every third entry.
+// engine keeps only encoded bytes, and its store is opened again after every third entry. It applies every fourth entry
+// without results.
 type testStore struct {
 	*Store
 	engine       *watchedEngine
@@ -81,7 +82,12 @@ func (s *testStore) version() [2]uint64 { return [2]uint64{s.engine.changes, s.E
 
 func (s *testStore) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	results, events := s.Store.Apply(index, e)
-	others, otherEvents := s.second.Apply(index, e)
+	others, otherEvents := results, []Event(nil)
+	if index%4 == 0 {
+		otherEvents = s.second.ApplyWithoutResults(index, e)
+	} else {
+		others, otherEvents = s.second.Apply(index, e)
+	}
 	if !slices.EqualFunc(results, others, func(a, b *wire.Result) bool { return proto.Equal(a, b) }) || len(events) != len(otherEvents) {
 		panic(fmt.Sprintf("%v\nhas the outcome %v %v,\nand on the second engine %v %v", e, results, events, others, otherEvents))
 	}

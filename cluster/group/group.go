@@ -41,6 +41,8 @@ type Group struct {
 	voters  *Voters
 	health  health
 	watch   leaderWatch
+	// awaitedEntries counts the entries that this server has given to Raft, and whose results it waits for.
+	awaitedEntries atomic.Int64
 	// otherLeader is the id of the latest leader other than this server.
 	otherLeader atomic.Pointer[raft.ServerID]
 
@@ -184,7 +186,8 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 	// Raft's main loop blocks on this channel; the buffer only saves a goroutine
 	// switch.
 	notices := make(chan bool, 8)
-	r, err := newRaft(g.raftConfig(notices, logger), termChecker{g.fsm}, g.log, stable, snaps, g.trans)
+	machine := termChecker{resultSkipper{g.fsm, &g.awaitedEntries}}
+	r, err := newRaft(g.raftConfig(notices, logger), machine, g.log, stable, snaps, g.trans)
 	if err != nil {
 		_ = g.trans.Close()
 		if cause := g.fatal.Load(); cause != nil { // an entry could not be read

@@ -43,6 +43,23 @@ func TestReplicatesToyMachine(t *testing.T) {
 	}
 }
 
+func TestFollowersBuildNoResults(t *testing.T) {
+	t.Parallel()
+	servers := newToyGroup(t, 3, 3, nil)
+	_, followers := leaderOf(t, servers)
+	followers[0].add(t, "word")
+	skipping := 0
+	for _, s := range servers {
+		rig.Must(t, s.Barrier(testCtx(t)))
+		if s.toy.skipped.Load() {
+			skipping++
+		}
+	}
+	if skipping < len(followers) {
+		t.Errorf("%d servers have applied an entry without results, want %d", skipping, len(followers))
+	}
+}
+
 // A server joins without a vote, and gets a vote from the autopilot.
 func TestNewServerGetsMissingVote(t *testing.T) {
 	t.Parallel()

@@ -193,6 +193,8 @@ func (g *Group) commitEntry(r *Term, cmds []*wire.Command) ([]*wire.Result, erro
 	if err != nil {
 		return nil, err
 	}
+	g.awaitedEntries.Add(1)
+	defer g.awaitedEntries.Add(-1)
 	future := g.raft.ApplyLog(entryForTerm(data, r.term), 0)
 	if err := future.Error(); err != nil {
 		return nil, err

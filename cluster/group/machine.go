@@ -1,6 +1,7 @@
 package group
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,6 +16,8 @@ type StateMachine interface {
 	raft.ConfigurationStore
 	Commands
 
+	// ApplyWithoutResults is Apply for an entry whose results nobody reads.
+	ApplyWithoutResults(l *raft.Log)
 	// Encode returns the entry as Apply reads it.
 	Encode(e *wire.Entry) ([]byte, error)
 	// EntryTime returns the log time of an encoded entry.
@@ -31,6 +34,20 @@ type StateMachine interface {
 	// UsesLeaderLease reports whether the state has readers that use the leader lease.
 	// While it is false a new leader waits for no lease.
 	UsesLeaderLease() bool
+}
+
+// resultSkipper spares a state machine the results of entries while this server waits for none, as on a follower.
+type resultSkipper struct {
+	StateMachine
+	awaited *atomic.Int64 // see Group.awaitedEntries
+}
+
+func (s resultSkipper) Apply(l *raft.Log) any {
+	if s.awaited.Load() > 0 {
+		return s.StateMachine.Apply(l)
+	}
+	s.ApplyWithoutResults(l)
+	return nil
 }
 
 // Commands classifies commands, which are opaque to the group. All commands must be

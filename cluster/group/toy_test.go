@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
@@ -16,7 +17,8 @@ import (
 // toy is a state machine that holds a set of words. A command carries its word in the only
 // way that the wire format offers, as a field of an arbitrary message. The empty word is the no-op.
 type toy struct {
-	group *Group
+	group   *Group
+	skipped atomic.Bool // an entry was applied without results
 
 	mu     sync.Mutex
 	words  []string // in the order of their first addition
@@ -66,6 +68,11 @@ func (m *toy) Apply(l *raft.Log) any {
 		results = append(results, &wire.Result{Position: l.Index})
 	}
 	return results
+}
+
+func (m *toy) ApplyWithoutResults(l *raft.Log) {
+	m.skipped.Store(true)
+	m.Apply(l)
 }
 
 func (m *toy) StoreConfiguration(index uint64, config raft.Configuration) {

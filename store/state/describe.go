@@ -54,7 +54,7 @@ func (r *Reader) summary(s *Session) Summary {
 
 // Session returns the summary of a session.
 func (r *Reader) Session(id string) (Summary, bool) {
-	s := r.Header(id)
+	s := r.peekHeader(id)
 	if s == nil {
 		return Summary{}, false
 	}
@@ -63,7 +63,7 @@ func (r *Reader) Session(id string) (Summary, bool) {
 
 // Location returns the owner of a session, or why the session does not exist. It never returns nil.
 func (r *Reader) Location(id string) *wire.Location {
-	s := r.Header(id)
+	s := r.peekHeader(id)
 	if s == nil {
 		cell, _ := r.Cells().CellOf(id)
 		return &wire.Location{Gone: r.MissingSessionCode(id), Cell: cell}

@@ -45,7 +45,8 @@ func (r *Reader) KeyBytes(s *Session, key string) int {
 
 // ChangeKey sets or deletes a key of a session.
 func (tx *Tx) ChangeKey(s *Session, c *wire.Change) {
-	e := (&entry{c.GetKey(), c.GetValue()})
+	e := &tx.buffers.entry
+	*e = entry{c.GetKey(), c.GetValue()}
 	if c.GetDelete() {
 		s.stateBytes -= entries.In(&s.Rows).Delete(tx, e).size()
 	} else {

@@ -119,11 +119,12 @@ func (r *Reader) AllowsOverdraft(k *wire.KeyedCall, reply *wire.Reply) bool {
 
 // RecordReply records a reply under its idempotency key. For overdraft see Record.
 func (tx *Tx) RecordReply(session string, firstEpoch uint64, k *wire.KeyedCall, reply *wire.Reply, overdraft bool) {
-	Records.Put(tx, &Record{
+	tx.buffers.record = Record{
 		Session: session, FirstEpoch: firstEpoch, UntilUS: tx.EntryTimeUS() + RecordLifeUS,
 		KeyHigh: k.GetKeyHigh(), KeyLow: k.GetKeyLow(), Share: k.GetShare(), Digest: k.GetDigest(), Secret: k.GetSecret(),
 		Code: reply.GetCode(), Message: reply.GetMessage(), Payload: reply.GetPayload(), Overdraft: overdraft,
-	})
+	}
+	Records.Put(tx, &tx.buffers.record)
 }
 
 // Record returns the record that holds for a call in the session with an id and a first epoch, or nil.

@@ -4,6 +4,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 
@@ -69,7 +70,7 @@ func (w *Window) Charge() int {
 }
 
 func (s *Session) findWindow(client string) (int, bool) {
-	return slices.BinarySearchFunc(s.Windows, client, func(w Window, client string) int { return strings.Compare(w.Client, client) })
+	return sort.Find(len(s.Windows), func(i int) int { return strings.Compare(client, s.Windows[i].Client) })
 }
 
 // Window returns a client's window, or nil. The pointer is valid until a window is added or dropped.
@@ -215,13 +216,15 @@ func (r *Reader) repliesUpTo(s *Session, w *Window, last uint64) (found Replies)
 // DropReplies removes replies of the window w.
 func (tx *Tx) DropReplies(s *Session, w *Window, dropped Replies) {
 	for _, seq := range dropped.seqs {
-		replies.In(&s.Rows).Delete(tx, &Reply{Client: w.Client, Seq: seq})
+		tx.buffers.reply = Reply{Client: w.Client, Seq: seq}
+		replies.In(&s.Rows).Delete(tx, &tx.buffers.reply)
 	}
 	w.Replies = w.Replies.Minus(dropped.Size)
 }
 
 // AddReply adds a reply to its window.
 func (tx *Tx) AddReply(s *Session, w *Window, p *Reply) {
-	replies.In(&s.Rows).PutBlind(tx, p, nil) // a second reply to one seq would be a duplicate
+	tx.buffers.reply = *p
+	replies.In(&s.Rows).PutBlind(tx, &tx.buffers.reply, nil) // a second reply to one seq would be a duplicate
 	w.Last, w.Replies = max(w.Last, p.Seq), w.Replies.Plus(p.Size())
 }

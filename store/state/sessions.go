@@ -20,7 +20,7 @@ var Sessions = table.Declare(&table.Table[Session]{
 		}
 		s.code(c)
 	},
-	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).HasAttachedClient,
+	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).hasCallers,
 	Indexes: []*table.Index[Session]{sessionsByOwner, sessionsInUse, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush, sessionsByIdentity},
 	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, usageOfToken, historyOfSessions, coldInSessions},
 })
@@ -185,6 +185,11 @@ func (s *Session) Life() wire.Life { return wire.Life{FirstEpoch: s.FirstEpoch, 
 // HasAttachedClient reports whether any client is attached.
 func (s *Session) HasAttachedClient() bool { return len(s.Attachments) > 0 }
 
+// hasCallers reports whether the session has an attached client, or is awake and has had a call from a node.
+func (s *Session) hasCallers() bool {
+	return s.HasAttachedClient() || !s.IsAsleep() && slices.ContainsFunc(s.Windows, func(w Window) bool { return w.IsOfNode() })
+}
+
 // IsAttached reports whether a client instance is attached.
 func (s *Session) IsAttached(client string) bool {
 	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return a.Client == client })
@@ -221,6 +226,14 @@ func (r *Reader) Header(id string) *Session {
 		return s
 	}
 	return Sessions.Get(r, SessionKey(table.NewKey(), id))
+}
+
+// peekHeader is Header for a caller that only copies some fields. The lists of the header may change in place later.
+func (r *Reader) peekHeader(id string) *Session {
+	if s := r.editing[id]; s != nil {
+		return s
+	}
+	return Sessions.Peek(r, SessionKey(table.NewKey(), id))
 }
 
 // HasSession reports whether a session exists in this cell.

@@ -14,6 +14,10 @@ type Tx struct {
 	Reader
 	table.Writable
 
+	// NeedsResults is false if nobody reads the results of the entry. A command may then omit their costly fields, but
+	// must make the same changes (S4).
+	NeedsResults bool
+
 	edited []*Session // the values of Reader.editing, in the order in which they were opened
 	// These belong to the entry that is being applied.
 	wallUS             int64
@@ -23,6 +27,14 @@ type Tx struct {
 	revocationsChanged bool     // a revocation of an identity has changed
 
 	hasVoidRows bool // rows of ended handoffs may remain
+	buffers     rowBuffers
+}
+
+// rowBuffers holds the rows that nearly every Write passes to a table. A local variable would be allocated each time.
+type rowBuffers struct {
+	entry  entry
+	reply  Reply
+	record Record
 }
 
 // WallUS returns the leader's wall clock in the present entry, in Unix microseconds. It is for display only.
@@ -142,6 +154,7 @@ func (m *Machine) Commit() []Event {
 	}
 	progressTable.Put(tx, &tx.progress)
 	m.commitEngine()
+	tx.buffers = rowBuffers{} // they may hold large values
 	events := tx.events
 	tx.events, tx.pushedBytes, tx.revocationsChanged = nil, 0, false
 	return events

@@ -40,7 +40,7 @@ func (p Rows[V]) beginBlind(tx *Tx, v *V, former *Former) (relative Key) {
 	tx.fullKey = p.t.Key(append(prefix, p.t.ID), v)
 	relative = tx.fullKey[len(prefix):]
 	if former != nil {
-		p.space.addHashed(relative, former.ValueHash, -former.Charge)
+		p.space.addHashed(hashRow(relative, former.ValueHash), -former.Charge)
 	}
 	return relative
 }

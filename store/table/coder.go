@@ -37,11 +37,18 @@ func (c *Coder) Fail() { c.err, c.at = errMalformed, len(c.buf) }
 // Uint codes a number in as few bytes as it needs.
 func (c *Coder) Uint(p *uint64) {
 	switch {
-	case !c.decoding:
+	case c.decoding:
+		c.decodeUint(p)
+	case *p == 0:
+		c.buf = append(c.buf, 0)
+	default:
 		c.buf = binary.AppendUvarint(c.buf, *p)
-		if *p != 0 {
-			c.at = len(c.buf)
-		}
+		c.at = len(c.buf)
+	}
+}
+
+func (c *Coder) decodeUint(p *uint64) {
+	switch {
 	case c.at == len(c.buf):
 		*p = 0
 	case c.buf[c.at] < 0x80:
@@ -102,10 +109,12 @@ func (c *Coder) span() (from, to int) {
 }
 
 func encodeText[T string | []byte](c *Coder, v T) {
-	c.buf = append(binary.AppendUvarint(c.buf, uint64(len(v))), v...)
-	if len(v) > 0 {
-		c.at = len(c.buf)
+	if len(v) == 0 {
+		c.buf = append(c.buf, 0)
+		return
 	}
+	c.buf = append(binary.AppendUvarint(c.buf, uint64(len(v))), v...)
+	c.at = len(c.buf)
 }
 
 // Bytes codes a byte slice. An empty one is decoded as nil.

@@ -19,6 +19,7 @@ type decodedRows struct {
 type decodedRow struct {
 	row          any
 	size, charge int // size is that of its encoding
+	hash         uint64
 	derived      derived
 }
 
@@ -54,8 +55,19 @@ func (t *Table[V]) Edit(w Writable, key Key) *V {
 	}
 	v := t.mustDecode(&tx.coder, tx.fullKey[1:], value)
 	tx.derived[0] = p.derive(tx.derived[0], tx.fullKey[1:], v)
-	tx.decoded.add(tx.fullKey, &decodedRow{v, len(value), t.charge(v), slices.Clone(tx.derived[0])})
+	hash := hashRow(tx.fullKey, HashValue(value))
+	tx.decoded.add(tx.fullKey, &decodedRow{v, len(value), t.charge(v), hash, slices.Clone(tx.derived[0])})
 	return v
+}
+
+// Peek is Get for a caller that neither modifies nor keeps the row. It decodes nothing if Edit keeps the row.
+func (t *Table[V]) Peek(r Readable, key Key) *V {
+	if decoded := r.reader().decoded; decoded != nil {
+		if kept := decoded.byKey[string(t.In(nil).fullKey(NewKey(), key))]; kept != nil {
+			return kept.row.(*V)
+		}
+	}
+	return t.Get(r, key)
 }
 
 // putDecoded is Put for a row that Edit still keeps. It reports false, and changes nothing, for any other row.
@@ -66,9 +78,10 @@ func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
 		return false
 	}
 	value, charge := t.encodeIn(tx, v), t.charge(v)
-	old, _ := tx.engine.Swap(tx.fullKey, value, tx.spare[:])
-	tx.r.totals.add(tx.fullKey, old, -r.charge)
-	tx.r.totals.add(tx.fullKey, value, charge)
+	hash := hashRow(tx.fullKey, HashValue(value))
+	tx.engine.Set(tx.fullKey, value)
+	tx.r.totals.addHashed(r.hash, -r.charge)
+	tx.r.totals.addHashed(hash, charge)
 	tx.derived[0] = t.In(nil).derive(tx.derived[0], tx.fullKey[1:], v)
 	t.In(nil).updateDerived(tx, r.derived, tx.derived[0])
 	if !t.Hot(v) {
@@ -76,6 +89,6 @@ func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
 		return true
 	}
 	tx.decoded.bytes += 2 * (len(value) - r.size)
-	r.size, r.charge, r.derived = len(value), charge, append(r.derived[:0], tx.derived[0]...)
+	*r = decodedRow{v, len(value), charge, hash, append(r.derived[:0], tx.derived[0]...)}
 	return true
 }

@@ -61,7 +61,11 @@ type Sum[V any] struct {
 // Get returns the sum for a key.
 func (s *Sum[V]) Get(r Readable, key Key) Counts {
 	from := r.reader()
-	value, _ := from.src.Get(append(append(from.keyBuffer(1+len(key)), s.ID), key...))
+	full := append(append(from.keyBuffer(1+len(key)), s.ID), key...)
+	if from.sums != nil {
+		return from.sums.find(full).counts
+	}
+	value, _ := from.src.Get(full)
 	return decodeCounts(value)
 }
 
@@ -69,7 +73,12 @@ func (s *Sum[V]) Get(r Readable, key Key) Counts {
 // not change any table.
 func (s *Sum[V]) Scan(r Readable, keys Range) iter.Seq2[Key, Counts] {
 	return func(yield func(Key, Counts) bool) {
-		keys.scan(r.reader().src, Key{s.ID}, func(rest Key, value []byte) bool { return yield(rest, decodeCounts(value)) })
+		from := r.reader()
+		if from.sums != nil && from.sums.hasChanged(s.ID) {
+			from.sums.scan(s.ID, keys, yield)
+			return
+		}
+		keys.scan(from.src, Key{s.ID}, func(rest Key, value []byte) bool { return yield(rest, decodeCounts(value)) })
 	}
 }
 
@@ -82,28 +91,16 @@ func decodeCounts(value []byte) (c Counts) {
 	return c
 }
 
-// addToSum adds plus to the sum at key, and subtracts minus. It does nothing if key is nil.
-func (tx *Tx) addToSum(key Key, plus, minus Counts) {
-	if key == nil || plus == minus {
-		return
-	}
-	old, existed := tx.engine.Get(key)
-	sum, value, end := decodeCounts(old), tx.counts[:0], 0
-	for i := range sum {
-		n := sum[i] + plus[i] - minus[i]
+// encodeCounts encodes c in the memory of value, which is empty. Zeros at the end take no bytes.
+func encodeCounts(value []byte, c Counts) []byte {
+	end := 0
+	for _, n := range c {
 		value = binary.AppendVarint(value, n)
 		if n != 0 {
 			end = len(value)
 		}
 	}
-	switch {
-	case end == 0:
-		tx.engine.Delete(key)
-	case existed:
-		tx.engine.Set(key, value[:end])
-	default:
-		tx.engine.Insert(key, value[:end])
-	}
+	return value[:end]
 }
 
 // moveEntry replaces an index entry. Either key may be nil.
@@ -129,7 +126,7 @@ const (
 )
 
 // beginKey appends the room for a length.
-func (d derived) beginKey() Key { return append(Key(d), make([]byte, lengthBytes)...) }
+func (d derived) beginKey() Key { return binary.LittleEndian.AppendUint32(Key(d), 0) }
 
 // endKey returns the list with the key that was appended to the result of beginKey. k is nil if there is no key.
 func (d derived) endKey(k Key) derived {
@@ -198,10 +195,10 @@ func (p Rows[V]) updateDerived(tx *Tx, old, now derived) {
 		oldKey, minus := old.cutTerm()
 		nowKey, plus := now.cutTerm()
 		if !bytes.Equal(oldKey, nowKey) {
-			tx.addToSum(oldKey, Counts{}, minus)
+			tx.r.sums.add(oldKey, Counts{}, minus)
 			minus = Counts{}
 		}
-		tx.addToSum(nowKey, plus, minus)
+		tx.r.sums.add(nowKey, plus, minus)
 	}
 	expiry := now.cutKey()
 	tx.moveEntry(old.cutKey(), expiry, p.space)

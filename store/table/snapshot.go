@@ -123,5 +123,6 @@ func (l *Loader) Finish(lastSpace uint64) error {
 		return errors.New("a space is above the counter of spaces")
 	}
 	l.tx.r.totals.lastSpace = lastSpace
+	l.tx.r.sums.write() // the caller may use a SharedReader before it commits
 	return l.checkSpaces()
 }

@@ -14,14 +14,21 @@ const scratchBytesMax = 64 << 10
 type tally struct{ hash, bytes uint64 }
 
 // add adds a row to the set, or removes it if it is there. The charge of a removal is negative.
-func (t *tally) add(key, value []byte, charge int) { t.addHashed(key, HashValue(value), charge) }
+func (t *tally) add(key, value []byte, charge int) {
+	t.addHashed(hashRow(key, HashValue(value)), charge)
+}
 
-func (t *tally) addHashed(key []byte, valueHash uint64, charge int) {
+// addHashed is add for a row with the given hashRow.
+func (t *tally) addHashed(hash uint64, charge int) {
+	t.hash ^= hash
+	t.bytes += uint64(charge)
+}
+
+func hashRow(key []byte, valueHash uint64) uint64 {
 	var pair [16]byte
 	binary.LittleEndian.PutUint64(pair[:], xxhash.Sum64(key))
 	binary.LittleEndian.PutUint64(pair[8:], valueHash)
-	t.hash ^= xxhash.Sum64(pair[:])
-	t.bytes += uint64(charge)
+	return xxhash.Sum64(pair[:])
 }
 
 // totals describes all rows that are in no space.
@@ -47,8 +54,11 @@ type Reader struct {
 	src    Source
 	totals *totals
 	caches *[256]map[string]any // decoded rows by table and key; nil in a view
-	// buffers is set only in the reader of the goroutine that uses the Tx.
+	// decoded has the rows that Edit keeps. It is nil in a view.
+	decoded *decodedRows
+	// These are set only in the reader of the goroutine that uses the Tx.
 	buffers *readBuffers
+	sums    *decodedSums
 }
 
 // readBuffers holds the memory that the read of one row needs.
@@ -102,7 +112,6 @@ type Tx struct {
 	key, fullKey Key
 	value        []byte
 	derived      [2]derived
-	counts       [4 * binary.MaxVarintLen64]byte
 	coder        Coder
 	// The former value of a row in a space lies in spare, and is decoded into the row in former that has its table's id.
 	spare  [blockBytesMax]byte
@@ -113,7 +122,8 @@ type Tx struct {
 // the cached tables.
 func Open(e Engine) *Tx {
 	tx := &Tx{engine: e, decoded: decodedRows{byKey: map[string]*decodedRow{}}, key: NewKey()}
-	tx.r = Reader{src: e, totals: new(totals), caches: new([256]map[string]any), buffers: new(readBuffers)}
+	tx.r = Reader{src: e, totals: new(totals), caches: new([256]map[string]any), decoded: &tx.decoded, buffers: new(readBuffers)}
+	tx.r.sums = &decodedSums{engine: e, byKey: map[string]*decodedSum{}}
 	value, _ := e.Get(Key{totalsID})
 	tx.r.totals.code(&Coder{decoding: true, buf: value})
 	for _, t := range tables {
@@ -127,13 +137,14 @@ func (tx *Tx) writer() *Tx { return tx }
 // Reader returns the reader of the present state for the goroutine that uses tx.
 func (tx *Tx) Reader() *Reader { return &tx.r }
 
-// SharedReader returns a reader of the present state that several goroutines may use at once, while none uses tx.
+// SharedReader returns a reader that several goroutines may use at once, between a commit and the next change.
 func (tx *Tx) SharedReader() *Reader {
-	return &Reader{src: tx.engine, totals: tx.r.totals, caches: tx.r.caches}
+	return &Reader{src: tx.engine, totals: tx.r.totals, caches: tx.r.caches, decoded: &tx.decoded}
 }
 
 // Commit ends the changes of a log entry.
 func (tx *Tx) Commit() {
+	tx.r.sums.write()
 	tx.coder = Coder{buf: tx.value[:0]}
 	tx.r.totals.code(&tx.coder)
 	tx.engine.Set(append(tx.key[:0], totalsID), tx.coder.buf)

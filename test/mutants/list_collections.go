@@ -50,7 +50,7 @@ var collections = []Mutant{
 	},
 	{
 		Name: "replaced-item-stays-hashed", Fault: "the hash of a collection keeps a replaced item", Package: "store", Tests: "TestStoreEqualsTwin",
-		Edits: []Edit{{"store/table/blind.go", `former.ValueHash, -former.Charge`, `0, -former.Charge`}},
+		Edits: []Edit{{"store/table/blind.go", `hashRow(relative, former.ValueHash)`, `hashRow(relative, 0)`}},
 	},
 	{
 		Name: "task-reads-later-session", Fault: "a task reads another session of the same id (S14)", Package: "test/application", Tests: "TestTaskDoesNotReadALaterSession",
