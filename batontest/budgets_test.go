@@ -3,10 +3,10 @@ package batontest_test
 // budgets has what each replica may spend on one operation. TestWorkBudgets fails above a budget, and also well below it.
 // Set a budget 3 % above the figure that the test prints. Lower it with each gain; a higher one needs a reason.
 var budgets = map[string]work{
-	"write":      {logBytes: 169, allocations: 23.1, rowOperations: 6.2, pebbleReads: 0},
-	"keyed call": {logBytes: 207, allocations: 26.6, rowOperations: 12.4, pebbleReads: 0},
+	"write":      {logBytes: 169, allocations: 21.9, rowOperations: 6.2, pebbleReads: 0},
+	"keyed call": {logBytes: 207, allocations: 22.5, rowOperations: 12.4, pebbleReads: 0},
 	"open":       {logBytes: 218, allocations: 100, rowOperations: 25.8, pebbleReads: 0},
-	"append":     {logBytes: 185, allocations: 42.8, rowOperations: 7.3, pebbleReads: 0},
+	"append":     {logBytes: 185, allocations: 41.8, rowOperations: 7.3, pebbleReads: 0},
 	"wake":       {logBytes: 99, allocations: 84, rowOperations: 13.6, pebbleReads: 2.3},
 	"failover":   {logBytes: 200, allocations: 60.7, rowOperations: 13.7, pebbleReads: 0},
 	// A worker of batontest has no lease, so an entry confirms each query.
