@@ -38,6 +38,7 @@ const (
 	EventCells           = state.EventCells
 	EventForeignWorker   = state.EventForeignWorker
 	EventOutgoingMessage = state.EventOutgoingMessage
+	EventInherited       = state.EventInherited
 
 	// KeysMissed is the kind of KeyEvent that replaces the events skipped by restoring a snapshot.
 	KeysMissed = keyspace.Missed

@@ -37,10 +37,10 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 	}
 }
 
-// admitClient makes sure that the client of an Attach has a window, or returns the code that refuses it (P7).
-func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
+// checkClient returns OK if the client of an Attach may be attached to the session, given room for it (P7).
+func checkClient(r *Reader, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
-	access := state.CheckAccess(tx, s.ID, state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion(), Login: c.GetLogin()})
+	access := state.CheckAccess(r, s.ID, state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion(), Login: c.GetLogin()})
 	switch w := s.Window(client); {
 	case access != wire.Code_OK:
 		return access
@@ -50,10 +50,17 @@ func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 		return wire.Code_NOT_AUTHORISED
 	case w != nil && w.Tab != c.GetTab():
 		return wire.Code_NOT_AUTHORISED
-	case w != nil:
-		return wire.Code_OK
-	case !c.GetFresh():
+	case w == nil && !c.GetFresh():
 		return wire.Code_CLIENT_GONE
+	}
+	return wire.Code_OK
+}
+
+// admitClient makes sure that the client of an Attach has a window, or returns the code that refuses it.
+func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
+	client, identity := string(c.GetClient()), c.GetIdentity()
+	if code := checkClient(&tx.Reader, s, c); code != wire.Code_OK || s.Window(client) != nil {
+		return code
 	}
 	drop, ok := windowToDrop(s, identity, !s.Shared && !c.GetGuest())
 	if !ok {

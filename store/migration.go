@@ -185,8 +185,12 @@ func pivotToTarget(tx *state.Tx, m *wire.Migration, s *state.Session, c *wire.Co
 // giveToTarget makes the target of a move the owner, and attaches the clients that have connected to it.
 func giveToTarget(tx *state.Tx, s *state.Session, to state.Owner, change *wire.OwnerChange, warm [][]byte) {
 	clients := warmClients(s, warm)
+	var returnUS uint64
+	if s.HasInheritedAttachment() { // its client may still be looking for the session
+		returnUS = state.ReconnectGraceUS
+	}
 	tx.AssignOwner(s, to, change)
-	detachAllClients(tx, s, 0)
+	detachAllClients(tx, s, returnUS)
 	for i, client := range clients {
 		attachClient(tx, s, client, uint64(i)+1)
 	}

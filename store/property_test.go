@@ -195,7 +195,7 @@ func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
 	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "assign", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "trust", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync", "apps", "close unowned")
+		"close", "assign", "inherit", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "trust", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync", "apps", "close unowned")
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
@@ -328,6 +328,11 @@ func (g *generator) command() *wire.Command {
 			Session: id, Replaces: epoch, Owner: g.owner(worker), Reason: "why", By: "by", ReturnUs: g.number("return", 1) * second,
 			ProcessEnded: g.number("ended", 1) == 1,
 		}}}
+	case "inherit":
+		return commandOf(&wire.Inherit{
+			Sessions: []*wire.PlannedMove{{Session: id, Epoch: epoch}, {Session: "missing", Epoch: 1}}, Heirs: []*wire.Owner{g.owner(worker)},
+			Reason: "why", By: "by", ProcessEnded: g.number("ended", 1) == 1,
+		})
 	case "run":
 		return &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{Session: id, Epoch: epoch, Owner: o, Number: g.number("number", 3), Suspects: []byte(g.pick("suspects", "", "a", "b"))}}}
 	case "expire":

@@ -34,20 +34,29 @@ type ownersCommand interface {
 // findOwnedSession is findSession for a command from a session's owner (S2). Epoch and owner must match the session,
 // and the owner's incarnation must be current and not fenced.
 func findOwnedSession(tx *state.Tx, c ownersCommand, res *wire.Result) *state.Session {
-	switch s := findSession(tx, c.GetSession(), res); {
-	case s == nil:
-	case s.IsAsleep(): // its epoch has ended
-		res.Code = wire.Code_STALE_EPOCH
-	case s.Epoch != c.GetEpoch():
-		res.Code = wire.Code_STALE_EPOCH
-	case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):
-		res.Code = wire.Code_STALE_INCARNATION
-	case tx.ExpiredInOutage(s):
-		res.Code = wire.Code_SESSION_EXPIRED
-	default:
-		return s
+	s := findSession(tx, c.GetSession(), res)
+	if s == nil {
+		return nil
 	}
-	return nil
+	if res.Code = checkOwner(&tx.Reader, s, c); res.Code != wire.Code_OK {
+		return nil
+	}
+	return s
+}
+
+// checkOwner returns OK if a command comes from the session's valid owner, in its present epoch.
+func checkOwner(r *Reader, s *state.Session, c ownersCommand) wire.Code {
+	switch {
+	case s.IsAsleep(): // its epoch has ended
+		return wire.Code_STALE_EPOCH
+	case s.Epoch != c.GetEpoch():
+		return wire.Code_STALE_EPOCH
+	case s.Owner != state.OwnerOf(c.GetOwner()) || !r.IsValid(s.Owner):
+		return wire.Code_STALE_INCARNATION
+	case r.ExpiredInOutage(s):
+		return wire.Code_SESSION_EXPIRED
+	}
+	return wire.Code_OK
 }
 
 // markChanged sets the session's change position to the position of the current command, and reports it in res.
@@ -75,29 +84,51 @@ func applyLocate(tx *state.Tx, c *wire.Locate, res *wire.Result) {
 	res.Location = tx.Location(c.GetSession())
 }
 
-// applyAssign gives a session without a valid owner a new owner (S2), and is never refused for space. It also aborts the session's migration; otherwise
-// a late pivot could take the session from the new owner. The result has no row, because after a crash one entry may
-// assign thousands of sessions.
+// applyAssign gives a session without a valid owner a new owner (S2), and is never refused for space. The result has no
+// row, because one entry may assign thousands of sessions.
 func applyAssign(tx *state.Tx, c *wire.Assign, res *wire.Result) {
-	switch s, to := findSession(tx, c.GetSession(), res), state.OwnerOf(c.GetOwner()); {
-	case s == nil:
-	case s.Epoch != c.GetReplaces():
-		res.Code = wire.Code_STALE_EPOCH
-	case tx.IsValid(s.Owner):
-		res.Code = wire.Code_OWNER_VALID
-	case tx.AwaitsFormerClusterLeases():
-		res.Code = wire.Code_RETRY
-	case !tx.IsValid(to):
-		res.Code = wire.Code_TARGET_STALE
-	case !tx.CanRead(to, s):
-		res.Code = wire.Code_STATE_TOO_NEW
-	default:
-		abortMigrationOf(tx, s, "session reassigned")
-		tx.AssignOwner(s, to, &wire.OwnerChange{Reason: truncateNote(c.GetReason()), By: truncateNote(c.GetBy()), ProcessEnded: c.GetProcessEnded()})
-		detachAllClients(tx, s, c.GetReturnUs())
-		markChanged(tx, s, res)
-		res.Epoch = s.Epoch
+	s, to := findSession(tx, c.GetSession(), res), state.OwnerOf(c.GetOwner())
+	if s == nil {
+		return
 	}
+	if res.Code = checkAssign(tx, s, c.GetReplaces(), to); res.Code != wire.Code_OK {
+		return
+	}
+	reassign(tx, s, to, c)
+	detachAllClients(tx, s, c.GetReturnUs())
+	markChanged(tx, s, res)
+	res.Epoch = s.Epoch
+}
+
+// checkAssign returns OK if a session may end an epoch, and go to a new owner without the consent of its former owner.
+func checkAssign(tx *state.Tx, s *state.Session, epoch uint64, to state.Owner) wire.Code {
+	switch {
+	case s.Epoch != epoch:
+		return wire.Code_STALE_EPOCH
+	case tx.IsValid(s.Owner):
+		return wire.Code_OWNER_VALID
+	case tx.AwaitsFormerClusterLeases():
+		return wire.Code_RETRY
+	case !tx.IsValid(to):
+		return wire.Code_TARGET_STALE
+	case !tx.CanRead(to, s):
+		return wire.Code_STATE_TOO_NEW
+	}
+	return wire.Code_OK
+}
+
+// assignCause is the part of Assign and Inherit that enters a session's history.
+type assignCause interface {
+	GetReason() string
+	GetBy() string
+	GetProcessEnded() bool
+}
+
+// reassign gives a session to a new owner after checkAssign. It also aborts the session's migration; otherwise a late
+// pivot could take the session from the new owner.
+func reassign(tx *state.Tx, s *state.Session, to state.Owner, c assignCause) {
+	abortMigrationOf(tx, s, "session reassigned")
+	tx.AssignOwner(s, to, &wire.OwnerChange{Reason: truncateNote(c.GetReason()), By: truncateNote(c.GetBy()), ProcessEnded: c.GetProcessEnded()})
 }
 
 // applyNoteRun records which suspected handlers the owner is running. If the owner crashes, the next owner finds the

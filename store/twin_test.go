@@ -220,6 +220,8 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 		return w.expire(k.Expire)
 	case *wire.Command_Assign:
 		return w.assign(k.Assign)
+	case *wire.Command_Inherit:
+		return w.inherit(k.Inherit)
 	case *wire.Command_SyncTime:
 		return w.syncTime(k.SyncTime)
 	case *wire.Command_MoveIdle:
@@ -1181,7 +1183,11 @@ func (w *twin) pivot(c *wire.CommitPivot) *wire.Result {
 			warm = slices.DeleteFunc(warm, func(win *wire.ClientWindow) bool { return slices.Contains(rivals[1:], win) })
 		}
 		w.give(r, m.Target, &wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id})
-		w.leave(r, 0)
+		var returnUS uint64
+		if slices.ContainsFunc(r.Attachments, func(a *wire.Attachment) bool { return a.Number >= 512 && a.Number < 576 }) {
+			returnUS = 60 * second
+		}
+		w.leave(r, returnUS)
 		for i, win := range warm {
 			w.join(r, win.Client, uint64(i+1), win.Guest)
 		}

@@ -35,6 +35,7 @@ func applyWrite(tx *state.Tx, c *wire.Write, res *wire.Result) {
 	if s == nil {
 		return
 	}
+	tx.NoteWrite(s)
 	switch c.GetOrigin().(type) {
 	case *wire.Write_Client:
 		applyClientWrite(tx, s, c, res)

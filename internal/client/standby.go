@@ -7,9 +7,13 @@ import (
 )
 
 const (
-	// standbyWithin spreads the streams to a new successor over time: it is new
-	// for all sessions of a node, and no request waits for them.
+	// standbyWithin spreads the first streams of sessions to their successors over time.
 	standbyWithin = 500 * time.Millisecond
+	// A later successor is new for all sessions of a node, usually because that node has just crashed or is being drained.
+	// Calls wait for the nodes then, and no call waits for these streams. So they are opened after standbyAgainAfter, within
+	// standbyAgainWithin.
+	standbyAgainAfter  = time.Second
+	standbyAgainWithin = 2 * time.Second
 	// standbyRetryMin and standbyRetryMax bound the wait before a refused or
 	// broken standby stream is opened again.
 	standbyRetryMin = 500 * time.Millisecond
@@ -20,8 +24,8 @@ const (
 // its owner is lost. The owner names it in advance. The stream is silent until
 // the owner is lost; then the successor sends first: Attached, or Redirect if
 // another node has become the owner. With ClientConfig.Standby the stream is
-// permanent. Otherwise tickOwner opens it on demand, and the owner's next
-// response closes it.
+// permanent. While there is none, tickOwner opens it on demand, and the owner's
+// next response closes it unless it is permanent.
 //
 // The stream only shortens a failover: the lookup works without it.
 type standby struct {
@@ -32,6 +36,7 @@ type standby struct {
 	route     *route
 	openAt    time.Duration // when to open a permanent stream; 0: it is open, or not wanted
 	failures  int
+	hasStood  bool // a successor has accepted a stream before
 }
 
 // standing reports whether the successor has accepted the stream.
@@ -39,16 +44,21 @@ func (s *standby) standing() bool { return s.route != nil && s.route.accepted }
 
 // isOnDemand reports whether a silent owner is a reason to open the stream now.
 func (s *standby) isOnDemand() bool {
-	return !s.cfg.standby && s.successor != nil && s.route == nil && s.failures == 0
+	return s.successor != nil && s.route == nil && s.failures == 0
 }
 
 // plan schedules a permanent stream, if it is wanted and missing.
 func (s *standby) plan(now time.Duration) {
 	s.openAt = 0
-	if s.cfg.standby && s.successor != nil && s.route == nil {
-		s.openAt = now + 1 + s.cfg.jitter(standbyWithin)
-		s.out.wakeAt(s.openAt)
+	if !s.cfg.standby || s.successor == nil || s.route != nil {
+		return
 	}
+	if s.hasStood {
+		s.openAt = now + standbyAgainAfter + s.cfg.jitter(standbyAgainWithin)
+	} else {
+		s.openAt = now + 1 + s.cfg.jitter(standbyWithin)
+	}
+	s.out.wakeAt(s.openAt)
 }
 
 // drop closes the stream, if there is one.
@@ -171,7 +181,7 @@ func (m *sessionMachine) handleStandbyFrame(now time.Duration, r *route, f *wire
 	s := &m.standby
 	switch k := f.Kind.(type) {
 	case *wire.ServerFrame_Standing:
-		r.accepted, s.failures = true, 0
+		r.accepted, s.hasStood, s.failures = true, true, 0
 	case *wire.ServerFrame_Attached:
 		if a := k.Attached; a.GetEpoch() < m.epoch || a.GetSession() != m.cfg.session {
 			s.fail(now, m.storm.spread, wire.Errorf(wire.Code_STALE_EPOCH, "%s serves an epoch that is over", r.addr))

@@ -266,7 +266,16 @@ func IsReservedMethod(name string) bool {
 // SuspectsBytesMax bounds NoteRun.Suspects.
 const SuspectsBytesMax = 512
 
-// IdleBatchMax bounds the sessions of one MoveIdle, Sleep or ExportUnowned, so that it applies in milliseconds (S6).
+// InheritedFirst is the first number of the attachments that a failover carries over to the next owner. Those of a pivot
+// are lower, and those that an owner gives out are higher.
+const InheritedFirst = 512
+
+// IsInherited reports whether a failover has given an attachment its number.
+func IsInherited(number uint64) bool {
+	return InheritedFirst <= number && number < InheritedFirst+ClientWindowsMax
+}
+
+// IdleBatchMax bounds the sessions of one MoveIdle, Inherit, Sleep or ExportUnowned, so that it applies in milliseconds (S6).
 const IdleBatchMax = 1024
 
 const (

@@ -256,8 +256,8 @@ func (s *session) withdrawAttach(att *attachment) bool {
 	return len(s.ops) < n
 }
 
-// attachOp returns the operation that commits an Attach. attached receives
-// whether it succeeded.
+// attachOp returns the operation that commits an Attach, or resumes an inherited
+// attachment. attached receives whether it succeeded.
 func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached chan<- bool) op {
 	no := func(code wire.Code, msg string) {
 		att.link.Bye(code, msg)
@@ -278,6 +278,7 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(), Login: att.grant.GetLogin(),
 			}}}}
 		},
+		local: func(s *session, c *wire.Command) *wire.Result { return s.resumeInherited(att, c.GetAttach()) },
 		before: func(s *session, res []*wire.Result) {
 			if res[0].GetCode() == wire.Code_OK {
 				s.beginEpoch(res[0], live.State{})
@@ -453,7 +454,8 @@ func detachOp(att *attachment, requested bool) op {
 					s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, "the client's connection was lost")
 				}
 			}
-			if s.act == nil || att.number == 0 || s.act.epoch != att.epoch || s.act.numbers[att.name] != att.number {
+			replaced := s.queues[att.name] != nil // two streams may have had the same inherited number
+			if s.act == nil || att.number == 0 || s.act.epoch != att.epoch || s.act.numbers[att.name] != att.number || replaced {
 				bye(wire.Code_OK, "detached")
 				return nil
 			}
@@ -477,19 +479,24 @@ func detachOp(att *attachment, requested bool) op {
 			if s.act == nil {
 				return
 			}
-			if res[0].GetBefore() != s.act.change {
-				s.stale = true
-			}
-			s.act.change, s.act.last = res[0].GetAfter(), res[0].GetPosition()
-			delete(s.act.numbers, att.name)
 			if forget {
 				delete(s.act.windows, att.name)
 			}
-			s.act.presence.invalidate()
-			if len(s.act.numbers) == 0 {
-				s.deactivateIfIdle()
-			}
+			s.followDetach(res[0], att.name)
 		},
+	}
+}
+
+// followDetach applies the result of a client's Detach to the activation. s.mu is held.
+func (s *session) followDetach(res *wire.Result, client string) {
+	if res.GetBefore() != s.act.change {
+		s.stale = true
+	}
+	s.act.change, s.act.last = res.GetAfter(), res.GetPosition()
+	delete(s.act.numbers, client)
+	s.act.presence.invalidate()
+	if len(s.act.numbers) == 0 {
+		s.deactivateIfIdle()
 	}
 }
 

@@ -208,6 +208,9 @@ func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error))
 	w.progress.beginProposal(w.cfg.Clock.Now())
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {
 		w.progress.endProposal(w.cfg.Clock.Now(), err == nil)
+		if err == nil {
+			w.lastResults.record(cmds, res)
+		}
 		done(res, err)
 	})
 }

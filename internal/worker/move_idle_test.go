@@ -23,9 +23,11 @@ func (w *world) leave(session string) *client {
 }
 
 // listen attaches a listener to c's session at worker a.
-func (w *world) listen(c *client) *client {
+func (w *world) listen(c *client) *client { return w.listenAt("a", c) }
+
+func (w *world) listenAt(worker string, c *client) *client {
 	l := w.newClient(c.session, c.secret)
-	l.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+	l.serve(worker, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
 		Session: l.session, Instance: l.instance, Secret: l.secret, Listen: true,
 	}}})
 	return l

@@ -59,6 +59,8 @@ type held struct {
 // under the session's mutex.
 type op struct {
 	build func(*session) []*wire.Command
+	// local, if set, may return a result that stands for that of the only command, which is then not proposed.
+	local func(*session, *wire.Command) *wire.Result
 	// before, if set, gets the results before done does, without the mutex but
 	// before the actor continues. It does work that must precede serving the
 	// session.
@@ -271,8 +273,15 @@ func (s *session) runOp(o op) {
 	if s.act != nil && len(cmds) > 0 && cmds[0].GetClose() != nil {
 		s.act.closeProposed.Store(true)
 	}
+	var local *wire.Result
+	if o.local != nil && len(cmds) > 0 {
+		local = o.local(s, cmds[0])
+	}
 	switch {
 	case len(cmds) == 0:
+	case local != nil:
+		s.enter(actorCommitting)
+		s.continueWithResults([]*wire.Result{local}, nil, o.before, settled)
 	case o.retry:
 		s.commitWithRetry(cmds, settled)
 	default:
@@ -311,24 +320,25 @@ func (s *session) runNextBatch() {
 	s.settleRoom()
 }
 
-// commitCommands proposes commands. With the results it calls before, if set,
-// without the mutex, then settled under the mutex, and then continues the
-// actor. Operations that set before activate the session, so for them it also
-// checks whether the session has ended meanwhile: the event for that end may
-// have arrived when there was no activation to drop.
+// commitCommands proposes commands, and calls continueWithResults when they have results.
 func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.enter(actorCommitting)
-	s.w.propose(cmds, func(res []*wire.Result, err error) {
-		s.w.spawn(func() {
-			if before != nil && err == nil {
-				before(s, res)
-			}
-			s.handleResults(res, err, settled)
-			if before != nil {
-				s.w.deactivateIfEpochOver(s.id)
-			}
-			s.runActor()
-		})
+	s.w.propose(cmds, func(res []*wire.Result, err error) { s.continueWithResults(res, err, before, settled) })
+}
+
+// continueWithResults calls before, if set, without the mutex, then settled under the mutex, and then continues the
+// actor, all on another goroutine. Operations that set before activate the session, so for them it also checks whether
+// the session has ended meanwhile: the event for that end may have arrived when there was no activation to drop.
+func (s *session) continueWithResults(res []*wire.Result, err error, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
+	s.w.spawn(func() {
+		if before != nil && err == nil {
+			before(s, res)
+		}
+		s.handleResults(res, err, settled)
+		if before != nil {
+			s.w.deactivateIfEpochOver(s.id)
+		}
+		s.runActor()
 	})
 }
 
@@ -457,6 +467,7 @@ func (s *session) rebuildActivation(res *wire.Result) {
 	} else {
 		s.replaceActivation(res)
 	}
+	s.omitAbsentClients()
 	for client, q := range s.queues {
 		if s.act.numbers[client] != q.att.number {
 			s.disconnectDisplacedClient(client, q)

@@ -162,7 +162,7 @@ const StallElections = 3
 const StallAfterDefault = StallElections * 500 * time.Millisecond
 
 // attachmentFirst is the first attachment number that a worker hands out. A
-// pivot gives the lower numbers to warm clients.
+// pivot gives lower numbers to warm clients, and a failover to the clients that it keeps attached.
 const attachmentFirst = 1 << 10
 
 // Worker serves the sessions that its node owns.
@@ -190,21 +190,23 @@ type Worker struct {
 	router     *locate.Router
 	logins     *login.Service
 	successors successors
+	absentees  absentees
 	departures departures
 	access     access
 
-	markers  markers
-	replies  executor // handles the results of batches
-	outcomes outcomes
-	progress progress
-	served   servedRing
-	live     *live.Table
-	streams  *streams.Table
-	rooms    room.Config
-	wakeups  wakeups
-	counters counters
-	changed  *broadcast // wakes goroutines that wait for the local state machine
-	closed   atomic.Bool
+	lastResults lastResults
+	markers     markers
+	replies     executor // handles the results of batches
+	outcomes    outcomes
+	progress    progress
+	served      servedRing
+	live        *live.Table
+	streams     *streams.Table
+	rooms       room.Config
+	wakeups     wakeups
+	counters    counters
+	changed     *broadcast // wakes goroutines that wait for the local state machine
+	closed      atomic.Bool
 }
 
 // New makes a Worker. It serves nothing until SetIncarnation.
@@ -234,7 +236,7 @@ func New(cfg Config) *Worker {
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.stateVersion = cfg.App.Hooks().StateVersion
 	w.numbers.Store(attachmentFirst)
-	w.source.w, w.standbys.w, w.relays.w = w, w, w
+	w.source.w, w.standbys.w, w.relays.w, w.absentees.w = w, w, w, w
 	w.successors.w, w.access.w, w.markers.w, w.wakeups.w = w, w, w, w
 	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
 	w.router = locate.New(w.ctx, locate.Config{
@@ -357,6 +359,10 @@ func (w *Worker) Observe(events []store.Event) {
 			if e.Worker == w.cfg.ID {
 				w.fenceIfIncarnationEnded(w.Incarnation())
 			}
+		case store.EventInherited:
+			if e.Worker == w.cfg.ID {
+				w.absentees.expect()
+			}
 		case store.EventForeignWorker:
 			w.relays.endStaleRelays(e.Worker)
 		case store.EventAccess:
@@ -413,6 +419,7 @@ func (w *Worker) handleRestore() {
 	for _, in := range w.target.allIncoming() {
 		w.target.rejectIfMigrationEnded(in.key)
 	}
+	w.absentees.expect()
 	w.fenceIfIncarnationEnded(w.Incarnation())
 }
 

@@ -40,6 +40,8 @@ const (
 	EventForeignWorker
 	// EventOutgoingMessage: a message waits to leave this cell.
 	EventOutgoingMessage
+	// EventInherited: Worker has got sessions with attached clients in a failover.
+	EventInherited
 )
 
 // Event notifies subscribers that part of the state changed and should be read again.

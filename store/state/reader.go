@@ -31,8 +31,9 @@ type resident struct {
 	bound     boundMessages
 	apiTokens apiTokenIndex
 	// keyspace holds the keys of Redis clients. It keeps its own hash and byte count.
-	keyspace *keyspace.Table
-	activity activity
+	keyspace     *keyspace.Table
+	activity     activity
+	recentWrites recentWrites
 }
 
 // Hash returns the hash of the whole state in constant time. It is equal on all replicas that have applied the same entries.

@@ -68,7 +68,7 @@ func (w *world) checkNode(s *state, i uint8, r *row, f *facts) string {
 	}
 	mine := w.row(n)
 	if n.stale == 0 && n.grp.prop == 0 && mine.epoch == r.epoch && mine.change == r.change &&
-		(mine.value != r.value || mine.last != r.last || mine.num != r.num) {
+		(mine.value != r.value || mine.last != r.last || !agree(&mine, r)) {
 		return fmt.Sprintf("S3: node %d's activation is not the row that it says it is", i+1)
 	}
 	if n.inc != mine.inc || !f.valid(i, n.inc) || n.frozen != 0 || n.stale == 1 {

@@ -39,6 +39,7 @@ const (
 	kRegister
 	kFence
 	kAssign
+	kInherit
 	kAttach
 	kDetach
 	kClaim
@@ -184,6 +185,7 @@ type book struct {
 	props   table[prop]
 	answers table[answer]
 	steps   memo[bookKey, applied]
+	resumes memo[resumeKey, slot]
 	digests memo[uint16, uint64]
 
 	mu   sync.RWMutex
@@ -229,7 +231,7 @@ func (b *book) begin() *store.Store {
 		}
 		// One entry each: pos must be able to express the position of a change.
 		cmds = []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
-			Session: session, Epoch: 4, Owner: owner(0, 1), Number: numberFirst + uint64(c), Client: clientOf(c), Fresh: true,
+			Session: session, Epoch: 4, Owner: owner(0, 1), Number: loggedNumber(numberFirst + c), Client: clientOf(c), Fresh: true,
 		}}}}
 	}
 	return s
@@ -384,7 +386,7 @@ func (b *book) row(r *wire.SessionRow) uint16 {
 	}
 	v := row{
 		epoch: uint8(r.GetEpoch()), owner: r.GetOwner().GetWorker()[0] - '1', inc: uint8(r.GetOwner().GetIncarnation()),
-		change: posOf(r.GetChange()), high: uint8(r.GetAttachHigh()), mig: posOf(r.GetMigration()), pushLow: uint8(r.GetPushNext()),
+		change: posOf(r.GetChange()), high: smallNumber(r.GetAttachHigh()), mig: posOf(r.GetMigration()), pushLow: uint8(r.GetPushNext()),
 	}
 	for _, c := range r.GetState() {
 		if c.GetKey() == rangKey {
@@ -409,7 +411,7 @@ func (b *book) row(r *wire.SessionRow) uint16 {
 		}
 	}
 	for _, a := range r.GetAttachments() {
-		v.num[a.GetClient()[1]-'a'] = uint8(a.GetNumber())
+		v.num[a.GetClient()[1]-'a'] = smallNumber(a.GetNumber())
 	}
 	return b.rows.small(v)
 }
@@ -439,12 +441,16 @@ func (b *book) command(c cmd) *wire.Command {
 		return &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: worker(c.node), Incarnation: uint64(c.inc)}}}
 	case kAssign:
 		return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: session, Replaces: uint64(c.epoch), Owner: owner(c.to, c.toInc)}}}
+	case kInherit:
+		return &wire.Command{Kind: &wire.Command_Inherit{Inherit: &wire.Inherit{
+			Sessions: []*wire.PlannedMove{{Session: session, Epoch: uint64(c.epoch)}}, Heirs: []*wire.Owner{owner(c.to, c.toInc)},
+		}}}
 	case kAttach:
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
-			Session: session, Epoch: uint64(c.epoch), Owner: o, Number: uint64(c.num), Client: clientOf(c.client), Fresh: c.fresh, Returns: !c.fresh,
+			Session: session, Epoch: uint64(c.epoch), Owner: o, Number: loggedNumber(c.num), Client: clientOf(c.client), Fresh: c.fresh, Returns: !c.fresh,
 		}}}
 	case kDetach:
-		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: session, Epoch: uint64(c.epoch), Owner: o, Number: uint64(c.num)}}}
+		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: session, Epoch: uint64(c.epoch), Owner: o, Number: loggedNumber(c.num)}}}
 	case kClaim:
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: session, Epoch: uint64(c.epoch), Owner: o}}}
 	case kWrite:

@@ -74,6 +74,9 @@ func (w *world) build(s *state, i uint8, o op) bool {
 	r := w.row(n)
 	switch o.kind {
 	case opAttach:
+		if w.resume(s, i, o) {
+			return true
+		}
 		n.next++
 		n.grp = w.propose(cmd{kind: kAttach, node: i, inc: n.inc, epoch: o.epoch, client: o.client, num: n.next}, cmd{})
 	case opDetach:
@@ -81,6 +84,11 @@ func (w *world) build(s *state, i uint8, o op) bool {
 			return false
 		}
 		n.grp = w.propose(cmd{kind: kDetach, node: i, inc: r.inc, epoch: r.epoch, client: o.client, num: o.num}, cmd{})
+	case opDetachAbsent:
+		if n.link[o.client] == linkServed {
+			return false
+		}
+		n.grp = w.propose(cmd{kind: kDetach, node: i, inc: n.inc, epoch: o.epoch, client: o.client, num: o.num}, cmd{})
 	case opClose:
 		if n.act == 0 {
 			return false
@@ -173,8 +181,8 @@ func (n *node) bounce() {
 // remake makes the activation of a row.
 func (w *world) remake(s *state, i uint8, number uint16) {
 	n := &s.n[i]
-	r := w.b.rows.at(uint32(number))
-	n.act, n.stale = number, 0
+	n.act, n.stale = w.withoutAbsent(n, number), 0
+	r := w.row(n)
 	for c := range w.clients {
 		if n.wait[c] == waitVersion || n.wait[c] == waitMarker {
 			n.wait[c], n.seen[c] = waitHere, 0 // its client asks again
@@ -242,6 +250,9 @@ func (w *world) settle(s *state, i uint8) {
 	p, a := w.b.props.at(uint32(n.grp.prop)), w.b.answers.at(uint32(n.grp.ans))
 	asked := n.grp.prop
 	n.grp = slot{}
+	if w.inherits > 0 {
+		n.lastResult = max(n.lastResult, a.a.after>>1)
+	}
 	code := wire.Code(a.a.code)
 	switch p.a.kind {
 	case kWrite:
@@ -395,6 +406,7 @@ func (w *world) detached(s *state, i uint8, c cmd, res result) {
 	r := w.row(n)
 	switch {
 	case n.act == 0:
+	case isInherited(c.num) && r.num[c.client] != c.num && (res.dup || res.code != 0 || r.epoch != c.epoch): // of an absent client, without effect
 	case wire.Code(res.code) != wire.Code_OK:
 		w.lost(s, i, wire.Code(res.code))
 	default:
@@ -501,7 +513,7 @@ func (w *world) spent(p prop, f *facts) bool {
 		return r.epoch != c.epoch || c.num <= r.high
 	case kRing:
 		return r.epoch != c.epoch
-	case kDetach, kClose, kBegin, kAssign, kExpire:
+	case kDetach, kClose, kBegin, kAssign, kInherit, kExpire:
 		return r.epoch != c.epoch
 	case kPivot, kAbort:
 		m := f.move(c.mig)

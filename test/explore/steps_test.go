@@ -47,6 +47,7 @@ const (
 	stReport
 	stReportEarly
 	stRing
+	stAbsent
 )
 
 const (
@@ -109,6 +110,7 @@ func (w *world) Steps(s *state, out []step) []step {
 		x.node(i)
 		if s.n[i].up == 1 {
 			x.moveSteps(i)
+			x.absentees(i)
 			for c := range w.clients {
 				x.client(i, c)
 			}
@@ -246,9 +248,13 @@ func (x *stepper) cluster() {
 	r := w.b.rows.at(uint32(f.row))
 	if f.row != 0 {
 		if !f.valid(r.owner, r.inc) {
+			assign := kAssign
+			if w.inherits > 0 {
+				assign = kInherit
+			}
 			for i := range w.nodes {
 				if f.ok[i] {
-					x.add(fairAssign, stAssign, i, 0, 0, func(t *state) { w.lead(t, cmd{kind: kAssign, epoch: r.epoch, to: i, toInc: f.inc[i]}) })
+					x.add(fairAssign, stAssign, i, 0, 0, func(t *state) { w.lead(t, cmd{kind: assign, epoch: r.epoch, to: i, toInc: f.inc[i]}) })
 				}
 			}
 		}

@@ -39,6 +39,8 @@ func (w *world) Describe(s *state, st *step) string {
 		return fmt.Sprintf("the supervisor of node %d reports its end before it comes", n)
 	case stAssign:
 		return fmt.Sprintf("the session is assigned to node %d", n)
+	case stAbsent:
+		return fmt.Sprintf("node %d waits no longer for the clients that it has inherited", n)
 	case stTick:
 		return "log time passes every deadline and TTL"
 	case stExpire:
@@ -117,7 +119,7 @@ func (w *world) tellProp(p uint16) string {
 }
 
 var kindWords = [...]string{
-	kRegister: "Register", kFence: "Fence", kAssign: "Assign", kAttach: "Attach", kDetach: "Detach", kClaim: "Claim", kWrite: "Write",
+	kRegister: "Register", kFence: "Fence", kAssign: "Assign", kInherit: "Inherit", kAttach: "Attach", kDetach: "Detach", kClaim: "Claim", kWrite: "Write",
 	kCancel: "Cancel", kMarker: "Marker", kClose: "Close", kExpire: "Expire", kBegin: "Begin", kPivot: "Pivot", kAbort: "Abort", kEnd: "End", kTick: "Tick", kRing: "the outcome of the alarm",
 }
 

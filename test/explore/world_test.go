@@ -23,6 +23,7 @@ type scope struct {
 	deaths               uint8 // of directors
 	ticks, closes, fails uint8 // log time that passes all deadlines; sessions closed; calls of directors that fail at once
 	alarms               uint8 // 1: each write sets the session's alarm
+	inherits             uint8 // 1: a failover keeps the attachments, as from feature level 2
 	// without are rules that are taken out, to see that the search misses them.
 	without string
 }
@@ -59,6 +60,7 @@ const (
 	opNone = iota
 	opAttach
 	opDetach
+	opDetachAbsent
 	opPivot
 	opClose
 )
@@ -98,6 +100,8 @@ type node struct {
 	up, inc,
 	stale,
 	next, // attachment numbers given out
+	lastResult, // log index of the last change that it was told of
+	givenUp, // the last epoch whose inherited clients had their time
 	frozen, // migration
 	ho, hoMig, hoWarm, hoTries,
 	in, // migration that it expects clients of

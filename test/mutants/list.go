@@ -302,15 +302,15 @@ var All = []Mutant{
 	},
 	{
 		Name: "assign-any-epoch", Fault: "an Assign does not name the epoch that it replaces", Package: "test/explore", Tests: "TestScenarios",
-		Edits: []Edit{{"store/session.go", "case s.Epoch != c.GetReplaces():", "case false:"}},
+		Edits: []Edit{{"store/session.go", "case s.Epoch != epoch:", "case false:"}},
 	},
 	{
 		Name: "assign-keeps-attachments", Fault: "attachments outlive their epoch", Package: "test/explore", Tests: "TestScenarios",
-		Edits: []Edit{{"store/session.go", "\t\tdetachAllClients(tx, s, c.GetReturnUs())\n", ""}},
+		Edits: []Edit{{"store/session.go", "\tdetachAllClients(tx, s, c.GetReturnUs())\n", ""}},
 	},
 	{
 		Name: "pivot-keeps-attachments", Fault: "attachments outlive a pivot", Package: "test/explore", Tests: "TestScenarios",
-		Edits: []Edit{{"store/migration.go", "\tdetachAllClients(tx, s, 0)\n", ""}},
+		Edits: []Edit{{"store/migration.go", "\tdetachAllClients(tx, s, returnUS)\n", "\t_ = returnUS\n"}},
 	},
 	{
 		Name: "one-window", Fault: "seqs are counted by session, not by client instance", Package: "test/explore", Tests: "TestScenarios",

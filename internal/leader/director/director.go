@@ -272,35 +272,33 @@ func (d *Director) assign(ctx context.Context, session, avoid string) (*wire.Loc
 		if err != nil || loc.GetValid() {
 			return loc, err
 		}
-		var cmd *wire.Command
-		var was store.Summary
+		var a assigning
 		d.cfg.View(func(s *store.Reader) {
 			sum, ok := s.Session(session)
 			if !ok || sum.Valid {
 				return
 			}
-			was = sum
 			p := newAssigner(s, d.cfg.Alive, d.cfg.Placement)
 			p.avoidIfPossible(s, avoid)
 			if to := p.chooseNextOwner(&sum); to != nil {
-				cmd = p.assignCommand(s, &sum, to, d.cfg.Self)
+				a = p.assignCommands(s, []assignment{{sum, to}}, d.cfg.Self)[0]
 			}
 			err = p.checkAnyEligible()
 			if sum.StateVersion > s.NewestReadableVersion() {
 				err = errStateTooNew(&sum)
 			}
 		})
-		if cmd == nil && err != nil {
+		if a.cmd == nil && err != nil {
 			return nil, err
 		}
-		if cmd == nil {
+		if a.cmd == nil {
 			continue // the session changed concurrently
 		}
-		res, err := d.propose(ctx, cmd)
+		res, err := d.propose(ctx, a.cmd)
 		if err != nil {
 			return nil, err
 		}
-		d.cfg.times.recordAssignment(was, true, res)
+		a.record(d.cfg.times, true, res)
 		// The session now has an owner, from this command or (STALE_EPOCH, OWNER_VALID)
 		// from an earlier command. After TARGET_STALE the loop chooses again.
 	}

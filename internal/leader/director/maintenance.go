@@ -34,6 +34,7 @@ type maintenance struct {
 	// attachedAfter and detachedAfter are the session ids after which the next batch of
 	// assignments starts, for sessions with and without clients.
 	attachedAfter, detachedAfter string
+	tookRecent                   bool // the last batch had the recently written sessions
 	expiring                     bool
 	ticking                      bool
 	tickedAt                     time.Duration
@@ -48,24 +49,11 @@ func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
 	if k.assigning || nowUS < s.AssignAfterUS() || s.Cells().Recovering() {
 		return
 	}
-	after, limit := &k.attachedAfter, r.cfg.AttachedBatch
-	lost := s.OwnerlessSessionsInUse(store.Page{After: *after, Limit: limit})
-	urgent := len(lost) > 0 || *after != ""
-	if !urgent {
-		after, limit = &k.detachedAfter, r.cfg.AssignBatch
-		lost = s.OwnerlessSessions(store.Page{After: *after, Limit: limit})
-	}
-	// A short batch ends this round. The next round starts from the beginning and finds
-	// new sessions and refused assignments.
-	*after = ""
-	if len(lost) == limit {
-		*after = lost[len(lost)-1].ID
-	}
+	lost, urgent, more := k.nextOwnerless(s, &r.cfg.Tunables)
 	if len(lost) == 0 {
 		return
 	}
 	batch := r.planAssignments(s, lost)
-	more := *after != "" || urgent
 	k.assigning = r.enqueueMaintenance(batch, func(err error) {
 		k.assigning = false
 		if err != nil {
@@ -76,6 +64,33 @@ func (r *run) queueAssignments(nowUS uint64, s *store.Reader) {
 			r.assignOwnerlessNow()
 		}
 	})
+}
+
+// nextOwnerless returns the next batch of ownerless sessions. urgent is set if they are in use, and more if further
+// sessions may follow.
+func (k *maintenance) nextOwnerless(s *store.Reader, t *Tunables) (lost []store.Summary, urgent, more bool) {
+	// A large failover begins with the sessions whose callers are probably waiting.
+	if k.attachedAfter == "" && !k.tookRecent && s.Counts().Ownerless > t.AssignBatch {
+		if lost = s.RecentOwnerlessSessions(); len(lost) > 0 {
+			k.tookRecent = true
+			return lost, true, true
+		}
+	}
+	k.tookRecent = false
+	after, limit := &k.attachedAfter, t.AttachedBatch
+	lost = s.OwnerlessSessionsInUse(store.Page{After: *after, Limit: limit})
+	urgent = len(lost) > 0 || *after != ""
+	if !urgent {
+		after, limit = &k.detachedAfter, t.AssignBatch
+		lost = s.OwnerlessSessions(store.Page{After: *after, Limit: limit})
+	}
+	// A short batch ends this round. The next round starts from the beginning and finds
+	// new sessions and refused assignments.
+	*after = ""
+	if len(lost) == limit {
+		*after = lost[len(lost)-1].ID
+	}
+	return lost, urgent, *after != "" || urgent
 }
 
 // queueWakeups assigns the next batch of sleeping sessions that have a message, or a timer that is due soon (D6).
@@ -108,15 +123,19 @@ func (r *run) planAssignments(s *store.Reader, lost []store.Summary) []proposal 
 		r.warnOnce("sessions without an owner cannot be given one", err)
 		return nil
 	}
-	batch := make([]proposal, 0, len(lost))
+	list := make([]assignment, 0, len(lost))
 	for i := range lost {
 		if to := p.chooseNextOwner(&lost[i]); to != nil {
-			batch = append(batch, proposal{p.assignCommand(s, &lost[i], to, r.requesterName()), func(res *wire.Result, err error) {
-				if err == nil {
-					r.cfg.times.recordAssignment(lost[i], false, res)
-				}
-			}})
+			list = append(list, assignment{lost[i], to})
 		}
+	}
+	var batch []proposal
+	for _, a := range p.assignCommands(s, list, r.requesterName()) {
+		batch = append(batch, proposal{a.cmd, func(res *wire.Result, err error) {
+			if err == nil {
+				a.record(r.cfg.times, false, res)
+			}
+		}})
 	}
 	return batch
 }
@@ -130,7 +149,7 @@ func (r *run) queueExpiries(now time.Duration, s *store.Reader) {
 		return
 	}
 	list := s.ExpiredSessions
-	if now-r.began < reconnectMin {
+	if now-r.began < migrate.ReconnectMin {
 		list = s.SessionsExpiredInOutage
 	}
 	past := list(r.cfg.ExpireBatch)

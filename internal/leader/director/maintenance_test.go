@@ -660,7 +660,7 @@ func TestNothingExpiresRightAfterAnElection(t *testing.T) {
 		var log bytes.Buffer
 		_, end := w.director(func(c *DirectorConfig) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 		defer end()
-		time.Sleep(reconnectMin - time.Second)
+		time.Sleep(migrate.ReconnectMin - time.Second)
 		if w.row("s") == nil {
 			t.Fatal("the session has expired")
 		}

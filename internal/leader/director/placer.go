@@ -3,7 +3,6 @@ package director
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
@@ -21,24 +20,6 @@ type placer struct {
 	eligible  int
 	ownerless int // sessions without a valid owner that are still to be placed
 	sessions  int // that are awake
-}
-
-const (
-	// reconnectMin is how long an idle client may need to reconnect after its session's
-	// owner crashed: 5 s to notice the silence, and as long again to find and reach the
-	// new owner on a slow machine or network.
-	reconnectMin = 15 * time.Second
-	// A node's clients spread their reconnects over time if there are many (see
-	// wire.Attached): at least reconnectsPerSecond arrive at each other node, over at
-	// most reconnectSpreadMax.
-	reconnectsPerSecond = 60
-	reconnectSpreadMax  = time.Minute
-)
-
-// reconnectUS returns how long the clients of a lost owner may need to reconnect.
-func (p *placer) reconnectUS() uint64 {
-	spread := time.Duration(p.sessions) * time.Second / time.Duration(reconnectsPerSecond*max(1, p.eligible))
-	return uint64((reconnectMin + 2*min(spread, reconnectSpreadMax)) / time.Microsecond)
 }
 
 // newPlacer returns a placer for the workers in s. A worker is eligible if it is
@@ -223,7 +204,7 @@ func (p *placer) assignCommand(s *store.Reader, sum *store.Summary, to *wire.Own
 	reason, ended := ownerlessReason(s, sum.Owner)
 	return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 		Session: sum.ID, Replaces: sum.Epoch, Owner: to, Reason: reason, ProcessEnded: ended, By: by,
-		ReturnUs: p.reconnectUS(),
+		ReturnUs: uint64(migrate.ReconnectTime(p.sessions, p.workers).Microseconds()),
 	}}}
 }
 

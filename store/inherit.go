@@ -1,0 +1,60 @@
+package store
+
+import (
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store/state"
+)
+
+func init() {
+	declare((*wire.Command).GetInherit, applyInherit, properties{2, afterInit, anyCell, waitsForRecovery, followersAwait})
+}
+
+// applyInherit is Assign for a batch of sessions that have lost their owner. The heirs get the attachments too (F1), so
+// that clients return to them without a command.
+func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
+	if !isValidPlan(c.GetSessions(), c.GetHeirs()) || len(c.GetSessions()) > wire.IdleBatchMax {
+		res.Code = wire.Code_BAD_REQUEST
+		return
+	}
+	awaitsClients := make([]bool, len(c.GetHeirs()))
+	for i, m := range c.GetSessions() {
+		s, heir := tx.Edit(m.GetSession()), state.OwnerOf(c.GetHeirs()[m.GetTo()])
+		if s == nil || checkAssign(tx, s, m.GetEpoch(), heir) != wire.Code_OK {
+			res.Skipped = append(res.Skipped, uint32(i))
+			continue
+		}
+		reassign(tx, s, heir, c)
+		s.InheritAttachments()
+		s.Change = tx.Position()
+		if s.HasAttachedClient() {
+			dropStaleWindows(tx, s)
+			awaitsClients[m.GetTo()] = true
+		}
+	}
+	for i, heir := range c.GetHeirs() {
+		if awaitsClients[i] {
+			tx.Emit(Event{Kind: EventInherited, Worker: heir.GetWorker()})
+		}
+	}
+}
+
+// ResumeInherited returns a result that stands for that of c, if c's client may go on with its inherited attachment
+// instead of attaching again. It changes nothing. It returns nil if the log must decide.
+//
+// The caller must make sure that r has all commands that the owner has proposed for the session (F2).
+func ResumeInherited(r *Reader, c *wire.Attach) (res *wire.Result, number uint64) {
+	s := r.Header(c.GetSession())
+	if s == nil || checkOwner(r, s, c) != wire.Code_OK {
+		return nil, 0
+	}
+	if s.Migration != 0 { // the target's pivot may end the epoch at any moment
+		return nil, 0
+	}
+	i := slices.IndexFunc(s.Attachments, func(a state.Attachment) bool { return a.Client == string(c.GetClient()) })
+	if i < 0 || !wire.IsInherited(s.Attachments[i].Number) || checkClient(r, s, c) != wire.Code_OK {
+		return nil, 0
+	}
+	return &wire.Result{Position: r.Position(), Before: s.Change, After: s.Change, Epoch: s.Epoch, Row: r.Describe(s)}, s.Attachments[i].Number
+}

@@ -1,0 +1,104 @@
+package explore
+
+import (
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/store"
+)
+
+// An heir's part, modelled after heir.go of package worker. Whether a replica lets a client resume is decided by
+// store.ResumeInherited itself.
+
+// inheritedFirst is the small number for wire.InheritedFirst.
+const inheritedFirst = 4
+
+func isInherited(num uint8) bool { return inheritedFirst <= num && num < numberFirst }
+
+// loggedNumber returns an attachment's number in the log, and smallNumber is its inverse.
+func loggedNumber(num uint8) uint64 {
+	switch {
+	case num >= numberFirst:
+		return 2*wire.InheritedFirst + uint64(num-numberFirst)
+	case num >= inheritedFirst:
+		return wire.InheritedFirst + uint64(num-inheritedFirst)
+	}
+	return uint64(num)
+}
+
+func smallNumber(number uint64) uint8 {
+	switch {
+	case number >= 2*wire.InheritedFirst:
+		return numberFirst + uint8(number-2*wire.InheritedFirst)
+	case number >= wire.InheritedFirst:
+		return inheritedFirst + uint8(number-wire.InheritedFirst)
+	}
+	return uint8(number)
+}
+
+type resumeKey struct {
+	tables uint32
+	attach cmd
+}
+
+// resume returns the slot of an Attach that the tables n answer without the log, or an empty slot.
+func (b *book) resume(n uint32, attach cmd) slot {
+	return b.resumes.get(resumeKey{n, attach}, func() slot {
+		res, number := store.ResumeInherited(b.rebuild(n).Reader, b.command(attach).GetAttach())
+		if res == nil {
+			return slot{}
+		}
+		attach.num = smallNumber(number)
+		return slot{prop: b.props.small(prop{a: attach}), ans: b.answers.small(answer{a: b.result(res)})}
+	})
+}
+
+// resume lets a client go on with its inherited attachment, and reports whether it may.
+func (w *world) resume(s *state, i uint8, o op) bool {
+	n := &s.n[i]
+	lags := w.b.facts(n.view).index < n.lastResult && !w.drops("the replica has the last result")
+	holdsLease := n.lease == n.inc || w.b.facts(s.head).valid(i, n.inc)
+	if w.inherits == 0 || lags || !holdsLease || o.epoch <= n.givenUp || n.act != 0 && w.row(n).epoch != o.epoch {
+		return false
+	}
+	n.grp = w.b.resume(n.view, cmd{kind: kAttach, node: i, inc: n.inc, epoch: o.epoch, client: o.client})
+	return n.grp.prop != 0
+}
+
+// withoutAbsent returns a row without the inherited attachments whose clients may still return.
+func (w *world) withoutAbsent(n *node, number uint16) uint16 {
+	r := w.b.rows.at(uint32(number))
+	for c := range w.clients {
+		if isInherited(r.num[c]) && n.link[c] != linkServed && r.epoch > n.givenUp {
+			r.num[c] = 0
+		}
+	}
+	return w.b.rows.small(r)
+}
+
+// agree reports whether an activation has the attachments of a row, except inherited ones.
+func agree(activation, r *row) bool {
+	for c, num := range r.num {
+		if activation.num[c] != num && (activation.num[c] != 0 || !isInherited(num)) {
+			return false
+		}
+	}
+	return true
+}
+
+// absentees ends the time in which the clients of an inherited session may return.
+func (x *stepper) absentees(i uint8) {
+	w, n := x.w, &x.s.n[i]
+	r := w.b.rows.at(uint32(w.b.facts(n.view).row))
+	inherited := isInherited(r.num[0]) || isInherited(r.num[1])
+	if !inherited || r.owner != i || r.inc != n.inc || r.epoch <= n.givenUp || w.drops("absent clients are detached") {
+		return
+	}
+	x.add(fairTimeUp, stAbsent, i, 0, 0, func(t *state) {
+		t.n[i].givenUp = r.epoch
+		for c := range w.clients {
+			if isInherited(r.num[c]) && n.link[c] != linkServed {
+				t.n[i].enqueue(op{kind: opDetachAbsent, client: c, num: r.num[c], epoch: r.epoch})
+			}
+		}
+		w.run(t, i)
+	})
+}

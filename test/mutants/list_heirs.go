@@ -1,0 +1,43 @@
+package mutants
+
+func init() { All = append(All, heirRules...) }
+
+// heirRules takes out the rules by which sessions and their attachments pass to an heir (F1 to F3).
+var heirRules = []Mutant{
+	{
+		Name: "inherit-takes-any-session", Fault: "a late Inherit takes a session from its valid owner", Package: "store", Tests: "TestInheritSkips",
+		Edits: []Edit{{"store/inherit.go", "s == nil || checkAssign(tx, s, m.GetEpoch(), heir) != wire.Code_OK", "s == nil"}},
+	},
+	{
+		Name: "inherit-keeps-numbers", Fault: "an heir's attachments are refused, because the former owner's numbers stay", Package: "test/explore", Tests: "TestExplore$/heir",
+		Edits: []Edit{{"store/inherit.go", "\t\ts.InheritAttachments()\n", ""}},
+	},
+	{
+		Name: "resume-checks-no-access", Fault: "an inherited attachment serves another user", Package: "store", Tests: "TestResumeInherited",
+		Edits: []Edit{{"store/inherit.go", " || checkClient(r, s, c) != wire.Code_OK", ""}},
+	},
+	{
+		Name: "resume-during-a-move", Fault: "a source serves again from a replica that lacks the pivot", Package: "store", Tests: "TestResumeInherited",
+		Edits: []Edit{{"store/inherit.go", "if s.Migration != 0 {", "if false {"}},
+	},
+	{
+		Name: "resume-from-stale-replica", Fault: "an heir forgets its own writes", Package: "internal/worker", Tests: "TestHeirDoesNotResumeFromAStaleReplica",
+		Edits: []Edit{{"internal/worker/heir.go", "if st.Index() >= w.lastResults.of(s.id).Load() {", "if true {"}},
+	},
+	{
+		Name: "resume-without-lease", Fault: "an heir that may be fenced attaches clients", Package: "internal/worker", Tests: "TestHeirWithoutLeaseAsksTheLog",
+		Edits: []Edit{{"internal/worker/heir.go", "GetIncarnation()); !holds {", "GetIncarnation()); !holds && false {"}},
+	},
+	{
+		Name: "absent-clients-stay", Fault: "a session whose client never returns never expires", Package: "internal/worker", Tests: "TestAbsentClientIsDetached",
+		Edits: []Edit{{"internal/worker/heir.go", "\t\ta.detachAll()\n", ""}},
+	},
+	{
+		Name: "absent-clients-leave-early", Fault: "a session expires before its client can return", Package: "internal/worker", Tests: "TestAbsentClientIsDetachedInTime",
+		Edits: []Edit{{"internal/worker/session.go", "\ts.omitAbsentClients()\n", ""}},
+	},
+	{
+		Name: "move-ends-time-to-return", Fault: "a moved session expires before its client can return", Package: "store", Tests: "TestMoveGivesAbsentClientsTimeToReturn",
+		Edits: []Edit{{"store/migration.go", "if s.HasInheritedAttachment() {", "if false {"}},
+	},
+}
