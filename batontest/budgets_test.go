@@ -8,9 +8,9 @@ var budgets = map[string]work{
 	"open":       {logBytes: 218, allocations: 100, rowOperations: 25.8, pebbleReads: 0},
 	"append":     {logBytes: 185, allocations: 41.8, rowOperations: 7.3, pebbleReads: 0},
 	"wake":       {logBytes: 99, allocations: 84, rowOperations: 13.6, pebbleReads: 2.3},
-	"failover":   {logBytes: 200, allocations: 60.7, rowOperations: 13.7, pebbleReads: 0},
-	// A worker of batontest has no lease, so an entry confirms each query.
-	"query": {logBytes: 30, allocations: 18.6, rowOperations: 2.1, pebbleReads: 0},
+	"failover":   {logBytes: 26, allocations: 28.4, rowOperations: 7.5, pebbleReads: 0},
+	// The owner answers a query under its lease.
+	"query": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
 	// Whether a move reads pebble depends on its random id.
 	"move": {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
 }

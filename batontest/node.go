@@ -81,6 +81,7 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 		Clock: w.clock, Rand: rand.Reader, Seals: seals{}, Logger: log, LogTime: w.clock.logTimeUS, Tasks: n.tasks,
 		HandlerTimeout: server.HandlerTimeoutDefault, StallAfter: 10 * 365 * 24 * time.Hour, // this log never stalls
 		WaitApplied: n.replica.WaitApplied, CatchUp: n.replica.CatchUp, Signals: parts.Signals,
+		Lease: func(uint64) (time.Duration, bool) { return time.Minute, n.ctx.Err() == nil }, // only a crashed node is fenced
 		SignPass: func(_ string, _ []byte, grant *wire.Grant) []byte {
 			pass, _ := proto.Marshal(grant)
 			return pass

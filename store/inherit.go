@@ -14,7 +14,7 @@ func init() {
 // applyInherit is Assign for a batch of sessions that have lost their owner. The heirs get the attachments too (F1), so
 // that clients return to them without a command.
 func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
-	if !isValidPlan(c.GetSessions(), c.GetHeirs()) || len(c.GetSessions()) > wire.IdleBatchMax {
+	if n := len(c.GetSessions()); n == 0 || n > wire.IdleBatchMax || !isValidPlan(c.GetSessions(), c.GetHeirs()) {
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}

@@ -57,7 +57,8 @@ func TestStandbyTakesOver(t *testing.T) {
 		"drop 1",
 		"send 2 write w1 seq=1 try=2 prev=0 ack=1"))
 	s.want(s.frame(2, replyFrame(1, 6, "done")), `answer w1 ok "done"`)
-	s.want(s.pass(ms), "dial 3 c:1 attach standby") // the next one
+	s.want(s.pass(standbyAgainAfter-ms), "") // the nodes are busy with the failover
+	s.want(s.pass(ms), "dial 3 c:1 attach standby")
 	s.want(s.frame(1, replyFrame(1, 5, "late")), "")
 }
 
@@ -129,7 +130,7 @@ func TestStandbyFollowsTheSuccessor(t *testing.T) {
 	s := standingBy(t)
 	s.want(s.frame(1, successorFrame("b", 0)), "")
 	s.want(s.frame(1, successorFrame("c", 0)), "drop 2")
-	s.want(s.pass(ms), "dial 3 c:1 attach standby")
+	s.want(s.pass(standbyAgainAfter), "dial 3 c:1 attach standby")
 	s.want(s.frame(1, successorFrame("", 0)), "drop 3") // no successor is left
 	s.want(s.pass(time.Minute), "")
 }

@@ -29,6 +29,7 @@ var benchmarks = []struct {
 	{"move", (*side).move},
 	{"drain", (*side).drain},
 	{"failover", (*side).failOver},
+	{"failover1", (*side).failOverAmongIdle},
 }
 
 func increment(ctx context.Context, s *baton.Session, _ []byte) error {

@@ -137,12 +137,25 @@ func (s *side) drainNode(ctx context.Context, node string) (report admin.DrainRe
 // failOver kills the process of a follower. Each of its sessions then writes at once. An operation is such a write,
 // with the failover of its session.
 func (s *side) failOver(ctx context.Context) (harness.Figures, error) {
+	return s.failOverWithCallers(ctx, *sessionCount)
+}
+
+// failOverAmongIdle is failOver with one session that writes, before the kill and after it. The others are idle.
+func (s *side) failOverAmongIdle(ctx context.Context) (harness.Figures, error) {
+	return s.failOverWithCallers(ctx, 1)
+}
+
+func (s *side) failOverWithCallers(ctx context.Context, n int) (harness.Figures, error) {
 	sessions, err := s.openAtFollower(ctx, *sessionCount)
 	if err != nil {
 		return nil, err
 	}
 	defer sessions.Close()
 	if err := harness.Sleep(ctx, settleTime); err != nil {
+		return nil, err
+	}
+	callers := sessions.All[(len(sessions.All)-n)/2:][:n]
+	if err := write(ctx, callers[0]); err != nil {
 		return nil, err
 	}
 	victim := sessions.Nodes[nodes.Follower]
@@ -152,8 +165,8 @@ func (s *side) failOver(ctx context.Context) (harness.Figures, error) {
 	costs, err := harness.PerOperation(ctx, []harness.Meter{survivors, harness.ClientMeter()}, func() (int, error) {
 		killed := time.Now()
 		victim.Process.Kill()
-		_, err := harness.Load{Clients: len(sessions.All), Do: func(ctx context.Context, i int) error {
-			if err := write(ctx, sessions.All[i]); err != nil {
+		_, err := harness.Load{Clients: n, Do: func(ctx context.Context, i int) error {
+			if err := write(ctx, callers[i]); err != nil {
 				return err
 			}
 			served.Record(time.Since(killed))
