@@ -57,13 +57,13 @@ var wide = []scope{
 	{name: "three nodes and a fence", nodes: 3, clients: 1, plan: "w", fences: 1},
 	{name: "readers, a writer and a proof", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", crashes: 1, proofs: 1},
 	{name: "readers, a writer and a fence", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", fences: 1},
-	{name: "an heir, and a stream that breaks", nodes: 2, clients: 1, plan: "wr", fences: 1, cuts: 1, inherits: 1},
-	{name: "an heir, and a client that goes", nodes: 2, clients: 1, plan: "w", fences: 1, gone: 1, ticks: 1, inherits: 1},
+	{name: "an heir and a stream that breaks", nodes: 2, clients: 1, plan: "wr", fences: 1, cuts: 1, inherits: 1},
+	{name: "an heir and a client that goes", nodes: 2, clients: 1, plan: "w", fences: 1, gone: 1, ticks: 1, inherits: 1},
 	{name: "an heir of two clients", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", fences: 1, inherits: 1},
 	{name: "an heir that dies", nodes: 2, clients: 1, plan: "w", fences: 1, crashes: 1, inherits: 1},
-	{name: "an heir, and what comes late", nodes: 2, clients: 1, plan: "wr", crashes: 1, copies: 1, inherits: 1},
-	{name: "an heir, and an alarm", nodes: 2, clients: 1, plan: "w", alarms: 1, fences: 1, inherits: 1},
-	{name: "an heir, and a move", nodes: 2, clients: 1, plan: "r", moves: 1, fences: 1, inherits: 1},
+	{name: "an heir and what comes late", nodes: 2, clients: 1, plan: "wr", crashes: 1, copies: 1, inherits: 1},
+	{name: "an heir and an alarm", nodes: 2, clients: 1, plan: "w", alarms: 1, fences: 1, inherits: 1},
+	{name: "an heir and a move", nodes: 2, clients: 1, plan: "r", moves: 1, fences: 1, inherits: 1},
 }
 
 // deep are searched as far as the limit goes.

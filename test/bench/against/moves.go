@@ -16,8 +16,8 @@ import (
 const (
 	// drainRate is the number of writes a second, of all sessions together, during a drain.
 	drainRate = 500
-	// settleTime lets the clients of new sessions open their standby streams.
-	settleTime = 600 * time.Millisecond
+	// settleTime lets the clients of new sessions open their standby streams, also after a move.
+	settleTime = 3200 * time.Millisecond
 )
 
 // openAtFollower opens sessions that hold a value, all at one follower.
