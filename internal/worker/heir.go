@@ -134,22 +134,28 @@ func (a *absentees) beginWait() bool {
 // detachAll detaches the absent clients that are no longer awaited.
 func (a *absentees) detachAll() {
 	w, self := a.w, a.w.selfAsOwner()
+	absent := 0
+	defer func() {
+		if absent > 0 {
+			w.cfg.Logger.Info("clients have not returned after a failover, and are detached", "clients", absent)
+		}
+	}()
 	for page := (store.Page{Limit: absenteesPage}); ; {
 		var inherited []state.InheritedAttachment
 		w.cfg.View(func(st *store.Reader) { inherited, page.After = st.InheritedAttachments(self, page) })
-		found := false
+		before := absent
 		for _, at := range inherited {
 			if a.areAwaited(at.Epoch) {
 				continue
 			}
 			w.withSession(at.Session, func(s *session) {
 				if s.queues[at.Client] == nil {
-					found = true
+					absent++
 					s.enqueueOp(detachAbsentOp(self, at))
 				}
 			})
 		}
-		if page.After == "" || found && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
+		if page.After == "" || absent > before && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
 			return
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -31,6 +32,8 @@ const (
 	sessions = 12
 	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
+	// finalizeTime is about as long as a finalization takes.
+	finalizeTime = 10 * time.Millisecond
 )
 
 func run(t *testing.T, dir string, args ...string) {
@@ -103,6 +106,41 @@ func (c *cluster) roll(build string, nodes ...*localcluster.Node) {
 		c.restart(build, n)
 		c.awaitCalls()
 	}
+}
+
+// crash kills a node, and starts it again when the others have served its sessions.
+func (c *cluster) crash(n *localcluster.Node) {
+	c.t.Helper()
+	n.Process.Kill()
+	c.awaitCalls()
+	rig.Must(c.t, c.StartNode(n))
+	rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
+}
+
+func (c *cluster) leader() *localcluster.Node {
+	c.t.Helper()
+	st, err := c.Status(c.ctx)
+	rig.Must(c.t, err)
+	return c.Node(st.Leader)
+}
+
+// finalizeThroughCrash kills the leader while it is asked to finalize the upgrade, and then asks the next leader.
+func (c *cluster) finalizeThroughCrash() {
+	c.t.Helper()
+	leader := c.leader()
+	a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{leader.Mgmt}, PKI: c.PKI})
+	rig.Must(c.t, err)
+	defer a.Close()
+	first := make(chan error, 1)
+	go func() {
+		_, err := a.FinalizeUpgrade(c.ctx)
+		first <- err
+	}()
+	delay := rand.N(finalizeTime)
+	time.Sleep(delay)
+	c.crash(leader)
+	c.t.Logf("the leader was killed %v into the finalization, which returned %v", delay, <-first)
+	rig.Must(c.t, c.finalize())
 }
 
 // awaitCalls waits until each client has made some more calls.
@@ -270,6 +308,7 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	if err := c.finalize(); wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3") {
 		t.Fatalf("finalizing with an old node: %v", err)
 	}
+	c.crash(c.Nodes[0]) // a node of the release applies the failover
 	c.roll(next, c.Nodes[2])
 	c.checkNewFeatures(wire.Code_UPGRADE_NOT_FINAL)
 	c.incrWithKey(2, false)
@@ -282,8 +321,12 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	c.verify(st.FeatureLevel)
 
 	c.roll(next, c.Nodes...)
+	c.crash(c.leader())
 	c.verify(st.FeatureLevel)
-	rig.Must(t, c.finalize())
+	c.finalizeThroughCrash()
+	for _, n := range c.Nodes { // so that heirs get the sessions of all clients
+		c.crash(n)
+	}
 	c.checkNewFeatures(wire.Code_OK)
 	c.incrWithKey(3, false)
 	c.Nodes = all
