@@ -1,9 +1,12 @@
 package tutorials
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
+	"io/fs"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -25,14 +28,32 @@ func newProject(t *testing.T, language string) project {
 	clone, err := filepath.Abs(root)
 	rig.Must(t, err)
 	p := project{dir: filepath.Join(t.TempDir(), "room"), clone: clone}
-	run(t, command(t, filepath.Join(clone, "bin", "baton"), "new", p.dir, "--lang", language))
+	first := filepath.Join(t.TempDir(), "first", "place")
+	run(t, command(t, filepath.Join(clone, "bin", "baton"), "new", first, "--lang", language))
+	rig.Must(t, os.Rename(first, p.dir))
 	return p
 }
 
-// makeCommand runs the project's Makefile. Python comes from the environment that sdk/python/tests/setup.sh has made.
+// checkSelfContained fails if the project names the clone, or links to anything.
+func (p project) checkSelfContained(t *testing.T) {
+	rig.Must(t, filepath.WalkDir(p.dir, func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		text, err := os.ReadFile(name)
+		if !entry.Type().IsRegular() || bytes.Contains(text, []byte(p.clone)) {
+			t.Errorf("%s depends on the clone", name)
+		}
+		return err
+	}))
+}
+
+// makeCommand runs the project's Makefile. Python comes from the environment that sdk/python/tests/setup.sh has made, and
+// imports the project's copy of the package.
 func (p project) makeCommand(t *testing.T, args ...string) *exec.Cmd {
-	python := filepath.Join(p.clone, "bin", "python-env", "bin", "python")
-	return command(t, "make", append([]string{"-s", "--no-print-directory", "-C", p.dir, "PYTHON=" + python}, args...)...)
+	bin := filepath.Join(p.clone, "bin")
+	settings := []string{"BATON=" + filepath.Join(bin, "baton"), "PYTHON=" + filepath.Join(bin, "python-env", "bin", "python"), "PYTHONPATH=third_party/baton/src"}
+	return command(t, "make", slices.Concat([]string{"-s", "--no-print-directory", "-C", p.dir}, settings, args)...)
 }
 
 // startDev runs the project until the test ends. It returns when each node can run the handlers.

@@ -51,7 +51,7 @@ func readTutorial(t *testing.T, language string) tutorial {
 func TestPagesShowTheTemplates(t *testing.T) {
 	for _, language := range scaffold.Languages {
 		dir := t.TempDir()
-		rig.Must(t, scaffold.Write(dir, language, "/baton"))
+		rig.Must(t, scaffold.Write(dir, language))
 		for name, shown := range readTutorial(t, language).shown {
 			written, err := os.ReadFile(filepath.Join(dir, name))
 			rig.Must(t, err)
@@ -69,6 +69,7 @@ func TestTutorials(t *testing.T) {
 	for _, language := range scaffold.Languages {
 		t.Run(language, func(t *testing.T) {
 			tut, p := readTutorial(t, language), newProject(t, language)
+			p.checkSelfContained(t)
 			run(t, p.makeCommand(t, "test"))
 			t.Run("first room", func(t *testing.T) { checkFirstRoom(t, p.startDev(t), tut) })
 
@@ -93,6 +94,10 @@ func checkFirstRoom(t *testing.T, dev devCluster, tut tutorial) {
 func checkFinishedRoom(t *testing.T, dev devCluster, tut tutorial) {
 	if out := dev.runScript(t, tut.guestScript); strings.Count(out, `"permission_denied"`) != 1 {
 		t.Errorf("want one refusal of Bob, got %s", out)
+	}
+	dev.runScript(t, `curl -f -H 'Baton-Credentials: ada' -d '"Hello"' "http://127.0.0.1:7400/v1/sessions/room:lobby/calls/say?open"`)
+	if lobby := get(t, dev.URLs[0]+"/v1/sessions/room:lobby/queries/history"); !strings.Contains(lobby, `"Hello"`) {
+		t.Errorf("Bob's tab is locked out of the lobby: %s", lobby)
 	}
 	survivor := dev.killOwner(t, "room:team")
 	var history string

@@ -1,14 +1,16 @@
 // Package scaffold writes the projects with which the tutorials begin: a chat room with a page and a test.
 //
-// It installs nothing. Baton's packages are in no registry, so a project's Makefile installs them from a clone.
+// Baton's packages are in no registry, so a project has a copy of them. It names no path outside itself.
 package scaffold
 
 import (
+	"context"
 	"embed"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,22 +22,14 @@ import (
 //go:embed all:templates
 var templates embed.FS
 
-const (
-	// clonePlaceholder stands for the absolute path of the clone in a template.
-	clonePlaceholder = "@CLONE@"
-	// unsafeInPath has the characters that a Makefile, the shell, JSON or npm would interpret in that path.
-	unsafeInPath = "\"`$#%?\\\t\r\n"
-)
-
 // Languages are the languages that have a template.
 var Languages = []string{"typescript", "python", "go"}
 
 // Errors of Write and FindClone.
 var (
-	ErrLanguage  = errors.New("the language must be typescript, python or go")
-	ErrNotEmpty  = errors.New("the directory is not empty: choose another")
-	ErrNoClone   = errors.New("found no clone of Baton")
-	ErrClonePath = errors.New("the path of the clone has a special character: move the clone")
+	ErrLanguage = errors.New("the language must be typescript, python or go")
+	ErrNotEmpty = errors.New("the directory is not empty: choose another")
+	ErrNoClone  = errors.New("found no clone of Baton")
 )
 
 // FindClone returns the absolute path of the first candidate that is the root of a clone of Baton, or ErrNoClone.
@@ -49,14 +43,11 @@ func FindClone(candidates ...string) (string, error) {
 	return "", fmt.Errorf("%w in %q", ErrNoClone, candidates)
 }
 
-// Write writes a project into dir, which must be missing or empty. clone is a result of FindClone. After ErrLanguage,
-// ErrClonePath or ErrNotEmpty nothing has been written.
-func Write(dir, language, clone string) error {
+// Write writes a project into dir, which must be missing or empty. After ErrLanguage or ErrNotEmpty nothing has been
+// written. The project is complete after CopySDK.
+func Write(dir, language string) error {
 	if !slices.Contains(Languages, language) {
 		return fmt.Errorf("%w, not %q", ErrLanguage, language)
-	}
-	if strings.ContainsAny(clone, unsafeInPath) {
-		return fmt.Errorf("%q: %w", clone, ErrClonePath)
 	}
 	dir = filepath.Clean(dir) // as filepath.Join does, so that the directory that is checked is the one that is written
 	entries, err := os.ReadDir(dir)
@@ -66,13 +57,24 @@ func Write(dir, language, clone string) error {
 	if len(entries) > 0 {
 		return fmt.Errorf("%s: %w", dir, ErrNotEmpty)
 	}
-	if err := writeFolder(dir, "templates/common", clone); err != nil {
+	if err := writeFolder(dir, "templates/common"); err != nil {
 		return err
 	}
-	return writeFolder(dir, "templates/"+language, clone)
+	return writeFolder(dir, "templates/"+language)
 }
 
-func writeFolder(dir, folder, clone string) error {
+// CopySDK copies Baton's package from a clone into the project in dir, as its user does for an update. clone is a result of
+// FindClone. It needs make, and for TypeScript npm.
+func CopySDK(ctx context.Context, dir, clone string) error {
+	cmd := exec.CommandContext(ctx, "make", "-s", "-C", dir, "update-baton")
+	cmd.Env = append(os.Environ(), "CLONE="+clone) // make would interpret the path in an argument
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("%scannot copy Baton's package into the project (%w): when you have fixed that, run `make -C %q update-baton CLONE=%q`", out, err, dir, clone)
+	}
+	return nil
+}
+
+func writeFolder(dir, folder string) error {
 	return fs.WalkDir(templates, folder, func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -85,6 +87,6 @@ func writeFolder(dir, folder, clone string) error {
 		if err != nil {
 			return err
 		}
-		return os.WriteFile(target, []byte(strings.ReplaceAll(string(text), clonePlaceholder, clone)), 0o644)
+		return os.WriteFile(target, text, 0o644)
 	})
 }

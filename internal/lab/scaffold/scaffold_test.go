@@ -13,16 +13,15 @@ func TestRefusalsWriteNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		dir, language, clone string
-		want                 error
+		dir, language string
+		want          error
 	}{
-		{".", "go", "/baton", ErrNotEmpty},
-		{"", "go", "/baton", ErrNotEmpty},
-		{"missing/..", "go", "/baton", ErrNotEmpty},
-		{"room", "common", "/baton", ErrLanguage},
-		{"room", "go", "/c#/baton", ErrClonePath},
+		{".", "go", ErrNotEmpty},
+		{"", "go", ErrNotEmpty},
+		{"missing/..", "go", ErrNotEmpty},
+		{"room", "common", ErrLanguage},
 	} {
-		if err := Write(c.dir, c.language, c.clone); !errors.Is(err, c.want) {
+		if err := Write(c.dir, c.language); !errors.Is(err, c.want) {
 			t.Errorf("%+v: got %v", c, err)
 		}
 		entries, _ := os.ReadDir(".")
