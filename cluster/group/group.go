@@ -174,7 +174,7 @@ func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raf
 
 // startRaft starts the transport, Raft, and the goroutines that follow Raft's notifications.
 func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) error {
-	t := g.cfg.Timings
+	t := g.raftTimings()
 	logger := newLogger(g.cfg.Log)
 	g.trans = transport.New(g.ctx, transport.Config{
 		Self: g.cfg.Advertise, Addresses: g, Dial: g.cfg.RaftDial, Members: g.cfg.Members,
@@ -212,7 +212,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 }
 
 func (g *Group) raftConfig(notices chan<- bool, logger hclog.Logger) *raft.Config {
-	t := g.cfg.Timings
+	t := g.raftTimings()
 	conf := raft.DefaultConfig()
 	conf.LocalID = raft.ServerID(g.cfg.ID)
 	conf.HeartbeatTimeout, conf.ElectionTimeout = t.Heartbeat, t.Election

@@ -24,6 +24,7 @@ type Timings struct {
 	// Heartbeat is how long a follower waits for its leader before it starts an
 	// election, and Election how long a candidate waits for votes. Raft
 	// randomizes each timeout t within [t, 2t). Election is at least Heartbeat.
+	// With Config.Probe, Raft gets longer timeouts; see raftTimings.
 	Heartbeat, Election time.Duration
 	// Lease is how long a leader keeps leading without contact to a majority. It
 	// is at most Heartbeat.

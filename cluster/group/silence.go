@@ -14,6 +14,20 @@ import (
 // that misses the leader's heartbeats therefore probes its machine, and the election starts at once if a majority finds
 // the leader lost. Without a majority nothing happens: such an election has no pre-vote, so a voter that is itself cut
 // off would depose a healthy leader. A wrong finding costs one election, which is safe at any time.
+//
+// With probes, no common failure waits for Raft's timeouts, so they are longer, and a stalled leader keeps its office. A
+// leader whose machine responds counts as lost just before they would run out.
+
+// raftTimings returns the timings with the timeouts that Raft gets.
+func (g *Group) raftTimings() Timings {
+	t := g.cfg.Timings
+	if g.cfg.Probe != nil {
+		t.Heartbeat *= 2
+		t.Election *= 2
+		t.Lease = t.Heartbeat
+	}
+	return t
+}
 
 // methodLeaderLost asks a voter whether it finds the leader with the given id lost. Release 0.2 does not serve it.
 var methodLeaderLost = peer.Method[string, bool]{Name: "leader-lost", ServedBy: peer.NodeOfOwnCell}
@@ -21,13 +35,13 @@ var methodLeaderLost = peer.Method[string, bool]{Name: "leader-lost", ServedBy: 
 // lossPollEvery is how often a voter that finds the leader lost asks the other voters.
 const lossPollEvery = 10 * time.Millisecond
 
-// leaderWatch starts an election when the leader's machine is silent, or its port refuses connections.
+// leaderWatch starts an election when the leader's machine is silent, its port refuses connections, or its process hangs.
 type leaderWatch struct {
 	g    *Group
 	loss atomic.Pointer[leaderLoss] // the latest, or nil
 }
 
-// leaderLoss records a probe that the leader has not accepted.
+// leaderLoss records that this voter finds the leader lost.
 type leaderLoss struct {
 	leader  string
 	finding probe.Finding
@@ -38,8 +52,9 @@ type leaderLoss struct {
 // run probes the leader once in each gap between its messages, until ctx ends.
 func (w *leaderWatch) run(ctx context.Context) {
 	var probed time.Time
+	betweenHeartbeats := w.g.raftTimings().Heartbeat/5 + lossPollEvery // Raft sends one after a tenth to a fifth of its timeout
 	for ctx.Err() == nil {
-		gap := max(w.g.cfg.ProbeAfter(), w.g.cfg.Timings.Heartbeat/electionStepDivisor) // longer than between two heartbeats
+		gap := max(w.g.cfg.ProbeAfter(), betweenHeartbeats)
 		contact := w.g.raft.LastContact()
 		if left := gap - time.Since(contact); left > 0 {
 			gap = left + time.Millisecond
@@ -59,13 +74,13 @@ func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time) {
 		return
 	}
 	finding := g.cfg.Probe(ctx, addr)
-	if finding == probe.Responds {
+	if finding == probe.Responds && !w.outlastsStall(ctx, contact) {
 		return
 	}
 	w.loss.Store(&leaderLoss{leader: leader, finding: finding, contact: contact, at: g.cfg.Clock.Now()})
 	for w.findsLost(leader) {
 		if w.majorityFindsLost(ctx, leader) {
-			g.replaceLeader(leader, "a majority finds the leader's machine silent or its port closed", w.findsLost)
+			g.replaceLeader(leader, describeLoss(finding), w.findsLost)
 			return
 		}
 		if known, _ := g.Leader(); known != leader || env.Sleep(ctx, g.cfg.Clock, lossPollEvery) != nil {
@@ -74,7 +89,25 @@ func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time) {
 	}
 }
 
-// findsLost reports whether a leader has failed this voter's probe, and no leader has been heard since.
+// outlastsStall waits for the leader's next message after a contact, and reports whether none comes within nine tenths of
+// Raft's timeout. The voters need the rest to agree on a candidate.
+func (w *leaderWatch) outlastsStall(ctx context.Context, contact time.Time) bool {
+	for limit := w.g.raftTimings().Heartbeat * 9 / 10; time.Since(contact) < limit; {
+		if env.Sleep(ctx, w.g.cfg.Clock, lossPollEvery) != nil || !w.g.raft.LastContact().Equal(contact) {
+			return false
+		}
+	}
+	return true
+}
+
+func describeLoss(finding probe.Finding) string {
+	if finding == probe.Responds {
+		return "the leader's process hangs, or has given up its office"
+	}
+	return "a majority finds the leader's machine silent or its port closed"
+}
+
+// findsLost reports whether this voter has found a leader lost, and no leader has been heard since.
 func (w *leaderWatch) findsLost(leader string) bool {
 	loss := w.loss.Load()
 	return loss != nil && loss.leader == leader && w.g.raft.LastContact().Equal(loss.contact) && w.g.NeedsElection(leader)

@@ -30,7 +30,11 @@ var silenceRules = []Mutant{
 	},
 	{
 		Name: "stalled-leader-is-deposed", Fault: "missing heartbeats start an election although the leader's machine responds", Package: "test/sim", Tests: "TestNoFenceOrElectionWithoutALoss",
-		Edits: []Edit{{"cluster/group/silence.go", "if finding == probe.Responds {", "if false {"}},
+		Edits: []Edit{{"cluster/group/silence.go", "if finding == probe.Responds && !w.outlastsStall(ctx, contact) {", "if false {"}},
+	},
+	{
+		Name: "hung-leader-waits-for-raft", Fault: "the election after a hung leader waits for Raft's timeout", Package: "test/sim", Tests: "TestHungLeaderIsReplacedWithinASecond",
+		Edits: []Edit{{"cluster/group/silence.go", " && !w.outlastsStall(ctx, contact) {", " {"}},
 	},
 	{
 		Name: "lost-leader-waits-for-raft", Fault: "the election after a lost leader waits for Raft's timeout", Package: "test/sim", Tests: "TestLostMachineIsReplacedQuickly",

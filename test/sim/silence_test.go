@@ -39,6 +39,12 @@ func cutLink(l *link)  { l.cut = true }
 func keepLink(*link)   {}
 func mendLink(l *link) { l.cut = false }
 
+// stall makes a link lead to a process that does not run: its kernel accepts connections, and nothing else happens.
+func stall(l *link) {
+	l.cut = true
+	l.dials = dialsAccepted
+}
+
 // falseSilence makes a live machine silent. Its clients reach it all the while, and its messages to the other nodes
 // pause for about a lease, again and again. So fences and elections race with its return.
 func (n *nemesis) falseSilence() (end func()) {
@@ -106,13 +112,25 @@ func TestLostMachineIsReplacedQuickly(t *testing.T) {
 	})
 }
 
+// Raft's own timeouts would take one to three seconds.
+func TestHungLeaderIsReplacedWithinASecond(t *testing.T) {
+	quietScene(t, func(s *stage) {
+		for range 3 {
+			hung := s.leader()
+			session := s.openAt("", s.followers()[0], time.Hour)
+			s.shapeAround(hung, stall, cutLink)
+			if took := s.bump(session); took > 1100*time.Millisecond {
+				s.t.Errorf("a write waited %v for the next leader", took)
+			}
+			s.net.heal()
+			s.healthy()
+		}
+	})
+}
+
 // In each of these cases a node misses messages for more than a lease, but a majority has no reason to act.
 func TestNoFenceOrElectionWithoutALoss(t *testing.T) {
 	quietScene(t, func(s *stage) {
-		stall := func(l *link) {
-			l.cut = true
-			l.dials = dialsAccepted
-		}
 		leader := s.leader()
 		followers := s.followers()
 		cutFromLeader := func(m *machine) func() {
@@ -128,7 +146,7 @@ func TestNoFenceOrElectionWithoutALoss(t *testing.T) {
 			begin func()
 		}{
 			{"a follower stalls", 700 * time.Millisecond, func() { s.shapeAround(followers[0], stall, cutLink) }},
-			{"the leader stalls", 280 * time.Millisecond, func() { s.shapeAround(leader, stall, cutLink) }},
+			{"the leader stalls", 600 * time.Millisecond, func() { s.shapeAround(leader, stall, cutLink) }},
 			{"one follower finds the leader silent", 700 * time.Millisecond, cutFromLeader(followers[0])},
 			{"the other follower finds the leader silent", 700 * time.Millisecond, cutFromLeader(followers[1])},
 			{"a firewall drops new connections", 3 * time.Second, func() {
