@@ -1,4 +1,4 @@
-"""Unknown fields stay with their own object, or the write is refused. A renamed field is read, and its former key goes."""
+"""Unknown fields stay with their own object, or the write is refused. A stored name changes only in a migration."""
 
 import copy
 import dataclasses
@@ -53,9 +53,9 @@ def row(sku, count=1000, **more):
     return {"sku": sku, "count": count, **more}
 
 
-async def rewrite(annotation, stored, change, state_version=0):
+async def rewrite(annotation, stored, change):
     """Returns what is stored after a change, or the text of the refusal."""
-    app = Version(state_with(annotation), state_version=state_version)
+    app = Version(state_with(annotation))
     app.stored = {"value": stored}
     await app.call(lambda tx: tx.state)
     try:
@@ -179,63 +179,106 @@ class Converted(BaseModel):
         return {"coins": fields["gold"]} if "gold" in fields else fields
 
 
-@pytest.mark.parametrize("cls", [Aliased, AliasedLast, ByName, Converted])
-async def test_renamed_field_is_read_and_its_former_key_goes(cls):
-    [name] = cls.model_fields
-    for change, expected in [(lambda state: setattr(state, name, 0), {"coins": 0}), (lambda state: delattr(state, name), {})]:
-        app = Version(cls, state_version=1)
-        app.stored = {"gold": 500, "z": 1}
-        assert await app.query(lambda view: getattr(view.state, name)) == 500
-        await app.call(lambda tx: change(tx.state))
-        assert app.stored == {**expected, "z": 1}
-    assert await rewrite(cls, {"gold": 500, "z": 1}, lambda old: old.model_copy(update={name: 1}), state_version=1) == {"coins": 1, "z": 1}
+class Nested(BaseModel):
+    coins: int = Field(0, validation_alias=AliasChoices(AliasPath("purse", "gold"), "coins"))
 
 
-@pytest.mark.parametrize("cls", [Aliased, AliasedLast])
-async def test_former_name_needs_a_state_version(cls):
-    for state in (cls, state_with(list[cls])):
+@pytest.mark.parametrize("cls", [Aliased, AliasedLast, Nested])
+@pytest.mark.parametrize("state_version", [0, 1])
+def test_former_name_is_refused(cls, state_version):
+    for state, item in [(cls, int), (state_with(list[cls]), int), (state_with(int), cls)]:
         with pytest.raises(TypeError, match="coins is read under several names.*`migrate`"):
-            Version(state)
-    app = Version(state_with(int), cls)
-    with pytest.raises(baton.HandlerError, match="coins is read under several names.*`migrate`"):
-        await app.call(lambda tx: app.items.set(tx, "key", cls()))
+            Version(state, item, state_version)
+
+
+class Shadowed(BaseModel, populate_by_name=True):
+    net: int = Field(0, alias="price")
+    price: int = Field(0, alias="gross")
+
+
+class Doubled(BaseModel):
+    net: int = Field(0, alias="price")
+    price: int = 0
+
+
+@pytest.mark.parametrize("cls", [Shadowed, Doubled])
+def test_field_that_reads_the_key_of_another_is_refused(cls):
+    for state, item in [(cls, int), (state_with(list[cls]), int), (state_with(int), cls)]:
+        with pytest.raises(TypeError, match="is read from the key under which (net|price) is stored"):
+            Version(state, item)
+
+
+async def test_fields_may_swap_their_names_in_the_code():
+    class Swapped(BaseModel):
+        a: int = Field(0, alias="b")
+        b: int = Field(0, alias="a")
+
+    assert await rewrite(Swapped, {"a": 1, "b": 2}, lambda old: old.model_copy(update={"a": old.a + 10})) == {"a": 1, "b": 12}
+
+
+class Purses:
+    """An app that calls a field `gold`, and a later one that stores it as `coins`. They have one state version."""
+
+    def __init__(self, cls, place, state_version):
+        self.place = place
+        former = pydantic.create_model("Former", gold=(int, 0))
+        self.classes = {"old": former, "new": cls}
+        self.apps = {age: Version(purse if place == "state" else state_with(purse), purse, state_version) for age, purse in self.classes.items()}
+        self.last = self.apps["old"]
+
+    async def run(self, age, n=0):
+        """Adds n in a call of one app, or else runs a query. Returns the field's value."""
+        self.last = app = self.apps[age].take_over(self.last)
+        [name] = self.classes[age].model_fields
+
+        async def add(tx):
+            purse = await app.items.get(tx, "key") if self.place == "item" else tx.state.value if self.place == "nested" else tx.state
+            purse = purse or self.classes[age]()
+            if n:
+                setattr(purse, name, getattr(purse, name) + n)
+            if n and self.place == "item":
+                app.items.set(tx, "key", purse)
+            if n and self.place == "nested":
+                tx.state.value = purse
+            return getattr(purse, name)
+
+        return await (app.call(add) if n else app.query(add))
 
 
 @pytest.mark.parametrize("cls", [ByName, Converted])
 @pytest.mark.parametrize("place", ["state", "nested", "item"])
-async def test_field_that_an_older_app_may_change_is_not_moved(cls, place):
-    async def add(app, tx, n):
-        purse = await app.items.get(tx, "key") if place == "item" else tx.state.value if place == "nested" else tx.state
-        [name] = type(purse).model_fields
-        if n:
-            setattr(purse, name, getattr(purse, name) + n)
-        if n and place == "item":
-            app.items.set(tx, "key", purse)
-        return getattr(purse, name)
-
-    former = pydantic.create_model("Former", gold=(int, 0))
-    old, new = [Version(purse if place == "state" else state_with(purse), purse) for purse in (former, cls)]
-    old.stored = {"value": {"gold": 0}} if place == "nested" else {}
-    await old.call(lambda tx: old.items.set(tx, "key", former()))
-    await old.call(lambda tx: add(old, tx, 500))
+@pytest.mark.parametrize("state_version", [0, 1])
+async def test_field_that_an_older_app_may_change_is_not_moved(cls, place, state_version):
+    purses = Purses(cls, place, state_version)
+    await purses.run("old", 500)
     with pytest.raises(baton.HandlerError, match="move a stored field to a new name.*`migrate`"):
-        await new.take_over(old).call(lambda tx: add(new, tx, 1))
-    await old.take_over(new).call(lambda tx: add(old, tx, 10))
-    assert await new.take_over(old).call(lambda tx: add(new, tx, 0)) == 510
+        await purses.run("new", 1)
+    await purses.run("old", 10)
+    assert await purses.run("new") == 510
 
 
-async def test_alias_path_takes_only_its_own_part():
-    class Moved(BaseModel):
-        item: Item | None = Field(None, validation_alias=AliasChoices(AliasPath("meta", "item"), "item"))
+@pytest.mark.parametrize("cls", [ByName, Converted])
+@pytest.mark.parametrize("place", ["state", "nested", "item"])
+async def test_value_under_one_name_does_not_hide_that_under_another(cls, place):
+    purses = Purses(cls, place, 1)
+    await purses.run("new", 500)
+    await purses.run("old", 10)
+    for n in (0, 1):
+        with pytest.raises(baton.HandlerError, match="coins: the field is stored under two names.*`migrate`"):
+            await purses.run("new", n)
+    assert await purses.run("old") == 10
 
-    def count(moved):
-        moved.item = moved.item.model_copy(update={"count": 1})
-        return moved
 
-    stored = {"meta": {"item": row("a", y=1), "z": 1}}
-    expected = {"item": row("a", 1, y=1), "meta": {"z": 1}}
-    assert await rewrite(Moved, stored, count, state_version=1) == expected
-    app = Version(Moved, state_version=1)
-    app.stored = stored
-    await app.call(lambda tx: count(tx.state))
-    assert app.stored == expected
+@pytest.mark.parametrize("cls", [ByName, Converted])
+async def test_migration_moves_the_field_of_an_item(cls):
+    app = Version(state_with(int), cls, state_version=1)
+    raw = baton.Map("items", dict)
+
+    @app.type.migrate
+    async def migrate(tx, from_version):
+        purse = await app.items.get(tx, "key")
+        app.items.set(tx, "key", purse.model_copy(update=dict.fromkeys(cls.model_fields, 501)))
+
+    await app.call(lambda tx: raw.set(tx, "key", {"gold": 500, "z": 1}))
+    await app.session.migrate({}, 0)
+    assert await app.query(lambda view: raw.get(view, "key")) == {"coins": 501, "z": 1}

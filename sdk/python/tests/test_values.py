@@ -26,7 +26,7 @@ from zoneinfo import ZoneInfo
 import pydantic
 import pytest
 from places import PLACES, Refused, Version, pass_through, state_with
-from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PrivateAttr, RootModel, Secret, SecretBytes, SecretStr, create_model
+from pydantic import AfterValidator, BaseModel, Field, PrivateAttr, RootModel, Secret, SecretBytes, SecretStr, create_model
 from typing_extensions import TypedDict
 
 import baton
@@ -533,25 +533,6 @@ async def test_unknown_fields_move_between_the_state_and_items():
     await app.call(lambda tx: app.items.set(tx, "key", tx.state.value.pop()))
     await app.call(fetch)
     assert app.stored == {"value": [{"sku": "a", "count": 1, "note": 1}]}
-
-
-async def test_former_name_of_a_field_is_not_kept():
-    class Aliased(BaseModel):
-        new: int = Field(0, validation_alias=AliasChoices("old", "new"))
-
-    class Converted(BaseModel):
-        new: int = 0
-
-        @pydantic.model_validator(mode="before")
-        @classmethod
-        def rename(cls, fields):
-            return {"new": fields["old"]} if "old" in fields else fields
-
-    for cls in Aliased, Converted:
-        app = Version(state_with(cls), state_version=1)
-        app.stored = {"value": {"old": 1}}
-        await app.call(lambda tx: setattr(tx.state.value, "new", tx.state.value.new + 1))
-        assert app.stored == {"value": {"new": 2}}
 
 
 async def test_extra_fields_of_the_state_come_back():

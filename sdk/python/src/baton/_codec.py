@@ -54,6 +54,7 @@ class Codec(Generic[T]):
             return
         self.check_unshared()
         self.check_lasting()
+        self.check_names()
         for layout in self.schema.typed_dicts:
             for field in layout.fields.values():
                 if field.excluded:
@@ -66,10 +67,15 @@ class Codec(Generic[T]):
         if self._adapter.pydantic_complete:
             _defaults.check_unshared(self.schema, self.subject)
 
-    def check_not_renamed(self, error: type[Exception] = TypeError) -> None:
-        """Refuses a type with a renamed field. Call it if an older app can get the same sessions."""
-        if self._adapter.pydantic_complete and self.schema.renamed:
+    def check_names(self, error: type[Exception] = TypeError) -> None:
+        """Refuses a type unless each field has one stored name, which no other field reads."""
+        if not self._adapter.pydantic_complete:
+            return
+        if self.schema.renamed:
             raise error(f"{self.subject}: {self.schema.renamed[0]} is read under several names, {RENAME_ADVICE}")
+        for field, other in self.schema.shadowed:
+            raise error(f"{self.subject}: {field} is read from the key under which {other} is stored: give each field an `alias` that is"
+                        " neither the name nor the alias of another field")
 
     def check_lasting(self, error: type[Exception] = TypeError) -> None:
         """Refuses a type that would reject its stored values later."""
@@ -106,6 +112,10 @@ class Codec(Generic[T]):
         except (ValueError, TypeError):
             raise self.unwritable(value) from None
 
+    def dump_loaded(self, stored: Any) -> Any:
+        """Returns the dump of the value that some stored JSON parses as."""
+        return self.dump(self.load(_to_text(stored)))
+
     def unwritable(self, value: T) -> ValueError:
         return ValueError(describe_unwritable(self.schema, value, self.subject))
 
@@ -120,9 +130,9 @@ class Codec(Generic[T]):
             unknown.forms.pop(source, None)
         if type(value) in SCALARS and value == stored:
             return value
-        if (unknown is not None or (schema.layouts and (schema.has_factories or schema.has_validators))) and (plain := self.dump(value)) != stored:
+        if (unknown is not None or (schema.layouts and schema.may_misread)) and (plain := self.dump(value)) != stored:
             stored = json.loads(text)  # the survey changes it
-            survey = Survey(self.root, source, unknown)
+            survey = Survey(self.root, source, unknown, lambda: self.dump_loaded(stored))
             if survey.visit(self.root, value, plain, stored, (self.subject,)) and schema.has_validators:
                 _defaults.check_made(schema, value, lambda: self.load(text), lambda: self.load(encode_plain(plain)), self.subject)
             if unknown is not None:

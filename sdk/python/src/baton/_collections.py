@@ -84,9 +84,8 @@ class Collection(Generic[K, T]):
     def _encode(self, tx: Tx[Any], key: K | None, value: Any) -> bytes:
         if not self._codec:
             return b',"bytes":"%b"' % base64.b64encode(value)
-        if not _transaction(tx)._definition.state_version:
-            self._codec.check_not_renamed(ValueError)
-        return b',"value":' + self._codec.encode_item(value, (self.name, key), tx._unknown)
+        self._codec.check_names(ValueError)  # the annotation may have named later classes
+        return b',"value":' + self._codec.encode_item(value, (self.name, key), _transaction(tx)._unknown)
 
     def _decode(self, item: Message, unknown: UnknownFields | None = None) -> Any:
         if not self._codec:

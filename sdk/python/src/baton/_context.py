@@ -159,6 +159,9 @@ class Tx(View[S]):
 
     __slots__ = ("_draft", "_unknown", "_effects", "_edit_bytes", "_closes")
 
+    #: Only a migration knows that no older app will get the session.
+    _may_rename = False
+
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
         self._draft: Draft[S] | None = None
@@ -308,7 +311,7 @@ class Tx(View[S]):
         changes, state = self._finish_state()
         if self._unknown:
             self._unknown.check_copies()
-        if self._unknown is not None and not self._definition.state_version:
+        if self._unknown is not None and not self._may_rename:
             self._unknown.check_no_rename()
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():

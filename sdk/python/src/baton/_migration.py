@@ -18,6 +18,8 @@ class Migration(Tx[dict[str, Any]]):
 
     __slots__ = ("_fields",)
 
+    _may_rename = True
+
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         super().__init__(definition, message, exchange, base)
         self._fields = {key: json.loads(text) for key, text in base.items()}

@@ -74,6 +74,11 @@ class Layout:
         #: The keys that are read, but not written.
         self.former_keys = self.keys - {field.key for field in fields}
 
+    def shared_keys(self) -> list[tuple[Field, Field]]:
+        """Returns the pairs of fields of which the first reads the key that the second writes."""
+        writers = {field.key: field for field in self.fields.values()}
+        return [(field, writers[key]) for field in self.fields.values() for key in sorted(field.accepted) if writers.get(key, field) is not field]
+
 
 class Schema:
     """The properties of a type that decide which checks its values need."""
@@ -107,6 +112,10 @@ class Schema:
                          if field.key not in field.accepted and not field.excluded]
         #: The fields that declare another name beside the one that is written. The attribute's name, by populate_by_name, does not count.
         self.renamed = [f"{layout.cls.__name__}.{field.name}" for layout in self.layouts for field in layout.fields.values() if field.has_former_name]
+        #: The fields that are read from the key of another field, each with that field.
+        self.shadowed = [(f"{layout.cls.__name__}.{field.name}", other.name) for layout in self.layouts for field, other in layout.shared_keys()]
+        #: What it reads from the JSON of another version may differ between two runs, or from what was stored.
+        self.may_misread = self.has_factories or self.has_validators or any(layout.former_keys for layout in self.layouts)
         self.has_serializers = any(map(has_own_serializer, nodes))
         #: Code of the application makes parts of its JSON, and may return any object.
         self.runs_code = self.has_serializers or any(

@@ -47,8 +47,6 @@ class SessionType(Generic[S]):
             raise ValueError(f"state_version must be an integer from 0 to 4294967295, not {state_version!r}")
         self.name = name
         self._definition = Definition(Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay), state_version=state_version)
-        if not state_version:
-            self._definition.shape.codec.check_not_renamed()
         for signal in self._definition.relayed:
             check_name("signal", signal)
 

@@ -74,7 +74,7 @@ class Shape(Generic[S]):
     def read(self, state: State) -> S:
         """Is load for a run that stores nothing. It refuses a state that would look different in the next run."""
         value = self.load(state)
-        if (self.schema.has_factories or self.schema.has_validators) and not state.is_exact:
+        if self.schema.may_misread and not state.is_exact:
             dump, incomplete = self.survey(state, value, None)
             if incomplete and self.schema.has_validators:
                 _defaults.check_made(self.schema, value, lambda: self.load(state), lambda: self.load(dump), _SUBJECT)
@@ -93,7 +93,7 @@ class Shape(Generic[S]):
             return dump, set()
         stored = {key: plain[key] if text == dump.get(key) else json.loads(text) for key, text in state.items() if self.parses or key in dump or key in self._labels}
         root = self.codec.root
-        survey = Survey(root, STATE, unknown, stores_defaults=unknown is not None)
+        survey = Survey(root, STATE, unknown, lambda: self.codec.dump_loaded(stored), stores_defaults=unknown is not None)
         incomplete = survey.visit_fields(root, unwrap(value), self._layout, plain, stored, (_SUBJECT,))
         if unknown is None:
             return dump, incomplete

@@ -12,6 +12,7 @@ from . import _defaults
 from ._forms import find_forms
 from ._json import encode_plain
 from ._matching import agree, match
+from ._names import Reload, check_one_name
 from ._origins import origin_of
 from ._parts import SETS, assignments, descendants, parts, unwrap
 from ._schema import Field, Layout, without
@@ -35,8 +36,9 @@ class _Object(NamedTuple):
 class Survey:
     """Finds where the stored JSON of one state or item differs from its dump. It changes both."""
 
-    def __init__(self, root: Slot, source: Source, unknown: UnknownFields | None, *, stores_defaults: bool = False) -> None:
+    def __init__(self, root: Slot, source: Source, unknown: UnknownFields | None, reload: Reload, *, stores_defaults: bool = False) -> None:
         """Unless the run `stores_defaults`, a missing field whose default differs each time raises ValueError."""
+        self._reload = reload
         self._root = root
         self._schema = root.schema
         self._source = source
@@ -102,6 +104,7 @@ class Survey:
 
     def visit_fields(self, slot: Slot, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path) -> set[str]:
         """Visits the values of an object's fields, and returns the keys of those in which a default has filled in."""
+        check_one_name(layout, plain, stored, path, self._reload if slot.parses else None)
         found = _by_key(layout, stored)
         unset = {field.key for field in layout.fields.values() if isinstance(value, BaseModel) and field.name not in value.model_fields_set}
         for field in layout.fields.values() if layout.former_keys else ():
