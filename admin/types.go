@@ -261,15 +261,18 @@ type MigrationInfo struct {
 	// At is when it began. Only Migrations sets it, and only together with Cell.
 	At      time.Time `json:"at,omitzero"`
 	Session string    `json:"session"`
-	State   string    `json:"state"`
-	From    string    `json:"from"`
-	To      string    `json:"to"`
-	Epoch   uint64    `json:"epoch"` // after the pivot, else the source's
-	Reason  string    `json:"reason"`
-	By      string    `json:"by"`
-	Why     string    `json:"why,omitempty"`  // of an abort
-	Code    string    `json:"code,omitempty"` // of a failure, where several moves are reported at once
-	PauseUS uint64    `json:"pause_us"`
+	// Sessions is set for a batch of a drain, which has no Session and no Epoch. It is how many
+	// sessions may move, and after the pivot how many have.
+	Sessions uint32 `json:"sessions,omitempty"`
+	State    string `json:"state"`
+	From     string `json:"from"`
+	To       string `json:"to"`
+	Epoch    uint64 `json:"epoch"` // after the pivot, else the source's
+	Reason   string `json:"reason"`
+	By       string `json:"by"`
+	Why      string `json:"why,omitempty"`  // of an abort
+	Code     string `json:"code,omitempty"` // of a failure, where several moves are reported at once
+	PauseUS  uint64 `json:"pause_us"`
 	// Parts is set in the response to Migrate.
 	Parts *PauseParts `json:"parts,omitempty"`
 	// Connections lists the clients' connections at the source. It is set together with Parts.
@@ -366,7 +369,7 @@ type JobInfo struct {
 	Failed      uint64    `json:"failed"`  // moves given up
 	Remaining   int       `json:"remaining"`
 	Active      int       `json:"active"` // moves under way
-	Window      int       `json:"window"` // how many concurrent moves MaxPause allows at present
+	Window      int       `json:"window"` // how many sessions MaxPause allows to move concurrently at present
 	Waiting     string    `json:"waiting,omitempty"`
 	Trouble     string    `json:"trouble,omitempty"` // of the last move that failed
 	Code        string    `json:"code,omitempty"`

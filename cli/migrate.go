@@ -141,7 +141,7 @@ func newMigrationsCmd(con *console) *cobra.Command {
 func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[string]string) {
 	if !watch {
 		printList(con, list, printTableByCell, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", func(m admin.MigrationInfo) []string {
-			return []string{m.Cell, formatInt(m.Migration), m.Session, m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why}
+			return []string{m.Cell, formatInt(m.Migration), describeMoved(m), m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why}
 		})
 		return
 	}
@@ -153,9 +153,17 @@ func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen 
 		}
 		seen[id] = m.State
 		con.print(m, func(w io.Writer) {
-			fmt.Fprintf(w, "%s  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, m.Session, m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS), m.Why)
+			fmt.Fprintf(w, "%s  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, describeMoved(m), m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS), m.Why)
 		})
 	}
+}
+
+// describeMoved returns the session of a migration, or the size of a batch.
+func describeMoved(m admin.MigrationInfo) string {
+	if m.Sessions > 0 {
+		return fmt.Sprintf("(batch of %d)", m.Sessions)
+	}
+	return m.Session
 }
 
 func newMigrationAbortCmd(con *console) *cobra.Command {

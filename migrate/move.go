@@ -29,6 +29,8 @@ type Plan struct {
 	Target      *wire.Owner
 	SourceEpoch uint64
 	Attached    bool
+	// Batch lists the sessions of a batch, whose Request names none. The caller may change it until it reports InConfirmed.
+	Batch []*wire.PlannedMove
 }
 
 // Params holds the parameters of a Move. The caller supplies nonce and token, so that

@@ -1,6 +1,8 @@
 package migrate
 
 import (
+	"bytes"
+	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -63,6 +65,7 @@ func (h *Move) handleConfirmed(now time.Duration, in Input) {
 		By:          r.By,
 		Job:         r.Job,
 		Metadata:    r.Metadata,
+		Sessions:    uint32(len(h.plan.Batch)),
 	}}})
 }
 
@@ -184,7 +187,7 @@ func (h *Move) handleResponse(now time.Duration, in Input) {
 	case InWarm:
 		// One client of a shared session must not delay the move (P9). A client that has not
 		// reached the target attaches again after the move.
-		if countMissing(h.warm, in.Clients) == len(h.warm) {
+		if !containsAny(h.warm, in.Clients) {
 			h.abort(now, wire.Errorf(wire.Code_CLIENT_CANNOT_REACH, "none of %d attached clients reached the target", len(h.warm)))
 			return
 		}
@@ -299,16 +302,9 @@ func hasPivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
-// countMissing counts the client ids in want that are not in have.
-func countMissing(want, have [][]byte) int {
-	n := len(want)
-	for _, w := range want {
-		for _, g := range have {
-			if string(w) == string(g) {
-				n--
-				break
-			}
-		}
-	}
-	return n
+// containsAny reports whether one of the client ids in have is in want.
+func containsAny(want, have [][]byte) bool {
+	return slices.ContainsFunc(have, func(id []byte) bool {
+		return slices.ContainsFunc(want, func(wanted []byte) bool { return bytes.Equal(wanted, id) })
+	})
 }

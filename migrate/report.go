@@ -10,6 +10,7 @@ import (
 type Report struct {
 	Migration uint64 `json:"migration"` // id of the migration; 0 if it has not begun
 	Session   string `json:"session"`
+	Sessions  uint32 `json:"sessions,omitempty"` // of a batch, as in its record
 	State     State  `json:"state"`
 	From      string `json:"from"` // From and To are worker ids
 	To        string `json:"to"`
@@ -50,6 +51,7 @@ func (h *Move) Report(now time.Duration, wall time.Time) Report {
 	r := Report{
 		Migration:   h.m.GetId(),
 		Session:     h.p.Request.Session,
+		Sessions:    h.m.GetSessions(),
 		State:       h.state,
 		To:          h.p.Request.Target,
 		Epoch:       h.epoch,

@@ -55,6 +55,7 @@ const (
 	cursorsField     protowire.Number = 8
 	streamsField     protowire.Number = 12
 	connectionsField protowire.Number = 15
+	batchField       protowire.Number = 80
 )
 
 // SealKey is the key that encrypts the snapshots of moves, for one generation of the cluster's
@@ -174,6 +175,7 @@ func Digest(cs *wire.ConnectionState) uint64 {
 	d.Reset()
 	_, _ = d.Write(buf)
 	_, _ = d.Write(cs.GetLive())
+	digestBatch(&d, buf, cs.GetBatch())
 	return d.Sum64()
 }
 
@@ -220,6 +222,9 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 	if err := checkStreams(cs.GetStreams()); err != nil {
 		return err
 	}
+	if err := checkBatch(cs.GetBatch()); err != nil {
+		return err
+	}
 	switch {
 	case cs.GetStreamsSince() > cs.GetSourceEpoch():
 		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state has byte streams since epoch %d, which is after its own, %d", cs.GetStreamsSince(), cs.GetSourceEpoch())
@@ -238,7 +243,7 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 // decodeState decodes a ConnectionState. It checks the counts of repeated fields first,
 // because an empty cursor takes two bytes encoded but a hundred decoded.
 func decodeState(plain []byte) (*wire.ConnectionState, error) {
-	cursors, streams, connections := 0, 0, 0
+	var cursors, streams, connections, sessions int
 	for rest := plain; len(rest) > 0; {
 		num, typ, n := protowire.ConsumeTag(rest)
 		if n < 0 {
@@ -261,6 +266,11 @@ func decodeState(plain []byte) (*wire.ConnectionState, error) {
 		if num == streamsField {
 			if streams++; streams > wire.StreamsPerSessionMax {
 				return nil, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "connection state has more than %d byte streams", wire.StreamsPerSessionMax)
+			}
+		}
+		if num == batchField {
+			if sessions++; sessions > wire.MoveBatchMax {
+				return nil, errBatchTooLarge()
 			}
 		}
 		rest = rest[n+m:]

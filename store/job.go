@@ -232,8 +232,8 @@ func checkJobMayBeginMove(tx *state.Tx, id uint64, source state.Owner) wire.Code
 	return wire.Code_OK
 }
 
-// countPause adds the pause of a move to its job. A pause of 0 was not measured.
-func countPause(tx *state.Tx, id, us uint64) {
+// countPauses adds to a job the pause that a move has caused for some sessions. A pause of 0 was not measured.
+func countPauses(tx *state.Tx, id, us uint64, sessions int) {
 	if us == 0 {
 		return
 	}
@@ -243,6 +243,6 @@ func countPause(tx *state.Tx, id, us uint64) {
 		if !found {
 			j.Pauses = slices.Insert(j.Pauses, at, &wire.PauseBucket{Index: wire.PauseIndex(us)})
 		}
-		j.Pauses[at].Count++
+		j.Pauses[at].Count += uint64(sessions)
 	})
 }

@@ -41,6 +41,10 @@ func applyBeginMigration(tx *state.Tx, c *wire.BeginMigration, res *wire.Result)
 		res.Duplicate = true
 		return
 	}
+	if c.GetSessions() > 0 {
+		beginBatch(tx, c, res)
+		return
+	}
 	s := findSession(tx, c.GetSession(), res)
 	if s == nil {
 		return
@@ -49,14 +53,25 @@ func applyBeginMigration(tx *state.Tx, c *wire.BeginMigration, res *wire.Result)
 		return
 	}
 	s.Migration = tx.Position()
-	res.Migration = &wire.Migration{
-		Id: s.Migration, Nonce: c.GetNonce(), Session: s.ID, Source: c.GetSource(), Target: c.GetTarget(), SourceEpoch: c.GetSourceEpoch(),
-		TokenHash: c.GetTokenHash(), DeadlineUs: c.GetDeadlineUs(), Phase: wire.Phase_PHASE_BEGUN, Reason: c.GetReason(), Priority: c.GetPriority(),
-		By: truncateNote(c.GetBy()), BegunUs: tx.TimeUS(), WallUs: tx.WallUS(), Job: c.GetJob(), Metadata: c.GetMetadata(),
-	}
-	state.Migrations.Put(tx, res.Migration)
+	res.Migration = addMigration(tx, c)
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker, Migration: s.Migration})
 	tx.Emit(Event{Kind: EventMigration, Session: s.ID, Worker: s.Owner.Worker, Migration: s.Migration})
+}
+
+// addMigration stores the record of a migration that begins with the current command.
+func addMigration(tx *state.Tx, c *wire.BeginMigration) *wire.Migration {
+	m := &wire.Migration{
+		Id: tx.Position(), Nonce: c.GetNonce(), Session: c.GetSession(), Source: c.GetSource(), Target: c.GetTarget(), SourceEpoch: c.GetSourceEpoch(),
+		TokenHash: c.GetTokenHash(), DeadlineUs: c.GetDeadlineUs(), Phase: wire.Phase_PHASE_BEGUN, Reason: c.GetReason(), Priority: c.GetPriority(),
+		By: truncateNote(c.GetBy()), BegunUs: tx.TimeUS(), WallUs: tx.WallUS(), Job: c.GetJob(), Metadata: c.GetMetadata(), Sessions: c.GetSessions(),
+	}
+	state.Migrations.Put(tx, m)
+	return m
+}
+
+// isWellFormedBegin reports whether the labels of a BeginMigration fit into its record.
+func isWellFormedBegin(c *wire.BeginMigration) bool {
+	return validLabel(c.GetNonce()) && len(c.GetTokenHash()) <= labelBytesMax && wire.CheckMetadata(c.GetMetadata()) == nil
 }
 
 // checkBeginMigration checks the preconditions of BeginMigration: owner and epoch match, both incarnations are valid, and
@@ -64,7 +79,7 @@ func applyBeginMigration(tx *state.Tx, c *wire.BeginMigration, res *wire.Result)
 func checkBeginMigration(tx *state.Tx, s *state.Session, c *wire.BeginMigration) wire.Code {
 	source, target := state.OwnerOf(c.GetSource()), state.OwnerOf(c.GetTarget())
 	switch {
-	case !validLabel(c.GetNonce()), len(c.GetTokenHash()) > labelBytesMax, wire.CheckMetadata(c.GetMetadata()) != nil:
+	case !isWellFormedBegin(c):
 		return wire.Code_BAD_REQUEST
 	case s.Epoch != c.GetSourceEpoch():
 		return wire.Code_STALE_EPOCH
@@ -125,6 +140,8 @@ func hasPivoted(m *wire.Migration) bool {
 func applyPivot(tx *state.Tx, c *wire.CommitPivot, res *wire.Result) {
 	switch m, s := findMigration(tx, c.GetMigration(), res); {
 	case m == nil:
+	case m.IsBatch():
+		applyBatchPivot(tx, m, c, res)
 	case m.Phase == wire.Phase_PHASE_BEGUN:
 		if res.Code = checkPivot(tx, m, s, c); res.Code == wire.Code_OK {
 			pivotToTarget(tx, m, s, c, res)
@@ -234,9 +251,11 @@ func applyEndMigration(tx *state.Tx, c *wire.EndMigration, res *wire.Result) {
 		res.Migration = update(tx, state.Migrations, m, func(m *wire.Migration) {
 			m.Phase, m.EndedUs, m.PauseUs = wire.Phase_PHASE_COMPLETED, tx.TimeUS(), c.GetPauseUs()
 		})
-		tx.RecordPause(res.Migration)
-		countPause(tx, m.Job, c.GetPauseUs())
-		tx.Emit(Event{Kind: EventSession, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
+		countPauses(tx, m.Job, c.GetPauseUs(), m.SessionCount())
+		if !m.IsBatch() {
+			tx.RecordPause(res.Migration)
+			tx.Emit(Event{Kind: EventSession, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
+		}
 		tx.Emit(Event{Kind: EventMigration, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
 		tx.PruneMigrations()
 	}

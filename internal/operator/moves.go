@@ -83,7 +83,7 @@ func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 	info := admin.MigrationInfo{
 		Migration: r.Migration, Cell: o.cells.ownName(), Session: r.Session, State: r.State.String(), From: o.cfg.Roster.WorkerName(r.From), To: o.cfg.Roster.WorkerName(r.To),
 		Epoch: r.Epoch, Reason: ReasonName(r.Reason), By: r.By, Why: r.Why, PauseUS: r.PauseUS,
-		Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
+		Sessions: r.Sessions, Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
 	}
 	for _, c := range r.Connections {
 		info.Connections = append(info.Connections, admin.MovedConnection{
@@ -138,7 +138,7 @@ func (o *Operator) migrationInfo(m *wire.Migration) admin.MigrationInfo {
 		Migration: m.GetId(), Cell: o.cells.ownName(), Session: m.GetSession(), State: migrate.StateOf(m.GetPhase()).String(),
 		From: o.cfg.Roster.WorkerName(m.GetSource().GetWorker()), To: o.cfg.Roster.WorkerName(m.GetTarget().GetWorker()), Epoch: epoch,
 		Reason: ReasonName(m.GetReason()), By: m.GetBy(), Why: m.GetWhy(), PauseUS: m.GetPauseUs(),
-		Priority: m.GetPriority(), Metadata: metadataOf(m.GetMetadata()), Steps: []admin.MigrationStep{},
+		Sessions: m.GetSessions(), Priority: m.GetPriority(), Metadata: metadataOf(m.GetMetadata()), Steps: []admin.MigrationStep{},
 	}
 }
 

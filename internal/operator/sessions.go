@@ -176,13 +176,14 @@ func (o *Operator) explainSession(ctx context.Context, ref admin.SessionRef) (ad
 	return e, nil
 }
 
-// addMigrationMetadata adds to a session's history the metadata of its migrations, as far as
-// their records still exist.
+// addMigrationMetadata adds to a session's history the metadata of its migrations and the pauses
+// of its batches, as far as their records still exist.
 func (o *Operator) addMigrationMetadata(e *admin.Explanation) {
 	o.cfg.State.View(func(st *store.Reader) {
 		for i := range e.Changes {
 			if m := st.Migration(e.Changes[i].Migration); m != nil && e.Changes[i].Migration != 0 {
 				e.Changes[i].Metadata = metadataOf(m.GetMetadata())
+				e.Changes[i].PauseUS = max(e.Changes[i].PauseUS, m.GetPauseUs())
 			}
 		}
 	})

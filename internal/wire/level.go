@@ -13,6 +13,8 @@ const FeatureLevel = 2
 // refuses to propose a command that has a field above the cluster's level. A new command declares its level in
 // package store instead.
 var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.BeginMigration.sessions":   MoveBatchLevel,
+	"baton.wire.v1.CommitPivot.batch":         MoveBatchLevel,
 	"baton.wire.v1.KeyWrite.no_room":          2,
 	"baton.wire.v1.SetLimits.erase_within_us": 2,
 	"baton.wire.v1.Settings.erase_within_us":  2,

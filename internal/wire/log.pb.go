@@ -2085,6 +2085,8 @@ type Result struct {
 	Epoch uint64 `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// BeginMigration, CommitPivot, AbortMigration, EndMigration.
 	Migration *Migration `protobuf:"bytes,10,opt,name=migration,proto3" json:"migration,omitempty"`
+	// CommitPivot of a batch that has pivoted: one result for each of the command's sessions, in order.
+	Batch []*Result `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`
 	// Locate.
 	Location *Location `protobuf:"bytes,11,opt,name=location,proto3" json:"location,omitempty"`
 	// RegisterWorker refused with PREDECESSOR_MISMATCH or PREDECESSOR_ALIVE: the
@@ -2205,6 +2207,13 @@ func (x *Result) GetEpoch() uint64 {
 func (x *Result) GetMigration() *Migration {
 	if x != nil {
 		return x.Migration
+	}
+	return nil
+}
+
+func (x *Result) GetBatch() []*Result {
+	if x != nil {
+		return x.Batch
 	}
 	return nil
 }
@@ -6766,19 +6775,22 @@ func (x *Expire) GetAnnounce() bool {
 
 // BeginMigration is the first commit of a move. Idempotent by nonce.
 type BeginMigration struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nonce         []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Session       string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
-	SourceEpoch   uint64                 `protobuf:"varint,3,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
-	Source        *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
-	Target        *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
-	TokenHash     []byte                 `protobuf:"bytes,6,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	DeadlineUs    uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time
-	Reason        Reason                 `protobuf:"varint,8,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
-	Priority      uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"` // 1 (first) to 5
-	By            string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
-	Job           uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: none; otherwise refused unless the job is running
-	Metadata      []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // sorted by key; see CheckMetadata
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Nonce       []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Session     string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
+	SourceEpoch uint64                 `protobuf:"varint,3,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
+	Source      *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	Target      *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	TokenHash   []byte                 `protobuf:"bytes,6,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	DeadlineUs  uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time
+	Reason      Reason                 `protobuf:"varint,8,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
+	Priority    uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"` // 1 (first) to 5
+	By          string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
+	Job         uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: none; otherwise refused unless the job is running
+	Metadata    []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // sorted by key; see CheckMetadata
+	// If not 0, the migration is a batch of up to this many sessions, and session and source_epoch are unset. Only its
+	// CommitPivot names the sessions.
+	Sessions      uint32 `protobuf:"varint,80,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6892,6 +6904,13 @@ func (x *BeginMigration) GetMetadata() []*Label {
 	return nil
 }
 
+func (x *BeginMigration) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
 // Label is one key and value of a migration's metadata.
 type Label struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6949,6 +6968,7 @@ type CommitPivot struct {
 	Digest        uint64                 `protobuf:"varint,3,opt,name=digest,proto3" json:"digest,omitempty"`     // of the ConnectionState
 	Attested      uint64                 `protobuf:"varint,4,opt,name=attested,proto3" json:"attested,omitempty"` // id of the migration for which the source froze the session; 0: none
 	Warm          [][]byte               `protobuf:"bytes,5,rep,name=warm,proto3" json:"warm,omitempty"`          // client instances with a warm stream to the target
+	Batch         []*BatchedPivot        `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`       // of a batch, instead of change and warm
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7013,6 +7033,77 @@ func (x *CommitPivot) GetWarm() [][]byte {
 	return nil
 }
 
+func (x *CommitPivot) GetBatch() []*BatchedPivot {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+// BatchedPivot is a session that its source has frozen for a batch.
+type BatchedPivot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`   // at the source
+	Change        uint64                 `protobuf:"varint,3,opt,name=change,proto3" json:"change,omitempty"` // as in CommitPivot
+	Warm          [][]byte               `protobuf:"bytes,4,rep,name=warm,proto3" json:"warm,omitempty"`      // as in CommitPivot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchedPivot) Reset() {
+	*x = BatchedPivot{}
+	mi := &file_wire_log_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchedPivot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchedPivot) ProtoMessage() {}
+
+func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BatchedPivot) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *BatchedPivot) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *BatchedPivot) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+func (x *BatchedPivot) GetWarm() [][]byte {
+	if x != nil {
+		return x.Warm
+	}
+	return nil
+}
+
 type AbortMigration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -7023,7 +7114,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7035,7 +7126,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[62]
+	mi := &file_wire_log_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7071,7 +7162,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7174,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7130,7 +7221,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7142,7 +7233,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7209,7 +7300,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7221,7 +7312,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7272,7 +7363,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7284,7 +7375,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7322,7 +7413,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7334,7 +7425,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7376,7 +7467,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7388,7 +7479,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7415,7 +7506,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7427,7 +7518,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7453,7 +7544,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7465,7 +7556,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7495,7 +7586,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7507,7 +7598,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7565,7 +7656,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7577,7 +7668,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7622,7 +7713,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7634,7 +7725,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7689,7 +7780,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7701,7 +7792,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7810,7 +7901,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7822,7 +7913,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7884,7 +7975,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7896,7 +7987,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7964,7 +8055,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7976,7 +8067,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8040,7 +8131,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8052,7 +8143,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8127,7 +8218,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8139,7 +8230,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8189,7 +8280,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8201,7 +8292,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8332,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8253,7 +8344,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8343,7 +8434,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8355,7 +8446,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8447,7 +8538,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8459,7 +8550,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8515,7 +8606,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8527,7 +8618,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8573,7 +8664,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8585,7 +8676,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8685,7 +8776,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8697,7 +8788,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8739,7 +8830,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8751,7 +8842,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8790,7 +8881,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8802,7 +8893,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8858,7 +8949,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8870,7 +8961,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8913,7 +9004,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8925,7 +9016,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9004,7 +9095,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9016,7 +9107,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9062,7 +9153,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9074,7 +9165,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9120,7 +9211,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9132,7 +9223,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9189,7 +9280,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9201,7 +9292,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9274,7 +9365,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9286,7 +9377,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9387,7 +9478,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9399,7 +9490,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9443,7 +9534,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9455,7 +9546,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9492,7 +9583,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9504,7 +9595,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9561,7 +9652,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9573,7 +9664,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9695,7 +9786,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9707,7 +9798,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9757,7 +9848,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9769,7 +9860,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9805,7 +9896,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9817,7 +9908,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9854,7 +9945,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9866,7 +9957,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9901,7 +9992,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9913,7 +10004,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9945,7 +10036,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9957,7 +10048,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10004,7 +10095,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10016,7 +10107,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10070,7 +10161,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10082,7 +10173,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10138,7 +10229,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10150,7 +10241,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10179,7 +10270,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10191,7 +10282,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10234,7 +10325,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10246,7 +10337,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10384,7 +10475,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10396,7 +10487,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10462,7 +10553,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10474,7 +10565,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10523,7 +10614,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +10626,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10614,7 +10705,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10626,7 +10717,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10718,7 +10809,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10730,7 +10821,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10773,7 +10864,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10785,7 +10876,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10881,7 +10972,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +10984,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11047,7 +11138,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11059,7 +11150,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11185,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11106,7 +11197,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11150,7 +11241,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11162,7 +11253,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11247,7 +11338,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11259,7 +11350,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11309,7 +11400,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11321,7 +11412,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11452,7 +11543,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11464,7 +11555,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11749,35 +11840,37 @@ func (x *SessionRow) GetCollections() []*Collection {
 }
 
 type Migration struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
-	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Session       string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
-	Source        *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
-	Target        *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
-	SourceEpoch   uint64                 `protobuf:"varint,6,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
-	TargetEpoch   uint64                 `protobuf:"varint,7,opt,name=target_epoch,json=targetEpoch,proto3" json:"target_epoch,omitempty"` // once pivoted
-	TokenHash     []byte                 `protobuf:"bytes,8,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	DeadlineUs    uint64                 `protobuf:"varint,9,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
-	Phase         Phase                  `protobuf:"varint,10,opt,name=phase,proto3,enum=baton.wire.v1.Phase" json:"phase,omitempty"`
-	Reason        Reason                 `protobuf:"varint,11,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
-	Priority      uint32                 `protobuf:"varint,12,opt,name=priority,proto3" json:"priority,omitempty"`
-	By            string                 `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
-	Why           string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"` // the reason of an abort
-	Digest        uint64                 `protobuf:"varint,15,opt,name=digest,proto3" json:"digest,omitempty"`
-	BegunUs       uint64                 `protobuf:"varint,16,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"`
-	EndedUs       uint64                 `protobuf:"varint,17,opt,name=ended_us,json=endedUs,proto3" json:"ended_us,omitempty"`
-	PauseUs       uint64                 `protobuf:"varint,18,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
-	WallUs        int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for display
-	Job           uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: none
-	Metadata      []*Label               `protobuf:"bytes,22,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
+	Nonce       []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Session     string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
+	Source      *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	Target      *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	SourceEpoch uint64                 `protobuf:"varint,6,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
+	TargetEpoch uint64                 `protobuf:"varint,7,opt,name=target_epoch,json=targetEpoch,proto3" json:"target_epoch,omitempty"` // once pivoted
+	TokenHash   []byte                 `protobuf:"bytes,8,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	DeadlineUs  uint64                 `protobuf:"varint,9,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
+	Phase       Phase                  `protobuf:"varint,10,opt,name=phase,proto3,enum=baton.wire.v1.Phase" json:"phase,omitempty"`
+	Reason      Reason                 `protobuf:"varint,11,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
+	Priority    uint32                 `protobuf:"varint,12,opt,name=priority,proto3" json:"priority,omitempty"`
+	By          string                 `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
+	Why         string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"` // the reason of an abort
+	Digest      uint64                 `protobuf:"varint,15,opt,name=digest,proto3" json:"digest,omitempty"`
+	BegunUs     uint64                 `protobuf:"varint,16,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"`
+	EndedUs     uint64                 `protobuf:"varint,17,opt,name=ended_us,json=endedUs,proto3" json:"ended_us,omitempty"`
+	PauseUs     uint64                 `protobuf:"varint,18,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
+	WallUs      int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for display
+	Job         uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: none
+	Metadata    []*Label               `protobuf:"bytes,22,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	// Of a batch, which has no session and no epochs: how many sessions may move, and after the pivot how many have.
+	Sessions      uint32 `protobuf:"varint,80,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11789,7 +11882,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11947,6 +12040,13 @@ func (x *Migration) GetMetadata() []*Label {
 	return nil
 }
 
+func (x *Migration) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
 // Job is a drain or a rebalance. The store derives its counters from its migrations, so
 // they are exact across changes of leader.
 type Job struct {
@@ -11980,7 +12080,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11992,7 +12092,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12175,7 +12275,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12187,7 +12287,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12225,7 +12325,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12237,7 +12337,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12290,7 +12390,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12302,7 +12402,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12359,7 +12459,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12371,7 +12471,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12415,7 +12515,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12427,7 +12527,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12564,7 +12664,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12576,7 +12676,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12606,7 +12706,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12618,7 +12718,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12659,7 +12759,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12671,7 +12771,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12694,7 +12794,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12706,7 +12806,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12752,7 +12852,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12764,7 +12864,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12822,7 +12922,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12834,7 +12934,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12885,7 +12985,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12897,7 +12997,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12958,7 +13058,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12970,7 +13070,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13128,7 +13228,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13140,7 +13240,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13247,7 +13347,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13259,7 +13359,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13313,7 +13413,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13325,7 +13425,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13425,7 +13525,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13437,7 +13537,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13488,7 +13588,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13500,7 +13600,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13585,7 +13685,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13597,7 +13697,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13635,7 +13735,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13647,7 +13747,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13694,7 +13794,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13706,7 +13806,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13814,7 +13914,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13826,7 +13926,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13881,7 +13981,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13893,7 +13993,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13963,7 +14063,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13975,7 +14075,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14046,7 +14146,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14058,7 +14158,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14093,7 +14193,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14105,7 +14205,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14143,7 +14243,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14155,7 +14255,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14206,7 +14306,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14218,7 +14318,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14255,7 +14355,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14267,7 +14367,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14302,7 +14402,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14314,7 +14414,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14342,7 +14442,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14354,7 +14454,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14376,7 +14476,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14388,7 +14488,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14421,7 +14521,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14433,7 +14533,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14488,7 +14588,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14500,7 +14600,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14551,7 +14651,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14563,7 +14663,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14613,7 +14713,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14625,7 +14725,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14730,7 +14830,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14742,7 +14842,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14774,7 +14874,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14786,7 +14886,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14836,7 +14936,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14848,7 +14948,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14879,7 +14979,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14891,7 +14991,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14937,7 +15037,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14949,7 +15049,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15001,7 +15101,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15013,7 +15113,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15058,7 +15158,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15070,7 +15170,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15112,7 +15212,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15124,7 +15224,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15204,7 +15304,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15216,7 +15316,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15251,7 +15351,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15263,7 +15363,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15285,7 +15385,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15297,7 +15397,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15326,7 +15426,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15338,7 +15438,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15374,7 +15474,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15386,7 +15486,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15464,7 +15564,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15476,7 +15576,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15610,7 +15710,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrust\x12C\n" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
 	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasureB\x06\n" +
-	"\x04kind\"\xe2\x05\n" +
+	"\x04kind\"\x8f\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -15622,7 +15722,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03row\x18\b \x01(\v2\x19.baton.wire.v1.SessionRowR\x03row\x12\x14\n" +
 	"\x05epoch\x18\t \x01(\x04R\x05epoch\x126\n" +
 	"\tmigration\x18\n" +
-	" \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x123\n" +
+	" \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12+\n" +
+	"\x05batch\x18P \x03(\v2\x15.baton.wire.v1.ResultR\x05batch\x123\n" +
 	"\blocation\x18\v \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12\x18\n" +
 	"\acurrent\x18\f \x01(\x04R\acurrent\x12$\n" +
 	"\x03job\x18\r \x01(\v2\x12.baton.wire.v1.JobR\x03job\x12\x17\n" +
@@ -16060,7 +16161,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06Expire\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bannounce\x18\x03 \x01(\bR\bannounce\"\x9e\x03\n" +
+	"\bannounce\x18\x03 \x01(\bR\bannounce\"\xba\x03\n" +
 	"\x0eBeginMigration\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x18\n" +
 	"\asession\x18\x02 \x01(\tR\asession\x12!\n" +
@@ -16076,16 +16177,23 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\n" +
 	" \x01(\tR\x02by\x12\x10\n" +
 	"\x03job\x18\v \x01(\x04R\x03job\x120\n" +
-	"\bmetadata\x18\r \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"/\n" +
+	"\bmetadata\x18\r \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\x12\x1a\n" +
+	"\bsessions\x18P \x01(\rR\bsessions\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\x8b\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xbe\x01\n" +
 	"\vCommitPivot\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x16\n" +
 	"\x06change\x18\x02 \x01(\x04R\x06change\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\x04R\x06digest\x12\x1a\n" +
 	"\battested\x18\x04 \x01(\x04R\battested\x12\x12\n" +
-	"\x04warm\x18\x05 \x03(\fR\x04warm\"F\n" +
+	"\x04warm\x18\x05 \x03(\fR\x04warm\x121\n" +
+	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedPivotR\x05batch\"j\n" +
+	"\fBatchedPivot\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06change\x18\x03 \x01(\x04R\x06change\x12\x12\n" +
+	"\x04warm\x18\x04 \x03(\fR\x04warm\"F\n" +
 	"\x0eAbortMigration\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"G\n" +
@@ -16562,7 +16670,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"stateBytes\x12#\n" +
 	"\routbox_pushes\x18\x15 \x01(\rR\foutboxPushes\x12\x18\n" +
 	"\apartial\x18\x16 \x01(\bR\apartial\x12;\n" +
-	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\x8c\x05\n" +
+	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\xa8\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -16587,7 +16695,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bpause_us\x18\x12 \x01(\x04R\apauseUs\x12\x17\n" +
 	"\awall_us\x18\x13 \x01(\x03R\x06wallUs\x12\x10\n" +
 	"\x03job\x18\x14 \x01(\x04R\x03job\x120\n" +
-	"\bmetadata\x18\x16 \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"\xf4\x05\n" +
+	"\bmetadata\x18\x16 \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\x12\x1a\n" +
+	"\bsessions\x18P \x01(\rR\bsessions\"\xf4\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12*\n" +
@@ -17008,7 +17117,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 176)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 177)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -17085,123 +17194,124 @@ var file_wire_log_proto_goTypes = []any{
 	(*BeginMigration)(nil),   // 72: baton.wire.v1.BeginMigration
 	(*Label)(nil),            // 73: baton.wire.v1.Label
 	(*CommitPivot)(nil),      // 74: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 75: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 76: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 77: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 78: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 79: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 80: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 81: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 82: baton.wire.v1.Locate
-	(*Tick)(nil),             // 83: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 84: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 85: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 86: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 87: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 88: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 89: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 90: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 91: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 92: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 93: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 94: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 95: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 96: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 97: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 98: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 99: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 100: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 101: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 102: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 103: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 104: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 105: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 106: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 107: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 108: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 109: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),            // 110: baton.wire.v1.Maker
-	(*Trust)(nil),            // 111: baton.wire.v1.Trust
-	(*Credential)(nil),       // 112: baton.wire.v1.Credential
-	(*Succession)(nil),       // 113: baton.wire.v1.Succession
-	(*SealedKeys)(nil),       // 114: baton.wire.v1.SealedKeys
-	(*SetTrust)(nil),         // 115: baton.wire.v1.SetTrust
-	(*LockOut)(nil),          // 116: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),   // 117: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 118: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 119: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 120: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 121: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 122: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 123: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 124: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 125: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 126: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 127: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 128: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 129: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 130: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 131: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 132: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 133: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 134: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 135: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 136: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 137: baton.wire.v1.Migration
-	(*Job)(nil),              // 138: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 139: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 140: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 141: baton.wire.v1.Revocation
-	(*Row)(nil),              // 142: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 143: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 144: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 145: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 146: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 147: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 148: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 149: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 150: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 151: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 152: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 153: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 154: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 155: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 156: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 157: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 158: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 159: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 160: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 161: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 162: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 163: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 164: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 165: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 166: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 167: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 168: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 169: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 170: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 171: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 172: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 173: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 174: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 175: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 176: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 177: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 178: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 179: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 180: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 181: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 182: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 183: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 184: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),     // 185: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),     // 186: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),          // 187: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),     // 188: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 189: baton.wire.v1.Code
-	(*Login)(nil),            // 190: baton.wire.v1.Login
-	(Permission)(0),          // 191: baton.wire.v1.Permission
+	(*BatchedPivot)(nil),     // 75: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),   // 76: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 77: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 78: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 79: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 80: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 81: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 82: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 83: baton.wire.v1.Locate
+	(*Tick)(nil),             // 84: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 85: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 86: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 87: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 88: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 89: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 90: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 91: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 92: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 93: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 94: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 95: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 96: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 97: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 98: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 99: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 100: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 101: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 102: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 103: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 104: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 105: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 106: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 107: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 108: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 109: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 110: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),            // 111: baton.wire.v1.Maker
+	(*Trust)(nil),            // 112: baton.wire.v1.Trust
+	(*Credential)(nil),       // 113: baton.wire.v1.Credential
+	(*Succession)(nil),       // 114: baton.wire.v1.Succession
+	(*SealedKeys)(nil),       // 115: baton.wire.v1.SealedKeys
+	(*SetTrust)(nil),         // 116: baton.wire.v1.SetTrust
+	(*LockOut)(nil),          // 117: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),   // 118: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 119: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 120: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 121: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 122: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 123: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 124: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 125: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 126: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 127: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 128: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 129: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 130: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 131: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 132: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 133: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 134: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 135: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 136: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 137: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 138: baton.wire.v1.Migration
+	(*Job)(nil),              // 139: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 140: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 141: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 142: baton.wire.v1.Revocation
+	(*Row)(nil),              // 143: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 144: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 145: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 146: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 147: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 148: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 149: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 150: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 151: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 152: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 153: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 154: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 155: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 156: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 157: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 158: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 159: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 160: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 161: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 162: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 163: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 164: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 165: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 166: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 167: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 168: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 169: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 170: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 171: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 172: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 173: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 174: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 175: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 176: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 177: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 178: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 179: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 180: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 181: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 182: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 183: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 184: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 185: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),     // 186: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),     // 187: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),          // 188: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),     // 189: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 190: baton.wire.v1.Code
+	(*Login)(nil),            // 191: baton.wire.v1.Login
+	(Permission)(0),          // 192: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -17221,289 +17331,291 @@ var file_wire_log_proto_depIdxs = []int32{
 	71,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
 	72,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
 	74,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	75,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	76,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	81,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	82,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	83,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	87,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	88,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	89,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	90,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	76,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	77,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	82,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	83,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	84,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	88,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	89,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	90,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	91,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	91,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	92,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	93,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	94,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	103, // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	106, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	122, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	120, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	107, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	118, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	119, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	77,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	84,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	109, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	117, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	146, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	166, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	167, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	168, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	169, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	170, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	171, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	172, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	173, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	174, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	175, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	176, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	177, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	178, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	179, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	180, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	181, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	183, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	184, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	92,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	93,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	94,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	95,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	104, // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	107, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	123, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	121, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	108, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	119, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	120, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	78,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	85,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	110, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	118, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	147, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	167, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	168, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	169, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	170, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	171, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	172, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	173, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	174, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	175, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	176, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	177, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	178, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	179, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	180, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	181, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	182, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	184, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	185, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	69,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	78,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	163, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	162, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	79,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	80,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	79,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	164, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	163, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	80,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	81,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
 	65,  // 69: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	66,  // 70: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 71: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	115, // 72: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	185, // 73: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	186, // 74: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	189, // 75: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	116, // 72: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	186, // 73: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	187, // 74: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	190, // 75: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 76: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	136, // 77: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	137, // 78: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 79: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	138, // 80: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	97,  // 81: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	158, // 82: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 83: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 84: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	189, // 85: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 86: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	165, // 87: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 88: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 89: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 90: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 91: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 92: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	190, // 93: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 94: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 95: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 96: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 97: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 98: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 99: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 100: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	189, // 101: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 102: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 103: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 104: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 105: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 106: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 107: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 108: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 109: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 110: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 111: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 112: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 113: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 114: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 115: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 116: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 117: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	189, // 118: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	189, // 119: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 120: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 121: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 122: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 123: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 124: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 125: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 126: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 127: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 128: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 129: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 130: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 131: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 132: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 133: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 134: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 135: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 136: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 137: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 138: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 139: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 140: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 141: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 142: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 143: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 144: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 145: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 146: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 147: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 148: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	141, // 149: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 150: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 151: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 152: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 153: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 154: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 155: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 156: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	86,  // 157: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 158: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 159: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 160: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 161: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 162: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 163: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 164: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	86,  // 165: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 166: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	85,  // 167: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 168: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 169: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	85,  // 170: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 171: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	189, // 172: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	110, // 173: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	95,  // 174: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 175: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	189, // 176: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	96,  // 177: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	96,  // 178: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	100, // 179: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	102, // 180: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	97,  // 181: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	104, // 182: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 183: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 184: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 185: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	191, // 186: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	104, // 187: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	108, // 188: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	110, // 189: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	112, // 190: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	113, // 191: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	114, // 192: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	111, // 193: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	116, // 194: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	90,  // 195: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 196: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	188, // 197: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 198: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	129, // 199: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	126, // 200: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	104, // 201: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 202: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	124, // 203: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	125, // 204: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	128, // 205: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 206: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 207: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 208: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 209: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	132, // 210: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 211: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 212: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	131, // 213: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 214: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	133, // 215: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	134, // 216: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	135, // 217: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 218: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 219: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 220: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 221: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 222: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 223: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 224: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 225: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 226: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 227: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 228: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	85,  // 229: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 230: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	189, // 231: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	139, // 232: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	86,  // 233: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 234: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	189, // 235: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	144, // 236: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	142, // 237: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	105, // 238: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	101, // 239: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	99,  // 240: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	98,  // 241: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	145, // 242: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 243: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	149, // 244: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	147, // 245: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	148, // 246: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	148, // 247: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	150, // 248: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	147, // 249: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	156, // 250: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	130, // 251: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	152, // 252: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	129, // 253: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	108, // 254: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	111, // 255: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	104, // 256: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 257: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 258: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	141, // 259: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	151, // 260: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	176, // 261: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	155, // 262: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	157, // 263: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	158, // 264: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	189, // 265: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 266: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 267: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	141, // 268: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 269: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	142, // 270: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	142, // 271: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	148, // 272: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 273: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 274: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	151, // 275: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	153, // 276: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	148, // 277: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 278: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 279: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	164, // 280: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	159, // 281: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	160, // 282: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	142, // 283: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	141, // 284: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	161, // 285: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	148, // 286: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 287: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 288: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 289: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	158, // 290: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	151, // 291: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	156, // 292: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	182, // 293: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	151, // 294: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	295, // [295:295] is the sub-list for method output_type
-	295, // [295:295] is the sub-list for method input_type
-	295, // [295:295] is the sub-list for extension type_name
-	295, // [295:295] is the sub-list for extension extendee
-	0,   // [0:295] is the sub-list for field type_name
+	137, // 77: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	138, // 78: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 79: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 80: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	139, // 81: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	98,  // 82: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	159, // 83: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 84: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 85: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	190, // 86: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 87: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	166, // 88: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 89: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 90: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 91: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 92: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 93: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	191, // 94: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 95: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 96: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 97: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 98: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 99: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 100: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 101: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	190, // 102: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 103: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 104: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 105: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 106: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 107: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 108: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 109: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 110: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 111: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 112: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 113: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 114: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 115: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 116: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 117: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 118: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	190, // 119: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	190, // 120: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 121: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 122: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 123: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 124: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 125: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 126: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 127: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 128: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 129: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 130: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 131: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 132: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 133: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 134: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 135: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 136: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 137: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 138: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 139: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 140: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 141: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 142: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 143: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 144: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 145: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 146: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 147: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 148: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 149: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	142, // 150: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 151: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 152: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 153: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 154: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 155: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 156: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	75,  // 157: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 158: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	87,  // 159: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 160: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 161: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 162: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 163: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 164: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 165: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 166: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	87,  // 167: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 168: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	86,  // 169: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 170: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 171: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	86,  // 172: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 173: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	190, // 174: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	111, // 175: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	96,  // 176: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 177: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	190, // 178: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	97,  // 179: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	97,  // 180: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	101, // 181: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	103, // 182: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	98,  // 183: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	105, // 184: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	105, // 185: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	106, // 186: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 187: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	192, // 188: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	105, // 189: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	109, // 190: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	111, // 191: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	113, // 192: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	114, // 193: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	115, // 194: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	112, // 195: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	117, // 196: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	91,  // 197: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 198: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	189, // 199: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 200: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	130, // 201: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	127, // 202: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	105, // 203: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	105, // 204: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	125, // 205: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	126, // 206: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	129, // 207: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 208: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 209: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 210: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 211: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	133, // 212: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 213: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 214: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	132, // 215: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 216: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	134, // 217: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	135, // 218: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	136, // 219: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 220: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 221: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 222: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 223: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 224: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 225: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 226: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 227: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 228: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 229: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 230: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	86,  // 231: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 232: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	190, // 233: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	140, // 234: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	87,  // 235: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 236: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	190, // 237: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	145, // 238: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	143, // 239: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	106, // 240: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	102, // 241: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	100, // 242: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	99,  // 243: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	146, // 244: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 245: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	150, // 246: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	148, // 247: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	149, // 248: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	149, // 249: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	151, // 250: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	148, // 251: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	157, // 252: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	131, // 253: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	153, // 254: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	130, // 255: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	109, // 256: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	112, // 257: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	105, // 258: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	105, // 259: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	106, // 260: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	142, // 261: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	152, // 262: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	177, // 263: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	156, // 264: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	158, // 265: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	159, // 266: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	190, // 267: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 268: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 269: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	142, // 270: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 271: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	143, // 272: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	143, // 273: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	149, // 274: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	149, // 275: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 276: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	152, // 277: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	154, // 278: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	149, // 279: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	149, // 280: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	149, // 281: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	165, // 282: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	160, // 283: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	161, // 284: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	143, // 285: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	142, // 286: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	162, // 287: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	149, // 288: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	149, // 289: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	149, // 290: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 291: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	159, // 292: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	152, // 293: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	157, // 294: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	183, // 295: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	152, // 296: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	297, // [297:297] is the sub-list for method output_type
+	297, // [297:297] is the sub-list for method input_type
+	297, // [297:297] is the sub-list for extension type_name
+	297, // [297:297] is the sub-list for extension extendee
+	0,   // [0:297] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -17596,7 +17708,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[130].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[131].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -17611,7 +17723,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   176,
+			NumMessages:   177,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

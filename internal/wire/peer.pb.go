@@ -1217,8 +1217,10 @@ type PrepareReq struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Migration *Migration             `protobuf:"bytes,1,opt,name=migration,proto3" json:"migration,omitempty"`
 	// True if a client is attached, so that the target should expect a warm stream.
-	Attached      bool    `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
-	SourceCell    *uint32 `protobuf:"varint,500,opt,name=source_cell,json=sourceCell,proto3,oneof" json:"source_cell,omitempty"` // set if that is not the target's cell
+	Attached      bool           `protobuf:"varint,2,opt,name=attached,proto3" json:"attached,omitempty"`
+	SourceCell    *uint32        `protobuf:"varint,500,opt,name=source_cell,json=sourceCell,proto3,oneof" json:"source_cell,omitempty"` // set if that is not the target's cell
+	Batch         []*PlannedMove `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`                                     // the sessions of a batch
+	Token         []byte         `protobuf:"bytes,81,opt,name=token,proto3" json:"token,omitempty"`                                     // of a batch; the tokens of its sessions derive from it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1269,6 +1271,20 @@ func (x *PrepareReq) GetSourceCell() uint32 {
 	return 0
 }
 
+func (x *PrepareReq) GetBatch() []*PlannedMove {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *PrepareReq) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
 type PrepareResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1301,7 +1317,7 @@ func (x *PrepareResp) ProtoReflect() protoreflect.Message {
 }
 
 // WarmReq waits until the clients have opened warm streams to the target, or until the
-// call times out.
+// call times out. In the calls of a batch, a client is its instance followed by its session's id.
 type WarmReq struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Migration      uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -1412,6 +1428,7 @@ type InviteReq struct {
 	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	Endpoint      *Endpoint              `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"`
 	TargetName    string                 `protobuf:"bytes,4,opt,name=target_name,json=targetName,proto3" json:"target_name,omitempty"`
+	Batch         []*PlannedMove         `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"` // as in PrepareReq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1469,6 +1486,13 @@ func (x *InviteReq) GetTargetName() string {
 	return ""
 }
 
+func (x *InviteReq) GetBatch() []*PlannedMove {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
 type InviteResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Clients       [][]byte               `protobuf:"bytes,1,rep,name=clients,proto3" json:"clients,omitempty"` // the attached clients
@@ -1516,6 +1540,7 @@ type SendSessionReq struct {
 	TargetAddr    string                 `protobuf:"bytes,2,opt,name=target_addr,json=targetAddr,proto3" json:"target_addr,omitempty"` // management address
 	Warm          [][]byte               `protobuf:"bytes,3,rep,name=warm,proto3" json:"warm,omitempty"`
 	Disconnect    bool                   `protobuf:"varint,500,opt,name=disconnect,proto3" json:"disconnect,omitempty"` // freeze the session even if none of its clients is warm
+	Batch         []*PlannedMove         `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`             // as in PrepareReq
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1571,6 +1596,13 @@ func (x *SendSessionReq) GetDisconnect() bool {
 		return x.Disconnect
 	}
 	return false
+}
+
+func (x *SendSessionReq) GetBatch() []*PlannedMove {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
 }
 
 type SendSessionResp struct {
@@ -1756,6 +1788,7 @@ type TransferResp struct {
 	Code          Code                   `protobuf:"varint,2,opt,name=code,proto3,enum=baton.wire.v1.Code" json:"code,omitempty"` // of CommitPivot
 	CommitUs      uint64                 `protobuf:"varint,3,opt,name=commit_us,json=commitUs,proto3" json:"commit_us,omitempty"` // time from proposing CommitPivot to its result
 	Received      uint64                 `protobuf:"varint,4,opt,name=received,proto3" json:"received,omitempty"`                 // length of the contiguous prefix received
+	Moved         []string               `protobuf:"bytes,80,rep,name=moved,proto3" json:"moved,omitempty"`                       // sessions that the pivot of a batch has moved; it may have moved others too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1811,6 +1844,13 @@ func (x *TransferResp) GetReceived() uint64 {
 		return x.Received
 	}
 	return 0
+}
+
+func (x *TransferResp) GetMoved() []string {
+	if x != nil {
+		return x.Moved
+	}
+	return nil
 }
 
 // OrderReq requests the order in which to move a node's sessions away. Sessions of one
@@ -1962,6 +2002,7 @@ func (x *MoveIdleReq) GetCheckOnly() bool {
 type MoveIdleResp struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	NotIdle       []string               `protobuf:"bytes,1,rep,name=not_idle,json=notIdle,proto3" json:"not_idle,omitempty"` // these sessions need a migration
+	Batchable     []string               `protobuf:"bytes,80,rep,name=batchable,proto3" json:"batchable,omitempty"`           // with check_only: those of them that can share a migration at the moment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1994,6 +2035,13 @@ func (x *MoveIdleResp) ProtoReflect() protoreflect.Message {
 func (x *MoveIdleResp) GetNotIdle() []string {
 	if x != nil {
 		return x.NotIdle
+	}
+	return nil
+}
+
+func (x *MoveIdleResp) GetBatchable() []string {
+	if x != nil {
+		return x.Batchable
 	}
 	return nil
 }
@@ -2399,7 +2447,9 @@ type ConnectionState struct {
 	Connections []*Connection          `protobuf:"bytes,15,rep,name=connections,proto3" json:"connections,omitempty"` // by client
 	// streams has every byte stream that began in this epoch or later, unless its client
 	// knows that it has ended. 0: this holds for no epoch.
-	StreamsSince  uint64 `protobuf:"varint,16,opt,name=streams_since,json=streamsSince,proto3" json:"streams_since,omitempty"`
+	StreamsSince uint64 `protobuf:"varint,16,opt,name=streams_since,json=streamsSince,proto3" json:"streams_since,omitempty"`
+	// The sessions of a batch. Of the other fields, only version, cluster_id, migration and target are then set.
+	Batch         []*BatchedState `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2520,6 +2570,77 @@ func (x *ConnectionState) GetStreamsSince() uint64 {
 	return 0
 }
 
+func (x *ConnectionState) GetBatch() []*BatchedState {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+// BatchedState is the in-memory state of one session of a batch. The fields are those of ConnectionState.
+type BatchedState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pivot         *BatchedPivot          `protobuf:"bytes,1,opt,name=pivot,proto3" json:"pivot,omitempty"`
+	Live          []byte                 `protobuf:"bytes,2,opt,name=live,proto3" json:"live,omitempty"`
+	HasLive       bool                   `protobuf:"varint,3,opt,name=has_live,json=hasLive,proto3" json:"has_live,omitempty"`
+	StreamsSince  uint64                 `protobuf:"varint,4,opt,name=streams_since,json=streamsSince,proto3" json:"streams_since,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchedState) Reset() {
+	*x = BatchedState{}
+	mi := &file_wire_peer_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchedState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchedState) ProtoMessage() {}
+
+func (x *BatchedState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BatchedState) GetPivot() *BatchedPivot {
+	if x != nil {
+		return x.Pivot
+	}
+	return nil
+}
+
+func (x *BatchedState) GetLive() []byte {
+	if x != nil {
+		return x.Live
+	}
+	return nil
+}
+
+func (x *BatchedState) GetHasLive() bool {
+	if x != nil {
+		return x.HasLive
+	}
+	return false
+}
+
+func (x *BatchedState) GetStreamsSince() uint64 {
+	if x != nil {
+		return x.StreamsSince
+	}
+	return 0
+}
+
 // Connection describes the TLS parameters and QUIC statistics of one client instance's
 // connection to the source. It is informational, for operators, and never holds a key.
 type Connection struct {
@@ -2536,7 +2657,7 @@ type Connection struct {
 
 func (x *Connection) Reset() {
 	*x = Connection{}
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2548,7 +2669,7 @@ func (x *Connection) String() string {
 func (*Connection) ProtoMessage() {}
 
 func (x *Connection) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[38]
+	mi := &file_wire_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2613,7 +2734,7 @@ type Cursor struct {
 
 func (x *Cursor) Reset() {
 	*x = Cursor{}
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2625,7 +2746,7 @@ func (x *Cursor) String() string {
 func (*Cursor) ProtoMessage() {}
 
 func (x *Cursor) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[39]
+	mi := &file_wire_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2677,7 +2798,7 @@ type StreamState struct {
 
 func (x *StreamState) Reset() {
 	*x = StreamState{}
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2689,7 +2810,7 @@ func (x *StreamState) String() string {
 func (*StreamState) ProtoMessage() {}
 
 func (x *StreamState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[40]
+	mi := &file_wire_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2913,7 @@ type Transport struct {
 
 func (x *Transport) Reset() {
 	*x = Transport{}
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2804,7 +2925,7 @@ func (x *Transport) String() string {
 func (*Transport) ProtoMessage() {}
 
 func (x *Transport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[41]
+	mi := &file_wire_peer_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2867,7 +2988,7 @@ type StateHashReq struct {
 
 func (x *StateHashReq) Reset() {
 	*x = StateHashReq{}
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2879,7 +3000,7 @@ func (x *StateHashReq) String() string {
 func (*StateHashReq) ProtoMessage() {}
 
 func (x *StateHashReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[42]
+	mi := &file_wire_peer_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2907,7 +3028,7 @@ type StateHashResp struct {
 
 func (x *StateHashResp) Reset() {
 	*x = StateHashResp{}
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2919,7 +3040,7 @@ func (x *StateHashResp) String() string {
 func (*StateHashResp) ProtoMessage() {}
 
 func (x *StateHashResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[43]
+	mi := &file_wire_peer_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2962,7 +3083,7 @@ type MoveOffer struct {
 
 func (x *MoveOffer) Reset() {
 	*x = MoveOffer{}
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2974,7 +3095,7 @@ func (x *MoveOffer) String() string {
 func (*MoveOffer) ProtoMessage() {}
 
 func (x *MoveOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[44]
+	mi := &file_wire_peer_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3059,7 +3180,7 @@ type MoveAnswer struct {
 
 func (x *MoveAnswer) Reset() {
 	*x = MoveAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3071,7 +3192,7 @@ func (x *MoveAnswer) String() string {
 func (*MoveAnswer) ProtoMessage() {}
 
 func (x *MoveAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[45]
+	mi := &file_wire_peer_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3113,7 +3234,7 @@ type ConfirmReq struct {
 
 func (x *ConfirmReq) Reset() {
 	*x = ConfirmReq{}
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3246,7 @@ func (x *ConfirmReq) String() string {
 func (*ConfirmReq) ProtoMessage() {}
 
 func (x *ConfirmReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[46]
+	mi := &file_wire_peer_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3152,7 +3273,7 @@ type ConfirmResp struct {
 
 func (x *ConfirmResp) Reset() {
 	*x = ConfirmResp{}
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3285,7 @@ func (x *ConfirmResp) String() string {
 func (*ConfirmResp) ProtoMessage() {}
 
 func (x *ConfirmResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[47]
+	mi := &file_wire_peer_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3197,7 +3318,7 @@ type RenewReq struct {
 
 func (x *RenewReq) Reset() {
 	*x = RenewReq{}
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3209,7 +3330,7 @@ func (x *RenewReq) String() string {
 func (*RenewReq) ProtoMessage() {}
 
 func (x *RenewReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[48]
+	mi := &file_wire_peer_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3388,7 @@ type RenewResp struct {
 
 func (x *RenewResp) Reset() {
 	*x = RenewResp{}
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3279,7 +3400,7 @@ func (x *RenewResp) String() string {
 func (*RenewResp) ProtoMessage() {}
 
 func (x *RenewResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[49]
+	mi := &file_wire_peer_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3330,7 +3451,7 @@ type PromiseReq struct {
 
 func (x *PromiseReq) Reset() {
 	*x = PromiseReq{}
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3342,7 +3463,7 @@ func (x *PromiseReq) String() string {
 func (*PromiseReq) ProtoMessage() {}
 
 func (x *PromiseReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[50]
+	mi := &file_wire_peer_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3378,7 +3499,7 @@ type PromiseResp struct {
 
 func (x *PromiseResp) Reset() {
 	*x = PromiseResp{}
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3390,7 +3511,7 @@ func (x *PromiseResp) String() string {
 func (*PromiseResp) ProtoMessage() {}
 
 func (x *PromiseResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[51]
+	mi := &file_wire_peer_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3434,7 +3555,7 @@ type WhereReq struct {
 
 func (x *WhereReq) Reset() {
 	*x = WhereReq{}
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3446,7 +3567,7 @@ func (x *WhereReq) String() string {
 func (*WhereReq) ProtoMessage() {}
 
 func (x *WhereReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[52]
+	mi := &file_wire_peer_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3484,7 +3605,7 @@ type WhereResp struct {
 
 func (x *WhereResp) Reset() {
 	*x = WhereResp{}
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3496,7 +3617,7 @@ func (x *WhereResp) String() string {
 func (*WhereResp) ProtoMessage() {}
 
 func (x *WhereResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[53]
+	mi := &file_wire_peer_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3676,7 @@ type SucceedReq struct {
 
 func (x *SucceedReq) Reset() {
 	*x = SucceedReq{}
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3567,7 +3688,7 @@ func (x *SucceedReq) String() string {
 func (*SucceedReq) ProtoMessage() {}
 
 func (x *SucceedReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[54]
+	mi := &file_wire_peer_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3607,7 +3728,7 @@ type SucceedResp struct {
 
 func (x *SucceedResp) Reset() {
 	*x = SucceedResp{}
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3619,7 +3740,7 @@ func (x *SucceedResp) String() string {
 func (*SucceedResp) ProtoMessage() {}
 
 func (x *SucceedResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[55]
+	mi := &file_wire_peer_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3647,7 +3768,7 @@ type EnrolReq struct {
 
 func (x *EnrolReq) Reset() {
 	*x = EnrolReq{}
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +3780,7 @@ func (x *EnrolReq) String() string {
 func (*EnrolReq) ProtoMessage() {}
 
 func (x *EnrolReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[56]
+	mi := &file_wire_peer_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3726,7 +3847,7 @@ type EnrolResp struct {
 
 func (x *EnrolResp) Reset() {
 	*x = EnrolResp{}
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3738,7 +3859,7 @@ func (x *EnrolResp) String() string {
 func (*EnrolResp) ProtoMessage() {}
 
 func (x *EnrolResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[57]
+	mi := &file_wire_peer_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3802,7 +3923,7 @@ type MarkerReq struct {
 
 func (x *MarkerReq) Reset() {
 	*x = MarkerReq{}
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +3935,7 @@ func (x *MarkerReq) String() string {
 func (*MarkerReq) ProtoMessage() {}
 
 func (x *MarkerReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[58]
+	mi := &file_wire_peer_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3851,7 +3972,7 @@ type PeekReq struct {
 
 func (x *PeekReq) Reset() {
 	*x = PeekReq{}
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3863,7 +3984,7 @@ func (x *PeekReq) String() string {
 func (*PeekReq) ProtoMessage() {}
 
 func (x *PeekReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[59]
+	mi := &file_wire_peer_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3897,7 +4018,7 @@ type MarkerResp struct {
 
 func (x *MarkerResp) Reset() {
 	*x = MarkerResp{}
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4030,7 @@ func (x *MarkerResp) String() string {
 func (*MarkerResp) ProtoMessage() {}
 
 func (x *MarkerResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[60]
+	mi := &file_wire_peer_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3936,7 +4057,7 @@ type TermReq struct {
 
 func (x *TermReq) Reset() {
 	*x = TermReq{}
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3948,7 +4069,7 @@ func (x *TermReq) String() string {
 func (*TermReq) ProtoMessage() {}
 
 func (x *TermReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[61]
+	mi := &file_wire_peer_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3969,7 +4090,7 @@ type TermResp struct {
 
 func (x *TermResp) Reset() {
 	*x = TermResp{}
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3981,7 +4102,7 @@ func (x *TermResp) String() string {
 func (*TermResp) ProtoMessage() {}
 
 func (x *TermResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[62]
+	mi := &file_wire_peer_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,7 +4139,7 @@ type KeyQueryReq struct {
 
 func (x *KeyQueryReq) Reset() {
 	*x = KeyQueryReq{}
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4030,7 +4151,7 @@ func (x *KeyQueryReq) String() string {
 func (*KeyQueryReq) ProtoMessage() {}
 
 func (x *KeyQueryReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[63]
+	mi := &file_wire_peer_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4065,7 +4186,7 @@ type KeyQuery struct {
 
 func (x *KeyQuery) Reset() {
 	*x = KeyQuery{}
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4077,7 +4198,7 @@ func (x *KeyQuery) String() string {
 func (*KeyQuery) ProtoMessage() {}
 
 func (x *KeyQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[64]
+	mi := &file_wire_peer_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4234,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4125,7 +4246,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[65]
+	mi := &file_wire_peer_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4159,7 +4280,7 @@ type KeyQueryResp struct {
 
 func (x *KeyQueryResp) Reset() {
 	*x = KeyQueryResp{}
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4171,7 +4292,7 @@ func (x *KeyQueryResp) String() string {
 func (*KeyQueryResp) ProtoMessage() {}
 
 func (x *KeyQueryResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[66]
+	mi := &file_wire_peer_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4199,7 +4320,7 @@ type LevelReq struct {
 
 func (x *LevelReq) Reset() {
 	*x = LevelReq{}
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4211,7 +4332,7 @@ func (x *LevelReq) String() string {
 func (*LevelReq) ProtoMessage() {}
 
 func (x *LevelReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[67]
+	mi := &file_wire_peer_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4239,7 +4360,7 @@ type LevelResp struct {
 
 func (x *LevelResp) Reset() {
 	*x = LevelResp{}
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4251,7 +4372,7 @@ func (x *LevelResp) String() string {
 func (*LevelResp) ProtoMessage() {}
 
 func (x *LevelResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[68]
+	mi := &file_wire_peer_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4420,7 @@ type CallReq struct {
 
 func (x *CallReq) Reset() {
 	*x = CallReq{}
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4311,7 +4432,7 @@ func (x *CallReq) String() string {
 func (*CallReq) ProtoMessage() {}
 
 func (x *CallReq) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[69]
+	mi := &file_wire_peer_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4398,7 +4519,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4410,7 +4531,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[70]
+	mi := &file_wire_peer_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4511,7 +4632,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4523,7 +4644,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +4724,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4736,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4783,13 +4904,15 @@ const file_wire_peer_proto_rawDesc = "" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x16\n" +
 	"\x06log_id\x18\xfe\x03 \x01(\fR\x05logId\"A\n" +
 	"\vAddCellResp\x122\n" +
-	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x97\x01\n" +
+	"\bcommands\x18\x01 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xdf\x01\n" +
 	"\n" +
 	"PrepareReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1a\n" +
 	"\battached\x18\x02 \x01(\bR\battached\x12%\n" +
 	"\vsource_cell\x18\xf4\x03 \x01(\rH\x00R\n" +
-	"sourceCell\x88\x01\x01B\x0e\n" +
+	"sourceCell\x88\x01\x01\x120\n" +
+	"\x05batch\x18P \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\x05batch\x12\x14\n" +
+	"\x05token\x18Q \x01(\fR\x05tokenB\x0e\n" +
 	"\f_source_cell\"\r\n" +
 	"\vPrepareResp\"\x86\x01\n" +
 	"\aWarmReq\x12\x1c\n" +
@@ -4798,16 +4921,17 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x10partial_after_us\x18\x03 \x01(\x04R\x0epartialAfterUs\x12\x19\n" +
 	"\asession\x18\xf4\x03 \x01(\tR\asession\"$\n" +
 	"\bWarmResp\x12\x18\n" +
-	"\aclients\x18\x01 \x03(\fR\aclients\"\xaf\x01\n" +
+	"\aclients\x18\x01 \x03(\fR\aclients\"\xe1\x01\n" +
 	"\tInviteReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\fR\x05token\x123\n" +
 	"\bendpoint\x18\x03 \x01(\v2\x17.baton.wire.v1.EndpointR\bendpoint\x12\x1f\n" +
 	"\vtarget_name\x18\x04 \x01(\tR\n" +
-	"targetName\"&\n" +
+	"targetName\x120\n" +
+	"\x05batch\x18P \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\x05batch\"&\n" +
 	"\n" +
 	"InviteResp\x12\x18\n" +
-	"\aclients\x18\x01 \x03(\fR\aclients\"\x9e\x01\n" +
+	"\aclients\x18\x01 \x03(\fR\aclients\"\xd0\x01\n" +
 	"\x0eSendSessionReq\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1f\n" +
 	"\vtarget_addr\x18\x02 \x01(\tR\n" +
@@ -4815,7 +4939,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04warm\x18\x03 \x03(\fR\x04warm\x12\x1f\n" +
 	"\n" +
 	"disconnect\x18\xf4\x03 \x01(\bR\n" +
-	"disconnect\"\xfc\x01\n" +
+	"disconnect\x120\n" +
+	"\x05batch\x18P \x03(\v2\x1a.baton.wire.v1.PlannedMoveR\x05batch\"\xfc\x01\n" +
 	"\x0fSendSessionResp\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12\x1b\n" +
 	"\tfreeze_us\x18\x02 \x01(\x04R\bfreezeUs\x12\x1f\n" +
@@ -4832,12 +4957,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x06offset\x18\x05 \x01(\x04R\x06offset\x12\x10\n" +
 	"\x03sum\x18\x06 \x01(\x04R\x03sum\x12\x18\n" +
 	"\acapture\x18\a \x01(\rR\acapture\x12\x19\n" +
-	"\asession\x18\xf4\x03 \x01(\tR\asession\"\xa8\x01\n" +
+	"\asession\x18\xf4\x03 \x01(\tR\asession\"\xbe\x01\n" +
 	"\fTransferResp\x126\n" +
 	"\tmigration\x18\x01 \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12'\n" +
 	"\x04code\x18\x02 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1b\n" +
 	"\tcommit_us\x18\x03 \x01(\x04R\bcommitUs\x12\x1a\n" +
-	"\breceived\x18\x04 \x01(\x04R\breceived\"6\n" +
+	"\breceived\x18\x04 \x01(\x04R\breceived\x12\x14\n" +
+	"\x05moved\x18P \x03(\tR\x05moved\"6\n" +
 	"\bOrderReq\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\";\n" +
@@ -4847,9 +4973,10 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vMoveIdleReq\x12-\n" +
 	"\x05batch\x18\x01 \x01(\v2\x17.baton.wire.v1.MoveIdleR\x05batch\x12\x1d\n" +
 	"\n" +
-	"check_only\x18\x02 \x01(\bR\tcheckOnly\")\n" +
+	"check_only\x18\x02 \x01(\bR\tcheckOnly\"G\n" +
 	"\fMoveIdleResp\x12\x19\n" +
-	"\bnot_idle\x18\x01 \x03(\tR\anotIdle\"\x0e\n" +
+	"\bnot_idle\x18\x01 \x03(\tR\anotIdle\x12\x1c\n" +
+	"\tbatchable\x18P \x03(\tR\tbatchable\"\x0e\n" +
 	"\fWallClockReq\"(\n" +
 	"\rWallClockResp\x12\x17\n" +
 	"\aunix_us\x18\x01 \x01(\x03R\x06unixUs\"%\n" +
@@ -4878,7 +5005,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\tLoginResp\x123\n" +
 	"\blocation\x18\x01 \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12*\n" +
 	"\x05login\x18\x02 \x01(\v2\x14.baton.wire.v1.LoginR\x05login\x12\x15\n" +
-	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\xd3\x03\n" +
+	"\x06ttl_us\x18\x03 \x01(\x04R\x05ttlUs\"\x86\x04\n" +
 	"\x0fConnectionState\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -4894,7 +5021,13 @@ const file_wire_peer_proto_rawDesc = "" +
 	" \x01(\bR\ahasLive\x124\n" +
 	"\astreams\x18\f \x03(\v2\x1a.baton.wire.v1.StreamStateR\astreams\x12;\n" +
 	"\vconnections\x18\x0f \x03(\v2\x19.baton.wire.v1.ConnectionR\vconnections\x12#\n" +
-	"\rstreams_since\x18\x10 \x01(\x04R\fstreamsSinceJ\x04\b\v\x10\f\"\xd0\x01\n" +
+	"\rstreams_since\x18\x10 \x01(\x04R\fstreamsSince\x121\n" +
+	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedStateR\x05batchJ\x04\b\v\x10\f\"\x95\x01\n" +
+	"\fBatchedState\x121\n" +
+	"\x05pivot\x18\x01 \x01(\v2\x1b.baton.wire.v1.BatchedPivotR\x05pivot\x12\x12\n" +
+	"\x04live\x18\x02 \x01(\fR\x04live\x12\x19\n" +
+	"\bhas_live\x18\x03 \x01(\bR\ahasLive\x12#\n" +
+	"\rstreams_since\x18\x04 \x01(\x04R\fstreamsSince\"\xd0\x01\n" +
 	"\n" +
 	"Connection\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\fR\x06client\x12\x1a\n" +
@@ -5085,7 +5218,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -5126,114 +5259,122 @@ var file_wire_peer_proto_goTypes = []any{
 	(*LoginReq)(nil),        // 36: baton.wire.v1.LoginReq
 	(*LoginResp)(nil),       // 37: baton.wire.v1.LoginResp
 	(*ConnectionState)(nil), // 38: baton.wire.v1.ConnectionState
-	(*Connection)(nil),      // 39: baton.wire.v1.Connection
-	(*Cursor)(nil),          // 40: baton.wire.v1.Cursor
-	(*StreamState)(nil),     // 41: baton.wire.v1.StreamState
-	(*Transport)(nil),       // 42: baton.wire.v1.Transport
-	(*StateHashReq)(nil),    // 43: baton.wire.v1.StateHashReq
-	(*StateHashResp)(nil),   // 44: baton.wire.v1.StateHashResp
-	(*MoveOffer)(nil),       // 45: baton.wire.v1.MoveOffer
-	(*MoveAnswer)(nil),      // 46: baton.wire.v1.MoveAnswer
-	(*ConfirmReq)(nil),      // 47: baton.wire.v1.ConfirmReq
-	(*ConfirmResp)(nil),     // 48: baton.wire.v1.ConfirmResp
-	(*RenewReq)(nil),        // 49: baton.wire.v1.RenewReq
-	(*RenewResp)(nil),       // 50: baton.wire.v1.RenewResp
-	(*PromiseReq)(nil),      // 51: baton.wire.v1.PromiseReq
-	(*PromiseResp)(nil),     // 52: baton.wire.v1.PromiseResp
-	(*WhereReq)(nil),        // 53: baton.wire.v1.WhereReq
-	(*WhereResp)(nil),       // 54: baton.wire.v1.WhereResp
-	(*SucceedReq)(nil),      // 55: baton.wire.v1.SucceedReq
-	(*SucceedResp)(nil),     // 56: baton.wire.v1.SucceedResp
-	(*EnrolReq)(nil),        // 57: baton.wire.v1.EnrolReq
-	(*EnrolResp)(nil),       // 58: baton.wire.v1.EnrolResp
-	(*MarkerReq)(nil),       // 59: baton.wire.v1.MarkerReq
-	(*PeekReq)(nil),         // 60: baton.wire.v1.PeekReq
-	(*MarkerResp)(nil),      // 61: baton.wire.v1.MarkerResp
-	(*TermReq)(nil),         // 62: baton.wire.v1.TermReq
-	(*TermResp)(nil),        // 63: baton.wire.v1.TermResp
-	(*KeyQueryReq)(nil),     // 64: baton.wire.v1.KeyQueryReq
-	(*KeyQuery)(nil),        // 65: baton.wire.v1.KeyQuery
-	(*AgentAnswer)(nil),     // 66: baton.wire.v1.AgentAnswer
-	(*KeyQueryResp)(nil),    // 67: baton.wire.v1.KeyQueryResp
-	(*LevelReq)(nil),        // 68: baton.wire.v1.LevelReq
-	(*LevelResp)(nil),       // 69: baton.wire.v1.LevelResp
-	(*CallReq)(nil),         // 70: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 71: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 72: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 73: baton.wire.v1.CallResp
-	(Code)(0),               // 74: baton.wire.v1.Code
-	(*Command)(nil),         // 75: baton.wire.v1.Command
-	(*Result)(nil),          // 76: baton.wire.v1.Result
-	(*Migration)(nil),       // 77: baton.wire.v1.Migration
-	(*Endpoint)(nil),        // 78: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 79: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 80: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 81: baton.wire.v1.Location
-	(Permission)(0),         // 82: baton.wire.v1.Permission
-	(*Login)(nil),           // 83: baton.wire.v1.Login
-	(*Owner)(nil),           // 84: baton.wire.v1.Owner
-	(Reason)(0),             // 85: baton.wire.v1.Reason
-	(*Succession)(nil),      // 86: baton.wire.v1.Succession
-	(*ReadMarker)(nil),      // 87: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 88: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 89: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 90: baton.wire.v1.Grant
-	(*Reply)(nil),           // 91: baton.wire.v1.Reply
+	(*BatchedState)(nil),    // 39: baton.wire.v1.BatchedState
+	(*Connection)(nil),      // 40: baton.wire.v1.Connection
+	(*Cursor)(nil),          // 41: baton.wire.v1.Cursor
+	(*StreamState)(nil),     // 42: baton.wire.v1.StreamState
+	(*Transport)(nil),       // 43: baton.wire.v1.Transport
+	(*StateHashReq)(nil),    // 44: baton.wire.v1.StateHashReq
+	(*StateHashResp)(nil),   // 45: baton.wire.v1.StateHashResp
+	(*MoveOffer)(nil),       // 46: baton.wire.v1.MoveOffer
+	(*MoveAnswer)(nil),      // 47: baton.wire.v1.MoveAnswer
+	(*ConfirmReq)(nil),      // 48: baton.wire.v1.ConfirmReq
+	(*ConfirmResp)(nil),     // 49: baton.wire.v1.ConfirmResp
+	(*RenewReq)(nil),        // 50: baton.wire.v1.RenewReq
+	(*RenewResp)(nil),       // 51: baton.wire.v1.RenewResp
+	(*PromiseReq)(nil),      // 52: baton.wire.v1.PromiseReq
+	(*PromiseResp)(nil),     // 53: baton.wire.v1.PromiseResp
+	(*WhereReq)(nil),        // 54: baton.wire.v1.WhereReq
+	(*WhereResp)(nil),       // 55: baton.wire.v1.WhereResp
+	(*SucceedReq)(nil),      // 56: baton.wire.v1.SucceedReq
+	(*SucceedResp)(nil),     // 57: baton.wire.v1.SucceedResp
+	(*EnrolReq)(nil),        // 58: baton.wire.v1.EnrolReq
+	(*EnrolResp)(nil),       // 59: baton.wire.v1.EnrolResp
+	(*MarkerReq)(nil),       // 60: baton.wire.v1.MarkerReq
+	(*PeekReq)(nil),         // 61: baton.wire.v1.PeekReq
+	(*MarkerResp)(nil),      // 62: baton.wire.v1.MarkerResp
+	(*TermReq)(nil),         // 63: baton.wire.v1.TermReq
+	(*TermResp)(nil),        // 64: baton.wire.v1.TermResp
+	(*KeyQueryReq)(nil),     // 65: baton.wire.v1.KeyQueryReq
+	(*KeyQuery)(nil),        // 66: baton.wire.v1.KeyQuery
+	(*AgentAnswer)(nil),     // 67: baton.wire.v1.AgentAnswer
+	(*KeyQueryResp)(nil),    // 68: baton.wire.v1.KeyQueryResp
+	(*LevelReq)(nil),        // 69: baton.wire.v1.LevelReq
+	(*LevelResp)(nil),       // 70: baton.wire.v1.LevelResp
+	(*CallReq)(nil),         // 71: baton.wire.v1.CallReq
+	(*NodeCall)(nil),        // 72: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 73: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 74: baton.wire.v1.CallResp
+	(Code)(0),               // 75: baton.wire.v1.Code
+	(*Command)(nil),         // 76: baton.wire.v1.Command
+	(*Result)(nil),          // 77: baton.wire.v1.Result
+	(*Migration)(nil),       // 78: baton.wire.v1.Migration
+	(*PlannedMove)(nil),     // 79: baton.wire.v1.PlannedMove
+	(*Endpoint)(nil),        // 80: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 81: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 82: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 83: baton.wire.v1.Location
+	(Permission)(0),         // 84: baton.wire.v1.Permission
+	(*Login)(nil),           // 85: baton.wire.v1.Login
+	(*BatchedPivot)(nil),    // 86: baton.wire.v1.BatchedPivot
+	(*Owner)(nil),           // 87: baton.wire.v1.Owner
+	(Reason)(0),             // 88: baton.wire.v1.Reason
+	(*Succession)(nil),      // 89: baton.wire.v1.Succession
+	(*ReadMarker)(nil),      // 90: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 91: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 92: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 93: baton.wire.v1.Grant
+	(*Reply)(nil),           // 94: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	74, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	75, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	74, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	75, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	76, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	75, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	77, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	77, // 9: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	78, // 10: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	77, // 11: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	77, // 12: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
-	39, // 13: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	77, // 14: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	74, // 15: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	79, // 16: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	80, // 17: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	81, // 18: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
-	82, // 19: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
-	81, // 20: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
-	83, // 21: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
-	40, // 22: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
-	41, // 23: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
-	39, // 24: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
-	42, // 25: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	74, // 26: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	84, // 27: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	84, // 28: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	85, // 29: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
-	0,  // 30: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
-	45, // 31: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
-	46, // 32: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	74, // 33: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	74, // 34: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	86, // 35: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
-	87, // 36: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	76, // 37: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
-	65, // 38: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	88, // 39: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	89, // 40: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	89, // 41: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	71, // 42: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	71, // 43: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	72, // 44: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	90, // 45: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	91, // 46: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	91, // 47: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	48, // [48:48] is the sub-list for method output_type
-	48, // [48:48] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	75, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	76, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	77, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	76, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	78, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	79, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
+	78, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	80, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	79, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
+	78, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	79, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
+	78, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	40, // 16: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
+	78, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	75, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	81, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	82, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	83, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	84, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
+	83, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
+	85, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
+	41, // 25: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
+	42, // 26: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
+	40, // 27: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
+	39, // 28: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
+	86, // 29: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
+	43, // 30: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
+	75, // 31: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	87, // 32: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	87, // 33: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	88, // 34: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	0,  // 35: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
+	46, // 36: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
+	47, // 37: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
+	75, // 38: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	75, // 39: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	89, // 40: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
+	90, // 41: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	77, // 42: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	66, // 43: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
+	91, // 44: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	92, // 45: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	92, // 46: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	72, // 47: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	72, // 48: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	73, // 49: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	93, // 50: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	94, // 51: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	94, // 52: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	53, // [53:53] is the sub-list for method output_type
+	53, // [53:53] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -5256,7 +5397,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   73,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

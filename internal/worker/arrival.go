@@ -197,6 +197,10 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 		t.finishArrival(in, a, nil, err)
 		return
 	}
+	if in.m.IsBatch() {
+		t.proposeBatchPivot(in, a, state, digest)
+		return
+	}
 	pivot := &wire.CommitPivot{Migration: in.m.GetId(), Change: state.GetChange(), Digest: digest, Attested: state.GetMigration(), Warm: warm}
 	cmd := &wire.Command{Kind: &wire.Command_Pivot{Pivot: pivot}}
 	var exported *wire.Migration // set if the pivot is committed in another cell, and cmd is the import
@@ -224,15 +228,7 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 			},
 			before: func(s *session, res []*wire.Result) {
 				settled = t.w.cfg.Clock.Now()
-				// H4: the live state is that of the snapshot which the commit names.
-				if r := res[0]; r.GetCode() == wire.Code_OK && r.GetRow() != nil {
-					committed := cmp.Or(exported, r.GetMigration()).GetDigest() == digest
-					with.gap = s.beginEpoch(r, live.State{Data: state.GetLive(), Present: state.GetHasLive() && committed})
-					if committed {
-						s.w.streams.InstallMovedStreams(r, state.GetStreams())
-						with.streamsSince = state.GetStreamsSince()
-					}
-				}
+				with = s.installCarriedState(res[0], state, cmp.Or(exported, res[0].GetMigration()).GetDigest() == digest)
 			},
 			done: func(s *session, res []*wire.Result, err error) {
 				resp := in.handlePivotResult(s, res, err, with)
@@ -242,6 +238,20 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 			},
 		})
 	})
+}
+
+// installCarriedState begins the epoch of a pivot's result, if it has moved the session. It uses the state only if the
+// commit names its snapshot (H4). s.mu is not held.
+func (s *session) installCarriedState(r *wire.Result, state *wire.ConnectionState, committed bool) (with carried) {
+	if r.GetCode() != wire.Code_OK || r.GetRow() == nil {
+		return with
+	}
+	with.gap = s.beginEpoch(r, live.State{Data: state.GetLive(), Present: state.GetHasLive() && committed})
+	if committed {
+		s.w.streams.InstallMovedStreams(r, state.GetStreams())
+		with.streamsSince = state.GetStreamsSince()
+	}
+	return with
 }
 
 // refuseIfNoClientWarm settles the arrival, and reports true, if all clients that the source counts on have left.

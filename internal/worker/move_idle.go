@@ -38,6 +38,9 @@ func (src *Source) MoveIdle(ctx context.Context, req *wire.MoveIdleReq) (*wire.M
 		if !idle {
 			resp.NotIdle = append(resp.NotIdle, m.GetSession())
 		}
+		if req.GetCheckOnly() && src.isBatchable(m) {
+			resp.Batchable = append(resp.Batchable, m.GetSession())
+		}
 	}
 	if len(cmd.Moves) == 0 {
 		releaseSessions(reserved)
@@ -54,7 +57,7 @@ func (src *Source) isIdle(m *wire.PlannedMove) bool {
 // reserveIfIdle reports whether a session is idle, and stays so until it is released. The caller must release s unless it
 // is nil, even if the session is not idle.
 func (src *Source) reserveIfIdle(m *wire.PlannedMove) (s *session, idle bool) {
-	s = src.reserveSession(m.GetSession())
+	s = src.w.reserveSession(m.GetSession())
 	return s, s != nil && !src.hasStateToCarry(m) // in this order, because the session may have been served just now
 }
 
@@ -67,8 +70,7 @@ func (src *Source) hasStateToCarry(m *wire.PlannedMove) bool {
 
 // reserveSession adds a committing session to the worker's table, so that all its work is queued until
 // releaseSessions. It returns nil if the table has the session already.
-func (src *Source) reserveSession(id string) *session {
-	w := src.w
+func (w *Worker) reserveSession(id string) *session {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.sessions[id] != nil {

@@ -319,17 +319,20 @@ func (s *session) runNextBatch() {
 func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.enter(actorCommitting)
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
-		s.w.spawn(func() {
-			if before != nil && err == nil {
-				before(s, res)
-			}
-			s.handleResults(res, err, settled)
-			if before != nil {
-				s.w.deactivateIfEpochOver(s.id)
-			}
-			s.runActor()
-		})
+		s.w.spawn(func() { s.finishCommit(res, err, before, settled) })
 	})
+}
+
+// finishCommit is the part of commitCommands that follows the results. s.mu is not held.
+func (s *session) finishCommit(res []*wire.Result, err error, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
+	if before != nil && err == nil {
+		before(s, res)
+	}
+	s.handleResults(res, err, settled)
+	if before != nil {
+		s.w.deactivateIfEpochOver(s.id)
+	}
+	s.runActor()
 }
 
 // handleResults calls settled under the mutex. It first completes a partial row from which settled may build an

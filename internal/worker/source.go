@@ -43,28 +43,39 @@ func (f *freeze) markQuiescent() { f.once.Do(func() { close(f.settled) }) }
 // Invite sends the attached clients the target and the token (step 4), and returns
 // their instances. The source continues to serve.
 func (src *Source) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
-	m := req.GetMigration()
-	resp := &wire.InviteResp{}
+	if req.GetMigration().IsBatch() {
+		return src.inviteToBatch(req), nil
+	}
+	clients, err := src.inviteClients(req.GetMigration(), targetOf(req), req.GetToken())
+	return &wire.InviteResp{Clients: clients}, err
+}
+
+func targetOf(req *wire.InviteReq) *wire.NodeInfo {
+	at := req.GetEndpoint()
+	return &wire.NodeInfo{Id: req.GetMigration().GetTarget().GetWorker(), Name: req.GetTargetName(), Host: at.GetHost(), UserPort: at.GetUserPort()}
+}
+
+// inviteClients is Invite for one session.
+func (src *Source) inviteClients(m *wire.Migration, target *wire.NodeInfo, token []byte) (clients [][]byte, err error) {
 	s := src.w.findSession(m.GetSession())
 	if s == nil {
-		return resp, nil
+		return nil, nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.act == nil {
-		return resp, nil
+		return nil, nil
 	}
 	if s.act.epoch != m.GetSourceEpoch() {
 		return nil, wire.Errorf(wire.Code_STALE_EPOCH, "the session is at epoch %d here", s.act.epoch)
 	}
-	target := &wire.NodeInfo{Id: m.GetTarget().GetWorker(), Name: req.GetTargetName(), Host: req.GetEndpoint().GetHost(), UserPort: req.GetEndpoint().GetUserPort()}
 	for client, q := range s.members() {
 		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Pivot{Pivot: &wire.Pivot{
-			Migration: m.GetId(), Target: target, Token: req.GetToken(), Epoch: m.GetSourceEpoch(),
+			Migration: m.GetId(), Target: target, Token: token, Epoch: m.GetSourceEpoch(),
 		}}})
-		resp.Clients = append(resp.Clients, []byte(client))
+		clients = append(clients, []byte(client))
 	}
-	return resp, nil
+	return clients, nil
 }
 
 // SendSession freezes the session, sends its connection state to the target and
@@ -93,14 +104,14 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	if err := src.awaitMigrationBegun(ctx, m); err != nil {
 		return nil, err
 	}
-	resume, err := src.w.rooms.Handlers.Suspend(ctx, m.GetSession())
+	if m.IsBatch() {
+		return src.runBatch(ctx, req)
+	}
+	resumeRoom, err := src.stopRoomAndStreams(ctx, m)
 	if err != nil {
 		return nil, err
 	}
-	defer resume()
-	if err := src.w.streams.StopHandlers(m); err != nil {
-		return nil, err
-	}
+	defer resumeRoom()
 	s, f, err := src.freezeSession(req)
 	if err != nil {
 		src.w.streams.RestartHandlers(m)
@@ -124,6 +135,18 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 		err = wire.Errorf(out.GetCode(), "the target could not take the session")
 	}
 	return nil, err
+}
+
+// stopRoomAndStreams stops the handlers that run beside a session's actor. After an error they go on.
+func (src *Source) stopRoomAndStreams(ctx context.Context, m *wire.Migration) (resumeRoom func(), err error) {
+	if resumeRoom, err = src.w.rooms.Handlers.Suspend(ctx, m.GetSession()); err != nil {
+		return nil, err
+	}
+	if err := src.w.streams.StopHandlers(m); err != nil {
+		resumeRoom()
+		return nil, err
+	}
+	return resumeRoom, nil
 }
 
 func (src *Source) quiesceAndTransfer(s *session, f *freeze, req *wire.SendSessionReq, settled func()) (*wire.TransferResp, error) {
@@ -165,9 +188,9 @@ func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) e
 // freezeSession stops the session for a migration, and has its clients send later requests to
 // the target.
 func (src *Source) freezeSession(req *wire.SendSessionReq) (s *session, f *freeze, err error) {
-	m, warm := req.GetMigration(), req.GetWarm()
-	if m.GetSource().GetWorker() != src.w.cfg.ID || m.GetSource().GetIncarnation() != src.w.Incarnation() {
-		return nil, nil, wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the migration names")
+	m := req.GetMigration()
+	if err := src.checkIsSource(m); err != nil {
+		return nil, nil, err
 	}
 	src.w.withSession(m.GetSession(), func(found *session) {
 		s = found
@@ -175,22 +198,37 @@ func (src *Source) freezeSession(req *wire.SendSessionReq) (s *session, f *freez
 			s.removeIfIdle()
 			return
 		}
-		f = &freeze{migration: m.GetId(), conns: s.connections(), settled: make(chan struct{})}
-		s.freeze = f
-		for client, q := range s.members() {
-			if !isWarm(warm, client) {
-				q.att.link.Bye(wire.Code_RETRY, "the session moves without this client: attach again")
-				continue
-			}
-			f.warm = append(f.warm, []byte(client))
-			_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Frozen{Frozen: &wire.Frozen{Migration: m.GetId()}}})
-		}
-		if !s.isBusy() {
-			s.refuseOpsDuringFreeze()
-			f.markQuiescent()
-		}
+		conns := s.connections()
+		f = s.beginFreeze(m.GetId(), req.GetWarm())
+		f.conns = conns
 	})
 	return s, f, err
+}
+
+func (src *Source) checkIsSource(m *wire.Migration) error {
+	if m.GetSource().GetWorker() != src.w.cfg.ID || m.GetSource().GetIncarnation() != src.w.Incarnation() {
+		return wire.Errorf(wire.Code_SOURCE_STALE, "this is not the incarnation that the migration names")
+	}
+	return nil
+}
+
+// beginFreeze freezes a session that is not frozen, and disconnects the members that are not warm. s.mu is held.
+func (s *session) beginFreeze(migration uint64, warm [][]byte) *freeze {
+	f := &freeze{migration: migration, settled: make(chan struct{})}
+	s.freeze = f
+	for client, q := range s.members() {
+		if !isWarm(warm, client) {
+			q.att.link.Bye(wire.Code_RETRY, "the session moves without this client: attach again")
+			continue
+		}
+		f.warm = append(f.warm, []byte(client))
+		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Frozen{Frozen: &wire.Frozen{Migration: migration}}})
+	}
+	if !s.isBusy() {
+		s.refuseOpsDuringFreeze()
+		f.markQuiescent()
+	}
+	return f
 }
 
 func (s *session) checkCanFreeze(req *wire.SendSessionReq) error {
@@ -314,11 +352,15 @@ func (s *session) connections() []*wire.Connection {
 // pivot won (H3). Until then the session stays frozen. It returns the
 // migration, or nil if the node is stopping.
 func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
+	return src.resumeOrDrop(s, f, m, &wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}})
+}
+
+// resumeOrDrop ends a freeze: the session is served again if the log still gives it to this worker. Without an abort
+// first, the caller must know that no pivot can move the session any more. It returns the migration of the abort's result.
+func (src *Source) resumeOrDrop(s *session, f *freeze, m *wire.Migration, abort ...*wire.Command) *wire.Migration {
 	ask := func() ([]*wire.Result, error) {
-		return src.w.proposeAndWait(src.w.ctx,
-			&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}},
-			&wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource()}}},
-		)
+		claim := &wire.Claim{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource()}
+		return src.w.proposeAndWait(src.w.ctx, append(slices.Clip(abort), &wire.Command{Kind: &wire.Command_Claim{Claim: claim}})...)
 	}
 	for {
 		res, err := ask()
@@ -329,13 +371,14 @@ func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why strin
 			s.abandonMove()
 			return nil
 		}
-		if res[1].GetCode() != wire.Code_OK {
+		claim := res[len(abort)]
+		if claim.GetCode() != wire.Code_OK {
 			s.finishMove()
 			return res[0].GetMigration()
 		}
 		src.w.live.Unfreeze(m, f.live)
 		src.w.streams.RestartHandlers(m)
-		if s.unfreeze(m, f, res[1]) {
+		if s.unfreeze(m, f, claim) {
 			// Events about the session were ignored during the freeze, so check now whether
 			// its epoch has ended.
 			src.w.deactivateIfEpochOver(s.id)

@@ -59,6 +59,12 @@ type incoming struct {
 	// pivots counts the pivots in flight here. While it is nonzero,
 	// rejectIfMigrationEnded leaves a pivoted migration to them.
 	pivots int
+	// parts holds the sessions of a batch, by id. They have the warm clients, and are not in the target's table.
+	parts map[string]*incoming
+}
+
+func newIncoming(m *wire.Migration) *incoming {
+	return &incoming{m: m, warm: make(map[string]*warmClient), changed: newBroadcast()}
 }
 
 // warmClient is a client's stream to the target while the source still serves.
@@ -77,7 +83,11 @@ func (t *Target) Prepare(req *wire.PrepareReq) error {
 	if t.w.closed.Load() || t.w.Stalled() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the target cannot serve now")
 	}
-	if t.registerIncoming(m, req.SourceCell).isClosed() {
+	in := t.registerIncoming(m, req.SourceCell)
+	if m.IsBatch() {
+		in.addParts(req, t.w.cfg.ClusterID())
+	}
+	if in.isClosed() {
 		return wire.Errorf(wire.Code_MIGRATION_ENDED, "the migration is over")
 	}
 	return nil
@@ -94,7 +104,8 @@ func (t *Target) registerIncoming(m *wire.Migration, sourceCell *uint32) *incomi
 	in := t.incoming[key]
 	isNew := in == nil
 	if isNew {
-		in = &incoming{m: m, key: key, sourceCell: sourceCell, warm: make(map[string]*warmClient), changed: newBroadcast()}
+		in = newIncoming(m)
+		in.key, in.sourceCell = key, sourceCell
 		t.incoming[key] = in
 	}
 	t.mu.Unlock()
@@ -191,6 +202,9 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 		m, now = in.m, 0 // its deadline refers to another log
 	} else if m == nil && in != nil {
 		m = in.m // the local state machine lags, so use the migration that the director sent
+	}
+	if part := in.findPart(f.GetSession()); part != nil {
+		in, m = part, part.withPhaseOf(m)
 	}
 	var tok migrate.Token
 	copy(tok[:], f.GetToken())
@@ -301,6 +315,9 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 	in := t.findOrRegisterIncoming(req.GetMigration(), req.GetSession())
 	if in == nil {
 		return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
+	}
+	if in.m.IsBatch() {
+		return t.awaitWarmBatch(ctx, in, req)
 	}
 	var late atomic.Bool
 	if us := req.GetPartialAfterUs(); us > 0 {
@@ -445,7 +462,11 @@ func (t *Target) rejectIncoming(in *incoming, code wire.Code) {
 		}
 		in.changed.wakeAll()
 	}
+	parts := in.parts
 	in.mu.Unlock()
+	for _, part := range parts {
+		t.rejectIncoming(part, code)
+	}
 	t.removeIncoming(in)
 }
 

@@ -126,6 +126,9 @@ func (r *Reader) OwnedThroughMigration(id string) bool {
 	return r.lastOwnerChange(id).GetMigration() != 0
 }
 
+// OwnerMigration returns the id of the move that gave a session its current owner, or 0.
+func (r *Reader) OwnerMigration(id string) uint64 { return r.lastOwnerChange(id).GetMigration() }
+
 // RequestedMoveTime returns the leader's wall clock, in Unix microseconds, at which a session came to its owner, if an
 // operator or the application requested that move. Moves of jobs and handoffs do not count. Once the migration's record
 // is dropped, neither do requested moves with the reason of a job.

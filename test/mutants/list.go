@@ -183,7 +183,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "unfreeze-unasked", Fault: "a source goes on serving before the log has decided", Package: "internal/worker", Tests: "TestLiveStateOfAnotherSnapshot",
-		Edits: []Edit{{"internal/worker/source.go", `		if res[1].GetCode() != wire.Code_OK {
+		Edits: []Edit{{"internal/worker/source.go", `		if claim.GetCode() != wire.Code_OK {
 			s.finishMove()
 			return res[0].GetMigration()
 		}
@@ -232,7 +232,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "all-paused-at-once", Fault: "any number of sessions is transferred at once", Package: "internal/leader/director", Tests: "TestFewTransfersAtOnce",
-		Edits: []Edit{{"internal/leader/director/gate.go", " && len(g.running) < r.cfg.TransfersMax", ""}},
+		Edits: []Edit{{"internal/leader/director/gate.go", " && g.hasRoomFor(g.queue[0].m, r.cfg.TransfersMax)", ""}},
 	},
 	{
 		Name: "slow-transfers-block", Fault: "transfers that take long keep others waiting", Package: "internal/leader/director", Tests: "TestSlowTransfersHoldUpNobody",

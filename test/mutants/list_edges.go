@@ -91,7 +91,7 @@ var edges = []Mutant{
 	},
 	{
 		Name: "ended-behind-the-move", Fault: "streams of a session that expired in the middle of a move stay for ever", Package: "internal/worker", Tests: "TestStreamsEndWithTheirSession",
-		Edits: []Edit{{"internal/worker/session.go", "if before != nil {\n\t\t\t\ts.w.deactivateIfEpochOver(s.id)", "if false {\n\t\t\t\ts.w.deactivateIfEpochOver(s.id)"}},
+		Edits: []Edit{{"internal/worker/session.go", "if before != nil {\n\t\ts.w.deactivateIfEpochOver(s.id)", "if false {\n\t\ts.w.deactivateIfEpochOver(s.id)"}},
 	},
 	{
 		Name: "word-is-forgotten", Fault: "an operator's fence order is forgotten at the next look", Package: "internal/leader/director", Tests: "TestFenceByOperator",

@@ -35,7 +35,8 @@ type Calls struct {
 	SendSession Call[*wire.SendSessionReq, *wire.SendSessionResp]
 	// Order returns the order in which a worker's sessions are best moved away.
 	Order Call[*wire.OrderReq, *wire.OrderResp]
-	// MoveIdle makes the source move the sessions of a batch that are idle.
+	// MoveIdle makes the source move the sessions of a batch that are idle, or only report which are
+	// idle and which can share a migration.
 	MoveIdle Call[*wire.MoveIdleReq, *wire.MoveIdleResp]
 	// Confirm offers moves to their source or target, which returns a verdict for each.
 	Confirm Call[*wire.ConfirmReq, *wire.ConfirmResp]
@@ -45,13 +46,13 @@ type Calls struct {
 type Tunables struct {
 	// DrainConcurrency bounds the moves of all jobs together that have not yet pivoted.
 	// Default 64: each move pauses one session, and concurrent moves share log entries.
-	// Twice as many made a drain hardly faster and its pauses longer.
+	// Twice as many made a drain hardly faster and its pauses longer. A batch counts as one move.
 	DrainConcurrency int
 	// MovesMax bounds all concurrent migrations of a director. Default 256.
 	MovesMax int
 	// TransfersMax bounds the sessions that are frozen for transfer at the same time.
 	// Other sessions are served while they wait. Default 16: enough to share log
-	// entries, and few enough not to compete for the CPU.
+	// entries, and few enough not to compete for the CPU. A larger batch is frozen on its own.
 	TransfersMax int
 	// QueueMax bounds the priority queue of move requests. Further requests fail with
 	// OVERLOADED. Default 1024.

@@ -34,7 +34,7 @@ func (r *run) queueTransfer(m *move, a migrate.Action) {
 // startTransfers starts queued transfers while there are free slots.
 func (r *run) startTransfers() {
 	g := &r.gate
-	for len(g.queue) > 0 && len(g.running) < r.cfg.TransfersMax {
+	for len(g.queue) > 0 && g.hasRoomFor(g.queue[0].m, r.cfg.TransfersMax) {
 		q := g.queue[0]
 		g.queue = g.queue[1:]
 		if _, ok := r.moves[q.m]; !ok {
@@ -45,6 +45,15 @@ func (r *run) startTransfers() {
 		q.a.Within -= now - q.at
 		r.callWorkerAsync(q.m, q.a)
 	}
+}
+
+// hasRoomFor reports whether the transfer of m keeps the frozen sessions within most. A larger batch is frozen on its own.
+func (g *gate) hasRoomFor(m *move, most int) bool {
+	frozen := m.sessionCount()
+	for other := range g.running {
+		frozen += other.sessionCount()
+	}
+	return frozen <= most || len(g.running) == 0
 }
 
 // releaseTransfer frees the slot of a move's transfer.

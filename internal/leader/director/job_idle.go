@@ -92,11 +92,7 @@ func (d *idleDrain) finishBatch(r *run, j *jobRun, b *idleBatch) {
 		d.notIdle[id] = true
 	}
 	j.rate.take(-len(b.notIdle)) // their migrations take the tokens again
-	for _, f := range b.refused {
-		in := f.asMoveInput(0)
-		j.lastFailure = fmt.Sprintf("%s: %v", f.session, in.Err)
-		r.jobs.backOff(now, f.session, f.busy, in.Defer)
-	}
+	r.backOffRefused(j, b.refused)
 	if b.err != nil {
 		j.lastFailure = fmt.Sprintf("a batch of idle sessions: %v", b.err)
 		r.jobs.avoided[b.blame] = now + avoidFor
@@ -139,6 +135,15 @@ type idleBatch struct {
 type refusedMove struct {
 	session string
 	jointConfirmation
+}
+
+// backOffRefused records why a job's moves were refused, and schedules their retries.
+func (r *run) backOffRefused(j *jobRun, refused []refusedMove) {
+	for _, f := range refused {
+		in := f.asMoveInput(0)
+		j.lastFailure = fmt.Sprintf("%s: %v", f.session, in.Err)
+		r.jobs.backOff(r.cfg.Clock.Now(), f.session, f.busy, in.Defer)
+	}
 }
 
 // add adds the move of a session, unless the command cannot name another target.

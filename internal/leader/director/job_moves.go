@@ -2,7 +2,6 @@ package director
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -10,54 +9,57 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// planDrain returns up to room moves off a draining worker: first in the order that the
-// worker suggested, then by id the remaining sessions that are not idle. It reads only as many
-// sessions as it is likely to need, because it runs whenever a few slots are free.
-func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, room int) []*move {
-	starts, more := r.planMovesInWorkerOrder(j, now, nowUS, s, p, room)
-	if more {
-		return starts
+// planDrain returns moves off a draining worker that fit into free: first in the order that the
+// worker suggested, then by id the remaining sessions that are not idle.
+func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, free room) []*move {
+	plan := &drainPlan{free: free, mayBatch: j.batches.isAllowed(now, s)}
+	if left := r.placeInWorkerOrder(plan, j, now, s, p); !left {
+		r.placeInOrderOfID(plan, j, now, s, p)
 	}
+	return r.makeDrainMoves(plan, j, nowUS)
+}
+
+// placeInOrderOfID reads only as many sessions as it is likely to need, because it runs whenever a
+// few slots are free.
+func (r *run) placeInOrderOfID(plan *drainPlan, j *jobRun, now time.Duration, s *store.Reader, p *placer) {
 	id := j.row.GetWorker()
 	for looked := 0; looked < r.cfg.AssignBatch; {
-		want := min(r.cfg.AssignBatch-looked, max(2*(room-len(starts)), drainPageMin))
+		want := min(r.cfg.AssignBatch-looked, max(2*plan.roomLeft(), drainPageMin))
 		page := s.SessionsOf(id, store.Page{After: j.cursor, Limit: want})
 		looked += len(page)
 		for i := range page {
 			sum := &page[i]
-			if len(starts) == room {
-				return starts
+			if plan.roomLeft() == 0 {
+				return
 			}
 			j.cursor = sum.ID
 			if j.idle.mayBeIdle(sum) {
 				continue
 			}
-			var full bool
-			if starts, full = r.planDrainMove(starts, j, now, nowUS, sum, p); full {
-				return starts
+			if full := r.placeDrainedSession(plan, j, now, sum, p); full {
+				return
 			}
 		}
 		if len(page) < want {
 			j.cursor = "" // last page: start over next time
-			break
+			return
 		}
 	}
-	return starts
 }
 
-// planDrainMove appends the move of one session to starts, unless the session cannot
+// placeDrainedSession adds one session to the plan, unless the session cannot
 // move now. full is true if no worker is eligible.
-func (r *run) planDrainMove(starts []*move, j *jobRun, now time.Duration, nowUS uint64, sum *store.Summary, p *placer) (with []*move, full bool) {
-	planned := slices.ContainsFunc(starts, func(m *move) bool { return m.req.Session == sum.ID })
-	if planned || !r.mayDrainNow(sum, now) {
-		return starts, false
+func (r *run) placeDrainedSession(plan *drainPlan, j *jobRun, now time.Duration, sum *store.Summary, p *placer) (full bool) {
+	if plan.placed[sum.ID] || !r.mayDrainNow(sum, now) {
+		return false
 	}
 	to := p.placeElsewhere(sum, j.row.GetWorker())
 	if to == nil {
 		j.lastFailure = p.explainStay(sum, j.row.GetWorker()).Error()
-		return starts, p.eligible == 0 // otherwise no eligible worker can serve this session
+		return p.eligible == 0 // otherwise no eligible worker can serve this session
 	}
-	return append(starts, r.newJobMove(j, nowUS, sum, to, wire.Reason_REASON_PLANNED_MAINTENANCE, -1)), false
+	plan.add(sum, to, j.batches.alone[sum.ID])
+	return false
 }
 
 // mayDrainNow reports whether a drain may begin a move of the session.

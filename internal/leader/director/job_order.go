@@ -35,27 +35,26 @@ type drainOrder struct {
 	done     bool // all pages have arrived, or a request failed
 }
 
-// planMovesInWorkerOrder returns up to room moves of sessions in the worker's order. left is true
+// placeInWorkerOrder fills the plan with sessions in the worker's order. left is true
 // if the order has more sessions, or more pages are expected.
-func (r *run) planMovesInWorkerOrder(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, room int) (starts []*move, left bool) {
+func (r *run) placeInWorkerOrder(plan *drainPlan, j *jobRun, now time.Duration, s *store.Reader, p *placer) (left bool) {
 	o := &j.order
 	id := j.row.GetWorker()
-	for looked := 0; len(o.sessions) > 0 && len(starts) < room && looked < r.cfg.AssignBatch; looked++ {
+	for looked := 0; len(o.sessions) > 0 && plan.roomLeft() > 0 && looked < r.cfg.AssignBatch; looked++ {
 		sum, ok := s.Session(o.sessions[0])
 		if !ok || sum.Owner.GetWorker() != id {
 			o.sessions = o.sessions[1:]
 			continue
 		}
-		var full bool
-		if starts, full = r.planDrainMove(starts, j, now, nowUS, &sum, p); full {
-			return starts, true
+		if full := r.placeDrainedSession(plan, j, now, &sum, p); full {
+			return true
 		}
 		o.sessions = o.sessions[1:]
 	}
 	if len(o.sessions) < orderAhead && !o.done && !o.pending {
 		r.requestDrainOrder(j, s.Worker(id))
 	}
-	return starts, len(o.sessions) > 0 || !o.done
+	return len(o.sessions) > 0 || !o.done
 }
 
 // requestDrainOrder requests the next page of the order from a draining worker.

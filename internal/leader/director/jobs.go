@@ -38,7 +38,8 @@ type jobs struct {
 	starting map[string]bool          // workers with a pending StartJob
 	pacer    pacer
 	turn     int
-	busy     int // moves that have not pivoted
+	busy     int // sessions of the moves that have not pivoted
+	moving   int // those moves
 }
 
 type backoff struct {
@@ -49,7 +50,7 @@ type backoff struct {
 // jobRun is one open job as this director runs it.
 type jobRun struct {
 	row    *wire.Job // the job's record as last read from the store
-	busy   int       // moves that have not pivoted
+	busy   int       // sessions of the moves that have not pivoted
 	open   int       // moves that have not ended
 	rate   bucket
 	ending bool // its EndJob is pending
@@ -62,7 +63,8 @@ type jobRun struct {
 	noTargetSince time.Duration
 	noTarget      bool
 	order         drainOrder // drain: the order that the worker suggested
-	idle          idleDrain  // drain: the sessions that move in batches
+	idle          idleDrain  // drain: the sessions that move without a migration
+	batches       batchDrain // drain: the sessions that share migrations
 	cursor        string     // drain: the last session examined
 	place         int        // rebalance: the next step of the plan
 	tries         map[int]int
@@ -79,8 +81,8 @@ type retry struct {
 // row.
 type JobStatus struct {
 	Job    uint64
-	Active int // moves that have not pivoted
-	Window int // concurrent moves that the pause budget currently allows
+	Active int // sessions whose moves have not pivoted
+	Window int // how many of those the pause budget currently allows
 	// Wait is the reason why no move can begin (JOB_PAUSED, NO_TARGET, STATE_TOO_NEW, UNAVAILABLE), or
 	// nil.
 	Wait    *wire.Error
@@ -107,7 +109,8 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move
 	}
 	d.applyPauseBudget(open)
 	p := newPlacer(s, r.cfg.Alive, func(id string) bool { return d.isWorkerAvoided(id, now) })
-	room := min(d.pacer.concurrencyLimit(now, r.cfg.DrainConcurrency)-d.busy, r.cfg.MovesMax-len(r.moves))
+	window := d.pacer.concurrencyLimit(now, max(r.cfg.DrainConcurrency, batchedMax))
+	free := room{sessions: window - d.busy, moves: min(r.cfg.DrainConcurrency-d.moving, r.cfg.MovesMax-len(r.moves))}
 	var starts []*move
 	for _, j := range open {
 		if !r.endJobOrAllowMoves(j, now, nowUS, s, p) {
@@ -117,24 +120,32 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move
 		p.policy = cmp.Or(j.row.GetPlacement(), r.cfg.Placement)
 		drain := j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN
 		var more []*move
-		switch n := min(allowed, room-len(starts)); {
-		case n <= 0:
-		case drain:
-			more = r.planDrain(j, now, nowUS, s, p, n)
-		default:
-			more = r.planRebalanceMoves(j, now, nowUS, s, p, n)
+		switch own := (room{min(allowed, free.sessions), free.moves}); {
+		case own.sessions <= 0, own.moves <= 0:
+		case !drain:
+			more = r.planRebalanceMoves(j, now, nowUS, s, p, min(own.sessions, own.moves))
+		case !j.awaitsRoomForBatches(window, window-free.sessions):
+			more = r.planDrain(j, now, nowUS, s, p, own)
 		}
-		j.rate.take(len(more))
+		sessions := 0
+		for _, m := range more {
+			sessions += m.sessionCount()
+		}
+		free = room{free.sessions - sessions, free.moves - len(more)}
+		j.rate.take(sessions)
 		starts = append(starts, more...)
 		if drain {
 			// Idle sessions have no pause, so they need none of the pacer's slots.
-			j.idle.startBatch(r, j, now, s, p, allowed-len(more))
+			j.idle.startBatch(r, j, now, s, p, allowed-sessions)
 		}
 	}
 	return starts
 }
 
-// movesAllowedByPace returns how many moves the job's own rate and concurrency allow now.
+// room says how many more sessions may begin to move, and in how many migrations.
+type room struct{ sessions, moves int }
+
+// movesAllowedByPace returns how many sessions the job's own rate and concurrency allow to move now.
 func (j *jobRun) movesAllowedByPace(now time.Duration) int {
 	n := math.MaxInt
 	if c := int(j.row.GetPace().GetConcurrency()); c > 0 {
@@ -356,8 +367,27 @@ func (r *run) proposeEndJob(j *jobRun, end *wire.EndJob) {
 // move. The session is served again, and the remaining commit delays no client.
 func (r *run) handleJobPivot(m *move) {
 	delete(r.jobs.backoff, m.req.Session)
-	r.jobs.pacer.recordPause(r.cfg.Clock.Now(), m.machine.PauseDuration(), m.began)
+	now := r.cfg.Clock.Now()
+	for range m.machine.Migration().SessionCount() {
+		r.jobs.pacer.recordPause(now, m.machine.PauseDuration(), m.began)
+	}
 	r.releaseJobSlot(m)
+}
+
+// takeJobSlot counts a move that begins against the limits of its job, and of all jobs.
+func (r *run) takeJobSlot(m *move) {
+	m.holdsSlot, m.began = true, r.jobs.pacer.now
+	r.countJobSlots(m, 1)
+}
+
+// countJobSlots adds a move to the counts of moves that have not pivoted, or takes it out if sign is -1.
+func (r *run) countJobSlots(m *move, sign int) {
+	m.job.busy += sign * m.sessionCount()
+	r.jobs.busy += sign * m.sessionCount()
+	r.jobs.moving += sign
+	if m.batch != nil {
+		m.job.batches.pending += sign
+	}
 }
 
 // releaseJobSlot frees the slot that a move occupies in its job.
@@ -366,8 +396,7 @@ func (r *run) releaseJobSlot(m *move) {
 		return
 	}
 	m.holdsSlot = false
-	m.job.busy--
-	r.jobs.busy--
+	r.countJobSlots(m, -1)
 	r.refillSoon = true
 }
 
@@ -427,8 +456,12 @@ func (r *run) jobStatuses() []JobStatus {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	list := make([]JobStatus, 0, len(r.jobs.runs))
-	window := r.jobs.pacer.concurrencyLimit(r.cfg.Clock.Now(), r.cfg.DrainConcurrency)
 	for id, j := range r.jobs.runs {
+		most := r.cfg.DrainConcurrency
+		if j.batches.pending > 0 {
+			most = max(most, batchedMax)
+		}
+		window := r.jobs.pacer.concurrencyLimit(r.cfg.Clock.Now(), most)
 		list = append(list, JobStatus{Job: id, Active: j.busy + j.idle.pending, Window: window, Wait: j.wait, Trouble: j.lastFailure})
 	}
 	slices.SortFunc(list, func(a, b JobStatus) int { return cmp.Compare(a.Job, b.Job) })

@@ -23,7 +23,9 @@ type move struct {
 	job       *jobRun     // nil if the move belongs to no job
 	place     int         // index in the job's plan; negative for a drain
 	began     stamp       // the pacer's counts of adjustments when the move began
-	holdsSlot bool        // the move occupies one of its job's slots
+	holdsSlot bool        // the move occupies a slot of its job for each of its sessions
+	// batch holds the sessions that were planned for a batch. It is nil for a move of req.Session.
+	batch []store.Summary
 
 	order   uint64
 	machine *migrate.Move
@@ -34,6 +36,22 @@ type move struct {
 	done   chan struct{}
 	report migrate.Report
 	err    error
+}
+
+// sessionCount returns for how many sessions the move was planned.
+func (m *move) sessionCount() int { return max(len(m.batch), 1) }
+
+// sessionIDs yields the ids of those sessions. An adopted batch has none.
+func (m *move) sessionIDs(yield func(string) bool) {
+	if m.req.Session != "" {
+		yield(m.req.Session)
+		return
+	}
+	for i := range m.batch {
+		if !yield(m.batch[i].ID) {
+			return
+		}
+	}
 }
 
 // startMove begins, queues or rejects a requested move.
@@ -107,15 +125,14 @@ func (r *run) addMove(m *move, h *migrate.Move) {
 	m.ctx, m.cancel = context.WithCancel(r.ctx)
 	r.moves[m] = struct{}{}
 	// The session of an adopted migration may already be moving again (H3).
-	if r.bySession[m.req.Session] == nil {
-		r.bySession[m.req.Session] = m
+	for id := range m.sessionIDs {
+		if r.bySession[id] == nil {
+			r.bySession[id] = m
+		}
 	}
 	if m.job != nil {
-		m.job.busy++
 		m.job.open++
-		r.jobs.busy++
-		m.holdsSlot = true
-		m.began = r.jobs.pacer.now
+		r.takeJobSlot(m)
 	}
 	r.stepMove(m, migrate.Input{Kind: migrate.InStart})
 }
@@ -142,7 +159,11 @@ func (r *run) runAction(m *move, a migrate.Action) {
 		plan, err := r.resolveMovePlan(m)
 		r.stepMove(m, migrate.Input{Kind: migrate.InChecked, Plan: plan, Err: err})
 	case migrate.ActConfirm:
-		r.queueConfirm(m, a)
+		if m.batch != nil {
+			r.selectAndConfirmBatch(m, a)
+		} else {
+			r.queueConfirm(m, a)
+		}
 	case migrate.ActPropose:
 		r.out = append(r.out, proposal{a.Command, func(res *wire.Result, err error) {
 			r.handleResult(m, a.Command, res, err)
@@ -186,19 +207,22 @@ func (r *run) abandonMove(m *move) {
 func (r *run) finishMove(m *move) {
 	m.report = r.moveReport(m)
 	m.err = m.machine.Err()
-	if m.err != nil {
+	if m.err != nil && m.err != error(errNoBatch) {
 		r.cfg.Log.Info("migration did not complete", "migration", m.report.Migration, "session", m.req.Session, "err", m.err)
 	}
 	if m.machine.State() == migrate.Completed {
-		r.cfg.Meter.RecordMoves(1, m.machine.PauseDuration())
+		r.cfg.Meter.RecordMoves(m.machine.Migration().SessionCount(), m.machine.PauseDuration())
 	} else if m.report.Migration != 0 {
 		r.cfg.Meter.RecordFailedMove()
 	}
 	switch {
 	case m.holdsSlot && m.machine.State() == migrate.Completed:
 		r.handleJobPivot(m)
-	case m.holdsSlot:
+	case m.holdsSlot && m.batch == nil:
 		r.handleJobFailure(r.cfg.Clock.Now(), m)
+	}
+	if m.batch != nil {
+		r.handleBatchEnd(r.cfg.Clock.Now(), m)
 	}
 	r.removeMove(m)
 }
@@ -206,8 +230,10 @@ func (r *run) finishMove(m *move) {
 func (r *run) removeMove(m *move) {
 	m.cancel()
 	delete(r.moves, m)
-	if r.bySession[m.req.Session] == m {
-		delete(r.bySession, m.req.Session)
+	for id := range m.sessionIDs {
+		if r.bySession[id] == m {
+			delete(r.bySession, id)
+		}
 	}
 	if m.job != nil {
 		r.releaseJobSlot(m)
@@ -257,25 +283,30 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 		return
 	}
 	attached, token := m.machine.Plan().Attached, m.machine.Params().Token
+	batch, partialAfter := m.machine.Plan().Batch, a.Within/2
+	var batchToken []byte
+	if batch != nil {
+		batchToken, partialAfter = token[:], min(partialAfter, batchWarmTimeout)
+	}
 	r.runAsync(func() func() {
 		switch a.Kind {
 		case migrate.ActPrepare:
-			_, in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell})
+			_, in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell, Batch: batch, Token: batchToken})
 		case migrate.ActInvite:
 			var resp *wire.InviteResp
 			resp, in.Err = r.cfg.Call.Invite(ctx, source, &wire.InviteReq{
-				Migration: mig, Token: token[:], Endpoint: target.GetEndpoint(), TargetName: target.GetName(),
+				Migration: mig, Token: token[:], Endpoint: target.GetEndpoint(), TargetName: target.GetName(), Batch: batch,
 			})
 			in.Clients = resp.GetClients()
 		case migrate.ActAwaitWarm:
 			var resp *wire.WarmResp
 			resp, in.Err = r.cfg.Call.AwaitWarm(ctx, target, &wire.WarmReq{
-				Migration: mig.GetId(), Session: mig.GetSession(), Clients: a.Clients, PartialAfterUs: uint64((a.Within / 2).Microseconds()),
+				Migration: mig.GetId(), Session: mig.GetSession(), Clients: a.Clients, PartialAfterUs: uint64(partialAfter.Microseconds()),
 			})
 			in.Clients = resp.GetClients()
 		case migrate.ActSendSession:
 			in.Sent, in.Err = r.cfg.Call.SendSession(ctx, source, &wire.SendSessionReq{
-				Migration: mig, TargetAddr: target.GetEndpoint().MgmtAddr(), Warm: a.Clients, Disconnect: m.req.Disconnect,
+				Migration: mig, TargetAddr: target.GetEndpoint().MgmtAddr(), Warm: a.Clients, Disconnect: m.req.Disconnect, Batch: batch,
 			})
 		}
 		return func() { r.handleResponse(m, in) }
@@ -333,6 +364,9 @@ func isCurrentIncarnation(o *wire.Owner, w *wire.WorkerRow) bool {
 
 // resolveMovePlan looks up the source and target of a move in the store.
 func (r *run) resolveMovePlan(m *move) (plan *migrate.Plan, err error) {
+	if m.batch != nil {
+		return &migrate.Plan{Source: m.batch[0].Owner, Target: m.to}, nil // selectAndConfirmBatch checks the sessions
+	}
 	r.cfg.View(func(s *store.Reader) { plan, err = r.resolveMovePlanIn(m, s) })
 	return plan, err
 }
@@ -442,7 +476,7 @@ func (m *move) observedInput(s *store.Reader) (in migrate.Input, changed bool) {
 		return in, false
 	}
 	in = migrate.Input{Kind: migrate.InObserved, Migration: s.Migration(mig.GetId())}
-	if _, ok := s.Session(m.req.Session); !ok {
+	if _, ok := s.Session(m.req.Session); !ok && !mig.IsBatch() {
 		in.Gone = s.Location(m.req.Session).GetGone()
 	}
 	return in, true

@@ -26,8 +26,10 @@ const (
 	rateBurst = 200 * time.Millisecond
 )
 
-// pacer limits the number of concurrent moves (its window) so that their pauses stay within a
-// budget. It uses additive increase and multiplicative decrease on the pauses that the sources
+// pacer limits the number of sessions that move concurrently (its window), and thereby the size
+// of batches, so that their pauses stay within a budget.
+//
+// It uses additive increase and multiplicative decrease on the pauses that the sources
 // report, as TCP does on loss (Chiu and Jain, 1989). All jobs share one pacer with the
 // tightest of their budgets, because any job's moves can lengthen a pause. It does no IO. A
 // new director starts again with a window of 1.
@@ -102,6 +104,7 @@ func (p *pacer) recordPause(now, pause time.Duration, from stamp) {
 	} else {
 		p.window += max(1, p.window*paceGrowth)
 	}
+	p.window = min(p.window, batchedMax) // or else a decrease would not shrink the next batch
 	p.good = 0
 	p.now.rounds++
 }
