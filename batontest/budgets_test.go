@@ -12,5 +12,6 @@ var budgets = map[string]work{
 	// A worker of batontest has no lease, so an entry confirms each query.
 	"query": {logBytes: 30, allocations: 18.6, rowOperations: 2.1, pebbleReads: 0},
 	// Whether a move reads pebble depends on its random id.
-	"move": {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
+	"move":  {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
+	"drain": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
 }

@@ -62,6 +62,7 @@ var operations = []operation{
 	{name: "wake", prepare: (*scene).sleep, run: (*scene).wake, cold: true},
 	{name: "failover", attached: true, run: (*scene).failOver},
 	{name: "move", attached: true, run: (*scene).move},
+	{name: "drain", attached: true, run: (*scene).drain},
 }
 
 // record runs the operation, so many rounds, in a cluster with so many sessions.
@@ -192,4 +193,18 @@ func (s *scene) move() int {
 		s.Move(id)
 	}
 	return len(s.ids)
+}
+
+// drain empties one node, and counts the sessions that leave it.
+func (s *scene) drain() (times int) {
+	node := s.Owner(s.ids[0])
+	job := s.Log().Commit(&wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
+		Nonce: []byte("drain"), Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: node,
+	}}})[0].GetJob()
+	s.Advance(time.Second)
+	s.Log().View(func(st *store.Reader) { job = st.Job(job.GetId()) })
+	if job.GetState() != wire.JobState_JOB_STATE_DONE {
+		s.t.Fatalf("the drain has not ended: %v", job)
+	}
+	return int(job.GetMoved())
 }

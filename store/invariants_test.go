@@ -41,6 +41,7 @@ func checkInvariants(t fataler, s *testStore) {
 		switch r := s.Header(m.Session); {
 		case m.Phase != wire.Phase_PHASE_BEGUN:
 			ended += asInt(m.Phase != wire.Phase_PHASE_PIVOTED)
+		case m.IsBatch(): // no session refers to it
 		case r == nil || r.Migration != m.Id:
 			t.Fatalf("migration %d is active, its session does not know", m.Id)
 		default:

@@ -35,16 +35,25 @@ type resultLog struct {
 func (l resultLog) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	l.Log.Propose(cmds, func(res []*wire.Result, err error) {
 		for i, r := range res {
-			if row := r.GetRow(); row != nil && l.w.partial.Load() {
-				row.State, row.Outbox, row.Timers, row.Members, row.Partial = nil, nil, nil, nil, true
-				for _, c := range row.GetClients() {
-					c.Replies = nil
-				}
+			if l.w.partial.Load() {
+				makeRowsPartial(r)
 			}
 			l.w.logBytes.Add(int64(proto.Size(cmds[i]) + proto.Size(r)))
 		}
 		done(res, err)
 	})
+}
+
+func makeRowsPartial(r *wire.Result) {
+	if row := r.GetRow(); row != nil {
+		row.State, row.Outbox, row.Timers, row.Members, row.Partial = nil, nil, nil, nil, true
+		for _, c := range row.GetClients() {
+			c.Replies = nil
+		}
+	}
+	for _, own := range r.GetBatch() {
+		makeRowsPartial(own)
+	}
 }
 
 // testLog is a log whose time moves by a microsecond with each entry, and when the test says so.

@@ -24,7 +24,7 @@ func (w *world) Check(s *state) string {
 	f := w.b.facts(s.head)
 	if f.row == 0 {
 		for i := range f.moves {
-			if f.moves[i].phase == begun {
+			if f.moves[i].phase == begun && w.batches == 0 {
 				return "P6: a migration outlives its session"
 			}
 		}
@@ -44,7 +44,7 @@ func (w *world) Check(s *state) string {
 		return fmt.Sprintf("P2: a client was answered %d, and the state is %d", s.known, r.value)
 	}
 	for i := range f.moves {
-		if m := &f.moves[i]; m.phase == begun && (r.mig != m.id || r.epoch != m.epoch) {
+		if m := &f.moves[i]; m.phase == begun && w.batches == 0 && (r.mig != m.id || r.epoch != m.epoch) {
 			return "P6: a migration is active that its session does not know, or in another epoch"
 		}
 	}

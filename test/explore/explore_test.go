@@ -35,6 +35,7 @@ var scopes = []scope{
 	{name: "a move", nodes: 2, clients: 1, plan: "r", moves: 1},
 	{name: "a move of a detached session", nodes: 2, clients: 1, moves: 1, gone: 1},
 	{name: "a move under writes", nodes: 2, clients: 1, plan: "w", moves: 1},
+	{name: "a batch", nodes: 2, clients: 1, plan: "r", moves: 1, batches: 1},
 }
 
 // wide are searched only when asked for.
@@ -53,6 +54,10 @@ var wide = []scope{
 	{name: "answers that are lost", nodes: 2, clients: 1, plan: "w", moves: 1, losses: 1},
 	{name: "an alarm, and a move", nodes: 2, clients: 1, plan: "w", alarms: 1, moves: 1},
 	{name: "there and back", nodes: 2, clients: 1, moves: 2},
+	{name: "a batch under writes", nodes: 2, clients: 1, plan: "w", moves: 1, batches: 1},
+	{name: "a batch and a fence", nodes: 2, clients: 1, moves: 1, fences: 1, batches: 1},
+	{name: "a batch and a close", nodes: 2, clients: 1, moves: 1, closes: 1, batches: 1},
+	{name: "a batch that arrives twice", nodes: 2, clients: 1, moves: 1, copies: 1, batches: 1},
 	{name: "three nodes and a fence", nodes: 3, clients: 1, plan: "w", fences: 1},
 	{name: "readers, a writer and a proof", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", crashes: 1, proofs: 1},
 	{name: "readers, a writer and a fence", nodes: 2, clients: 2, shared: true, plan: "w", planB: "r", fences: 1},

@@ -180,6 +180,7 @@ type book struct {
 	clients int
 	shared  bool
 	alarms  bool // each write sets one
+	batches bool // see batch_test.go
 	rows    table[row]
 	props   table[prop]
 	answers table[answer]
@@ -273,6 +274,9 @@ func (b *book) apply(s *store.Store, p prop, time uint8) []*wire.Result {
 		if w := c.GetWrite(); w != nil {
 			w.Seen, w.Follows = sum.Change, i > 0
 		}
+		if b.batches {
+			asBatch(s, c)
+		}
 	}
 	res, _ := s.Apply(s.Index()+1, &wire.Entry{TimeUs: uint64(time)*tickUS + 1, Commands: cmds})
 	return res
@@ -346,6 +350,9 @@ func content(s *store.Store) string {
 	}
 	for _, m := range t.Migrations {
 		fmt.Fprint(&k, " m", m.GetId(), m.GetPhase(), m.GetTargetEpoch(), m.GetDigest(), m.GetDeadlineUs())
+		if m.IsBatch() {
+			fmt.Fprint(&k, " ", sourceEpochOf(m))
+		}
 	}
 	for _, c := range t.Closed {
 		fmt.Fprint(&k, " x", c.GetUntilUs(), c.GetWhy())
@@ -371,7 +378,7 @@ func (b *book) read(s *store.Store) facts {
 
 func moveOf(m *wire.Migration) move {
 	return move{
-		id: posOf(m.GetId()), phase: uint8(m.GetPhase()), epoch: uint8(m.GetSourceEpoch()), toEpoch: uint8(m.GetTargetEpoch()),
+		id: posOf(m.GetId()), phase: uint8(m.GetPhase()), epoch: uint8(sourceEpochOf(m)), toEpoch: uint8(m.GetTargetEpoch()),
 		source: m.GetSource().GetWorker()[0] - '1', sinc: uint8(m.GetSource().GetIncarnation()),
 		to: m.GetTarget().GetWorker()[0] - '1', toInc: uint8(m.GetTarget().GetIncarnation()),
 		deadline: uint8(m.GetDeadlineUs() / tickUS),
@@ -415,6 +422,7 @@ func (b *book) row(r *wire.SessionRow) uint16 {
 }
 
 func (b *book) result(r *wire.Result) result {
+	r = resultOfSession(r)
 	v := result{
 		code: uint16(r.GetCode()), before: posOf(r.GetBefore()), after: posOf(r.GetAfter()), dup: r.GetDuplicate(),
 		digest: r.GetDigest(), row: b.row(r.GetRow()), epoch: uint8(r.GetEpoch()),

@@ -27,12 +27,12 @@ func (sc *scope) numbers() map[string]*uint8 {
 	return map[string]*uint8{
 		"nodes": &sc.nodes, "clients": &sc.clients, "cuts": &sc.cuts, "gone": &sc.gone, "losses": &sc.losses, "copies": &sc.copies,
 		"crashes": &sc.crashes, "fences": &sc.fences, "proofs": &sc.proofs, "moves": &sc.moves, "directors": &sc.directors, "deaths": &sc.deaths,
-		"ticks": &sc.ticks, "closes": &sc.closes, "fails": &sc.fails, "alarms": &sc.alarms,
+		"ticks": &sc.ticks, "closes": &sc.closes, "fails": &sc.fails, "alarms": &sc.alarms, "batches": &sc.batches,
 	}
 }
 
 // inOrder are the names of numbers as they are printed.
-var inOrder = strings.Fields("nodes clients moves cuts gone losses copies crashes fences proofs directors deaths ticks closes fails alarms")
+var inOrder = strings.Fields("nodes clients moves cuts gone losses copies crashes fences proofs directors deaths ticks closes fails alarms batches")
 
 // bounds describes a scope in one line.
 func (sc scope) bounds() string {

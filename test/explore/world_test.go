@@ -23,6 +23,7 @@ type scope struct {
 	deaths               uint8 // of directors
 	ticks, closes, fails uint8 // log time that passes all deadlines; sessions closed; calls of directors that fail at once
 	alarms               uint8 // 1: each write sets the session's alarm
+	batches              uint8 // 1: each move is a batch
 	// without are rules that are taken out, to see that the search misses them.
 	without string
 }
@@ -170,6 +171,7 @@ type step = search.Step[state]
 
 func newWorld(sc scope) *world {
 	b, first := newBook(int(sc.clients), sc.shared)
+	b.batches = sc.batches > 0
 	b.alarms = sc.alarms > 0
 	return &world{scope: sc, b: b, o: &office{b: b}, first: first}
 }

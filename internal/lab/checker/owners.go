@@ -212,15 +212,26 @@ func (f *Findings) checkMigrations(h *History) {
 }
 
 // CountPivots counts the migrations that have pivoted, for the sessions that have an
-// ownership history.
+// ownership history. A batch counts once for each of those sessions.
 func (h *History) CountPivots() int {
-	done := map[uint64]bool{}
+	done, batches := map[uint64]bool{}, map[uint64]bool{}
 	for _, m := range h.Migrations {
 		if _, ours := h.Owners[m.Session]; ours && hasPivoted(m) {
 			done[m.Migration] = true
 		}
+		if m.Sessions > 0 {
+			batches[m.Migration] = true
+		}
 	}
-	return len(done)
+	n := len(done)
+	for _, changes := range h.Owners {
+		for _, c := range changes {
+			if batches[c.Migration] {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // Outage records that a node was killed or paused.

@@ -57,9 +57,13 @@ type world struct {
 	order func(worker string, after uint64) (sessions []string, last uint64)
 	// idle reports whether a session is idle at its owner; nil means that none is.
 	idle func(session string) bool
+	// batchable reports whether a session can move in a batch; nil means that none can.
+	batchable func(session string) bool
+	// leavesBatch reports whether a session leaves its batch before the pivot; nil means that none does.
+	leavesBatch func(session string) bool
 	// pause gives the length of a transfer's pause; nil means 2.1 ms.
 	pause func(underway int) time.Duration
-	// handing counts the running transfers.
+	// handing counts the sessions of the running transfers.
 	handing int
 }
 
@@ -422,6 +426,9 @@ func (w *world) MoveIdle(ctx context.Context, _ *wire.WorkerRow, req *wire.MoveI
 				return false
 			}
 			resp.NotIdle = append(resp.NotIdle, m.GetSession())
+			if w.batchable != nil && w.batchable(m.GetSession()) {
+				resp.Batchable = append(resp.Batchable, m.GetSession())
+			}
 			return true
 		})
 		if !req.GetCheckOnly() {
@@ -473,11 +480,13 @@ func (w *world) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.S
 		var a answer
 		a.err = w.call(ctx, "send", func() error {
 			id := req.GetMigration().GetId()
-			us := w.pausing()
+			us := w.pausing(req.GetMigration().SessionCount())
 			row := w.row(req.GetMigration().GetSession())
-			res := w.proposeWait(&wire.Command{Kind: &wire.Command_Pivot{Pivot: &wire.CommitPivot{
-				Migration: id, Change: row.GetChange(), Digest: 1, Attested: id, Warm: req.GetWarm(),
-			}}})
+			pivot := &wire.CommitPivot{Migration: id, Change: row.GetChange(), Digest: 1, Attested: id, Warm: req.GetWarm()}
+			if req.GetMigration().IsBatch() {
+				pivot = w.batchPivot(req)
+			}
+			res := w.proposeWait(&wire.Command{Kind: &wire.Command_Pivot{Pivot: pivot}})
 			a.resp = &wire.SendSessionResp{Migration: res.GetMigration(), FreezeUs: 100, TransferUs: us - 100, PauseUs: us}
 			return nil
 		})
@@ -495,19 +504,19 @@ func (w *world) SendSession(ctx context.Context, to *wire.WorkerRow, req *wire.S
 }
 
 // pausing returns the pause of a transfer in microseconds. It is constant by default,
-// or depends on the number of concurrent transfers.
-func (w *world) pausing() uint64 {
+// or depends on the number of sessions in concurrent transfers.
+func (w *world) pausing(sessions int) uint64 {
 	w.mu.Lock()
 	if w.pause == nil {
 		w.mu.Unlock()
 		return 2100
 	}
-	w.handing++
+	w.handing += sessions
 	d := w.pause(w.handing)
 	w.mu.Unlock()
 	time.Sleep(d)
 	w.mu.Lock()
-	w.handing--
+	w.handing -= sessions
 	w.mu.Unlock()
 	return uint64(d / time.Microsecond)
 }
