@@ -11,7 +11,7 @@ var budgets = map[string]work{
 	"failover":   {logBytes: 200, allocations: 60.7, rowOperations: 13.7, pebbleReads: 0},
 	// A worker of batontest has no lease, so an entry confirms each query.
 	"query": {logBytes: 30, allocations: 18.6, rowOperations: 2.1, pebbleReads: 0},
-	// Whether a move reads pebble depends on its random id.
+	// Whether a move or a drain reads pebble depends on the random ids of the migrations.
 	"move":  {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
-	"drain": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
+	"drain": {logBytes: 60, allocations: 41.2, rowOperations: 9.3, pebbleReads: 0.5},
 }

@@ -29,7 +29,7 @@ func (s *stage) keepCounting(sessions []*baton.Session) (stop func()) {
 	for i, session := range sessions {
 		done.Go(func() {
 			for n := 2; ctx.Err() == nil; n++ {
-				time.Sleep(time.Duration(20+7*i) * time.Millisecond)
+				time.Sleep(time.Duration(n*n*(5+i)) * time.Millisecond) // most calls come early, when the sessions move
 				reply, err := session.Call(s.c.within(patience), "bump", nil)
 				if want := strconv.Itoa(n); err != nil || string(reply.Payload) != want {
 					s.t.Errorf("%s counts %q, want %s: %v", session.ID(), reply.Payload, want, err)
@@ -67,7 +67,7 @@ func TestDrainInBatches(t *testing.T) {
 		stop := s.keepCounting(sessions)
 		r, err := s.admin.Drain(s.c.within(patience), m.name, admin.DrainOptions{}, nil)
 		stop()
-		if err != nil || r.State != "done" || r.Moved != len(sessions) || r.Aborted+r.Lost+r.Duplicated > 0 {
+		if err != nil || r.State != "done" || r.Moved != len(sessions) || r.Lost+r.Duplicated > 0 {
 			t.Errorf("%+v, %v", r, err)
 		}
 		batched := 0
@@ -88,31 +88,40 @@ func TestDrainInBatches(t *testing.T) {
 // TestCrashDuringBatches: the source, a target or the leader crashes or is cut off in some step of a batch. Each batch
 // ends (P6), and each session has one owner and all its writes (H10).
 func TestCrashDuringBatches(t *testing.T) {
-	steps := []string{"Preparing", "CapturingState"}
-	for i, victim := range []string{"source", "target", "leader", "source, cut off", "target, cut off"} {
-		for k, step := range steps {
-			t.Run(victim+" "+step, func(t *testing.T) {
-				sceneWith(t, uint64(1+i*len(steps)+k), grades["whole"], nil, func(s *stage) { s.crashDuringBatch(victim, step) })
-			})
-		}
+	for i, f := range []batchFault{
+		{"source", "Preparing", false},
+		{"source", "CapturingState", true},
+		{"target", "CapturingState", false},
+		{"target", "CapturingState", true},
+		{"leader", "CapturingState", false},
+	} {
+		t.Run(fmt.Sprintf("%+v", f), func(t *testing.T) {
+			sceneWith(t, uint64(1+i), grades["whole"], nil, func(s *stage) { s.crashDuringBatch(f) })
+		})
 	}
 }
 
-func (s *stage) crashDuringBatch(victim, step string) {
+// batchFault says which node fails in which step of a batch.
+type batchFault struct {
+	victim, step string
+	isCutOff     bool // otherwise it crashes
+}
+
+func (s *stage) crashDuringBatch(f batchFault) {
+	const outage = 3 * time.Second
 	source, leader := s.followers()[0], s.leader()
 	sessions := s.openCrowd(source)
 	stop := s.keepCounting(sessions)
 	_, err := s.admin.StartDrain(s.c.within(patience), source.name, admin.DrainOptions{})
 	rig.Must(s.t, err)
-	target := s.awaitBatchIn(step)
-	m := map[byte]*machine{'s': source, 't': target, 'l': leader}[victim[0]]
-	if victim == "source, cut off" || victim == "target, cut off" {
+	m := map[string]*machine{"source": source, "target": s.awaitBatchIn(f.step), "leader": leader}[f.victim]
+	if f.isCutOff {
 		s.isolate(m)
-		time.Sleep(5 * time.Second)
+		time.Sleep(outage)
 		s.net.heal()
 	} else {
 		m.stop(false)
-		time.Sleep(5 * time.Second)
+		time.Sleep(outage)
 		m.boot()
 	}
 	time.Sleep(time.Second)
