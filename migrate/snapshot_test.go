@@ -221,6 +221,7 @@ func TestDigestCoversFields(t *testing.T) {
 		"ended":     func(cs *wire.ConnectionState) { cs.Streams[0].Ended = true },
 		"code":      func(cs *wire.ConnectionState) { cs.Streams[0].Code++ },
 		"message":   func(cs *wire.ConnectionState) { cs.Streams[0].Message = "x" },
+		"batch":     func(cs *wire.ConnectionState) { cs.Batch = []*wire.BatchedState{{}} },
 		"has live":  func(cs *wire.ConnectionState) { cs.HasLive = false },
 		"whose":     func(cs *wire.ConnectionState) { cs.Connections[0].Client = []byte("x") },
 		"identity":  func(cs *wire.ConnectionState) { cs.Connections[0].Identity = "x" },
