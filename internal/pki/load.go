@@ -27,6 +27,8 @@ type Identity struct {
 	role    Role
 	mu      sync.Mutex // serializes changes of current and of the files
 	current atomic.Pointer[material]
+
+	passKeys atomic.Pointer[derivedKeys] // see keysOfPasses
 }
 
 // material is the content of an identity's files. It is immutable.
@@ -259,7 +261,10 @@ func (id *Identity) ClusterKey(purpose string) []byte {
 // certificate. A node gets a certificate from the new authority only after all
 // nodes have both keys.
 func (id *Identity) ClusterKeys(purpose string) [][]byte {
-	m := id.current.Load()
+	return id.current.Load().clusterKeys(purpose)
+}
+
+func (m *material) clusterKeys(purpose string) [][]byte {
 	keys := [][]byte{clusterKey(m.secrets.forAuthority(m.issuer), purpose)}
 	for _, secret := range m.keys {
 		if key := clusterKey(secret, purpose); !bytes.Equal(key, keys[0]) {

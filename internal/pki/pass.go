@@ -26,7 +26,7 @@ func (id *Identity) SignPass(session string, instance []byte, grant *wire.Grant)
 	if err != nil {
 		return nil
 	}
-	keys := id.ClusterKeys("passes")
+	keys := id.keysOfPasses()
 	pass := []byte{byte(len(keys))}
 	for _, key := range keys {
 		pass = append(pass, signPass(key, session, instance, body)...)
@@ -41,7 +41,7 @@ func (id *Identity) ReadPass(pass []byte, session string, instance []byte) *wire
 		return nil
 	}
 	signatures, body := pass[1:1+int(pass[0])*sha256.Size], pass[1+int(pass[0])*sha256.Size:]
-	for _, key := range id.ClusterKeys("passes") {
+	for _, key := range id.keysOfPasses() {
 		want := signPass(key, session, instance, body)
 		for signature := range slices.Chunk(signatures, sha256.Size) {
 			if grant := new(wire.Grant); hmac.Equal(signature, want) && proto.Unmarshal(body, grant) == nil && id.isCurrent(grant) {
@@ -50,6 +50,23 @@ func (id *Identity) ReadPass(pass []byte, session string, instance []byte) *wire
 		}
 	}
 	return nil
+}
+
+// derivedKeys are the keys of one purpose, with the material from which they were derived.
+type derivedKeys struct {
+	from *material
+	keys [][]byte
+}
+
+// keysOfPasses returns the current keys of passes. It derives them once for each material, because that costs several
+// times as much as a signature, and each attachment needs them.
+func (id *Identity) keysOfPasses() [][]byte {
+	m, known := id.current.Load(), id.passKeys.Load()
+	if known == nil || known.from != m {
+		known = &derivedKeys{m, m.clusterKeys("passes")}
+		id.passKeys.Store(known)
+	}
+	return known.keys
 }
 
 func (id *Identity) isCurrent(grant *wire.Grant) bool {
