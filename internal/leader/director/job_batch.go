@@ -112,7 +112,8 @@ func (sel *batchSelection) confirmOffers(ctx context.Context, r *run, offers []*
 	var answers []jointConfirmation
 	answers, sel.blame, sel.err = r.confirmWithSourceAndTarget(ctx, source, target, &wire.ConfirmReq{Offers: offers})
 	for i, answer := range answers {
-		if o := offers[i]; answer.Verdict == wire.Verdict_VERDICT_ACCEPT {
+		o := offers[i]
+		if answer.Verdict == wire.Verdict_VERDICT_ACCEPT {
 			sel.accepted = append(sel.accepted, &wire.PlannedMove{Session: o.GetSession(), Epoch: o.GetSourceEpoch()})
 		} else {
 			sel.refused = append(sel.refused, refusedMove{o.GetSession(), answer})
