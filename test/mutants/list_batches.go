@@ -6,7 +6,7 @@ func init() { All = append(All, moveBatches...) }
 var moveBatches = []Mutant{
 	{
 		Name: "batch-skips-checks", Fault: "a batch moves a session that has changed since its snapshot", Package: "store", Tests: "TestBatchMovesOnlyUnchangedSessions",
-		Edits: []Edit{{"store/migration_batch.go", "Change: p.GetChange()})", "Change: cmp.Or(s, &state.Session{}).Change})"}, {"store/migration_batch.go", `"slices"`, "\"cmp\"\n\t\"slices\""}},
+		Edits: []Edit{{"store/migration_batch.go", "\town := wire.Migration{", "\tif s != nil {\n\t\tp.Change = s.Change\n\t}\n\town := wire.Migration{"}},
 	},
 	{
 		Name: "batch-takes-moving", Fault: "a batch moves a session that has a migration of its own", Package: "store", Tests: "TestBatchMovesOnlyUnchangedSessions",
