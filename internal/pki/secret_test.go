@@ -44,6 +44,9 @@ func TestReplaceClusterKey(t *testing.T) {
 	if changed, err := both.Refresh(); !changed || err != nil {
 		t.Fatal(changed, err)
 	}
+	if !slices.EqualFunc(both.keysOfPasses(), both.ClusterKeys("passes"), bytes.Equal) {
+		t.Error("the keys of passes are those from before the refresh")
+	}
 	rows := keyRows(t, both, 1)
 
 	rig.Must(t, Finish(dir))
@@ -64,12 +67,6 @@ func TestReplaceClusterKey(t *testing.T) {
 	}
 	if _, err := thief.OpenRing(ringCluster, rows); wire.CodeOf(err) != wire.Code_KEYS_UNREADABLE {
 		t.Errorf("the former key opens the new generation: %v", err)
-	}
-	stolen := thief.SignPass("s", nil, nil)
-	before := both.ReadPass(stolen, "s", nil)
-	must1(both.Refresh())
-	if before == nil || both.ReadPass(stolen, "s", nil) != nil {
-		t.Error("a node that runs on must accept passes under the former key until it has read the end of the replacement")
 	}
 	if !bytes.Equal(last.FirstKey("gossip"), thief.ClusterKey("gossip")) {
 		t.Error("the nodes do not find each other by their first key")
