@@ -11,6 +11,7 @@ var budgets = map[string]work{
 	"failover":   {logBytes: 26, allocations: 28.4, rowOperations: 7.5, pebbleReads: 0},
 	// The owner answers a query under its lease.
 	"query": {logBytes: 0, allocations: 0, rowOperations: 0, pebbleReads: 0},
-	// Whether a move reads pebble depends on its random id.
-	"move": {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
+	// Whether a move or a drain reads pebble depends on the random ids of the migrations.
+	"move":  {logBytes: 244, allocations: 128.5, rowOperations: 32, pebbleReads: 1.1},
+	"drain": {logBytes: 60, allocations: 41.2, rowOperations: 9.3, pebbleReads: 0.5},
 }

@@ -49,7 +49,7 @@ func ResumeInherited(r *Reader, c *wire.Attach) (res *wire.Result, number uint64
 	if s == nil || checkOwner(r, s, c) != wire.Code_OK {
 		return nil, 0
 	}
-	if s.Migration != 0 { // the target's pivot may end the epoch at any moment
+	if s.Migration != 0 || r.IsSourceOfBatch(s.Owner) { // a target's pivot may end the epoch at any moment
 		return nil, 0
 	}
 	i := slices.IndexFunc(s.Attachments, func(a state.Attachment) bool { return a.Client == string(c.GetClient()) })

@@ -92,9 +92,14 @@ func TestResumeInherited(t *testing.T) {
 		"another epoch":    {change: func(a *wire.Attach) { a.Epoch-- }},
 		"a fenced heir":    {before: func(h *harness) { h.ok(fenceCmd(h.owner("w2"))) }},
 		"a move":           {before: func(h *harness) { h.begin("s", "w3") }},
-		"detached":         {before: func(h *harness) { h.ok(h.detachCmd("s", wire.InheritedFirst)) }},
-		"attached again":   {before: func(h *harness) { h.ok(h.attachCmd("s", "c", 2000)) }},
-		"displaced":        {before: func(h *harness) { h.ok(h.attachCmd("s", "d", 2000)) }},
+		"a batch": {before: func(h *harness) {
+			h.ok(with(h.beginCmd("s", "w3", "batch"), func(c *wire.Command) {
+				c.GetBegin().Session, c.GetBegin().SourceEpoch, c.GetBegin().Sessions = "", 0, 4
+			}))
+		}},
+		"detached":       {before: func(h *harness) { h.ok(h.detachCmd("s", wire.InheritedFirst)) }},
+		"attached again": {before: func(h *harness) { h.ok(h.attachCmd("s", "c", 2000)) }},
+		"displaced":      {before: func(h *harness) { h.ok(h.attachCmd("s", "d", 2000)) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newHarness(t).inherited()

@@ -44,6 +44,9 @@ func TestReplaceClusterKey(t *testing.T) {
 	if changed, err := both.Refresh(); !changed || err != nil {
 		t.Fatal(changed, err)
 	}
+	if !slices.EqualFunc(both.keysOfPasses(), both.ClusterKeys("passes"), bytes.Equal) {
+		t.Error("the keys of passes are those from before the refresh")
+	}
 	rows := keyRows(t, both, 1)
 
 	rig.Must(t, Finish(dir))

@@ -2101,6 +2101,8 @@ type Result struct {
 	Epoch uint64 `protobuf:"varint,9,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// BeginMigration, CommitPivot, AbortMigration, EndMigration.
 	Migration *Migration `protobuf:"bytes,10,opt,name=migration,proto3" json:"migration,omitempty"`
+	// CommitPivot of a batch that has pivoted: one result for each of the command's sessions, in order.
+	Batch []*Result `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`
 	// Locate.
 	Location *Location `protobuf:"bytes,11,opt,name=location,proto3" json:"location,omitempty"`
 	// RegisterWorker refused with PREDECESSOR_MISMATCH or PREDECESSOR_ALIVE: the
@@ -2223,6 +2225,13 @@ func (x *Result) GetEpoch() uint64 {
 func (x *Result) GetMigration() *Migration {
 	if x != nil {
 		return x.Migration
+	}
+	return nil
+}
+
+func (x *Result) GetBatch() []*Result {
+	if x != nil {
+		return x.Batch
 	}
 	return nil
 }
@@ -6864,19 +6873,22 @@ func (x *Expire) GetAnnounce() bool {
 
 // BeginMigration is the first commit of a move. Idempotent by nonce.
 type BeginMigration struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Nonce         []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Session       string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
-	SourceEpoch   uint64                 `protobuf:"varint,3,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
-	Source        *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
-	Target        *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
-	TokenHash     []byte                 `protobuf:"bytes,6,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	DeadlineUs    uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time
-	Reason        Reason                 `protobuf:"varint,8,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
-	Priority      uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"` // 1 (first) to 5
-	By            string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
-	Job           uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: none; otherwise refused unless the job is running
-	Metadata      []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // sorted by key; see CheckMetadata
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Nonce       []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Session     string                 `protobuf:"bytes,2,opt,name=session,proto3" json:"session,omitempty"`
+	SourceEpoch uint64                 `protobuf:"varint,3,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
+	Source      *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	Target      *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	TokenHash   []byte                 `protobuf:"bytes,6,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	DeadlineUs  uint64                 `protobuf:"varint,7,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"` // log time
+	Reason      Reason                 `protobuf:"varint,8,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
+	Priority    uint32                 `protobuf:"varint,9,opt,name=priority,proto3" json:"priority,omitempty"` // 1 (first) to 5
+	By          string                 `protobuf:"bytes,10,opt,name=by,proto3" json:"by,omitempty"`
+	Job         uint64                 `protobuf:"varint,11,opt,name=job,proto3" json:"job,omitempty"`          // 0: none; otherwise refused unless the job is running
+	Metadata    []*Label               `protobuf:"bytes,13,rep,name=metadata,proto3" json:"metadata,omitempty"` // sorted by key; see CheckMetadata
+	// If not 0, the migration is a batch of up to this many sessions, and session and source_epoch are unset. Only its
+	// CommitPivot names the sessions.
+	Sessions      uint32 `protobuf:"varint,80,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6990,6 +7002,13 @@ func (x *BeginMigration) GetMetadata() []*Label {
 	return nil
 }
 
+func (x *BeginMigration) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
 // Label is one key and value of a migration's metadata.
 type Label struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7047,6 +7066,7 @@ type CommitPivot struct {
 	Digest        uint64                 `protobuf:"varint,3,opt,name=digest,proto3" json:"digest,omitempty"`     // of the ConnectionState
 	Attested      uint64                 `protobuf:"varint,4,opt,name=attested,proto3" json:"attested,omitempty"` // id of the migration for which the source froze the session; 0: none
 	Warm          [][]byte               `protobuf:"bytes,5,rep,name=warm,proto3" json:"warm,omitempty"`          // client instances with a warm stream to the target
+	Batch         []*BatchedPivot        `protobuf:"bytes,80,rep,name=batch,proto3" json:"batch,omitempty"`       // of a batch, instead of change and warm
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7111,6 +7131,77 @@ func (x *CommitPivot) GetWarm() [][]byte {
 	return nil
 }
 
+func (x *CommitPivot) GetBatch() []*BatchedPivot {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+// BatchedPivot is a session that its source has frozen for a batch.
+type BatchedPivot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       string                 `protobuf:"bytes,1,opt,name=session,proto3" json:"session,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`   // at the source
+	Change        uint64                 `protobuf:"varint,3,opt,name=change,proto3" json:"change,omitempty"` // as in CommitPivot
+	Warm          [][]byte               `protobuf:"bytes,4,rep,name=warm,proto3" json:"warm,omitempty"`      // as in CommitPivot
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BatchedPivot) Reset() {
+	*x = BatchedPivot{}
+	mi := &file_wire_log_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BatchedPivot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BatchedPivot) ProtoMessage() {}
+
+func (x *BatchedPivot) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BatchedPivot) GetSession() string {
+	if x != nil {
+		return x.Session
+	}
+	return ""
+}
+
+func (x *BatchedPivot) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *BatchedPivot) GetChange() uint64 {
+	if x != nil {
+		return x.Change
+	}
+	return 0
+}
+
+func (x *BatchedPivot) GetWarm() [][]byte {
+	if x != nil {
+		return x.Warm
+	}
+	return nil
+}
+
 type AbortMigration struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Migration     uint64                 `protobuf:"varint,1,opt,name=migration,proto3" json:"migration,omitempty"`
@@ -7121,7 +7212,7 @@ type AbortMigration struct {
 
 func (x *AbortMigration) Reset() {
 	*x = AbortMigration{}
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7133,7 +7224,7 @@ func (x *AbortMigration) String() string {
 func (*AbortMigration) ProtoMessage() {}
 
 func (x *AbortMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[63]
+	mi := &file_wire_log_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7169,7 +7260,7 @@ type EndMigration struct {
 
 func (x *EndMigration) Reset() {
 	*x = EndMigration{}
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7181,7 +7272,7 @@ func (x *EndMigration) String() string {
 func (*EndMigration) ProtoMessage() {}
 
 func (x *EndMigration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[64]
+	mi := &file_wire_log_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7228,7 +7319,7 @@ type MoveIdle struct {
 
 func (x *MoveIdle) Reset() {
 	*x = MoveIdle{}
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7240,7 +7331,7 @@ func (x *MoveIdle) String() string {
 func (*MoveIdle) ProtoMessage() {}
 
 func (x *MoveIdle) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[65]
+	mi := &file_wire_log_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7307,7 +7398,7 @@ type Sleep struct {
 
 func (x *Sleep) Reset() {
 	*x = Sleep{}
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7319,7 +7410,7 @@ func (x *Sleep) String() string {
 func (*Sleep) ProtoMessage() {}
 
 func (x *Sleep) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[66]
+	mi := &file_wire_log_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7370,7 +7461,7 @@ type ReportDisk struct {
 
 func (x *ReportDisk) Reset() {
 	*x = ReportDisk{}
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7382,7 +7473,7 @@ func (x *ReportDisk) String() string {
 func (*ReportDisk) ProtoMessage() {}
 
 func (x *ReportDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[67]
+	mi := &file_wire_log_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7420,7 +7511,7 @@ type ReportApps struct {
 
 func (x *ReportApps) Reset() {
 	*x = ReportApps{}
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7432,7 +7523,7 @@ func (x *ReportApps) String() string {
 func (*ReportApps) ProtoMessage() {}
 
 func (x *ReportApps) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[68]
+	mi := &file_wire_log_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7474,7 +7565,7 @@ type ReadMarker struct {
 
 func (x *ReadMarker) Reset() {
 	*x = ReadMarker{}
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7486,7 +7577,7 @@ func (x *ReadMarker) String() string {
 func (*ReadMarker) ProtoMessage() {}
 
 func (x *ReadMarker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[69]
+	mi := &file_wire_log_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7513,7 +7604,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7525,7 +7616,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[70]
+	mi := &file_wire_log_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7551,7 +7642,7 @@ type Tick struct {
 
 func (x *Tick) Reset() {
 	*x = Tick{}
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7563,7 +7654,7 @@ func (x *Tick) String() string {
 func (*Tick) ProtoMessage() {}
 
 func (x *Tick) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[71]
+	mi := &file_wire_log_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7593,7 +7684,7 @@ type SyncTime struct {
 
 func (x *SyncTime) Reset() {
 	*x = SyncTime{}
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7605,7 +7696,7 @@ func (x *SyncTime) String() string {
 func (*SyncTime) ProtoMessage() {}
 
 func (x *SyncTime) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[72]
+	mi := &file_wire_log_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7663,7 +7754,7 @@ type Pace struct {
 
 func (x *Pace) Reset() {
 	*x = Pace{}
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7675,7 +7766,7 @@ func (x *Pace) String() string {
 func (*Pace) ProtoMessage() {}
 
 func (x *Pace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[73]
+	mi := &file_wire_log_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7720,7 +7811,7 @@ type PlannedMove struct {
 
 func (x *PlannedMove) Reset() {
 	*x = PlannedMove{}
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7732,7 +7823,7 @@ func (x *PlannedMove) String() string {
 func (*PlannedMove) ProtoMessage() {}
 
 func (x *PlannedMove) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[74]
+	mi := &file_wire_log_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7787,7 +7878,7 @@ type StartJob struct {
 
 func (x *StartJob) Reset() {
 	*x = StartJob{}
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +7890,7 @@ func (x *StartJob) String() string {
 func (*StartJob) ProtoMessage() {}
 
 func (x *StartJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[75]
+	mi := &file_wire_log_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7908,7 +7999,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7920,7 +8011,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[76]
+	mi := &file_wire_log_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7982,7 +8073,7 @@ type EndJob struct {
 
 func (x *EndJob) Reset() {
 	*x = EndJob{}
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7994,7 +8085,7 @@ func (x *EndJob) String() string {
 func (*EndJob) ProtoMessage() {}
 
 func (x *EndJob) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[77]
+	mi := &file_wire_log_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8062,7 +8153,7 @@ type RotateKeys struct {
 
 func (x *RotateKeys) Reset() {
 	*x = RotateKeys{}
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8074,7 +8165,7 @@ func (x *RotateKeys) String() string {
 func (*RotateKeys) ProtoMessage() {}
 
 func (x *RotateKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[78]
+	mi := &file_wire_log_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8138,7 +8229,7 @@ type MakeJoinToken struct {
 
 func (x *MakeJoinToken) Reset() {
 	*x = MakeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8150,7 +8241,7 @@ func (x *MakeJoinToken) String() string {
 func (*MakeJoinToken) ProtoMessage() {}
 
 func (x *MakeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[79]
+	mi := &file_wire_log_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8225,7 +8316,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8328,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[80]
+	mi := &file_wire_log_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8287,7 +8378,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8299,7 +8390,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[81]
+	mi := &file_wire_log_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8339,7 +8430,7 @@ type KeyWrite struct {
 
 func (x *KeyWrite) Reset() {
 	*x = KeyWrite{}
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8351,7 +8442,7 @@ func (x *KeyWrite) String() string {
 func (*KeyWrite) ProtoMessage() {}
 
 func (x *KeyWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[82]
+	mi := &file_wire_log_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8441,7 +8532,7 @@ type KeyOp struct {
 
 func (x *KeyOp) Reset() {
 	*x = KeyOp{}
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8453,7 +8544,7 @@ func (x *KeyOp) String() string {
 func (*KeyOp) ProtoMessage() {}
 
 func (x *KeyOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[83]
+	mi := &file_wire_log_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8545,7 +8636,7 @@ type KeyReply struct {
 
 func (x *KeyReply) Reset() {
 	*x = KeyReply{}
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8557,7 +8648,7 @@ func (x *KeyReply) String() string {
 func (*KeyReply) ProtoMessage() {}
 
 func (x *KeyReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[84]
+	mi := &file_wire_log_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8613,7 +8704,7 @@ type KeyAnswer struct {
 
 func (x *KeyAnswer) Reset() {
 	*x = KeyAnswer{}
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8625,7 +8716,7 @@ func (x *KeyAnswer) String() string {
 func (*KeyAnswer) ProtoMessage() {}
 
 func (x *KeyAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[85]
+	mi := &file_wire_log_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8671,7 +8762,7 @@ type KeyRow struct {
 
 func (x *KeyRow) Reset() {
 	*x = KeyRow{}
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8683,7 +8774,7 @@ func (x *KeyRow) String() string {
 func (*KeyRow) ProtoMessage() {}
 
 func (x *KeyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[86]
+	mi := &file_wire_log_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8783,7 +8874,7 @@ type KeyHistory struct {
 
 func (x *KeyHistory) Reset() {
 	*x = KeyHistory{}
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8795,7 +8886,7 @@ func (x *KeyHistory) String() string {
 func (*KeyHistory) ProtoMessage() {}
 
 func (x *KeyHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[87]
+	mi := &file_wire_log_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8837,7 +8928,7 @@ type KeyRemoval struct {
 
 func (x *KeyRemoval) Reset() {
 	*x = KeyRemoval{}
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8849,7 +8940,7 @@ func (x *KeyRemoval) String() string {
 func (*KeyRemoval) ProtoMessage() {}
 
 func (x *KeyRemoval) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[88]
+	mi := &file_wire_log_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8888,7 +8979,7 @@ type KeyWriter struct {
 
 func (x *KeyWriter) Reset() {
 	*x = KeyWriter{}
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8900,7 +8991,7 @@ func (x *KeyWriter) String() string {
 func (*KeyWriter) ProtoMessage() {}
 
 func (x *KeyWriter) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[89]
+	mi := &file_wire_log_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8956,7 +9047,7 @@ type KeyAnswered struct {
 
 func (x *KeyAnswered) Reset() {
 	*x = KeyAnswered{}
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8968,7 +9059,7 @@ func (x *KeyAnswered) String() string {
 func (*KeyAnswered) ProtoMessage() {}
 
 func (x *KeyAnswered) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[90]
+	mi := &file_wire_log_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9011,7 +9102,7 @@ type SetLimits struct {
 
 func (x *SetLimits) Reset() {
 	*x = SetLimits{}
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9023,7 +9114,7 @@ func (x *SetLimits) String() string {
 func (*SetLimits) ProtoMessage() {}
 
 func (x *SetLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[91]
+	mi := &file_wire_log_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9102,7 +9193,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9114,7 +9205,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[92]
+	mi := &file_wire_log_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9160,7 +9251,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9172,7 +9263,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[93]
+	mi := &file_wire_log_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9218,7 +9309,7 @@ type NoteAct struct {
 
 func (x *NoteAct) Reset() {
 	*x = NoteAct{}
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9230,7 +9321,7 @@ func (x *NoteAct) String() string {
 func (*NoteAct) ProtoMessage() {}
 
 func (x *NoteAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[94]
+	mi := &file_wire_log_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9287,7 +9378,7 @@ type Revoke struct {
 
 func (x *Revoke) Reset() {
 	*x = Revoke{}
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9299,7 +9390,7 @@ func (x *Revoke) String() string {
 func (*Revoke) ProtoMessage() {}
 
 func (x *Revoke) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[95]
+	mi := &file_wire_log_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9372,7 +9463,7 @@ type APIToken struct {
 
 func (x *APIToken) Reset() {
 	*x = APIToken{}
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9384,7 +9475,7 @@ func (x *APIToken) String() string {
 func (*APIToken) ProtoMessage() {}
 
 func (x *APIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[96]
+	mi := &file_wire_log_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9485,7 +9576,7 @@ type CreateAPIToken struct {
 
 func (x *CreateAPIToken) Reset() {
 	*x = CreateAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9497,7 +9588,7 @@ func (x *CreateAPIToken) String() string {
 func (*CreateAPIToken) ProtoMessage() {}
 
 func (x *CreateAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[97]
+	mi := &file_wire_log_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9541,7 +9632,7 @@ type Maker struct {
 
 func (x *Maker) Reset() {
 	*x = Maker{}
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9553,7 +9644,7 @@ func (x *Maker) String() string {
 func (*Maker) ProtoMessage() {}
 
 func (x *Maker) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[98]
+	mi := &file_wire_log_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9590,7 +9681,7 @@ type Trust struct {
 
 func (x *Trust) Reset() {
 	*x = Trust{}
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9602,7 +9693,7 @@ func (x *Trust) String() string {
 func (*Trust) ProtoMessage() {}
 
 func (x *Trust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[99]
+	mi := &file_wire_log_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9659,7 +9750,7 @@ type Credential struct {
 
 func (x *Credential) Reset() {
 	*x = Credential{}
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9671,7 +9762,7 @@ func (x *Credential) String() string {
 func (*Credential) ProtoMessage() {}
 
 func (x *Credential) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[100]
+	mi := &file_wire_log_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9793,7 +9884,7 @@ type Succession struct {
 
 func (x *Succession) Reset() {
 	*x = Succession{}
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9805,7 +9896,7 @@ func (x *Succession) String() string {
 func (*Succession) ProtoMessage() {}
 
 func (x *Succession) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[101]
+	mi := &file_wire_log_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9855,7 +9946,7 @@ type SealedKeys struct {
 
 func (x *SealedKeys) Reset() {
 	*x = SealedKeys{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9867,7 +9958,7 @@ func (x *SealedKeys) String() string {
 func (*SealedKeys) ProtoMessage() {}
 
 func (x *SealedKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9903,7 +9994,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9915,7 +10006,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9952,7 +10043,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9964,7 +10055,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9999,7 +10090,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10011,7 +10102,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10043,7 +10134,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10055,7 +10146,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10102,7 +10193,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10114,7 +10205,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10168,7 +10259,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10180,7 +10271,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10236,7 +10327,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10248,7 +10339,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10277,7 +10368,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10289,7 +10380,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10332,7 +10423,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10344,7 +10435,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10482,7 +10573,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10494,7 +10585,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10560,7 +10651,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10572,7 +10663,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10621,7 +10712,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10633,7 +10724,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10712,7 +10803,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10724,7 +10815,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10816,7 +10907,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10828,7 +10919,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10871,7 +10962,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10883,7 +10974,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10979,7 +11070,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10991,7 +11082,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11145,7 +11236,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11157,7 +11248,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11192,7 +11283,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11204,7 +11295,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11248,7 +11339,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11260,7 +11351,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11345,7 +11436,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11357,7 +11448,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11407,7 +11498,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11419,7 +11510,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11550,7 +11641,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11562,7 +11653,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11847,35 +11938,37 @@ func (x *SessionRow) GetCollections() []*Collection {
 }
 
 type Migration struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
-	Nonce         []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	Session       string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
-	Source        *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
-	Target        *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
-	SourceEpoch   uint64                 `protobuf:"varint,6,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
-	TargetEpoch   uint64                 `protobuf:"varint,7,opt,name=target_epoch,json=targetEpoch,proto3" json:"target_epoch,omitempty"` // once pivoted
-	TokenHash     []byte                 `protobuf:"bytes,8,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	DeadlineUs    uint64                 `protobuf:"varint,9,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
-	Phase         Phase                  `protobuf:"varint,10,opt,name=phase,proto3,enum=baton.wire.v1.Phase" json:"phase,omitempty"`
-	Reason        Reason                 `protobuf:"varint,11,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
-	Priority      uint32                 `protobuf:"varint,12,opt,name=priority,proto3" json:"priority,omitempty"`
-	By            string                 `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
-	Why           string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"` // the reason of an abort
-	Digest        uint64                 `protobuf:"varint,15,opt,name=digest,proto3" json:"digest,omitempty"`
-	BegunUs       uint64                 `protobuf:"varint,16,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"`
-	EndedUs       uint64                 `protobuf:"varint,17,opt,name=ended_us,json=endedUs,proto3" json:"ended_us,omitempty"`
-	PauseUs       uint64                 `protobuf:"varint,18,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
-	WallUs        int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for display
-	Job           uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: none
-	Metadata      []*Label               `protobuf:"bytes,22,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"` // position of its BeginMigration
+	Nonce       []byte                 `protobuf:"bytes,2,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Session     string                 `protobuf:"bytes,3,opt,name=session,proto3" json:"session,omitempty"`
+	Source      *Owner                 `protobuf:"bytes,4,opt,name=source,proto3" json:"source,omitempty"`
+	Target      *Owner                 `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
+	SourceEpoch uint64                 `protobuf:"varint,6,opt,name=source_epoch,json=sourceEpoch,proto3" json:"source_epoch,omitempty"`
+	TargetEpoch uint64                 `protobuf:"varint,7,opt,name=target_epoch,json=targetEpoch,proto3" json:"target_epoch,omitempty"` // once pivoted
+	TokenHash   []byte                 `protobuf:"bytes,8,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
+	DeadlineUs  uint64                 `protobuf:"varint,9,opt,name=deadline_us,json=deadlineUs,proto3" json:"deadline_us,omitempty"`
+	Phase       Phase                  `protobuf:"varint,10,opt,name=phase,proto3,enum=baton.wire.v1.Phase" json:"phase,omitempty"`
+	Reason      Reason                 `protobuf:"varint,11,opt,name=reason,proto3,enum=baton.wire.v1.Reason" json:"reason,omitempty"`
+	Priority    uint32                 `protobuf:"varint,12,opt,name=priority,proto3" json:"priority,omitempty"`
+	By          string                 `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
+	Why         string                 `protobuf:"bytes,14,opt,name=why,proto3" json:"why,omitempty"` // the reason of an abort
+	Digest      uint64                 `protobuf:"varint,15,opt,name=digest,proto3" json:"digest,omitempty"`
+	BegunUs     uint64                 `protobuf:"varint,16,opt,name=begun_us,json=begunUs,proto3" json:"begun_us,omitempty"`
+	EndedUs     uint64                 `protobuf:"varint,17,opt,name=ended_us,json=endedUs,proto3" json:"ended_us,omitempty"`
+	PauseUs     uint64                 `protobuf:"varint,18,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
+	WallUs      int64                  `protobuf:"varint,19,opt,name=wall_us,json=wallUs,proto3" json:"wall_us,omitempty"` // when begun, for display
+	Job         uint64                 `protobuf:"varint,20,opt,name=job,proto3" json:"job,omitempty"`                     // 0: none
+	Metadata    []*Label               `protobuf:"bytes,22,rep,name=metadata,proto3" json:"metadata,omitempty"`
+	// Of a batch, which has no session and no epochs: how many sessions may move, and after the pivot how many have.
+	Sessions      uint32 `protobuf:"varint,80,opt,name=sessions,proto3" json:"sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11887,7 +11980,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12045,6 +12138,13 @@ func (x *Migration) GetMetadata() []*Label {
 	return nil
 }
 
+func (x *Migration) GetSessions() uint32 {
+	if x != nil {
+		return x.Sessions
+	}
+	return 0
+}
+
 // Job is a drain or a rebalance. The store derives its counters from its migrations, so
 // they are exact across changes of leader.
 type Job struct {
@@ -12078,7 +12178,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12090,7 +12190,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12273,7 +12373,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12285,7 +12385,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12323,7 +12423,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12335,7 +12435,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12388,7 +12488,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12400,7 +12500,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12457,7 +12557,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12469,7 +12569,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12513,7 +12613,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12525,7 +12625,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12662,7 +12762,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12674,7 +12774,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12704,7 +12804,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12716,7 +12816,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12757,7 +12857,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12769,7 +12869,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12792,7 +12892,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12804,7 +12904,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12850,7 +12950,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12862,7 +12962,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12920,7 +13020,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12932,7 +13032,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12983,7 +13083,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12995,7 +13095,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13056,7 +13156,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13068,7 +13168,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13226,7 +13326,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13238,7 +13338,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13345,7 +13445,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13357,7 +13457,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13411,7 +13511,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13423,7 +13523,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13523,7 +13623,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13535,7 +13635,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13586,7 +13686,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13598,7 +13698,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13683,7 +13783,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13695,7 +13795,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13733,7 +13833,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13745,7 +13845,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13792,7 +13892,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13804,7 +13904,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13912,7 +14012,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13924,7 +14024,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13979,7 +14079,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13991,7 +14091,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14061,7 +14161,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14073,7 +14173,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14144,7 +14244,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14156,7 +14256,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14191,7 +14291,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14203,7 +14303,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14241,7 +14341,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14253,7 +14353,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14304,7 +14404,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14316,7 +14416,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14353,7 +14453,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14365,7 +14465,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14400,7 +14500,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14412,7 +14512,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14440,7 +14540,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14452,7 +14552,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14474,7 +14574,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14486,7 +14586,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14519,7 +14619,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14531,7 +14631,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14586,7 +14686,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14598,7 +14698,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14649,7 +14749,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14661,7 +14761,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14711,7 +14811,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14723,7 +14823,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14828,7 +14928,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14840,7 +14940,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14872,7 +14972,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14884,7 +14984,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14934,7 +15034,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14946,7 +15046,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14977,7 +15077,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14989,7 +15089,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15035,7 +15135,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15047,7 +15147,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15099,7 +15199,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15111,7 +15211,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15156,7 +15256,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15168,7 +15268,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15210,7 +15310,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15222,7 +15322,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15302,7 +15402,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15314,7 +15414,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15349,7 +15449,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15361,7 +15461,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15383,7 +15483,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15395,7 +15495,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15424,7 +15524,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15436,7 +15536,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15472,7 +15572,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15484,7 +15584,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15562,7 +15662,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15574,7 +15674,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15709,7 +15809,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tset_trust\x18\xef\x04 \x01(\v2\x17.baton.wire.v1.SetTrustH\x00R\bsetTrust\x12C\n" +
 	"\rbegin_erasure\x18\xf0\x04 \x01(\v2\x1b.baton.wire.v1.BeginErasureH\x00R\fbeginErasure\x12C\n" +
 	"\rsweep_erasure\x18\xf1\x04 \x01(\v2\x1b.baton.wire.v1.SweepErasureH\x00R\fsweepErasureB\x06\n" +
-	"\x04kind\"\xfc\x05\n" +
+	"\x04kind\"\xa9\x06\n" +
 	"\x06Result\x12'\n" +
 	"\x04code\x18\x01 \x01(\x0e2\x13.baton.wire.v1.CodeR\x04code\x12\x1a\n" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\x12\x16\n" +
@@ -15721,7 +15821,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x03row\x18\b \x01(\v2\x19.baton.wire.v1.SessionRowR\x03row\x12\x14\n" +
 	"\x05epoch\x18\t \x01(\x04R\x05epoch\x126\n" +
 	"\tmigration\x18\n" +
-	" \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x123\n" +
+	" \x01(\v2\x18.baton.wire.v1.MigrationR\tmigration\x12+\n" +
+	"\x05batch\x18P \x03(\v2\x15.baton.wire.v1.ResultR\x05batch\x123\n" +
 	"\blocation\x18\v \x01(\v2\x17.baton.wire.v1.LocationR\blocation\x12\x18\n" +
 	"\acurrent\x18\f \x01(\x04R\acurrent\x12$\n" +
 	"\x03job\x18\r \x01(\v2\x12.baton.wire.v1.JobR\x03job\x12\x17\n" +
@@ -16166,7 +16267,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06Expire\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1a\n" +
-	"\bannounce\x18\x03 \x01(\bR\bannounce\"\x9e\x03\n" +
+	"\bannounce\x18\x03 \x01(\bR\bannounce\"\xba\x03\n" +
 	"\x0eBeginMigration\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x18\n" +
 	"\asession\x18\x02 \x01(\tR\asession\x12!\n" +
@@ -16182,16 +16283,23 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\n" +
 	" \x01(\tR\x02by\x12\x10\n" +
 	"\x03job\x18\v \x01(\x04R\x03job\x120\n" +
-	"\bmetadata\x18\r \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"/\n" +
+	"\bmetadata\x18\r \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\x12\x1a\n" +
+	"\bsessions\x18P \x01(\rR\bsessions\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\x8b\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\xbe\x01\n" +
 	"\vCommitPivot\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x16\n" +
 	"\x06change\x18\x02 \x01(\x04R\x06change\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\x04R\x06digest\x12\x1a\n" +
 	"\battested\x18\x04 \x01(\x04R\battested\x12\x12\n" +
-	"\x04warm\x18\x05 \x03(\fR\x04warm\"F\n" +
+	"\x04warm\x18\x05 \x03(\fR\x04warm\x121\n" +
+	"\x05batch\x18P \x03(\v2\x1b.baton.wire.v1.BatchedPivotR\x05batch\"j\n" +
+	"\fBatchedPivot\x12\x18\n" +
+	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06change\x18\x03 \x01(\x04R\x06change\x12\x12\n" +
+	"\x04warm\x18\x04 \x03(\fR\x04warm\"F\n" +
 	"\x0eAbortMigration\x12\x1c\n" +
 	"\tmigration\x18\x01 \x01(\x04R\tmigration\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"G\n" +
@@ -16668,7 +16776,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"stateBytes\x12#\n" +
 	"\routbox_pushes\x18\x15 \x01(\rR\foutboxPushes\x12\x18\n" +
 	"\apartial\x18\x16 \x01(\bR\apartial\x12;\n" +
-	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\x8c\x05\n" +
+	"\vcollections\x18( \x03(\v2\x19.baton.wire.v1.CollectionR\vcollections\"\xa8\x05\n" +
 	"\tMigration\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12\x18\n" +
@@ -16693,7 +16801,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\bpause_us\x18\x12 \x01(\x04R\apauseUs\x12\x17\n" +
 	"\awall_us\x18\x13 \x01(\x03R\x06wallUs\x12\x10\n" +
 	"\x03job\x18\x14 \x01(\x04R\x03job\x120\n" +
-	"\bmetadata\x18\x16 \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\"\xf4\x05\n" +
+	"\bmetadata\x18\x16 \x03(\v2\x14.baton.wire.v1.LabelR\bmetadata\x12\x1a\n" +
+	"\bsessions\x18P \x01(\rR\bsessions\"\xf4\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\fR\x05nonce\x12*\n" +
@@ -17114,7 +17223,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 177)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 178)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -17192,123 +17301,124 @@ var file_wire_log_proto_goTypes = []any{
 	(*BeginMigration)(nil),   // 73: baton.wire.v1.BeginMigration
 	(*Label)(nil),            // 74: baton.wire.v1.Label
 	(*CommitPivot)(nil),      // 75: baton.wire.v1.CommitPivot
-	(*AbortMigration)(nil),   // 76: baton.wire.v1.AbortMigration
-	(*EndMigration)(nil),     // 77: baton.wire.v1.EndMigration
-	(*MoveIdle)(nil),         // 78: baton.wire.v1.MoveIdle
-	(*Sleep)(nil),            // 79: baton.wire.v1.Sleep
-	(*ReportDisk)(nil),       // 80: baton.wire.v1.ReportDisk
-	(*ReportApps)(nil),       // 81: baton.wire.v1.ReportApps
-	(*ReadMarker)(nil),       // 82: baton.wire.v1.ReadMarker
-	(*Locate)(nil),           // 83: baton.wire.v1.Locate
-	(*Tick)(nil),             // 84: baton.wire.v1.Tick
-	(*SyncTime)(nil),         // 85: baton.wire.v1.SyncTime
-	(*Pace)(nil),             // 86: baton.wire.v1.Pace
-	(*PlannedMove)(nil),      // 87: baton.wire.v1.PlannedMove
-	(*StartJob)(nil),         // 88: baton.wire.v1.StartJob
-	(*UpdateJob)(nil),        // 89: baton.wire.v1.UpdateJob
-	(*EndJob)(nil),           // 90: baton.wire.v1.EndJob
-	(*RotateKeys)(nil),       // 91: baton.wire.v1.RotateKeys
-	(*MakeJoinToken)(nil),    // 92: baton.wire.v1.MakeJoinToken
-	(*UseJoinToken)(nil),     // 93: baton.wire.v1.UseJoinToken
-	(*RevokeJoinToken)(nil),  // 94: baton.wire.v1.RevokeJoinToken
-	(*KeyWrite)(nil),         // 95: baton.wire.v1.KeyWrite
-	(*KeyOp)(nil),            // 96: baton.wire.v1.KeyOp
-	(*KeyReply)(nil),         // 97: baton.wire.v1.KeyReply
-	(*KeyAnswer)(nil),        // 98: baton.wire.v1.KeyAnswer
-	(*KeyRow)(nil),           // 99: baton.wire.v1.KeyRow
-	(*KeyHistory)(nil),       // 100: baton.wire.v1.KeyHistory
-	(*KeyRemoval)(nil),       // 101: baton.wire.v1.KeyRemoval
-	(*KeyWriter)(nil),        // 102: baton.wire.v1.KeyWriter
-	(*KeyAnswered)(nil),      // 103: baton.wire.v1.KeyAnswered
-	(*SetLimits)(nil),        // 104: baton.wire.v1.SetLimits
-	(*Quota)(nil),            // 105: baton.wire.v1.Quota
-	(*KeyQuota)(nil),         // 106: baton.wire.v1.KeyQuota
-	(*NoteAct)(nil),          // 107: baton.wire.v1.NoteAct
-	(*Revoke)(nil),           // 108: baton.wire.v1.Revoke
-	(*APIToken)(nil),         // 109: baton.wire.v1.APIToken
-	(*CreateAPIToken)(nil),   // 110: baton.wire.v1.CreateAPIToken
-	(*Maker)(nil),            // 111: baton.wire.v1.Maker
-	(*Trust)(nil),            // 112: baton.wire.v1.Trust
-	(*Credential)(nil),       // 113: baton.wire.v1.Credential
-	(*Succession)(nil),       // 114: baton.wire.v1.Succession
-	(*SealedKeys)(nil),       // 115: baton.wire.v1.SealedKeys
-	(*SetTrust)(nil),         // 116: baton.wire.v1.SetTrust
-	(*LockOut)(nil),          // 117: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),   // 118: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 119: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 120: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 121: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 122: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 123: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 124: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 125: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 126: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 127: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 128: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 129: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 130: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 131: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 132: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 133: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 134: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 135: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 136: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 137: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 138: baton.wire.v1.Migration
-	(*Job)(nil),              // 139: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 140: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 141: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 142: baton.wire.v1.Revocation
-	(*Row)(nil),              // 143: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 144: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 145: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 146: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 147: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 148: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 149: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 150: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 151: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 152: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 153: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 154: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 155: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 156: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 157: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 158: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 159: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 160: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 161: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 162: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 163: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 164: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 165: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 166: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 167: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 168: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 169: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 170: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 171: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 172: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 173: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 174: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 175: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 176: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 177: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 178: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 179: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 180: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 181: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 182: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 183: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 184: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 185: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),     // 186: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),     // 187: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),          // 188: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),     // 189: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 190: baton.wire.v1.Code
-	(*Login)(nil),            // 191: baton.wire.v1.Login
-	(Permission)(0),          // 192: baton.wire.v1.Permission
+	(*BatchedPivot)(nil),     // 76: baton.wire.v1.BatchedPivot
+	(*AbortMigration)(nil),   // 77: baton.wire.v1.AbortMigration
+	(*EndMigration)(nil),     // 78: baton.wire.v1.EndMigration
+	(*MoveIdle)(nil),         // 79: baton.wire.v1.MoveIdle
+	(*Sleep)(nil),            // 80: baton.wire.v1.Sleep
+	(*ReportDisk)(nil),       // 81: baton.wire.v1.ReportDisk
+	(*ReportApps)(nil),       // 82: baton.wire.v1.ReportApps
+	(*ReadMarker)(nil),       // 83: baton.wire.v1.ReadMarker
+	(*Locate)(nil),           // 84: baton.wire.v1.Locate
+	(*Tick)(nil),             // 85: baton.wire.v1.Tick
+	(*SyncTime)(nil),         // 86: baton.wire.v1.SyncTime
+	(*Pace)(nil),             // 87: baton.wire.v1.Pace
+	(*PlannedMove)(nil),      // 88: baton.wire.v1.PlannedMove
+	(*StartJob)(nil),         // 89: baton.wire.v1.StartJob
+	(*UpdateJob)(nil),        // 90: baton.wire.v1.UpdateJob
+	(*EndJob)(nil),           // 91: baton.wire.v1.EndJob
+	(*RotateKeys)(nil),       // 92: baton.wire.v1.RotateKeys
+	(*MakeJoinToken)(nil),    // 93: baton.wire.v1.MakeJoinToken
+	(*UseJoinToken)(nil),     // 94: baton.wire.v1.UseJoinToken
+	(*RevokeJoinToken)(nil),  // 95: baton.wire.v1.RevokeJoinToken
+	(*KeyWrite)(nil),         // 96: baton.wire.v1.KeyWrite
+	(*KeyOp)(nil),            // 97: baton.wire.v1.KeyOp
+	(*KeyReply)(nil),         // 98: baton.wire.v1.KeyReply
+	(*KeyAnswer)(nil),        // 99: baton.wire.v1.KeyAnswer
+	(*KeyRow)(nil),           // 100: baton.wire.v1.KeyRow
+	(*KeyHistory)(nil),       // 101: baton.wire.v1.KeyHistory
+	(*KeyRemoval)(nil),       // 102: baton.wire.v1.KeyRemoval
+	(*KeyWriter)(nil),        // 103: baton.wire.v1.KeyWriter
+	(*KeyAnswered)(nil),      // 104: baton.wire.v1.KeyAnswered
+	(*SetLimits)(nil),        // 105: baton.wire.v1.SetLimits
+	(*Quota)(nil),            // 106: baton.wire.v1.Quota
+	(*KeyQuota)(nil),         // 107: baton.wire.v1.KeyQuota
+	(*NoteAct)(nil),          // 108: baton.wire.v1.NoteAct
+	(*Revoke)(nil),           // 109: baton.wire.v1.Revoke
+	(*APIToken)(nil),         // 110: baton.wire.v1.APIToken
+	(*CreateAPIToken)(nil),   // 111: baton.wire.v1.CreateAPIToken
+	(*Maker)(nil),            // 112: baton.wire.v1.Maker
+	(*Trust)(nil),            // 113: baton.wire.v1.Trust
+	(*Credential)(nil),       // 114: baton.wire.v1.Credential
+	(*Succession)(nil),       // 115: baton.wire.v1.Succession
+	(*SealedKeys)(nil),       // 116: baton.wire.v1.SealedKeys
+	(*SetTrust)(nil),         // 117: baton.wire.v1.SetTrust
+	(*LockOut)(nil),          // 118: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),   // 119: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 120: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 121: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 122: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 123: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 124: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 125: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 126: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 127: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 128: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 129: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 130: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 131: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 132: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 133: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 134: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 135: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 136: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 137: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 138: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 139: baton.wire.v1.Migration
+	(*Job)(nil),              // 140: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 141: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 142: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 143: baton.wire.v1.Revocation
+	(*Row)(nil),              // 144: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 145: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 146: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 147: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 148: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 149: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 150: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 151: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 152: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 153: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 154: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 155: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 156: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 157: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 158: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 159: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 160: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 161: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 162: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 163: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 164: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 165: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 166: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 167: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 168: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 169: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 170: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 171: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 172: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 173: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 174: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 175: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 176: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 177: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 178: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 179: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 180: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 181: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 182: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 183: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 184: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 185: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 186: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),     // 187: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),     // 188: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),          // 189: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),     // 190: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 191: baton.wire.v1.Code
+	(*Login)(nil),            // 192: baton.wire.v1.Login
+	(Permission)(0),          // 193: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -17329,291 +17439,293 @@ var file_wire_log_proto_depIdxs = []int32{
 	72,  // 15: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
 	73,  // 16: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
 	75,  // 17: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	76,  // 18: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	77,  // 19: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	82,  // 20: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	83,  // 21: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	84,  // 22: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	88,  // 23: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	89,  // 24: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	90,  // 25: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	91,  // 26: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	77,  // 18: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	78,  // 19: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	83,  // 20: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	84,  // 21: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	85,  // 22: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	89,  // 23: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	90,  // 24: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	91,  // 25: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	92,  // 26: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
 	21,  // 27: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
 	26,  // 28: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	92,  // 29: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	93,  // 30: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	94,  // 31: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	95,  // 32: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	104, // 33: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	107, // 34: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	123, // 35: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	121, // 36: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	108, // 37: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	119, // 38: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	120, // 39: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	78,  // 40: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	85,  // 41: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	110, // 42: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	118, // 43: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	147, // 44: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	167, // 45: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	168, // 46: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	169, // 47: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	170, // 48: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	171, // 49: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	172, // 50: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	173, // 51: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	174, // 52: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	175, // 53: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	176, // 54: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	177, // 55: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	178, // 56: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	179, // 57: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	180, // 58: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	181, // 59: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	182, // 60: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	184, // 61: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	185, // 62: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	93,  // 29: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	94,  // 30: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	95,  // 31: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	96,  // 32: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	105, // 33: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	108, // 34: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	124, // 35: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	122, // 36: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	109, // 37: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	120, // 38: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	121, // 39: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	79,  // 40: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	86,  // 41: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	111, // 42: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	119, // 43: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	148, // 44: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	168, // 45: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	169, // 46: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	170, // 47: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	171, // 48: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	172, // 49: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	173, // 50: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	174, // 51: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	175, // 52: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	176, // 53: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	177, // 54: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	178, // 55: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	179, // 56: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	180, // 57: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	181, // 58: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	182, // 59: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	183, // 60: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	185, // 61: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	186, // 62: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	69,  // 63: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	79,  // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	164, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	163, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	80,  // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	81,  // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	80,  // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	165, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	164, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	81,  // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	82,  // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
 	65,  // 70: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	66,  // 71: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 72: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	116, // 73: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	186, // 74: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	187, // 75: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	190, // 76: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	117, // 73: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	187, // 74: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	188, // 75: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	191, // 76: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 77: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	137, // 78: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	138, // 79: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 80: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	139, // 81: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	98,  // 82: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	159, // 83: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 84: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 85: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	190, // 86: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 87: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	166, // 88: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 89: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 90: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 91: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 92: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 93: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	191, // 94: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 95: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 96: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 97: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 98: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 99: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 100: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 101: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	190, // 102: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 103: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 104: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 105: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 106: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 107: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 108: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 109: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 110: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 111: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 112: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 113: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 114: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 115: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 116: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 117: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 118: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	190, // 119: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	190, // 120: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 121: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 122: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 123: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 124: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 125: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 126: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 127: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 128: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 129: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 130: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 131: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 132: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 133: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 134: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 135: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 136: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 137: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 138: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 139: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 140: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 141: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 142: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 143: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 144: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 145: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 146: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 147: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 148: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 149: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	142, // 150: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 151: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 152: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	87,  // 153: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 154: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 155: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 156: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 157: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 158: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 159: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	87,  // 160: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 161: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 162: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 163: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 164: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 165: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 166: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 167: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	87,  // 168: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 169: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	86,  // 170: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 171: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 172: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	86,  // 173: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 174: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	190, // 175: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	111, // 176: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	96,  // 177: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 178: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	190, // 179: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	97,  // 180: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	97,  // 181: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	101, // 182: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	103, // 183: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	98,  // 184: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	105, // 185: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	105, // 186: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	106, // 187: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 188: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	192, // 189: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	105, // 190: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	109, // 191: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	111, // 192: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	113, // 193: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	114, // 194: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	115, // 195: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	112, // 196: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	117, // 197: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	91,  // 198: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 199: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	189, // 200: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 201: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	130, // 202: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	127, // 203: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	105, // 204: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	105, // 205: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	125, // 206: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	126, // 207: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	129, // 208: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 209: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 210: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 211: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 212: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	133, // 213: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 214: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 215: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	132, // 216: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 217: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	134, // 218: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	135, // 219: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	136, // 220: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 221: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 222: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 223: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 224: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 225: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 226: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 227: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 228: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 229: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 230: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 231: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	86,  // 232: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 233: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	190, // 234: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	140, // 235: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	87,  // 236: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 237: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	190, // 238: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	145, // 239: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	143, // 240: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	106, // 241: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	102, // 242: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	100, // 243: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	99,  // 244: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	146, // 245: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 246: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	150, // 247: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	148, // 248: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	149, // 249: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	149, // 250: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	151, // 251: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	148, // 252: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	157, // 253: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	131, // 254: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	153, // 255: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	130, // 256: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	109, // 257: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	112, // 258: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	105, // 259: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	105, // 260: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	106, // 261: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	142, // 262: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	152, // 263: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	177, // 264: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	156, // 265: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	158, // 266: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	159, // 267: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	190, // 268: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 269: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 270: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	142, // 271: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 272: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	143, // 273: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	143, // 274: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	149, // 275: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	149, // 276: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 277: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	152, // 278: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	154, // 279: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	149, // 280: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	149, // 281: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	149, // 282: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	165, // 283: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	160, // 284: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	161, // 285: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	143, // 286: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	142, // 287: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	162, // 288: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	149, // 289: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	149, // 290: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	149, // 291: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 292: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	159, // 293: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	152, // 294: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	157, // 295: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	183, // 296: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	152, // 297: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	298, // [298:298] is the sub-list for method output_type
-	298, // [298:298] is the sub-list for method input_type
-	298, // [298:298] is the sub-list for extension type_name
-	298, // [298:298] is the sub-list for extension extendee
-	0,   // [0:298] is the sub-list for field type_name
+	138, // 78: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	139, // 79: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 80: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 81: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	140, // 82: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	99,  // 83: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	160, // 84: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 85: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 86: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	191, // 87: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 88: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	167, // 89: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 90: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 91: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 92: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 93: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 94: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	192, // 95: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 96: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 97: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 98: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 99: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 100: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 101: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 102: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	191, // 103: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 104: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 105: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 106: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 107: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 108: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 109: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 110: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 111: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 112: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 113: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 114: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 115: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 116: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 117: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 118: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 119: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	191, // 120: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	191, // 121: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 122: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 123: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 124: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 125: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 126: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 127: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 128: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 129: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 130: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 131: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 132: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 133: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 134: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 135: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 136: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 137: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 138: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 139: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 140: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 141: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 142: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 143: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 144: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 145: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 146: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 147: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 148: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 149: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 150: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	143, // 151: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 152: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 153: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	88,  // 154: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 155: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 156: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 157: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 158: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 159: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	76,  // 160: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 161: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	88,  // 162: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 163: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 164: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 165: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 166: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 167: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 168: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 169: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	88,  // 170: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 171: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	87,  // 172: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 173: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 174: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	87,  // 175: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 176: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	191, // 177: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	112, // 178: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	97,  // 179: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 180: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	191, // 181: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	98,  // 182: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	98,  // 183: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	102, // 184: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	104, // 185: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	99,  // 186: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	106, // 187: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 188: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 189: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 190: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	193, // 191: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	106, // 192: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	110, // 193: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	112, // 194: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	114, // 195: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	115, // 196: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	116, // 197: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	113, // 198: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	118, // 199: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	92,  // 200: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 201: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	190, // 202: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 203: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	131, // 204: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	128, // 205: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	106, // 206: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 207: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	126, // 208: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	127, // 209: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	130, // 210: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 211: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 212: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 213: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 214: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	134, // 215: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 216: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 217: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	133, // 218: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 219: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	135, // 220: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	136, // 221: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	137, // 222: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 223: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 224: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 225: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 226: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 227: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 228: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 229: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 230: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 231: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 232: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 233: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	87,  // 234: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 235: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	191, // 236: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	141, // 237: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	88,  // 238: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 239: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	191, // 240: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	146, // 241: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	144, // 242: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	107, // 243: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	103, // 244: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	101, // 245: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	100, // 246: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	147, // 247: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 248: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	151, // 249: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	149, // 250: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	150, // 251: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	150, // 252: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	152, // 253: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	149, // 254: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	158, // 255: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	132, // 256: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	154, // 257: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	131, // 258: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	110, // 259: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	113, // 260: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	106, // 261: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 262: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 263: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	143, // 264: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	153, // 265: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	178, // 266: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	157, // 267: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	159, // 268: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	160, // 269: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	191, // 270: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 271: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 272: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	143, // 273: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 274: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	144, // 275: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	144, // 276: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	150, // 277: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 278: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 279: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	153, // 280: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	155, // 281: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	150, // 282: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 283: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 284: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	166, // 285: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	161, // 286: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	162, // 287: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	144, // 288: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	143, // 289: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	163, // 290: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	150, // 291: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 292: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	150, // 293: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 294: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	160, // 295: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	153, // 296: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	158, // 297: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	184, // 298: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	153, // 299: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	300, // [300:300] is the sub-list for method output_type
+	300, // [300:300] is the sub-list for method input_type
+	300, // [300:300] is the sub-list for extension type_name
+	300, // [300:300] is the sub-list for extension extendee
+	0,   // [0:300] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -17707,7 +17819,7 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[131].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[132].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -17722,7 +17834,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   177,
+			NumMessages:   178,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -281,7 +281,7 @@ func (s *session) runOp(o op) {
 	case len(cmds) == 0:
 	case local != nil:
 		s.enter(actorCommitting)
-		s.continueWithResults([]*wire.Result{local}, nil, o.before, settled)
+		s.w.spawn(func() { s.finishCommit([]*wire.Result{local}, nil, o.before, settled) })
 	case o.retry:
 		s.commitWithRetry(cmds, settled)
 	default:
@@ -320,26 +320,26 @@ func (s *session) runNextBatch() {
 	s.settleRoom()
 }
 
-// commitCommands proposes commands, and calls continueWithResults when they have results.
+// commitCommands proposes commands, and calls finishCommit when they have results.
 func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.enter(actorCommitting)
-	s.w.propose(cmds, func(res []*wire.Result, err error) { s.continueWithResults(res, err, before, settled) })
+	s.w.propose(cmds, func(res []*wire.Result, err error) {
+		s.w.spawn(func() { s.finishCommit(res, err, before, settled) })
+	})
 }
 
-// continueWithResults calls before, if set, without the mutex, then settled under the mutex, and then continues the
-// actor, all on another goroutine. Operations that set before activate the session, so for them it also checks whether
-// the session has ended meanwhile: the event for that end may have arrived when there was no activation to drop.
-func (s *session) continueWithResults(res []*wire.Result, err error, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
-	s.w.spawn(func() {
-		if before != nil && err == nil {
-			before(s, res)
-		}
-		s.handleResults(res, err, settled)
-		if before != nil {
-			s.w.deactivateIfEpochOver(s.id)
-		}
-		s.runActor()
-	})
+// finishCommit calls before, if set, without the mutex, then settled under the mutex, and then continues the actor.
+// Operations that set before activate the session, so for them it also checks whether the session has ended meanwhile: the
+// event for that end may have arrived when there was no activation to drop. s.mu is not held.
+func (s *session) finishCommit(res []*wire.Result, err error, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
+	if before != nil && err == nil {
+		before(s, res)
+	}
+	s.handleResults(res, err, settled)
+	if before != nil {
+		s.w.deactivateIfEpochOver(s.id)
+	}
+	s.runActor()
 }
 
 // handleResults calls settled under the mutex. It first completes a partial row from which settled may build an

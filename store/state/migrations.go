@@ -76,6 +76,18 @@ func (r *Reader) ActiveMigrations() []*wire.Migration {
 	return r.ActiveMigrationsExcept(func([]byte) bool { return false }, noLimit)
 }
 
+// IsSourceOfBatch reports whether a batch that has begun, and has not pivoted, may take sessions from an owner.
+func (r *Reader) IsSourceOfBatch(o Owner) bool {
+	for key := range migrationsByDeadline.Scan(r, table.Range{}) {
+		_, key = key.CutUint()
+		id, _ := key.CutUint()
+		if m := r.Migration(id); m.IsBatch() && OwnerOf(m.GetSource()) == o {
+			return true
+		}
+	}
+	return false
+}
+
 // ActiveMigrationsExcept returns up to limit begun and pivoted migrations, skipping each migration for whose nonce known
 // returns true.
 func (r *Reader) ActiveMigrationsExcept(known func(nonce []byte) bool, limit int) (list []*wire.Migration) {

@@ -18,7 +18,11 @@ var heirRules = []Mutant{
 	},
 	{
 		Name: "resume-during-a-move", Fault: "a source serves again from a replica that lacks the pivot", Package: "store", Tests: "TestResumeInherited",
-		Edits: []Edit{{"store/inherit.go", "if s.Migration != 0 {", "if false {"}},
+		Edits: []Edit{{"store/inherit.go", "s.Migration != 0 || ", ""}},
+	},
+	{
+		Name: "resume-during-a-batch", Fault: "a source serves again from a replica that lacks the pivot of a batch", Package: "store", Tests: "TestResumeInherited",
+		Edits: []Edit{{"store/inherit.go", " || r.IsSourceOfBatch(s.Owner)", ""}},
 	},
 	{
 		Name: "resume-from-stale-replica", Fault: "an heir forgets its own writes", Package: "internal/worker", Tests: "TestHeirDoesNotResumeFromAStaleReplica",
