@@ -6,23 +6,56 @@ import (
 	"time"
 )
 
-// BackupStatus describes the backups that a cluster writes on a schedule.
+// BackupStatus describes a cluster's continuous backup. Until an upgrade from release 0.2 is final, it describes the
+// schedule of full backups.
 type BackupStatus struct {
-	Target  string `json:"target"` // a directory, or s3://BUCKET/PREFIX
-	EveryUS int64  `json:"every_us"`
-	// Encrypted is set if all nodes with a schedule encrypt their backups.
+	Target  string `json:"target"`   // a directory, or s3://BUCKET/PREFIX
+	EveryUS int64  `json:"every_us"` // between two uploads
+	// Encrypted is set if the policy has keys, or if all nodes with a schedule have some.
 	Encrypted bool `json:"encrypted"`
-	// Last is the time of the cluster's newest complete backup. It is zero if no node has seen any.
+	// Last is the newest moment that can be restored of each cell. It is zero if none is known. It falls behind while no write
+	// arrives, so judge a continuous backup by UnarchivedUS.
 	Last time.Time `json:"last,omitzero"`
 	// Error is the reason why the leader's latest attempt failed, or empty.
 	Error string `json:"error,omitempty"`
 	// Failures counts the failed attempts of the nodes since their start.
 	Failures uint64 `json:"failures"`
+
+	// Continuous is set for a continuous backup. Only that has the remaining fields.
+	Continuous bool  `json:"continuous,omitempty"`
+	RetainUS   int64 `json:"retain_us,omitempty"` // as in BackupPolicy
+	// UnarchivedUS is the age of the oldest write that cannot be restored yet, or 0 if there is none.
+	UnarchivedUS int64 `json:"unarchived_us,omitempty"`
+	// AwaitsBase is set from the beginning of a chain, or from a gap, until the next base is complete.
+	AwaitsBase bool `json:"awaits_base,omitempty"`
+	// Gaps counts the gaps in the present chains. LastGap is the last moment before the newest gap.
+	Gaps    uint64    `json:"gaps,omitempty"`
+	LastGap time.Time `json:"last_gap,omitzero"`
+	// Chains has an element for each cell that has responded.
+	Chains []ChainStatus `json:"chains,omitempty"`
+	// Unreachable lists the nodes that could not write the backup if they were the leader.
+	Unreachable []TargetProblem `json:"unreachable,omitempty"`
+}
+
+// ChainStatus describes the continuous backup of one cell.
+type ChainStatus struct {
+	Cell string `json:"cell"`
+	Name string `json:"name"` // a part of the name of each of its files
+	// Index and Time are those of the last log entry that the cell has shipped, or has given up in a gap.
+	Index        uint64    `json:"index"`
+	Time         time.Time `json:"time"`
+	UnarchivedUS int64     `json:"unarchived_us"` // as in BackupStatus
+}
+
+// TargetProblem says why a node cannot use the target of the backups.
+type TargetProblem struct {
+	Node  string `json:"node"`
+	Error string `json:"error"`
 }
 
 // SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
 // acknowledged before the call. The backup contains the sessions' state, and only hashes of their
-// secrets. It is encrypted if the nodes have server.Config.BackupKeys. It has a checksum: see server.InspectSnapshot.
+// secrets. It is encrypted if the cluster's [BackupPolicy] has keys. It has a checksum: see server.InspectSnapshot.
 // With several cells it is a tar archive with a file for each cell, and fails with RETRY while a cell is down;
 // [Client.InCell] selects the file of one cell.
 // After an error w may hold a part of it.

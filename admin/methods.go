@@ -42,6 +42,8 @@ var (
 	MethodTop                = Method[TopRequest, Top]{Path: "/v1/top", Access: Inspects}
 	MethodReport             = Method[ReportRequest, Report]{Path: "/v1/report", Access: Inspects}
 	MethodBackup             = Method[struct{}, io.Reader]{Path: "/v1/backup", Access: BacksUp}
+	MethodBackupPolicy       = Method[struct{}, BackupPolicy]{Path: "/v1/backup/policy", Access: Inspects}
+	MethodSetBackupPolicy    = Method[BackupPolicyChange, BackupPolicy]{Path: "/v1/backup/policy/set", Access: Changes, Leader: true}
 )
 
 // Sessions.

@@ -33,6 +33,10 @@ type RestoreRef struct {
 	Number uint64 `json:"number,string"`
 	// Replaces is set if the restore will end the session that has the id now.
 	Replaces bool `json:"replaces,omitempty"`
+	// Index is the log index at which the restore has begun, and Cell the name of that log's cell if the cluster has several.
+	// They are set only if the cluster has a continuous backup.
+	Index uint64 `json:"index,omitempty"`
+	Cell  string `json:"cell,omitempty"`
 }
 
 // RestorePage is the request of StageRestore.

@@ -54,7 +54,7 @@ type Status struct {
 	// CallsPerSecond counts the runs of all handlers, queries included, in each node's last interval of 10 seconds.
 	CallsPerSecond float64      `json:"calls_per_s"`
 	TimeJump       TimeJump     `json:"time_jump"`
-	Backup         BackupStatus `json:"backup,omitzero"` // zero if no node has a schedule
+	Backup         BackupStatus `json:"backup,omitzero"` // zero if the cluster writes no backups
 	Nodes          []NodeStatus `json:"nodes"`
 	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`

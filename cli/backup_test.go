@@ -1,68 +1,89 @@
 package cli
 
 import (
+	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
-// TestBackupsToAFolder: a scheduled backup is listed, is reported by "status", and is restored
-// without any file of its cluster.
-func TestBackupsToAFolder(t *testing.T) {
-	t.Parallel()
-	dir, ctx := t.TempDir(), t.Context()
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	node, err := server.Open(ctx, server.Config{Backups: &server.Backups{To: backup.Folder(dir), Every: time.Second}})
-	check(err)
-	defer node.Close()
-	client, err := baton.Dial(ctx, node.ClientConfig())
-	check(err)
-	defer client.Close()
-	_, err = client.Open(ctx, baton.OpenOptions{ID: "alice"})
-	check(err)
-	opened := time.Now()
+// startForCommands starts a node, and returns a machine whose commands reach it.
+func startForCommands(t *testing.T, node machine, args ...string) (m machine, stop func()) {
+	out, stop := node.start(t, args...)
+	nextField(t, out, "mgmt_addr")
+	return machine{"XDG_STATE_HOME": node["XDG_STATE_HOME"], "BATON_TIMEOUT": "1m", "BATON_BACKUP_KEY_FILE": "key"}, stop
+}
 
-	d := &disaster{t: t}
-	status := []string{"status", "--addr", node.MgmtAddr(), "--pki", node.ClientConfig().PKI}
-	for last := (time.Time{}); !last.After(opened); time.Sleep(50 * time.Millisecond) {
-		st := d.run(exitOK, append(status, "--json")...).fields(t)["backup"].(map[string]any)
-		if st["error"] != nil || time.Since(opened) > time.Minute {
-			t.Fatalf("no backup: %v", st)
-		}
-		text, _ := st["last"].(string)
-		last, _ = time.Parse(time.RFC3339, text)
-	}
-	if out := d.run(exitOK, status...).stdout; !strings.Contains(out, "backups every 1s to "+dir+", the newest ") {
-		t.Errorf("status:\n%s", out)
-	}
-	check(node.Close())
+// markMoment returns the present millisecond, once it has passed.
+func markMoment(t *testing.T) string {
+	now := archive.TimeOf(time.Now().UnixMicro())
+	rig.Eventually(t, "the next millisecond", func() bool { return time.Since(now) > time.Millisecond })
+	return archive.FormatTime(now)
+}
 
-	newest, err := backup.Newest(ctx, backup.Folder(dir))
-	check(err)
-	if out := d.run(exitOK, "snapshot", "list", dir).stdout; !strings.HasSuffix(out, newest.Name()+"\n") {
-		t.Errorf("the list does not end with %s:\n%s", newest.Name(), out)
+// TestContinuousBackup follows the pages for operators: the policy, a session and the cluster at a moment, and a verification.
+func TestContinuousBackup(t *testing.T) {
+	t.Chdir(t.TempDir())
+	dir, err := filepath.Abs("backups")
+	rig.Must(t, err)
+	node := newMachine(t)
+	m, stop := startForCommands(t, node, "--init", "--name", "n1")
+	public := strings.TrimSpace(m.expect(t, exitOK, "snapshot keygen key").stdout)
+	m.expect(t, exitUsage, "snapshot policy set to=backups", "absolute")
+	m.expect(t, exitUsage, "snapshot policy set encrypt-to=")
+	m.expect(t, exitRefused, "snapshot policy set interval=1h", "from 1s to 1m")
+	m.expect(t, exitRefused, "snapshot policy set to=/dev/null/backups", "cannot use the target")
+	m.expect(t, exitOK, "snapshot policy set interval=1s retain=30d to="+dir+" encrypt-to="+public, "30d", public)
+	m.expect(t, exitOK, "snapshot save b.snap", "encrypted by the nodes")
+	m.await(t, "status", "encrypted backups every 1s", "no write is waiting")
+
+	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
+	m.expect(t, exitOK, "token create shop")
+	m.expect(t, exitOK, "session open --id cart")
+	m.expect(t, exitOK, "session put cart name Lovelace")
+	before := markMoment(t)
+	m.expect(t, exitOK, "session put cart name Babbage")
+	m.expect(t, exitOK, "token revoke shop")
+	m.expect(t, exitRefused, "session restore cart --overwrite --at 2001-01-01T00:00:00Z", "cannot restore 2001", "it has the moments from")
+	m.expect(t, exitRefused, "session restore cart --overwrite --at 2101-01-01T00:00:00Z", "cannot restore 2101")
+	restored := m.expect(t, exitOK, "session restore cart --overwrite --at "+before, "replayed", "reached")
+	m.expect(t, exitOK, "session export cart", "Lovelace")
+	m.expect(t, exitOK, regexp.MustCompile(`to undo: \S+ (.*)`).FindStringSubmatch(restored.stdout)[1])
+	m.expect(t, exitOK, "session export cart", "Babbage")
+
+	m.await(t, "status", "no write is waiting")
+	m.expect(t, exitOK, "session restore cart --as idle --at "+markMoment(t))
+	m.await(t, "status", "no write is waiting")
+	m.expect(t, exitOK, "snapshot verify backups --live", "cell first: verified")
+	segments, _ := filepath.Glob("backups/*.seg")
+	last := segments[len(segments)-1]
+	rig.Must(t, os.Rename(last, "last"))
+	m.expect(t, exitViolation, "snapshot verify backups --live", "the end of the backup is missing")
+	rig.Must(t, os.Rename("last", last))
+	stop()
+
+	const restore = "snapshot restore backups --init --name n1 --mgmt-addr 127.0.0.1:1 --data "
+	m.expect(t, exitOK, restore+"early --at "+before, "reached", `the API token "shop" was revoked`, "will write its backups to "+dir)
+	m.expect(t, exitOK, "session export cart --from backups --at "+before, "Lovelace")
+	if out := m.expect(t, exitOK, restore+"copy --no-backups", "sessions     2").stdout; strings.Contains(out, dir+". If") {
+		t.Errorf("a copy writes backups:\n%s", out)
 	}
-	data := filepath.Join(t.TempDir(), "n1")
-	restored := d.run(exitOK, "snapshot", "restore", dir, "--init", "--name", "n1", "--data", data, "--mgmt-addr", "127.0.0.1:7401", "--json").fields(t)
-	if d.number(restored, "sessions") != 1 || !server.Enrolled(filepath.Join(data, "pki"), "n1") {
-		t.Errorf("restored %v", restored)
-	}
+	rig.Must(t, os.Remove(segments[len(segments)-2]))
+	m.expect(t, exitRefused, restore+"broken", "a segment is missing")
+	m.expect(t, exitViolation, "snapshot verify backups", "a segment is missing")
+	m.expect(t, exitOK, "snapshot list backups", "a gap follows")
 }
 
 func TestInvalidBackupSettings(t *testing.T) {
 	const password = "hunter2"
 	for _, flags := range []string{
 		"--backup-to d --backup-every 1ms", "--backup-to d --backup-keep 0", "--backup-to d --backup-timeout 0",
+		"--backup-to d --backup-interval 1h", "--backup-to d --backup-retain 0",
 		"--backup-to s3://", "--backup-to https://store/bucket", "--backup-to s3://key:" + password + "@bucket",
 		"--backup-to s3://bucket --backup-endpoint store:9000", "--backup-to s3://bucket --backup-endpoint https://key:" + password + "@store",
 	} {

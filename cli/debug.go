@@ -79,13 +79,13 @@ func newDebugBundleCmd(con *console) *cobra.Command {
 	return cmd
 }
 
-// archive writes files into a .tar.gz.
-type archive struct {
+// tarball writes files into a .tar.gz.
+type tarball struct {
 	tar *tar.Writer
 	now time.Time
 }
 
-func (a archive) add(name string, data []byte) error {
+func (a tarball) add(name string, data []byte) error {
 	err := a.tar.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: int64(len(data)), ModTime: a.now})
 	if err == nil {
 		_, err = a.tar.Write(data)
@@ -95,7 +95,7 @@ func (a archive) add(name string, data []byte) error {
 
 // addJSON adds v to the archive as the file name.json. If failed is not nil, the file contains that
 // error instead.
-func (a archive) addJSON(name string, v any, failed error) error {
+func (a tarball) addJSON(name string, v any, failed error) error {
 	if failed != nil {
 		v = map[string]string{"error": failed.Error()}
 	}
@@ -117,7 +117,7 @@ func (r *clusterFlags) writeBundle(ctx context.Context, a *admin.Client, path st
 		return out, localError{err}
 	}
 	zip := gzip.NewWriter(f)
-	to := archive{tar.NewWriter(zip), time.Now()}
+	to := tarball{tar.NewWriter(zip), time.Now()}
 	out = bundleJSON{File: path, Nodes: []bundleNode{}}
 	err = addClusterFiles(ctx, a, st, to)
 	parts, failed := r.fetchAllDebug(ctx, st.Nodes)
@@ -150,7 +150,7 @@ func (r *clusterFlags) writeBundle(ctx context.Context, a *admin.Client, path st
 // bundleJobs is how many of the latest jobs a bundle contains.
 const bundleJobs = 100
 
-func addClusterFiles(ctx context.Context, a *admin.Client, st admin.Status, to archive) error {
+func addClusterFiles(ctx context.Context, a *admin.Client, st admin.Status, to tarball) error {
 	err := to.addJSON("status", st, nil)
 	if len(st.Cells) == 0 && err == nil {
 		return addCellFiles(ctx, a, "", to)
@@ -164,7 +164,7 @@ func addClusterFiles(ctx context.Context, a *admin.Client, st admin.Status, to a
 }
 
 // addCellFiles adds the lists that a covers, under names that begin with prefix.
-func addCellFiles(ctx context.Context, a *admin.Client, prefix string, to archive) (err error) {
+func addCellFiles(ctx context.Context, a *admin.Client, prefix string, to tarball) (err error) {
 	for _, part := range []struct {
 		name string
 		get  func() (any, error)
@@ -206,7 +206,7 @@ func (r *clusterFlags) fetchDebug(ctx context.Context, n admin.NodeStatus) (d ad
 	return a.Debug(ctx)
 }
 
-func addNodeFiles(to archive, node string, d admin.Debug, failed error) error {
+func addNodeFiles(to tarball, node string, d admin.Debug, failed error) error {
 	if failed != nil {
 		return to.addJSON(node+"/error", nil, failed)
 	}

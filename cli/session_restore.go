@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,17 +30,21 @@ type sessionRestore struct {
 	source           sourceFlags
 	options          restore.Options
 	from, prefix, as string
+	cell             string
+	// policy is that of the running cluster.
+	policy admin.BackupPolicy
 }
 
 func newSessionRestoreCmd(con *console) *cobra.Command {
 	c := sessionRestore{con: con, options: restore.Options{Rate: restore.RateDefault}}
 	cmd := &cobra.Command{
-		Use:   "restore (ID | --prefix PREFIX) --from SOURCE",
+		Use:   "restore (ID | --prefix PREFIX) (--at MOMENT | --from SOURCE)",
 		Short: "Restore sessions from a backup into the running cluster",
 		Long: "Restores a session's keys and collections as a new session, and prints its new secret. Each session\n" +
 			"appears at once or not at all. Revocations stay. Waiting messages and pushes are not sent again.\n" +
-			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted.\n\n" + snapshotSourceHelp,
-		Example: "  baton session restore cart-7 --from s3://backups/shop --backup-key-file backup.key --dry-run\n" +
+			"The whole backup is checked first, and the selected sessions are kept in TMPDIR, encrypted. A continuous\n" +
+			"backup is replayed there, in a private directory.\n\n" + snapshotSourceHelp,
+		Example: "  baton session restore cart-7 --at 2026-03-01T14:05:00Z --backup-key-file backup.key --dry-run\n" +
 			"  baton session restore cart-7 --from sessions.snap --as cart-7-old\n" +
 			"  baton session restore --prefix cart- --from sessions.snap --json",
 		Args: cobra.MaximumNArgs(1),
@@ -49,7 +54,9 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	c.cluster.setDefaultTimeout(restoreTimeout)
 	f := cmd.Flags()
 	c.source.addFlags(f)
-	f.StringVar(&c.from, "from", "", "the backup")
+	c.source.addMomentFlags(f)
+	f.StringVar(&c.from, "from", "", "the backup (default with --at: the target of the cluster's backup policy)")
+	f.StringVar(&c.cell, "from-cell", "", "read only this cell of a continuous backup; --at INDEX needs it if the cluster has several")
 	f.StringVar(&c.prefix, "prefix", "", "restore all sessions whose ids begin with this, and skip those that exist")
 	f.Func("as", "restore under this `id`; with --prefix, replace the prefix by this", func(id string) error {
 		c.as = id
@@ -62,7 +69,6 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
 	f.BoolVar(&c.options.Timers, "run-alarms-and-tasks", false, "also restore alarms and tasks, with their former idempotency keys; overdue ones run at once")
 	f.Var((*sizeFlag)(&c.options.Rate), "rate", "send at most this many bytes a second, at least 64KiB")
-	_ = cmd.MarkFlagRequired("from")
 	return cmd
 }
 
@@ -70,6 +76,8 @@ func (c *sessionRestore) validate(args []string) error {
 	switch {
 	case (len(args) == 0) == (c.prefix == ""):
 		return errors.New("name either a session or a --prefix")
+	case c.from == "" && !c.source.at.isSet():
+		return errors.New("name a moment with --at, or a backup with --from")
 	case c.as != "" && c.options.Timers:
 		return errors.New("--run-alarms-and-tasks cannot be used with --as: idempotency keys depend on the session's id, so other systems would not recognize a repeat")
 	case c.options.Rate < restoreRateMin:
@@ -91,7 +99,7 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 	if !isPrefix {
 		name = args[0]
 	}
-	extract, err := c.source.extractSessions(ctx, c.con, c.from, name, isPrefix)
+	extract, err := c.extract(ctx, a, selection{name: name, isPrefix: isPrefix, cell: c.cell})
 	if err != nil {
 		return err
 	}
@@ -108,7 +116,7 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 		switch out, err := restorer.Restore(ctx, s, id); {
 		case err == nil:
 			restored, bytes = restored+1, bytes+out.Bytes
-			c.con.print(out, func(w io.Writer) { c.printOutcome(w, out) })
+			c.con.print(restoredSessionJSON{out, c.undoCommand(out)}, func(w io.Writer) { c.printOutcome(w, out) })
 		case isPrefix && baton.CodeOf(err) == baton.CodeSessionExists && !c.options.Overwrite:
 			c.con.logf("skipped %s, which exists", id)
 		case isPrefix && exitCode(err) == exitRefused && !isTransient(err):
@@ -122,6 +130,56 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 		c.con.logf("%s %d of %d sessions, %s", c.verb(), restored, len(extract.Sessions), formatSize(bytes))
 	}
 	return refusal
+}
+
+// extract reads the selected sessions. If the source is the running cluster's own backup, it first waits for the moment.
+func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted selection) (_ *restore.Extract, err error) {
+	request, cancel := context.WithTimeout(ctx, c.cluster.timeout)
+	defer cancel()
+	c.policy, err = a.BackupPolicy(request)
+	switch {
+	case err != nil && baton.CodeOf(err).String() != "unknown_method": // a node of release 0.2 has no policy
+		return nil, err
+	case c.from == "" && c.policy.Target == "":
+		return nil, usageError{errors.New("the cluster has no continuous backup: name a backup with --from"), "baton session restore"}
+	case c.from == "":
+		c.from, c.source.endpoint = c.policy.Target, cmp.Or(c.source.endpoint, c.policy.Endpoint)
+		if strings.HasPrefix(c.from, "/") && !isDir(c.from) {
+			return nil, localError{fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from)}
+		}
+	}
+	if _, file := splitSnapshotSource(c.from); file == "" {
+		if err := awaitShipped(ctx, c.con, a, c.source.at, &wanted); err != nil {
+			return nil, err
+		}
+	}
+	return c.source.extractSessions(ctx, c.con, c.from, wanted)
+}
+
+// restoredSessionJSON is one line in the output of "session restore".
+type restoredSessionJSON struct {
+	restore.Outcome
+	Undo string `json:"undo,omitempty"`
+}
+
+// undoCommand returns the command that brings a replaced session back, or "".
+func (c *sessionRestore) undoCommand(out restore.Outcome) string {
+	if out.UndoIndex == 0 {
+		return ""
+	}
+	args := []string{"session", "restore", out.ID, "--overwrite", "--at", fmt.Sprint(out.UndoIndex)}
+	if out.UndoCell != "" {
+		args = append(args, "--from-cell", out.UndoCell)
+	}
+	if len(c.policy.EncryptTo) > 0 {
+		args = append(args, "--backup-key-file", cmp.Or(c.source.keyFile, "KEY_FILE"))
+	}
+	for _, name := range []string{"addr", "pki"} {
+		if f := c.cluster.all.Lookup(name); f.Changed {
+			args = append(args, "--"+name, strings.Trim(f.Value.String(), "[]"))
+		}
+	}
+	return commandLine(args...)
 }
 
 func (c *sessionRestore) verb() string {
@@ -149,20 +207,9 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restore.Outcome) {
 	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)
 	}
-}
-
-// extractSessions reads the session with a name, or all with that prefix, from a backup. It fails if there is none.
-func (s *sourceFlags) extractSessions(ctx context.Context, con *console, source, name string, isPrefix bool) (extract *restore.Extract, err error) {
-	err = s.open(ctx, con, source, nil, func(b openedBackup) error {
-		extract, err = restore.Read(b, b.keys, func(id string) bool { return id == name || isPrefix && strings.HasPrefix(id, name) })
-		return err
-	})
-	if err == nil && len(extract.Sessions) == 0 {
-		extract.Close()
-		err = &baton.Error{Code: baton.CodeUnknownSession, Message: fmt.Sprintf(
-			"no session of this backup matches %q: name a file from a time when the session existed; `baton snapshot list` lists the files", name)}
+	if undo := c.undoCommand(out); undo != "" {
+		fmt.Fprintf(w, "to undo: %s\n", undo)
 	}
-	return extract, err
 }
 
 func newSessionExportCmd(con *console) *cobra.Command {
@@ -180,8 +227,12 @@ func newSessionExportCmd(con *console) *cobra.Command {
 	cluster.addFlags(cmd)
 	cluster.setDefaultTimeout(snapshotTimeout)
 	source.addFlags(cmd.Flags())
+	source.addMomentFlags(cmd.Flags())
 	cmd.Flags().StringVar(&from, "from", "", "read this backup instead of the cluster")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
+		if from == "" && source.at.isSet() {
+			return usageError{errors.New("--at needs the location of the backup in --from"), "baton session export"}
+		}
 		if from == "" {
 			return cluster.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 				var consistent bool
@@ -195,7 +246,7 @@ func newSessionExportCmd(con *console) *cobra.Command {
 				return err
 			})
 		}
-		extract, err := source.extractSessions(ctx, con, from, args[0], false)
+		extract, err := source.extractSessions(ctx, con, from, selection{name: args[0]})
 		if err != nil {
 			return err
 		}

@@ -74,7 +74,7 @@ func TestRestoreSessionsFromEncryptedBackup(t *testing.T) {
 	m.expect(t, exitOK, "session explain cart-2", "restore")
 }
 
-// TestRestoreOfCellsPrintsNextCommands restores three cells from their encrypted, scheduled backups. After the first
+// TestRestoreOfCellsPrintsNextCommands restores three cells from their encrypted, continuous backup. After the first
 // command it runs only commands that were printed.
 func TestRestoreOfCellsPrintsNextCommands(t *testing.T) {
 	if testing.Short() {
@@ -126,7 +126,7 @@ func (r result) hasAll(parts []string) bool {
 func backUpThreeCells(t *testing.T) {
 	first := newMachine(t)
 	public := strings.TrimSpace(first.expect(t, exitOK, "snapshot keygen key").stdout)
-	flags := strings.Fields("--backup-to backups --backup-every 1s --target-voters 1 --backup-encrypt-to " + public)
+	flags := strings.Fields("--backup-to backups --backup-interval 1s --target-voters 1 --backup-encrypt-to " + public)
 	out, stop := first.start(t, append(flags, "--init", "--name", "first1")...)
 	defer stop()
 	addr := nextField(t, out, "mgmt_addr")
@@ -146,5 +146,6 @@ func backUpThreeCells(t *testing.T) {
 	first.expect(t, exitUsage, "snapshot save twice.snap --encrypt-to "+public)
 	first.expect(t, exitOK, "session restore a --as copy --from all.snap --backup-key-file key")
 	first.await(t, "session export copy --from backups --backup-key-file key")
-	first.await(t, "status", "encrypted backups")
+	first.await(t, "status", "encrypted backups", "no write is waiting")
+	first.expect(t, exitOK, "snapshot verify backups --backup-key-file key --live", "cell b: verified")
 }

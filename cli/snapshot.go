@@ -13,6 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
@@ -34,7 +36,8 @@ func newSnapshotCmd(con *console) *cobra.Command {
 		Args: cobra.ArbitraryArgs,
 		RunE: requireSubcommand,
 	}
-	cmd.AddCommand(withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
+	cmd.AddCommand(newSnapshotPolicyCmd(con), withCellFlag(newSnapshotSaveCmd(con)), newSnapshotListCmd(con), newSnapshotVerifyCmd(con),
+		newSnapshotInspectCmd(con), newSnapshotRestoreCmd(con), newSnapshotKeygenCmd(con))
 	return cmd
 }
 
@@ -73,10 +76,10 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	r.setDefaultTimeout(snapshotTimeout)
-	encryptTo := cmd.Flags().StringSlice("encrypt-to", nil, "encrypt the backup to these public keys age1…[,…]; not for nodes with --backup-encrypt-to, which encrypt it themselves")
+	encryptTo := cmd.Flags().StringSlice("encrypt-to", nil, "encrypt the backup to these public keys age1…[,…]; not if the cluster's policy has keys, to which the nodes encrypt it")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if strings.HasPrefix(args[0], s3.Scheme) {
-			return usageError{errors.New("this command cannot write to a bucket: start the nodes with --backup-to, or write to - and pipe it"), "baton snapshot save"}
+			return usageError{errors.New("this command cannot write to a bucket: use `baton snapshot policy set`, or write to - and pipe it"), "baton snapshot save"}
 		}
 		keys, err := backup.ParsePublicKeys(*encryptTo...)
 		if err != nil || len(keys) == 0 && cmd.Flags().Changed("encrypt-to") { // an unset variable in a script must not turn encryption off
@@ -99,18 +102,47 @@ func newSnapshotInspectCmd(con *console) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	source.addFlags(cmd.Flags())
+	source.addMomentFlags(cmd.Flags())
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		return source.open(ctx, con, args[0], nil, func(b openedBackup) error {
-			info, err := server.InspectSnapshot(b, b.keys...)
-			if err != nil {
-				return err
-			}
-			info.Bytes = cmp.Or(info.Bytes, b.bytes)
+		info, err := source.inspect(ctx, con, args[0])
+		if err == nil {
 			con.print(info, func(w io.Writer) { printBackupText(w, info) })
-			return nil
-		})
+		}
+		return err
 	})
 	return cmd
+}
+
+// inspect verifies and describes the backup at source.
+func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) (info server.SnapshotInfo, err error) {
+	a, err := s.openArchive(ctx, source)
+	if err != nil {
+		return info, err
+	}
+	if a == nil {
+		err = s.open(ctx, con, source, nil, func(b openedBackup) (err error) {
+			info, err = server.InspectSnapshot(b, b.keys...)
+			info.Bytes = cmp.Or(info.Bytes, b.bytes)
+			return err
+		})
+		return info, err
+	}
+	plan, err := s.plan(a, "", "")
+	if err != nil {
+		return info, err
+	}
+	err = a.replayEach(ctx, con, plan, func(_ *archive.Reader, _ archive.Cut, state *fsm.FSM) (bool, error) {
+		return true, readAsBackup(ctx, state, func(r io.Reader) error {
+			cell, err := server.InspectSnapshot(r)
+			if info.ClusterID == "" {
+				info = cell
+			} else {
+				info.OtherCells = append(info.OtherCells, cell)
+			}
+			return err
+		})
+	})
+	return info, err
 }
 
 // addNewClusterFlags adds the flags that "snapshot restore" and "recover" share; both create a new
@@ -143,12 +175,15 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 			"six seconds after the start, when nothing of the former cluster can serve them any more.\n" +
 			"If the restore fails or is interrupted, run it again.\n\n" + snapshotSourceHelp,
 		Example: "  baton snapshot restore sessions.snap --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401\n" +
+			"  baton snapshot restore s3://backups/shop --at 2026-03-01T14:05:00Z --name n1 --data ./n1 --mgmt-addr 127.0.0.1:7401\n" +
 			"  baton snapshot restore s3://backups/shop --init --name n1 --data /var/lib/baton --mgmt-addr 10.0.0.1:7401",
 		Args: cobra.ExactArgs(1),
 	}
 	addNewClusterFlags(cmd, c)
 	f := cmd.Flags()
 	r.source.addFlags(f)
+	r.source.addMomentFlags(f)
+	f.BoolVar(&c.NoBackups, "no-backups", false, "remove the target from the new cluster's backup policy; use it for a copy, such as a rehearsal")
 	f.StringSliceVar(&r.join, "join", nil, "with --cluster-id: management addresses HOST:PORT[,…] of that cluster; with BATON_JOIN_TOKEN, the node\ngets its certificate there")
 	f.BoolVar(&c.InitPKI, "init", false, "create a new CA, by default in --data, as start --init does; then start the node with --init")
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
@@ -165,20 +200,42 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 		if err := r.obtainCertificate(ctx, con, f.Changed("pki")); err != nil {
 			return err
 		}
-		return r.source.open(ctx, con, args[0], c, func(b openedBackup) error {
-			c.BackupKeys = b.keys
-			info, err := server.RestoreContext(ctx, *c, b)
-			if err == nil {
-				out := restoredJSON{info, r.nextSteps(info, func(cell string) string { return b.sourceOfCell(ctx, args[0], cell) }), checkDiskBudget(info, c.Data)}
-				con.print(out, func(w io.Writer) { printRestored(w, out) })
-				if out.Warning != "" && !con.global.json {
-					fmt.Fprintln(con.Stderr, "warning:", out.Warning)
-				}
-			}
+		out, err := r.restore(ctx, con, args[0])
+		if err != nil {
 			return toOfflineError(err)
-		})
+		}
+		out.Warning = checkDiskBudget(out.SnapshotInfo, c.Data)
+		con.print(out, func(w io.Writer) { printRestored(w, out) })
+		if out.Warning != "" && !con.global.json {
+			fmt.Fprintln(con.Stderr, "warning:", out.Warning)
+		}
+		return nil
 	})
 	return cmd
+}
+
+func (c *snapshotRestore) restore(ctx context.Context, con *console, source string) (out restoredJSON, err error) {
+	a, err := c.source.openArchive(ctx, source)
+	if err != nil {
+		return out, err
+	}
+	if a == nil {
+		err = c.source.open(ctx, con, source, &c.cluster, func(b openedBackup) (err error) {
+			c.cluster.BackupKeys = b.keys
+			out.SnapshotInfo, err = server.RestoreContext(ctx, c.cluster, b)
+			out.Next = c.nextSteps(out.SnapshotInfo, func(cell string) []string { return []string{b.sourceOfCell(ctx, source, cell)} })
+			return err
+		})
+		return out, err
+	}
+	c.cluster.BackupKeys = a.reader.Keys
+	out.Restored, err = server.RestoreAt(ctx, c.cluster, server.Moment{
+		Target: a.reader.Target, Time: c.source.at.Time, Index: c.source.at.Index, FromCluster: c.source.fromCluster, OnProgress: newProgress(con).report,
+	})
+	out.Next = c.nextSteps(out.SnapshotInfo, func(string) []string {
+		return []string{a.reader.Target.String(), "--from-cluster", out.FromCluster, "--at", archive.FormatTime(out.At)}
+	})
+	return out, explainInterrupt(ctx, err)
 }
 
 // obtainCertificate chooses the directory of the certificates. With a join token, it gets them from the cluster that

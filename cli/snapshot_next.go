@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
@@ -16,7 +17,7 @@ import (
 
 // restoredJSON is the output of "snapshot restore".
 type restoredJSON struct {
-	server.SnapshotInfo
+	server.Restored
 	Next    []nextStep `json:"next"`
 	Warning string     `json:"warning,omitempty"`
 }
@@ -51,9 +52,9 @@ func commandLine(args ...string) string {
 	return strings.Join(words, " ")
 }
 
-// nextSteps returns the commands that follow the restore of a cell. sourceOf returns the SOURCE of another cell in the
+// nextSteps returns the commands that follow the restore of a cell. sourceOf returns the arguments that name another cell in the
 // same backup.
-func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell string) string) []nextStep {
+func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell string) []string) []nextStep {
 	n := c.cluster
 	var cell []string
 	if info.Cell != "" && info.Cell != firstCell {
@@ -80,7 +81,7 @@ func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell
 	}
 	for _, other := range info.Cells {
 		if other != info.Cell && n.ClusterID == "" {
-			args := slices.Concat([]string{"snapshot", "restore", sourceOf(other)}, c.source.args(), []string{"--cell", other, "--cluster-id", info.ClusterID}, machine)
+			args := slices.Concat([]string{"snapshot", "restore"}, sourceOf(other), c.source.args(), []string{"--cell", other, "--cluster-id", info.ClusterID}, machine)
 			steps = append(steps, nextStep{"Restore cell " + other + " on its first machine, and follow the steps that this prints", token + commandLine(args...)})
 		}
 	}
@@ -89,6 +90,19 @@ func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell
 
 func printRestored(w io.Writer, r restoredJSON) {
 	printSnapshotText(w, r.SnapshotInfo)
+	if r.ReachedIndex != 0 {
+		fmt.Fprintf(w, "reached      %s, index %d of cluster %s\n", archive.FormatTime(r.ReachedTime), r.ReachedIndex, r.FromCluster)
+	}
+	if r.IsEarlier {
+		fmt.Fprintf(w, "\nNote: %s.\n", earlierMomentNote(r.At))
+	}
+	if len(r.TakenBack) > 0 {
+		fmt.Fprintln(w)
+		printTakenBack(w, r.TakenBack)
+	}
+	if r.BackupTarget != "" && (r.Cell == "" || r.Cell == firstCell) {
+		fmt.Fprintf(w, "\nThe cluster will write its backups to %s. If it is only a copy, restore it with --no-backups instead.\n", r.BackupTarget)
+	}
 	fmt.Fprintln(w, "\nNext steps; replace the words in capitals:")
 	for i, step := range r.Next {
 		fmt.Fprintf(w, "\n%d. %s:\n   %s\n", i+1, step.What, step.Command)

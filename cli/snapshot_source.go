@@ -6,13 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/baton-cluster/baton/server"
@@ -22,10 +19,15 @@ import (
 
 // snapshotSourceHelp describes the argument of the commands that read a backup.
 const snapshotSourceHelp = "SOURCE is a file, - for standard input, or s3://BUCKET/PREFIX/NAME.snap. A directory or\n" +
-	"s3://BUCKET/PREFIX means the newest scheduled backup there."
+	"s3://BUCKET/PREFIX means the continuous backup there: its newest state, or that of --at."
 
 // sourceFlags are the flags of the commands that read a backup.
-type sourceFlags struct{ endpoint, keyFile string }
+type sourceFlags struct {
+	endpoint, keyFile string
+	// These are for a continuous backup.
+	at          momentFlag
+	fromCluster string
+}
 
 func (s *sourceFlags) addFlags(f *pflag.FlagSet) {
 	addBackupEndpointFlag(f, &s.endpoint)
@@ -87,6 +89,11 @@ func (s *sourceFlags) open(ctx context.Context, con *console, source string, res
 		b.Reader = r
 		err = fn(b)
 	}
+	return explainInterrupt(ctx, err)
+}
+
+// explainInterrupt returns the error of a command that was reading a backup.
+func explainInterrupt(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return localError{errors.New("interrupted: nothing was changed")}
 	}
@@ -175,46 +182,4 @@ func splitSnapshotSource(source string) (location, name string) {
 		return source, ""
 	}
 	return filepath.Split(source)
-}
-
-// listedBackupJSON is one backup in the output of "snapshot list".
-type listedBackupJSON struct {
-	Name string `json:"name"`
-	backup.Info
-}
-
-func newSnapshotListCmd(con *console) *cobra.Command {
-	var endpoint string
-	cmd := &cobra.Command{
-		Use:     "list DIR|s3://BUCKET/PREFIX",
-		Short:   "List the scheduled backups at a target, oldest first",
-		Example: "  baton snapshot list /mnt/backups\n  baton snapshot list s3://backups/shop --json",
-		Args:    cobra.ExactArgs(1),
-	}
-	addBackupEndpointFlag(cmd.Flags(), &endpoint)
-	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
-		target, err := newBackupTarget(args[0], endpoint)
-		if err != nil {
-			return usageError{err, "baton snapshot list"}
-		}
-		if dir, ok := target.(backup.Folder); ok {
-			if _, err := os.Stat(string(dir)); err != nil {
-				return localError{err}
-			}
-		}
-		list, err := backup.List(ctx, target)
-		if err != nil {
-			return localError{err}
-		}
-		slices.SortStableFunc(list, func(a, b backup.Info) int { return a.Time.Compare(b.Time) })
-		var listed []listedBackupJSON
-		var rows [][]string
-		for _, b := range list {
-			listed = append(listed, listedBackupJSON{b.Name(), b})
-			rows = append(rows, []string{b.Time.Format(time.RFC3339), formatSize(uint64(b.Bytes)), b.Name()})
-		}
-		con.print(nonNil(listed), func(w io.Writer) { printTable(w, "TIME SIZE NAME", rows) })
-		return nil
-	})
-	return cmd
 }

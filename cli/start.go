@@ -21,6 +21,7 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/auth"
+	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
 // startFlags are the settings of a node.
@@ -383,6 +384,7 @@ func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux
 	if config.Audit, err = newAuditLog(&p.console, s.auditLog, log); err != nil {
 		return config, err
 	}
+	config.OpenBucket = s3.Open
 	if config.BackupKeys, err = s.backup.keys(); err != nil {
 		return config, err
 	}

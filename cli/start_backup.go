@@ -14,21 +14,26 @@ import (
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
-// backupFlags are the flags of "start" for scheduled backups.
+// backupFlags are the flags of "start" for backups.
 type backupFlags struct {
-	to, endpoint   string
+	to, endpoint string
+	interval     time.Duration
+	retain       retainFlag
+	encryptTo    []string
+	// These are for the schedule of feature level 1.
 	every, timeout time.Duration
 	keep           int
-	encryptTo      []string
 }
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&b.to, "backup-to", "", "write backups on a schedule to this directory, or to s3://BUCKET/PREFIX with the credentials of\nthe AWS_ variables, ~/.aws/credentials or the machine's role; set it on every node (default: none)")
-	f.DurationVar(&b.every, "backup-every", server.BackupEveryDefault, "time between two backups of the cluster, at least 1s")
-	f.IntVar(&b.keep, "backup-keep", server.BackupKeepDefault, "how many of this cluster's backups to keep (negative: all)")
-	f.DurationVar(&b.timeout, "backup-timeout", server.BackupTimeoutDefault, "time limit of one attempt to write a backup")
-	f.StringSliceVar(&b.encryptTo, "backup-encrypt-to", nil, "encrypt all backups, scheduled or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nset it on every node (default: no encryption)")
+	f.StringVar(&b.to, "backup-to", "", "back up continuously to this shared directory, or to s3://BUCKET/PREFIX with the credentials of the AWS_\nvariables, ~/.aws/credentials or the machine's role; it sets the cluster's policy once: see baton snapshot policy")
+	f.DurationVar(&b.interval, "backup-interval", 0, "with --backup-to: time between two uploads of the log, 1s to 1m (0: 10s)")
+	f.Var(&b.retain, "backup-retain", "with --backup-to: how long each moment can be restored, such as 36h or 30d, or forever (default: 7d)")
+	f.StringSliceVar(&b.encryptTo, "backup-encrypt-to", nil, "encrypt all backups, continuous or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nit sets the cluster's policy once (default: no encryption)")
 	addBackupEndpointFlag(f, &b.endpoint)
+	f.DurationVar(&b.every, "backup-every", server.BackupEveryDefault, "until an upgrade from 0.2 is final: time between two full backups, at least 1s")
+	f.IntVar(&b.keep, "backup-keep", server.BackupKeepDefault, "until then: how many full backups to keep (negative: all)")
+	f.DurationVar(&b.timeout, "backup-timeout", server.BackupTimeoutDefault, "until then: time limit of one attempt to write a full backup")
 }
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
@@ -62,14 +67,18 @@ func (b *backupFlags) config() (*server.Backups, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--backup-to: %w", err)
 	}
-	return &server.Backups{To: target, Every: b.every, Keep: b.keep, Timeout: b.timeout}, nil
+	backups := &server.Backups{To: target, Interval: b.interval, Retain: time.Duration(b.retain), Every: b.every, Keep: b.keep, Timeout: b.timeout}
+	if err := backups.Check(); err != nil {
+		return nil, fmt.Errorf("--backup-interval or --backup-retain: %w", err)
+	}
+	return backups, nil
 }
 
 // newBackupTarget returns the target for a directory or an s3:// URL.
 func newBackupTarget(location, endpoint string) (backup.Target, error) {
 	switch {
 	case strings.HasPrefix(location, s3.Scheme):
-		return s3.New(location, endpoint)
+		return s3.Open(location, endpoint)
 	case strings.Contains(location, "://"):
 		return nil, errors.New("want a directory or s3://BUCKET/PREFIX; another store's URL belongs in --backup-endpoint")
 	}

@@ -157,7 +157,7 @@ func printStatus(con *console, st admin.Status) {
 			}
 		}
 		if st.Backup.Target != "" {
-			fmt.Fprintln(w, formatBackupStatus(st.Backup, time.Now()))
+			printBackupStatus(w, st.Backup, time.Now())
 		}
 		var rows [][]string
 		for _, n := range st.Nodes {
@@ -213,23 +213,6 @@ func formatZones(st admin.Status) string {
 		return line + ": does not survive the loss of a zone"
 	}
 	return line + ": does not survive the loss of zone " + strings.Join(st.CriticalZones, " or ") + "; that takes healthy voters in three zones"
-}
-
-// formatBackupStatus returns the line of "status" about scheduled backups.
-func formatBackupStatus(b admin.BackupStatus, now time.Time) string {
-	line := fmt.Sprintf("backups every %s to %s, ", formatDays(b.EveryUS), b.Target)
-	if b.Encrypted {
-		line = "encrypted " + line
-	}
-	if b.Last.IsZero() {
-		line += "none seen yet"
-	} else {
-		line += fmt.Sprintf("the newest %s ago", formatDays(max(now.Sub(b.Last), 0).Microseconds()))
-	}
-	if b.Error != "" {
-		line += "; FAILING: " + b.Error
-	}
-	return line
 }
 
 // formatVersions returns a node's build version, and its state version if it declares one.

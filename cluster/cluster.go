@@ -137,7 +137,7 @@ func (c *Cluster) openGroup() error {
 	methodHash.Register(c.cfg.Services, repair.serveHash)
 	MethodAudit.Register(c.cfg.Services, func(_ context.Context, token string) (Audit, error) { return c.Scrub.Audit(token), nil })
 	c.group.Go(func() { c.Scrub.run(c.ctx) })
-	c.Reclaimer = &Reclaimer{fsm: c.fsm, group: c.group, clock: c.cfg.Clock, log: c.cfg.Log}
+	c.Reclaimer = &Reclaimer{fsm: c.fsm, group: c.group, archive: c.archiveWait(), clock: c.cfg.Clock, log: c.cfg.Log}
 	c.group.Go(func() { c.Reclaimer.run(c.ctx) })
 	c.group.WhileLeader((&erasureDriver{log: c, view: c.fsm.View, clock: c.cfg.Clock, logger: c.cfg.Log}).run)
 	return nil
@@ -168,7 +168,7 @@ func (c *Cluster) groupConfig() group.Config {
 		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
 		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
 		Stopping: c.declines.Load, Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
-		Clock: cfg.Clock, Log: cfg.Log, Probe: cfg.Probe,
+		Clock: cfg.Clock, Log: cfg.Log, Probe: cfg.Probe, OldestUnarchived: c.archiveWait().oldestUnarchived,
 		ProbeAfter: func() (after time.Duration) {
 			c.fsm.View(func(st *store.Reader) { after = st.LeaseDuration() / 2 })
 			return after

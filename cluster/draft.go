@@ -108,6 +108,9 @@ func (d *Draft) finish() error {
 // Store returns the state.
 func (d *Draft) Store() *store.Store { return d.fsm.Store() }
 
+// FSM returns the state machine of the state, for the replay of a log.
+func (d *Draft) FSM() *fsm.FSM { return d.fsm }
+
 // Explain returns the error of a failed write in place of err, if there is one.
 func (d *Draft) Explain(err error) error {
 	if failure := d.failure.Load(); failure != nil {

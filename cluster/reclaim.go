@@ -40,10 +40,11 @@ var errOlderReaders = errors.New("a backup, an audit, another node or a running 
 // trim the log and compact the database, at a bounded pace. It keeps no state of its own: how far the files are erased
 // follows from the names of the log's files, and from the snapshot.
 type Reclaimer struct {
-	fsm   *fsm.FSM
-	group *group.Group
-	clock env.Clock
-	log   *slog.Logger
+	fsm     *fsm.FSM
+	group   *group.Group
+	archive archiveWait
+	clock   env.Clock
+	log     *slog.Logger
 
 	// These belong to the goroutine of run.
 	garbage  garbageGauge
@@ -226,10 +227,10 @@ func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	ctx, cancel := context.WithTimeout(ctx, logTimeout+r.archive.grace())
 	defer cancel()
 	if r.logDone < index {
-		if err := r.group.EraseLog(ctx, index); err != nil {
+		if err := r.group.EraseLog(ctx, index, r.archive.awaitShipped); err != nil {
 			return fmt.Errorf("the log cannot be trimmed: %w", err)
 		}
 		r.logDone = index

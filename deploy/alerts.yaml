@@ -150,10 +150,22 @@ groups:
         expr: max(baton_time_jump_seconds{state="pending"}) > 0
         for: 1m
         annotations: { summary: "After an outage log time is {{ $value | humanizeDuration }} behind, so alarms are late: check the clocks, then run baton time-jump confirm." }
+      - alert: BatonBackupIsBehind # whatever the cause, also if an upload hangs
+        expr: max by (job, cell) (baton_backup_unarchived_age_seconds) > 60
+        for: 4m
+        annotations: { summary: "Writes of the last five minutes are not in the backup: baton status shows why." }
+      - alert: BatonBackupHasGap
+        expr: max by (job, cell) (baton_backup_gaps_total) > max by (job, cell) (baton_backup_gaps_total offset 1h)
+        annotations: { summary: "Some moments of the last hour cannot be restored: see baton snapshot list." }
+      - alert: BatonBackupTargetIsUnreachable
+        expr: baton_backup_target_unreachable > 0
+        for: 15m
+        annotations: { summary: "This node could not write the backup if it were the leader: baton status shows the error." }
+      # The next two alerts are for the full backups of a cluster whose upgrade from 0.2 is not final.
       - alert: BatonBackupFails # summed over the nodes, because each counts only while it leads
         expr: >-
           sum by (job, cell) (increase(baton_backup_failures_total[30m])) >= 3
-          and time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > max by (job, cell) (baton_backup_interval_seconds)
+          and time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > (max by (job, cell) (baton_backup_interval_seconds) > 0)
         annotations: { summary: "A backup is due, and several attempts have failed: baton status shows the error." }
       - alert: BatonBackupIsOverdue # also if an attempt hangs, or the leader has no schedule
         expr: time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > 2 * (max by (job, cell) (baton_backup_interval_seconds) > 0)

@@ -45,6 +45,20 @@ tests:
       - { eval_time: 4m, alertname: BatonHandlerPanics }
       - { eval_time: 6m, alertname: BatonHandlerPanics, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "A handler of the application panicked at n1: the stack is in its log." } } ] }
       - { eval_time: 6m, alertname: BatonDiskIsFull, exp_alerts: [ { exp_labels: { job: baton, instance: n1 }, exp_annotations: { summary: "The disk of n1 has 476.8MiB left beside a second database. When 1 GiB is free, the node steps aside." } } ] }
+  - name: the continuous backup stalls from 70m to 80m and gets a gap; a follower lacks credentials
+    interval: 1m
+    input_series:
+      - { series: 'baton_backup_unarchived_age_seconds{job="baton", instance="n1"}', values: '5x69 60+60x9 5x20' }
+      - { series: 'baton_backup_unarchived_age_seconds{job="baton", instance="n2"}', values: '0x100' }
+      - { series: 'baton_backup_gaps_total{job="baton", instance="n1"}', values: '0x78 1x21' }
+      - { series: 'baton_backup_target_unreachable{job="baton", instance="n2"}', values: '1x100' }
+    alert_rule_test:
+      - { eval_time: 72m, alertname: BatonBackupIsBehind }
+      - { eval_time: 77m, alertname: BatonBackupIsBehind, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "Writes of the last five minutes are not in the backup: baton status shows why." } } ] }
+      - { eval_time: 85m, alertname: BatonBackupIsBehind }
+      - { eval_time: 77m, alertname: BatonBackupHasGap }
+      - { eval_time: 85m, alertname: BatonBackupHasGap, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "Some moments of the last hour cannot be restored: see baton snapshot list." } } ] }
+      - { eval_time: 20m, alertname: BatonBackupTargetIsUnreachable, exp_alerts: [ { exp_labels: { job: baton, instance: n2 }, exp_annotations: { summary: "This node could not write the backup if it were the leader: baton status shows the error." } } ] }
   - name: hourly backups fail from 1h to 2h30m, under two leaders; another cluster has no schedule
     interval: 1m
     input_series:

@@ -103,6 +103,10 @@ func (b *blockWriter) writeRecord(rec []byte) error {
 	if limit := recordLimit(rec); len(rec) > limit {
 		return errBadFile("a record has %d bytes, at most %d are valid", len(rec), limit)
 	}
+	return b.appendRecord(rec)
+}
+
+func (b *blockWriter) appendRecord(rec []byte) error {
 	b.raw = protowire.AppendBytes(b.raw, rec)
 	if len(b.raw) < blockBytes {
 		return nil

@@ -203,7 +203,8 @@ func (f *FSM) HashAt(index uint64) (hash uint64, at uint64, ok bool) {
 
 // Backup is the state of one moment. Entries continue to be applied while it is open.
 type Backup struct {
-	Part store.BackupPart
+	Index uint64 // of its last entry
+	Part  store.BackupPart
 	// Write writes the state as a snapshot file. It can be called once.
 	Write func(io.Writer) error
 	// Close releases the state.
@@ -213,7 +214,7 @@ type Backup struct {
 // OpenBackup returns the current state. The caller closes it.
 func (f *FSM) OpenBackup() Backup {
 	f.mu.Lock() // a write lock, because a snapshot marks the store's trees as shared
-	s := f.store.Snapshot().SingleUse()
+	s, index := f.store.Snapshot().SingleUse(), f.store.Index()
 	f.mu.Unlock()
-	return Backup{Part: s.Part(), Write: func(w io.Writer) error { return WriteSnapshot(w, s) }, Close: s.Close}
+	return Backup{Index: index, Part: s.Part(), Write: func(w io.Writer) error { return WriteSnapshot(w, s) }, Close: s.Close}
 }

@@ -3,22 +3,35 @@ package server
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
+	"path/filepath"
 	"time"
 
-	"github.com/baton-cluster/baton/internal/leader/autobackup"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/leader/archiver"
 	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 
-// Backups configures backups on a schedule. The leader writes them, so every node that can vote
-// needs the same settings. Config.BackupKeys encrypts them. [Restore] needs no other key of their cluster.
-// With several cells, each cell's leader writes its own file, and all cells need the same target.
-// A failed backup is retried, and reported in the log, the metrics and admin.Status.
+// Backups configures the continuous backup of a cluster that has none yet. The first node that starts with it sets the
+// cluster's policy, which from then on only admin.Client.SetBackupPolicy changes. A node whose Backups differ from the
+// policy logs a warning. Config.BackupKeys encrypts the backup, and [RestoreAt] restores it.
+// A failed upload is retried, and reported in the log, the metrics and admin.Status.
 type Backups struct {
-	// To is required: a [backup.Folder], or a bucket of the package server/backup/s3.
+	// To is required: a [backup.Folder] that all nodes share, or a bucket of the package server/backup/s3.
 	To backup.Target
+	// Interval is the time between two uploads of the log, from a second to a minute. 0: ten seconds, or Every if that is shorter.
+	Interval time.Duration
+	// Retain is how long each moment can be restored, at least a minute. Negative: for ever. 0: seven days, or as long as
+	// Keep and Every have kept backups if that is longer.
+	Retain time.Duration
+
+	// The remaining fields are for the full backups that a cluster writes until its upgrade from release 0.2 is final.
+
 	// Every is the time from the cluster's newest backup at To until the next, at least a
 	// second. 0: an hour.
 	Every time.Duration
@@ -29,16 +42,58 @@ type Backups struct {
 	Timeout time.Duration
 }
 
-// The defaults and bounds of Backups.
+// The defaults of Backups.
 const (
-	BackupEveryDefault   = time.Hour
-	BackupEveryMin       = time.Second
-	BackupKeepDefault    = 24
-	BackupTimeoutDefault = 30 * time.Minute
+	BackupIntervalDefault = wire.BackupIntervalDefault
+	BackupRetainDefault   = wire.BackupRetainDefault
 )
 
-func (b *Backups) isValid() bool {
-	return b.To != nil && (b.Every == 0 || b.Every >= BackupEveryMin) && b.Timeout >= 0
+// Check returns BAD_REQUEST if a field is missing or out of bounds.
+func (b *Backups) Check() error {
+	if b.To == nil || b.Every != 0 && b.Every < BackupEveryMin || b.Timeout < 0 {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "Backups needs To, an Every of at least a second, and a Timeout that is not negative")
+	}
+	return b.policy().Check()
+}
+
+// policy returns the policy that b asks for, without keys. b may be nil.
+func (b *Backups) policy() *wire.BackupPolicy {
+	b = cmp.Or(b, &Backups{})
+	p := &wire.BackupPolicy{
+		IntervalUs: uint64(cmp.Or(b.Interval, min(BackupIntervalDefault, cmp.Or(b.Every, BackupEveryDefault))).Microseconds()),
+		RetainUs:   uint64(max(cmp.Or(b.Retain, b.retainOfSchedule()), 0).Microseconds()),
+	}
+	if dir, ok := b.To.(backup.Folder); ok {
+		p.Target, _ = filepath.Abs(string(dir))
+	} else if b.To != nil {
+		p.Target = b.To.String()
+	}
+	if bucket, ok := b.To.(interface{ Endpoint() string }); ok {
+		p.Endpoint = bucket.Endpoint()
+	}
+	return p
+}
+
+// openBackupTarget returns the target that a policy names.
+func (c *Config) openBackupTarget(location, endpoint string) (backup.Target, error) {
+	switch {
+	case c.Backups.policy().HasSameTarget(&wire.BackupPolicy{Target: location, Endpoint: endpoint}):
+		return c.Backups.To, nil
+	case filepath.IsAbs(location) && endpoint == "":
+		return backup.Folder(location), nil
+	case c.OpenBucket == nil:
+		return nil, errors.New("the target is no absolute path, and this program has not set Config.OpenBucket")
+	}
+	return c.OpenBucket(location, endpoint)
+}
+
+// checkBackupTarget implements operator.Config.CheckBackupTarget.
+func (c *Config) checkBackupTarget(ctx context.Context, p *wire.BackupPolicy) error {
+	target, err := c.openBackupTarget(p.GetTarget(), p.GetEndpoint())
+	if err == nil {
+		_, err = env.NewHangGuard().Run(ctx, func() error { return archiver.CheckWritable(ctx, target) })
+	}
+	return err
 }
 
 // keepReserve is resources.KeepReserve for this node.
@@ -46,33 +101,41 @@ func (n *Node) keepReserve(w io.Writer, dir string) io.Writer {
 	return resources.KeepReserve(w, dir, n.cfg.Data)
 }
 
-// scheduleBackups starts the scheduler, if backups are configured.
-func (n *Node) scheduleBackups(context.Context) error {
-	b := n.cfg.Backups
-	if b == nil {
+// startBackups starts this node's part in the backups, and offers its settings as the cluster's policy.
+func (n *Node) startBackups(ctx context.Context) error {
+	n.archiver = archiver.New(archiver.Config{
+		Name: n.cfg.Name, Log: n.cluster, State: n.cluster.FSM(), OpenTarget: n.cfg.openBackupTarget, OpenBase: n.operator.OpenPacedBackup,
+		KeepReserve: n.keepReserve, Clock: n.cfg.Clock, Logger: n.cfg.Log,
+	})
+	n.cluster.WhileLeader(n.archiver.Lead)
+	n.spawn(func() { n.archiver.Probe(n.ctx) })
+
+	offer := policyOffer{
+		flags: n.cfg.Backups.policy(), view: n.cluster.FSM().View, log: n.cfg.Log,
+		propose: func(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
+			return n.cells.Propose(ctx, wire.FirstCell, cmd)
+		},
+	}
+	offer.flags.Keys, _ = n.cfg.BackupKeys.Texts()
+	offer.flags.By = "start of " + n.cfg.Name
+	if offer.try(ctx) {
 		return nil
 	}
-	n.backups = autobackup.New(autobackup.Config{
-		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
-		Encrypted: len(n.cfg.BackupKeys) > 0, ClusterID: n.record.ClusterID(), Open: n.operator.OpenBackup, KeepReserve: n.keepReserve,
-		Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
-		Cells: func() (own string, all []string) {
-			n.cluster.FSM().View(func(st *store.Reader) {
-				own = st.Cells().Own().GetName()
-				for _, m := range st.Cells().List().GetMembers() {
-					all = append(all, m.GetName())
-				}
-			})
-			return own, all
-		},
-		CatchUp: func(ctx context.Context) (index uint64, err error) {
-			if err = n.catchUpBriefly(ctx); err == nil {
-				n.cluster.FSM().View(func(st *store.Reader) { index = st.Index() })
-			}
-			return index, err
-		},
+	stopSchedule := n.scheduleBackups()
+	n.spawn(func() {
+		defer stopSchedule()
+		for env.Sleep(n.ctx, n.cfg.Clock, offerRetry) == nil && !offer.try(n.ctx) {
+		}
 	})
-	n.cluster.WhileLeader(n.backups.Lead)
-	n.spawn(func() { n.backups.Run(n.ctx) })
 	return nil
+}
+
+// backupStatus returns this node's view of the backups. The node must serve.
+func (n *Node) backupStatus() admin.BackupStatus {
+	var hasPolicy bool
+	n.cluster.FSM().View(func(st *store.Reader) { hasPolicy = st.BackupPolicy() != nil })
+	if hasPolicy {
+		return n.archiver.Status()
+	}
+	return n.schedule.Status()
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server"
-	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
 	"github.com/baton-cluster/baton/test/rig/testcluster"
 )
@@ -219,25 +218,16 @@ func TestCellsAreRestoredDuringAHandoff(t *testing.T) {
 	c.checkSessions(target, func(string) int64 { return 1 })
 }
 
-// All cells are restored from a scheduled backup, at new addresses, while the former cluster runs.
+// All cells are restored from a backup, at new addresses, while the former cluster runs.
 func TestAllCellsAreRestored(t *testing.T) {
-	target, joinFrom := backup.Folder(t.TempDir()), 0
+	joinFrom := 0
 	c := startRecoveryTest(t, "s", func(_ int, cfg *server.Config) {
 		cfg.Web = &server.Web{}
 		cfg.Join = cfg.Join[joinFrom:]
-		if joinFrom == 0 {
-			cfg.Backups = &server.Backups{To: target, Every: time.Second, Keep: -1}
-		}
 	})
 	a := c.adminOf(4)
 	c.balance(a)
 	c.increment()
-	after := time.Now()
-	var set backup.Set
-	rig.Eventually(t, "a scheduled backup of all cells", func() bool {
-		set, _ = backup.NewestSet(c.ctx, target)
-		return len(set) == 2 && set[0].Time.After(after)
-	})
 	archive := c.save(a)
 	saved, err := server.InspectSnapshot(bytes.NewReader(archive))
 	if err != nil || len(saved.OtherCells) != 1 || !slices.Equal(saved.OtherCells[0].Slots, []string{"2048-4095"}) {
@@ -246,10 +236,7 @@ func TestAllCellsAreRestored(t *testing.T) {
 	c.increment()
 
 	joinFrom = len(c.Nodes)
-	part, _ := set.Find("first")
-	file, err := os.ReadFile(filepath.Join(target.String(), part.Name()))
-	rig.Must(t, err)
-	first, info := c.restore(file, "first", "")
+	first, info := c.restore(archive, "first", "")
 	restored := c.adminOf(first)
 	rig.Eventually(t, "the first cell waits for c1", func() bool {
 		status, _ := restored.Cells(c.ctx)

@@ -188,11 +188,14 @@ type Config struct {
 	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [Mux.OnFreeze].
 	// Near ByteBudget sessions sleep sooner. 0: a minute; negative: never.
 	SleepAfter time.Duration
-	// Backups, if set, makes the cluster write backups on a schedule.
+	// Backups, if set, gives the cluster a continuous backup, unless its policy has a target or was set by an operator.
 	Backups *Backups
-	// BackupKeys, if set, encrypts every backup that this node writes, scheduled or requested. Give all nodes the same
-	// keys; see backup.ParsePublicKeys.
+	// BackupKeys, if set, makes all nodes encrypt every backup, continuous or requested, unless the cluster's policy has
+	// keys or was set by an operator. They come from backup.ParsePublicKeys; at most 8.
 	BackupKeys backup.PublicKeys
+	// OpenBucket returns the target for a backup policy that names neither a directory nor Backups.To. It sends no request.
+	// Use s3.Open of the package server/backup/s3. nil: this node cannot write to such a target.
+	OpenBucket func(location, endpoint string) (backup.Target, error)
 	// Mux holds the application's handlers. The default is KV().
 	Mux *Mux
 	// HandlerTimeout bounds each run of a handler, query or hook with a transaction, but not byte
@@ -270,7 +273,9 @@ func (c Config) check() (Config, error) {
 	need(c.Web == nil || (c.Web.CertFile == "") == (c.Web.KeyFile == ""), "Web needs both CertFile and KeyFile, or neither")
 	need(c.Web == nil || c.Web.AdvertiseURL == "" || isWebURL(c.Web.AdvertiseURL),
 		"Web.AdvertiseURL (--advertise-web-url) must be a URL of up to 256 bytes without a query, such as https://node-1.example.com")
-	need(c.Backups == nil || c.Backups.isValid(), "Backups needs To, an Every of at least a second, and a Timeout that is not negative")
+	need(c.Backups == nil || c.Backups.Check() == nil, "Backups needs To, and values within their bounds: see Backups.Check")
+	_, hasTexts := c.BackupKeys.Texts()
+	need(hasTexts && len(c.BackupKeys) <= wire.BackupKeysMax, "BackupKeys must be at most 8 keys from backup.ParsePublicKeys")
 	for _, a := range c.Join {
 		need(env.IsHostPort(a), "Join holds "+strconv.Quote(a)+", which is not host:port")
 	}

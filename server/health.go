@@ -75,7 +75,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 	src.Database = n.cluster.DatabaseStats
 	src.DiskState = n.volume.State
 	src.Shortfall = n.spreader.Shortfall
-	src.Backups = n.backups.Status
+	src.Backups = n.backupStatus
 	src.Dashboard = n.dashboard
 	src.CellStats = n.cellLeader.Stats
 	if n.web.api != nil {

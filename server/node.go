@@ -17,6 +17,7 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gctune"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
+	"github.com/baton-cluster/baton/internal/leader/archiver"
 	"github.com/baton-cluster/baton/internal/leader/autobackup"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
@@ -102,7 +103,8 @@ type Node struct {
 	callers    *access.Callers
 	foreign    foreignNodes
 	server     *rpcnet.Server
-	backups    *autobackup.Scheduler // nil without Config.Backups
+	archiver   *archiver.Archiver
+	schedule   *autobackup.Scheduler // nil except at feature level 1 with Config.Backups
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc
@@ -211,7 +213,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.joinCluster,     // find or form the cluster
 		n.serveUserPort,   // needs the cluster's keys; clients dial it as soon as the worker registers
 		n.applyLimits,     // a conflicting limit ends the start before the worker registers
-		n.scheduleBackups, // needs the cluster's id
+		n.startBackups,    // needs the cluster's id
 		n.recordMachine,   // a lock-out must know the keys of each worker
 		n.register,        // obtain an incarnation: sessions are served from here on
 		n.checkMemory,     // against the cluster's byte budget

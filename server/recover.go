@@ -33,6 +33,8 @@ type SnapshotInfo struct {
 	ByteBudget   admin.ByteBudget `json:"byte_budget"`
 	DiskBudget   admin.ByteBudget `json:"disk_budget"`
 	Bytes        int64            `json:"bytes,omitempty"` // the size of the backup file
+	// BackupTarget is the target of the backup policy, if there is one.
+	BackupTarget string `json:"backup_target,omitempty"`
 	// Cell is the name of the cell whose state this is, and Slots its slots, as ranges such as "0-2047". Both are
 	// empty if the cluster has never had a second cell.
 	Cell  string   `json:"cell,omitempty"`
@@ -51,6 +53,7 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s.ByteBudget()), DiskBudget: budgetOf(s.DiskBudget()),
 	}
 	info.Keys, _ = s.KeyCount()
+	info.BackupTarget = s.BackupPolicy().GetTarget()
 	record := s.Cells().Own()
 	info.Cell = record.GetName()
 	for _, m := range s.Cells().List().GetMembers() {
@@ -115,6 +118,9 @@ type NewCluster struct {
 	ByteBudget, DiskBudget uint64
 	// BackupKeys lets Restore read a backup that is encrypted to any of them.
 	BackupKeys []backup.PrivateKey
+	// NoBackups removes the target from the new cluster's backup policy. Set it for a copy, which would otherwise write
+	// its backups beside those of its original.
+	NoBackups bool
 
 	// The remaining fields are for Restore in a cluster of several cells.
 
@@ -198,17 +204,21 @@ func Restore(c NewCluster, r io.Reader) (SnapshotInfo, error) {
 // the reads of r fail.
 func RestoreContext(ctx context.Context, c NewCluster, r io.Reader) (SnapshotInfo, error) {
 	var info SnapshotInfo
-	err := recovery.Restore(ctx, recovery.NewCluster(c), r, recovery.LastStep{
-		Files: []string{limitsFile},
-		Run: func(lock *datadir.DirLock, st *store.Store) error {
-			info = snapshotInfo(st)
-			return rememberLimits(lock, st.Reader)
-		},
-	})
-	if err != nil {
+	if err := recovery.Restore(ctx, recovery.NewCluster(c), r, lastStepOfRestore(&info)); err != nil {
 		return SnapshotInfo{}, err
 	}
 	return info, nil
+}
+
+// lastStepOfRestore returns the step that describes the new cluster in info, and records its limits.
+func lastStepOfRestore(info *SnapshotInfo) recovery.LastStep {
+	return recovery.LastStep{
+		Files: []string{limitsFile},
+		Run: func(lock *datadir.DirLock, st *store.Store) error {
+			*info = snapshotInfo(st)
+			return rememberLimits(lock, st.Reader)
+		},
+	}
 }
 
 func budgetOf(used, limit uint64) admin.ByteBudget { return admin.ByteBudget{Used: used, Limit: limit} }

@@ -30,6 +30,8 @@ type Recovery struct {
 	By          string
 	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former budget.
 	ByteBudget, DiskBudget uint64
+	// NoBackups removes the target from the backup policy, as for a copy that must not write to its original's archive.
+	NoBackups bool
 }
 
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the
@@ -64,6 +66,7 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 			}}
 		}
 	})
+	beginNewChain(tx, b)
 	endMigrationsAndJobs(tx, why)
 	for _, w := range tx.Workers() { // a worker that registers again becomes active
 		update(tx, state.Workers, w, func(w *wire.WorkerRow) {

@@ -33,6 +33,7 @@ func adoptSettings(tx *state.Tx, r *wire.CellRecord) {
 	adoptKeys(tx, p.GetKeys(), localTime)
 	adoptAPITokens(tx, p.GetApiTokens(), localTime)
 	adoptLimits(tx, p)
+	adoptBackupPolicy(tx, p.GetBackupPolicy())
 }
 
 func adoptTrust(tx *state.Tx, t *wire.Trust) {

@@ -135,6 +135,20 @@ func (g *Group) oldestNeeded(files raftlog.Segments, absentToo bool) uint64 {
 	return max(oldest, g.oldestKept(files, true))
 }
 
+// oldestForArchive returns the oldest entry that stays for the backup. Beyond the bound the backup gets a gap, because a dead
+// target must not fill the disk.
+func (g *Group) oldestForArchive(files raftlog.Segments) uint64 {
+	b := g.fsm.Backlog()
+	switch g.DiskState() {
+	case wire.DiskFull:
+		return math.MaxUint64
+	case wire.DiskOK:
+	default:
+		b.Snapshot = 0
+	}
+	return max(g.cfg.OldestUnarchived(), files.OldestWithin(g.logLimits().bytesKept(b, true)))
+}
+
 // KeepLog keeps all entries in the log until release is called.
 func (g *Group) KeepLog() (release func()) {
 	g.compactor.keepers.Add(1)
@@ -145,14 +159,14 @@ func (g *Group) KeepLog() (release func()) {
 // nothing has been applied since the start.
 func (g *Group) TakeSnapshot() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
-		return g.oldestKept(files, false), g.oldestNeeded(files, false)
+		return g.oldestKept(files, false), min(g.oldestNeeded(files, false), g.oldestForArchive(files))
 	})
 }
 
-// ShortenLog is TakeSnapshot, but keeps only the newest files of the log, and the entries that other servers need.
+// ShortenLog is TakeSnapshot, but keeps only the newest files of the log, and the entries that other servers or the backup need.
 func (g *Group) ShortenLog() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
-		return max(g.oldestKept(files, false), files.OldestWithin(files.Bytes)), g.oldestNeeded(files, false)
+		return max(g.oldestKept(files, false), files.OldestWithin(files.Bytes)), min(g.oldestNeeded(files, false), g.oldestForArchive(files))
 	})
 }
 
@@ -198,9 +212,10 @@ func (g *Group) LogErased() uint64 {
 }
 
 // EraseLog returns when LogErased has reached index, which this server has applied. It needs a leader. A server that still
-// lacks some of these entries after a few seconds gets a snapshot instead.
-func (g *Group) EraseLog(ctx context.Context, index uint64) error {
-	began := g.cfg.Clock.Now()
+// lacks some of these entries after a few seconds gets a snapshot instead. The backup gets no such grace: awaitArchive is called
+// once, when all entries that will be trimmed are committed.
+func (g *Group) EraseLog(ctx context.Context, index uint64, awaitArchive func(context.Context) error) error {
+	began, hasWaited := g.cfg.Clock.Now(), false
 	for pause := erasePauseMin; g.LogErased() < index; pause = min(2*pause, g.cfg.Timings.Compact) {
 		files, err := g.log.Segments()
 		if err != nil {
@@ -213,12 +228,19 @@ func (g *Group) EraseLog(ctx context.Context, index uint64) error {
 		if err := errors.Join(g.Barrier(ctx), g.Barrier(ctx)); err != nil {
 			return err
 		}
+		if !hasWaited {
+			hasWaited = true
+			if err := awaitArchive(ctx); err != nil {
+				return err
+			}
+		}
 		err = g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
 			oldest = max(files.FirstAfter(index), index+1)
+			needed = max(oldest, g.oldestForArchive(files))
 			if g.cfg.Clock.Now()-began >= followerGrace {
-				return oldest, math.MaxUint64
+				return oldest, needed
 			}
-			return oldest, g.oldestNeeded(files, true)
+			return oldest, min(needed, g.oldestNeeded(files, true))
 		})
 		if err != nil {
 			return err

@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"log/slog"
+	"math"
 	"net"
 	"time"
 
@@ -63,6 +64,9 @@ type Config struct {
 	// Screen, if set, is called on the leader with the commands of each entry before it is appended. It may put other
 	// commands into the slice, whose results the proposers then get.
 	Screen func(cmds []*wire.Command)
+	// OldestUnarchived, if set, returns the oldest entry that a backup still needs, or math.MaxUint64. The log keeps the entries
+	// from there on, within the bound that it has for a follower.
+	OldestUnarchived func() uint64
 	// OnDiskOpen, if set, is called before Raft starts. An error is reported as a damaged disk.
 	OnDiskOpen func(log *raftlog.Log, stable raft.StableStore, hadState bool) error
 	// OnElected, if set, is called when a new leader has applied all earlier entries, and
@@ -87,6 +91,9 @@ func (cfg Config) withDefaults() Config {
 	}
 	if cfg.Screen == nil {
 		cfg.Screen = func([]*wire.Command) {}
+	}
+	if cfg.OldestUnarchived == nil {
+		cfg.OldestUnarchived = func() uint64 { return math.MaxUint64 }
 	}
 	if cfg.Zone == nil {
 		cfg.Zone = func(string) string { return "" }

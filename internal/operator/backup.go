@@ -3,12 +3,9 @@ package operator
 import (
 	"context"
 	"io"
-	"maps"
 	"net/http"
-	"slices"
 	"time"
 
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
@@ -77,14 +74,24 @@ func streamBackup(w http.ResponseWriter, content io.Reader) error {
 
 // OpenBackup returns the present state of this node as a backup, which is encoded while it is read, and so needs no
 // file. The node keeps that version of the state until the caller closes content, or an erasure or a low disk cannot wait any longer.
-// info has Cell and Sum.
+// info has Index, Cell and Sum.
 func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err error) {
+	return o.OpenPacedBackup(func(w io.Writer) io.Writer { return w })
+}
+
+// OpenPacedBackup is OpenBackup, but the plain content passes through the writer that pace returns.
+func (o *Operator) OpenPacedBackup(pace func(io.Writer) io.Writer) (content io.ReadCloser, info backup.Info, err error) {
 	var recovering bool
 	o.cells.read(func(cells store.Cells) { recovering = cells.Recovering() })
 	if recovering {
 		return nil, info, wire.Errorf(wire.Code_RETRY, "the cell is recovering")
 	}
 	state := o.cfg.State.OpenBackup()
+	keys, err := backupPolicy{&o.cfg}.keys() // after the state, so that they are at least as new
+	if err != nil {
+		state.Close()
+		return nil, info, err
+	}
 	content = readOutput(func(w *io.PipeWriter) error {
 		defer state.Close()
 		ctx, cancel := context.WithCancel(context.Background())
@@ -95,12 +102,12 @@ func (o *Operator) OpenBackup() (content io.ReadCloser, info backup.Info, err er
 				w.CloseWithError(err)
 			}
 		}()
-		if err := o.cfg.BackupKeys.Encrypt(w, state.Write); err != nil {
+		if err := keys.Encrypt(w, func(plain io.Writer) error { return state.Write(pace(plain)) }); err != nil {
 			return wire.Errorf(wire.Code_INTERNAL, "the backup cannot be written: %v", err)
 		}
 		return nil
 	})
-	return content, backup.Info{Cell: state.Part.Cell, Sum: state.Part.Sum}, nil
+	return content, backup.Info{Index: state.Index, Cell: state.Part.Cell, Sum: state.Part.Sum}, nil
 }
 
 // awaitReasonToYield returns an error once the deleted data that a backup keeps has delayed an erasure (P10), or the recovery
@@ -152,33 +159,4 @@ func (r outputReader) Close() error {
 	err := r.PipeReader.Close()
 	<-r.done
 	return err
-}
-
-// mergeBackupStatus combines the nodes' views of the scheduled backups, which are in reports by
-// node id. It returns the zero value if no node has a schedule.
-func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.BackupStatus) {
-	var last time.Time
-	var failures uint64
-	var encrypted, plain bool
-	for _, id := range slices.Sorted(maps.Keys(reports)) {
-		b := reports[id].Backup
-		if b.Target != "" && (out.Target == "" || id == leader) {
-			out = b
-		}
-		if b.Last.After(last) {
-			last = b.Last
-		}
-		failures += b.Failures
-		encrypted, plain = encrypted || b.Encrypted, plain || b.Target != "" && !b.Encrypted
-	}
-	led, responded := reports[leader]
-	out.Last, out.Failures, out.Error = last, failures, led.Backup.Error
-	out.Encrypted = encrypted && !plain
-	if encrypted && plain && out.Error == "" {
-		out.Error = "only some nodes encrypt: start every node with --backup-encrypt-to"
-	}
-	if responded && out.Target != "" && led.Backup.Target == "" {
-		out.Error = "the leader has no schedule: start every node with --backup-to"
-	}
-	return out
 }

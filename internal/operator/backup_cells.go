@@ -93,10 +93,11 @@ func (c cellBackups) request(ctx context.Context, addr string, cell uint32, req 
 
 // checkEncrypted fails if this node encrypts backups, and the node at addr has sent a plain one.
 func (c cellBackups) checkEncrypted(content *bufio.Reader, addr string) error {
-	if len(c.o.cfg.BackupKeys) > 0 && !backup.IsEncrypted(content) {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the node at %s does not encrypt its backups: start every node with --backup-encrypt-to", addr)
+	keys, err := backupPolicy{&c.o.cfg}.keys()
+	if len(keys) > 0 && !backup.IsEncrypted(content) {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the node at %s does not encrypt its backups: its cell lacks the backup policy so far, or it needs --backup-encrypt-to", addr)
 	}
-	return nil
+	return err
 }
 
 // sendArchive sends the files as an archive, and closes them.

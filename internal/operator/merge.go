@@ -173,7 +173,5 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Detection.FalseAlarms += st.Detection.FalseAlarms
 	sum.Detection.Fences += st.Detection.Fences
 	sum.Nodes = append(sum.Nodes, st.Nodes...)
-	if b := st.Backup; b.Target != "" && sum.Backup.Error == "" && (sum.Backup.Target == "" || b.Error != "" || b.Last.Before(sum.Backup.Last)) {
-		sum.Backup = b
-	}
+	sum.Backup = addBackupStatus(sum.Backup, st.Backup)
 }

@@ -134,8 +134,10 @@ type Config struct {
 	Alive   func(id string) (alive, known bool)
 	// ForgetAfter is how long a node without a vote may be dead before it is removed. Negative: for ever.
 	ForgetAfter time.Duration
-	// BackupKeys encrypts all backups that this node writes. It may be empty.
+	// BackupKeys encrypts the backups that this node writes until the cluster's policy says otherwise. It may be empty.
 	BackupKeys backup.PublicKeys
+	// CheckBackupTarget fails unless this node can write to the target of a policy.
+	CheckBackupTarget func(context.Context, *wire.BackupPolicy) error
 	// KeepReserve is resources.KeepReserve for this node.
 	KeepReserve func(w io.Writer, dir string) io.Writer
 	// HTTP fetches backups from other cells.

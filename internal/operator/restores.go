@@ -51,7 +51,13 @@ func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.Re
 		SecretHash: req.SecretHash, TtlUs: req.TTLUS, Shared: req.Shared, Disposable: req.Disposable,
 		Identity: req.Identity, Address: req.Address, Token: req.TokenName, StateVersion: req.StateVersion,
 	}}})
-	return admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}, err
+	ref := admin.RestoreRef{ID: req.ID, Nonce: req.Nonce, Number: res.GetCurrent(), Replaces: res.GetEpoch() != 0}
+	r.cfg.State.View(func(st *store.Reader) {
+		if st.Archive() != nil { // an older build, which refuses unknown fields, may get the next request otherwise
+			ref.Index, ref.Cell = res.GetPosition()>>store.PositionBits, st.Cells().Own().GetName()
+		}
+	})
+	return ref, err
 }
 
 func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, error) {

@@ -36,6 +36,8 @@ func (o *Operator) addRoutes() {
 	addClusterRoute(o, admin.MethodDecideTimeJump, o.decideTimeJump, requireCell(o, admin.MethodDecideTimeJump))
 	addLocalRoute(o, admin.MethodDebug, jsonRoute(o.debug))
 	addLocalRoute(o, admin.MethodBackup, o.serveBackup)
+	addRoute(o, admin.MethodBackupPolicy, backupPolicy{&o.cfg}.get)
+	addFirstCellRoute(o, admin.MethodSetBackupPolicy, whenServing(o, backupPolicy{&o.cfg}.set))
 
 	addClusterRoute(o, admin.MethodSessions, whenServing(o, o.listSessions), all.listSessions(admin.MethodSessions))
 	addClusterRoute(o, admin.MethodUnownedSessions, o.listUnowned, all.listSessions(admin.MethodUnownedSessions))

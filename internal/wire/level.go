@@ -15,6 +15,7 @@ const FeatureLevel = 2
 var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.KeyWrite.no_room":          2,
 	"baton.wire.v1.SetLimits.erase_within_us": 2,
+	"baton.wire.v1.Settings.backup_policy":    2,
 	"baton.wire.v1.Settings.erase_within_us":  2,
 	"baton.wire.v1.Write.no_room":             2,
 }

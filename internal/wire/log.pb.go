@@ -865,6 +865,8 @@ type Command struct {
 	//	*Command_MakeJoinToken
 	//	*Command_UseJoinToken
 	//	*Command_RevokeJoinToken
+	//	*Command_SetBackupPolicy
+	//	*Command_NoteArchive
 	//	*Command_KeyWrite
 	//	*Command_SetLimits
 	//	*Command_NoteAct
@@ -1211,6 +1213,24 @@ func (x *Command) GetRevokeJoinToken() *RevokeJoinToken {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RevokeJoinToken); ok {
 			return x.RevokeJoinToken
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetBackupPolicy() *SetBackupPolicy {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetBackupPolicy); ok {
+			return x.SetBackupPolicy
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetNoteArchive() *NoteArchive {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_NoteArchive); ok {
+			return x.NoteArchive
 		}
 	}
 	return nil
@@ -1736,6 +1756,14 @@ type Command_RevokeJoinToken struct {
 	RevokeJoinToken *RevokeJoinToken `protobuf:"bytes,87,opt,name=revoke_join_token,json=revokeJoinToken,proto3,oneof"`
 }
 
+type Command_SetBackupPolicy struct {
+	SetBackupPolicy *SetBackupPolicy `protobuf:"bytes,90,opt,name=set_backup_policy,json=setBackupPolicy,proto3,oneof"`
+}
+
+type Command_NoteArchive struct {
+	NoteArchive *NoteArchive `protobuf:"bytes,91,opt,name=note_archive,json=noteArchive,proto3,oneof"`
+}
+
 type Command_KeyWrite struct {
 	KeyWrite *KeyWrite `protobuf:"bytes,400,opt,name=key_write,json=keyWrite,proto3,oneof"`
 }
@@ -1971,6 +1999,10 @@ func (*Command_MakeJoinToken) isCommand_Kind() {}
 func (*Command_UseJoinToken) isCommand_Kind() {}
 
 func (*Command_RevokeJoinToken) isCommand_Kind() {}
+
+func (*Command_SetBackupPolicy) isCommand_Kind() {}
+
+func (*Command_NoteArchive) isCommand_Kind() {}
 
 func (*Command_KeyWrite) isCommand_Kind() {}
 
@@ -9794,6 +9826,723 @@ func (x *SealedKeys) GetCiphertext() []byte {
 	return nil
 }
 
+// BackupPolicy says where the cluster keeps its archive, and how all backups are protected.
+type BackupPolicy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                         // rises with each change
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`                            // an absolute path, or s3://BUCKET/PREFIX; empty: no archive
+	Endpoint      string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                        // the URL of the bucket's store; empty: each node's default
+	Keys          []string               `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`                                // public keys of age; none: no encryption
+	IntervalUs    uint64                 `protobuf:"varint,5,opt,name=interval_us,json=intervalUs,proto3" json:"interval_us,omitempty"` // between two segments
+	RetainUs      uint64                 `protobuf:"varint,6,opt,name=retain_us,json=retainUs,proto3" json:"retain_us,omitempty"`       // 0: for ever
+	ByOperator    bool                   `protobuf:"varint,7,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"` // an operator has set the policy, so the flags of nodes no longer add to it
+	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupPolicy) Reset() {
+	*x = BackupPolicy{}
+	mi := &file_wire_log_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupPolicy) ProtoMessage() {}
+
+func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BackupPolicy) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *BackupPolicy) GetEndpoint() string {
+	if x != nil {
+		return x.Endpoint
+	}
+	return ""
+}
+
+func (x *BackupPolicy) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *BackupPolicy) GetIntervalUs() uint64 {
+	if x != nil {
+		return x.IntervalUs
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetRetainUs() uint64 {
+	if x != nil {
+		return x.RetainUs
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetByOperator() bool {
+	if x != nil {
+		return x.ByOperator
+	}
+	return false
+}
+
+func (x *BackupPolicy) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+// SetBackupPolicy with policy.by_operator replaces the policy whose version is policy.version - 1. Otherwise it comes from
+// the flags of a node, and only supplies a missing target, or missing keys.
+type SetBackupPolicy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        *BackupPolicy          `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBackupPolicy) Reset() {
+	*x = SetBackupPolicy{}
+	mi := &file_wire_log_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBackupPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBackupPolicy) ProtoMessage() {}
+
+func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SetBackupPolicy) GetPolicy() *BackupPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+// ArchiveProgress says what the archive has of this cell's log. Its times are Unix microseconds.
+type ArchiveProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Epoch uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // the index at which the target or the keys last changed
+	// The archive has the entries after start, up to index.
+	Start  uint64 `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`
+	Index  uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	UnixUs int64  `protobuf:"varint,4,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"` // of the entry at index
+	Wanted uint64 `protobuf:"varint,5,opt,name=wanted,proto3" json:"wanted,omitempty"`               // the entries up to this index are shipped at once
+	// The newest base of this epoch. It is of use only if base_index is at least start.
+	BaseIndex  uint64 `protobuf:"varint,6,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"`
+	BaseUnixUs int64  `protobuf:"varint,7,opt,name=base_unix_us,json=baseUnixUs,proto3" json:"base_unix_us,omitempty"`
+	BaseBytes  uint64 `protobuf:"varint,8,opt,name=base_bytes,json=baseBytes,proto3" json:"base_bytes,omitempty"`
+	LogBytes   uint64 `protobuf:"varint,9,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"` // of the segments since that base
+	// Set while no base leads to index: the time from which writes cannot be restored.
+	UnprotectedUnixUs int64  `protobuf:"varint,10,opt,name=unprotected_unix_us,json=unprotectedUnixUs,proto3" json:"unprotected_unix_us,omitempty"`
+	Gaps              uint64 `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`
+	GapUnixUs         int64  `protobuf:"varint,12,opt,name=gap_unix_us,json=gapUnixUs,proto3" json:"gap_unix_us,omitempty"` // when the last gap began
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ArchiveProgress) Reset() {
+	*x = ArchiveProgress{}
+	mi := &file_wire_log_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveProgress) ProtoMessage() {}
+
+func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchiveProgress) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetUnixUs() int64 {
+	if x != nil {
+		return x.UnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetWanted() uint64 {
+	if x != nil {
+		return x.Wanted
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetBaseIndex() uint64 {
+	if x != nil {
+		return x.BaseIndex
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetBaseUnixUs() int64 {
+	if x != nil {
+		return x.BaseUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetBaseBytes() uint64 {
+	if x != nil {
+		return x.BaseBytes
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetLogBytes() uint64 {
+	if x != nil {
+		return x.LogBytes
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetUnprotectedUnixUs() int64 {
+	if x != nil {
+		return x.UnprotectedUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetGaps() uint64 {
+	if x != nil {
+		return x.Gaps
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetGapUnixUs() int64 {
+	if x != nil {
+		return x.GapUnixUs
+	}
+	return 0
+}
+
+// NoteArchive records a change of the archive. It is refused with CHANGE_MISMATCH if the epoch has ended.
+type NoteArchive struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Epoch uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*NoteArchive_Segment
+	//	*NoteArchive_Base
+	//	*NoteArchive_GapUntil
+	//	*NoteArchive_Wanted
+	Kind          isNoteArchive_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteArchive) Reset() {
+	*x = NoteArchive{}
+	mi := &file_wire_log_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteArchive) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteArchive) ProtoMessage() {}
+
+func (x *NoteArchive) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *NoteArchive) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *NoteArchive) GetKind() isNoteArchive_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetSegment() *ArchivedFile {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Segment); ok {
+			return x.Segment
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetBase() *ArchivedFile {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Base); ok {
+			return x.Base
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetGapUntil() uint64 {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_GapUntil); ok {
+			return x.GapUntil
+		}
+	}
+	return 0
+}
+
+func (x *NoteArchive) GetWanted() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Wanted); ok {
+			return x.Wanted
+		}
+	}
+	return false
+}
+
+type isNoteArchive_Kind interface {
+	isNoteArchive_Kind()
+}
+
+type NoteArchive_Segment struct {
+	Segment *ArchivedFile `protobuf:"bytes,2,opt,name=segment,proto3,oneof"`
+}
+
+type NoteArchive_Base struct {
+	Base *ArchivedFile `protobuf:"bytes,3,opt,name=base,proto3,oneof"`
+}
+
+type NoteArchive_GapUntil struct {
+	GapUntil uint64 `protobuf:"varint,4,opt,name=gap_until,json=gapUntil,proto3,oneof"` // the archive lacks entries up to this index, and goes on after it
+}
+
+type NoteArchive_Wanted struct {
+	Wanted bool `protobuf:"varint,5,opt,name=wanted,proto3,oneof"` // the log up to this command is to be shipped at once
+}
+
+func (*NoteArchive_Segment) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Base) isNoteArchive_Kind() {}
+
+func (*NoteArchive_GapUntil) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Wanted) isNoteArchive_Kind() {}
+
+type ArchivedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"` // only for a segment
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	UnixUs        int64                  `protobuf:"varint,3,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchivedFile) Reset() {
+	*x = ArchivedFile{}
+	mi := &file_wire_log_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchivedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchivedFile) ProtoMessage() {}
+
+func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchivedFile) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *ArchivedFile) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *ArchivedFile) GetUnixUs() int64 {
+	if x != nil {
+		return x.UnixUs
+	}
+	return 0
+}
+
+func (x *ArchivedFile) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// SegmentRecord is a record of a segment file: one begin, the entries, and one end.
+type SegmentRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*SegmentRecord_Begin
+	//	*SegmentRecord_Entry
+	//	*SegmentRecord_End
+	Kind          isSegmentRecord_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentRecord) Reset() {
+	*x = SegmentRecord{}
+	mi := &file_wire_log_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentRecord) ProtoMessage() {}
+
+func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentRecord) GetKind() isSegmentRecord_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *SegmentRecord) GetBegin() *SegmentBegin {
+	if x != nil {
+		if x, ok := x.Kind.(*SegmentRecord_Begin); ok {
+			return x.Begin
+		}
+	}
+	return nil
+}
+
+func (x *SegmentRecord) GetEntry() *SegmentEntry {
+	if x != nil {
+		if x, ok := x.Kind.(*SegmentRecord_Entry); ok {
+			return x.Entry
+		}
+	}
+	return nil
+}
+
+func (x *SegmentRecord) GetEnd() *SegmentEnd {
+	if x != nil {
+		if x, ok := x.Kind.(*SegmentRecord_End); ok {
+			return x.End
+		}
+	}
+	return nil
+}
+
+type isSegmentRecord_Kind interface {
+	isSegmentRecord_Kind()
+}
+
+type SegmentRecord_Begin struct {
+	Begin *SegmentBegin `protobuf:"bytes,1,opt,name=begin,proto3,oneof"`
+}
+
+type SegmentRecord_Entry struct {
+	Entry *SegmentEntry `protobuf:"bytes,2,opt,name=entry,proto3,oneof"`
+}
+
+type SegmentRecord_End struct {
+	End *SegmentEnd `protobuf:"bytes,3,opt,name=end,proto3,oneof"`
+}
+
+func (*SegmentRecord_Begin) isSegmentRecord_Kind() {}
+
+func (*SegmentRecord_Entry) isSegmentRecord_Kind() {}
+
+func (*SegmentRecord_End) isSegmentRecord_Kind() {}
+
+type SegmentBegin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chain         string                 `protobuf:"bytes,1,opt,name=chain,proto3" json:"chain,omitempty"` // names the cluster, the cell and the log
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentBegin) Reset() {
+	*x = SegmentBegin{}
+	mi := &file_wire_log_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentBegin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentBegin) ProtoMessage() {}
+
+func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentBegin) GetChain() string {
+	if x != nil {
+		return x.Chain
+	}
+	return ""
+}
+
+func (x *SegmentBegin) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *SegmentBegin) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+// SegmentEntry is an entry of the log that changes the state. Raft's other entries are left out.
+type SegmentEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`     // an encoded Entry; empty for a configuration
+	Voters        []string               `protobuf:"bytes,3,rep,name=voters,proto3" json:"voters,omitempty"` // of a configuration
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentEntry) Reset() {
+	*x = SegmentEntry{}
+	mi := &file_wire_log_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentEntry) ProtoMessage() {}
+
+func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentEntry) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *SegmentEntry) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *SegmentEntry) GetVoters() []string {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+type SegmentEnd struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       uint64                 `protobuf:"varint,1,opt,name=entries,proto3" json:"entries,omitempty"`
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	HasHash       bool                   `protobuf:"varint,3,opt,name=has_hash,json=hasHash,proto3" json:"has_hash,omitempty"`
+	StateHash     uint64                 `protobuf:"fixed64,4,opt,name=state_hash,json=stateHash,proto3" json:"state_hash,omitempty"` // after the last entry
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentEnd) Reset() {
+	*x = SegmentEnd{}
+	mi := &file_wire_log_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentEnd) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentEnd) ProtoMessage() {}
+
+func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentEnd) GetEntries() uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *SegmentEnd) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *SegmentEnd) GetHasHash() bool {
+	if x != nil {
+		return x.HasHash
+	}
+	return false
+}
+
+func (x *SegmentEnd) GetStateHash() uint64 {
+	if x != nil {
+		return x.StateHash
+	}
+	return 0
+}
+
 // SetTrust replaces the Trust. It is refused with RETRY unless the new version is the next one.
 type SetTrust struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9805,7 +10554,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9817,7 +10566,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[102]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9854,7 +10603,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9866,7 +10615,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[103]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9901,7 +10650,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9913,7 +10662,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9945,7 +10694,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9957,7 +10706,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10004,7 +10753,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10016,7 +10765,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10070,7 +10819,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10082,7 +10831,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10138,7 +10887,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10150,7 +10899,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10179,7 +10928,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10191,7 +10940,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10234,7 +10983,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10246,7 +10995,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10384,7 +11133,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10396,7 +11145,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10462,7 +11211,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10474,7 +11223,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10523,7 +11272,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10535,7 +11284,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10614,7 +11363,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10626,7 +11375,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10718,7 +11467,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10730,7 +11479,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10773,7 +11522,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10785,7 +11534,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10881,7 +11630,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10893,7 +11642,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11047,7 +11796,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11059,7 +11808,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11094,7 +11843,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11106,7 +11855,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11150,7 +11899,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11162,7 +11911,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11247,7 +11996,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11259,7 +12008,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11309,7 +12058,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11321,7 +12070,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11452,7 +12201,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11464,7 +12213,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11777,7 +12526,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11789,7 +12538,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11980,7 +12729,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11992,7 +12741,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12175,7 +12924,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12187,7 +12936,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12225,7 +12974,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12237,7 +12986,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12290,7 +13039,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12302,7 +13051,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12359,7 +13108,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12371,7 +13120,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12415,7 +13164,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12427,7 +13176,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12564,7 +13313,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12576,7 +13325,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12606,7 +13355,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12618,7 +13367,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12659,7 +13408,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12671,7 +13420,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12694,7 +13443,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12706,7 +13455,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12752,7 +13501,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12764,7 +13513,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12822,7 +13571,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12834,7 +13583,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12885,7 +13634,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12897,7 +13646,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12958,7 +13707,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12970,7 +13719,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13122,13 +13871,14 @@ type Settings struct {
 	ItemBytesMax   uint64                 `protobuf:"varint,20,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`
 	EraseWithinUs  uint64                 `protobuf:"varint,21,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"`
 	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
+	BackupPolicy   *BackupPolicy          `protobuf:"bytes,90,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13140,7 +13890,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13235,6 +13985,13 @@ func (x *Settings) GetDiskBudget() uint64 {
 	return 0
 }
 
+func (x *Settings) GetBackupPolicy() *BackupPolicy {
+	if x != nil {
+		return x.BackupPolicy
+	}
+	return nil
+}
+
 // RevocationRange holds all revocations without a session whose identities hash to first, last or a value between.
 type RevocationRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13247,7 +14004,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13259,7 +14016,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13313,7 +14070,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13325,7 +14082,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13425,7 +14182,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13437,7 +14194,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13488,7 +14245,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13500,7 +14257,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13585,7 +14342,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13597,7 +14354,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13635,7 +14392,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13647,7 +14404,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13694,7 +14451,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13706,7 +14463,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13814,7 +14571,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13826,7 +14583,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13881,7 +14638,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13893,7 +14650,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13963,7 +14720,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13975,7 +14732,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14046,7 +14803,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14058,7 +14815,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14093,7 +14850,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14105,7 +14862,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14143,7 +14900,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14155,7 +14912,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14206,7 +14963,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14218,7 +14975,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14255,7 +15012,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14267,7 +15024,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14302,7 +15059,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14314,7 +15071,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14342,7 +15099,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14354,7 +15111,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14376,7 +15133,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14388,7 +15145,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14421,7 +15178,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14433,7 +15190,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14488,7 +15245,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14500,7 +15257,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14551,7 +15308,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14563,7 +15320,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14613,7 +15370,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14625,7 +15382,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14730,7 +15487,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14742,7 +15499,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14774,7 +15531,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14786,7 +15543,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14836,7 +15593,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14848,7 +15605,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14879,7 +15636,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14891,7 +15648,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14937,7 +15694,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14949,7 +15706,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15001,7 +15758,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15013,7 +15770,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15058,7 +15815,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15070,7 +15827,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15112,7 +15869,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15124,7 +15881,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15204,7 +15961,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15216,7 +15973,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15251,7 +16008,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15263,7 +16020,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15285,7 +16042,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15297,7 +16054,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15326,7 +16083,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15338,7 +16095,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15374,7 +16131,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15386,7 +16143,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15464,7 +16221,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15476,7 +16233,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15516,7 +16273,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xd3#\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\xe2$\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -15551,7 +16308,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rremove_worker\x18# \x01(\v2\x1b.baton.wire.v1.RemoveWorkerH\x00R\fremoveWorker\x12F\n" +
 	"\x0fmake_join_token\x18U \x01(\v2\x1c.baton.wire.v1.MakeJoinTokenH\x00R\rmakeJoinToken\x12C\n" +
 	"\x0euse_join_token\x18V \x01(\v2\x1b.baton.wire.v1.UseJoinTokenH\x00R\fuseJoinToken\x12L\n" +
-	"\x11revoke_join_token\x18W \x01(\v2\x1e.baton.wire.v1.RevokeJoinTokenH\x00R\x0frevokeJoinToken\x127\n" +
+	"\x11revoke_join_token\x18W \x01(\v2\x1e.baton.wire.v1.RevokeJoinTokenH\x00R\x0frevokeJoinToken\x12L\n" +
+	"\x11set_backup_policy\x18Z \x01(\v2\x1e.baton.wire.v1.SetBackupPolicyH\x00R\x0fsetBackupPolicy\x12?\n" +
+	"\fnote_archive\x18[ \x01(\v2\x1a.baton.wire.v1.NoteArchiveH\x00R\vnoteArchive\x127\n" +
 	"\tkey_write\x18\x90\x03 \x01(\v2\x17.baton.wire.v1.KeyWriteH\x00R\bkeyWrite\x129\n" +
 	"\n" +
 	"set_limits\x18x \x01(\v2\x18.baton.wire.v1.SetLimitsH\x00R\tsetLimits\x123\n" +
@@ -16346,7 +17105,69 @@ const file_wire_log_proto_rawDesc = "" +
 	"credential\x12\x1e\n" +
 	"\n" +
 	"ciphertext\x18\x02 \x01(\fR\n" +
-	"ciphertext\"i\n" +
+	"ciphertext\"\xdf\x01\n" +
+	"\fBackupPolicy\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1a\n" +
+	"\bendpoint\x18\x03 \x01(\tR\bendpoint\x12\x12\n" +
+	"\x04keys\x18\x04 \x03(\tR\x04keys\x12\x1f\n" +
+	"\vinterval_us\x18\x05 \x01(\x04R\n" +
+	"intervalUs\x12\x1b\n" +
+	"\tretain_us\x18\x06 \x01(\x04R\bretainUs\x12\x1f\n" +
+	"\vby_operator\x18\a \x01(\bR\n" +
+	"byOperator\x12\x0e\n" +
+	"\x02by\x18\b \x01(\tR\x02by\"F\n" +
+	"\x0fSetBackupPolicy\x123\n" +
+	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\"\xe5\x02\n" +
+	"\x0fArchiveProgress\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x17\n" +
+	"\aunix_us\x18\x04 \x01(\x03R\x06unixUs\x12\x16\n" +
+	"\x06wanted\x18\x05 \x01(\x04R\x06wanted\x12\x1d\n" +
+	"\n" +
+	"base_index\x18\x06 \x01(\x04R\tbaseIndex\x12 \n" +
+	"\fbase_unix_us\x18\a \x01(\x03R\n" +
+	"baseUnixUs\x12\x1d\n" +
+	"\n" +
+	"base_bytes\x18\b \x01(\x04R\tbaseBytes\x12\x1b\n" +
+	"\tlog_bytes\x18\t \x01(\x04R\blogBytes\x12.\n" +
+	"\x13unprotected_unix_us\x18\n" +
+	" \x01(\x03R\x11unprotectedUnixUs\x12\x12\n" +
+	"\x04gaps\x18\v \x01(\x04R\x04gaps\x12\x1e\n" +
+	"\vgap_unix_us\x18\f \x01(\x03R\tgapUnixUs\"\xd0\x01\n" +
+	"\vNoteArchive\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x127\n" +
+	"\asegment\x18\x02 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\asegment\x121\n" +
+	"\x04base\x18\x03 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\x04base\x12\x1d\n" +
+	"\tgap_until\x18\x04 \x01(\x04H\x00R\bgapUntil\x12\x18\n" +
+	"\x06wanted\x18\x05 \x01(\bH\x00R\x06wantedB\x06\n" +
+	"\x04kind\"g\n" +
+	"\fArchivedFile\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x17\n" +
+	"\aunix_us\x18\x03 \x01(\x03R\x06unixUs\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\"\xb0\x01\n" +
+	"\rSegmentRecord\x123\n" +
+	"\x05begin\x18\x01 \x01(\v2\x1b.baton.wire.v1.SegmentBeginH\x00R\x05begin\x123\n" +
+	"\x05entry\x18\x02 \x01(\v2\x1b.baton.wire.v1.SegmentEntryH\x00R\x05entry\x12-\n" +
+	"\x03end\x18\x03 \x01(\v2\x19.baton.wire.v1.SegmentEndH\x00R\x03endB\x06\n" +
+	"\x04kind\"_\n" +
+	"\fSegmentBegin\x12\x14\n" +
+	"\x05chain\x18\x01 \x01(\tR\x05chain\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12#\n" +
+	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\"P\n" +
+	"\fSegmentEntry\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +
+	"\x06voters\x18\x03 \x03(\tR\x06voters\"t\n" +
+	"\n" +
+	"SegmentEnd\x12\x18\n" +
+	"\aentries\x18\x01 \x01(\x04R\aentries\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x19\n" +
+	"\bhas_hash\x18\x03 \x01(\bR\ahasHash\x12\x1d\n" +
+	"\n" +
+	"state_hash\x18\x04 \x01(\x06R\tstateHash\"i\n" +
 	"\bSetTrust\x12*\n" +
 	"\x05trust\x18\x01 \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x121\n" +
 	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"Y\n" +
@@ -16699,7 +17520,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xa4\x04\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xe6\x04\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -16717,7 +17538,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12&\n" +
 	"\x0ferase_within_us\x18\x15 \x01(\x04R\reraseWithinUs\x12\x1f\n" +
 	"\vdisk_budget\x18\t \x01(\x04R\n" +
-	"diskBudget\"x\n" +
+	"diskBudget\x12@\n" +
+	"\rbackup_policy\x18Z \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\fbackupPolicy\"x\n" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
@@ -17008,7 +17830,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 176)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 185)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -17125,83 +17947,92 @@ var file_wire_log_proto_goTypes = []any{
 	(*Credential)(nil),       // 112: baton.wire.v1.Credential
 	(*Succession)(nil),       // 113: baton.wire.v1.Succession
 	(*SealedKeys)(nil),       // 114: baton.wire.v1.SealedKeys
-	(*SetTrust)(nil),         // 115: baton.wire.v1.SetTrust
-	(*LockOut)(nil),          // 116: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),   // 117: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 118: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 119: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 120: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 121: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 122: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 123: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 124: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 125: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 126: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 127: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 128: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 129: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 130: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 131: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 132: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 133: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 134: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 135: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 136: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 137: baton.wire.v1.Migration
-	(*Job)(nil),              // 138: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 139: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 140: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 141: baton.wire.v1.Revocation
-	(*Row)(nil),              // 142: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 143: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 144: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 145: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 146: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 147: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 148: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 149: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 150: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 151: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 152: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 153: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 154: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 155: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 156: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 157: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 158: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 159: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 160: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 161: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 162: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 163: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 164: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 165: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 166: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 167: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 168: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 169: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 170: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 171: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 172: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 173: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 174: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 175: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 176: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 177: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 178: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 179: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 180: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 181: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 182: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 183: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 184: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),     // 185: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),     // 186: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),          // 187: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),     // 188: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 189: baton.wire.v1.Code
-	(*Login)(nil),            // 190: baton.wire.v1.Login
-	(Permission)(0),          // 191: baton.wire.v1.Permission
+	(*BackupPolicy)(nil),     // 115: baton.wire.v1.BackupPolicy
+	(*SetBackupPolicy)(nil),  // 116: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),  // 117: baton.wire.v1.ArchiveProgress
+	(*NoteArchive)(nil),      // 118: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),     // 119: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),    // 120: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),     // 121: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),     // 122: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),       // 123: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),         // 124: baton.wire.v1.SetTrust
+	(*LockOut)(nil),          // 125: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),   // 126: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 127: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 128: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 129: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 130: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 131: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 132: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 133: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 134: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 135: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 136: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 137: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 138: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 139: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 140: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 141: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 142: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 143: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 144: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 145: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 146: baton.wire.v1.Migration
+	(*Job)(nil),              // 147: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 148: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 149: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 150: baton.wire.v1.Revocation
+	(*Row)(nil),              // 151: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 152: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 153: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 154: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 155: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 156: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 157: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 158: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 159: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 160: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 161: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 162: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 163: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 164: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 165: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 166: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 167: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 168: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 169: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 170: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 171: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 172: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 173: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 174: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 175: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 176: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 177: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 178: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 179: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 180: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 181: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 182: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 183: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 184: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 185: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 186: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 187: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 188: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 189: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 190: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 191: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 192: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 193: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),     // 194: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),     // 195: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),          // 196: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),     // 197: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 198: baton.wire.v1.Code
+	(*Login)(nil),            // 199: baton.wire.v1.Login
+	(Permission)(0),          // 200: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -17235,275 +18066,284 @@ var file_wire_log_proto_depIdxs = []int32{
 	91,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
 	92,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	93,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	94,  // 31: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	103, // 32: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	106, // 33: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	122, // 34: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	120, // 35: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	107, // 36: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	118, // 37: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	119, // 38: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	77,  // 39: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	84,  // 40: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	109, // 41: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	117, // 42: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	146, // 43: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	166, // 44: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	167, // 45: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	168, // 46: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	169, // 47: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	170, // 48: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	171, // 49: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	172, // 50: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	173, // 51: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	174, // 52: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	175, // 53: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	176, // 54: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	177, // 55: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	178, // 56: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	179, // 57: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	180, // 58: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	181, // 59: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	183, // 60: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	184, // 61: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	69,  // 62: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	78,  // 63: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	163, // 64: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	162, // 65: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	79,  // 66: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	80,  // 67: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	64,  // 68: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	65,  // 69: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	66,  // 70: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	68,  // 71: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	115, // 72: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	185, // 73: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	186, // 74: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	189, // 75: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 76: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	136, // 77: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	137, // 78: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	16,  // 79: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	138, // 80: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	97,  // 81: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	158, // 82: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 83: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 84: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	189, // 85: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 86: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	165, // 87: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 88: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 89: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 90: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 91: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 92: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	190, // 93: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 94: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 95: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 96: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 97: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 98: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 99: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 100: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	189, // 101: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 102: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 103: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 104: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 105: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 106: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 107: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 108: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 109: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 110: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 111: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 112: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 113: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 114: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 115: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 116: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 117: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	189, // 118: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	189, // 119: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 120: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 121: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 122: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 123: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 124: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 125: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 126: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 127: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 128: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 129: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 130: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 131: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 132: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 133: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 134: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 135: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 136: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 137: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 138: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 139: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 140: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 141: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 142: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 143: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 144: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 145: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 146: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 147: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 148: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	141, // 149: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 150: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 151: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	18,  // 152: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 153: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 154: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 155: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	18,  // 156: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	86,  // 157: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 158: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 159: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 160: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 161: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 162: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 163: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 164: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	86,  // 165: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 166: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	85,  // 167: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 168: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 169: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	85,  // 170: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 171: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	189, // 172: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	110, // 173: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	95,  // 174: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 175: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	189, // 176: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	96,  // 177: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	96,  // 178: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	100, // 179: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	102, // 180: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	97,  // 181: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	104, // 182: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 183: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 184: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 185: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	191, // 186: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	104, // 187: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	108, // 188: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	110, // 189: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	112, // 190: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	113, // 191: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	114, // 192: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	111, // 193: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	116, // 194: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	90,  // 195: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 196: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	188, // 197: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 198: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	129, // 199: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	126, // 200: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	104, // 201: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 202: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	124, // 203: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	125, // 204: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	128, // 205: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 206: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 207: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 208: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 209: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	132, // 210: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 211: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 212: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	131, // 213: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 214: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	133, // 215: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	134, // 216: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	135, // 217: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 218: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 219: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 220: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 221: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 222: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 223: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 224: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 225: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	73,  // 226: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 227: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 228: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	85,  // 229: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 230: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	189, // 231: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	139, // 232: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	86,  // 233: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 234: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	189, // 235: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	144, // 236: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	142, // 237: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	105, // 238: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	101, // 239: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	99,  // 240: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	98,  // 241: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	145, // 242: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 243: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	149, // 244: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	147, // 245: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	148, // 246: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	148, // 247: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	150, // 248: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	147, // 249: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	156, // 250: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	130, // 251: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	152, // 252: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	129, // 253: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	108, // 254: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	111, // 255: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	104, // 256: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	104, // 257: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	105, // 258: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	141, // 259: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	151, // 260: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	176, // 261: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	155, // 262: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	157, // 263: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	158, // 264: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	189, // 265: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 266: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 267: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	141, // 268: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 269: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	142, // 270: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	142, // 271: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	148, // 272: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 273: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 274: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	151, // 275: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	153, // 276: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	148, // 277: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 278: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 279: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	164, // 280: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	159, // 281: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	160, // 282: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	142, // 283: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	141, // 284: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	161, // 285: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	148, // 286: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 287: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	148, // 288: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 289: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	158, // 290: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	151, // 291: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	156, // 292: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	182, // 293: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	151, // 294: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	295, // [295:295] is the sub-list for method output_type
-	295, // [295:295] is the sub-list for method input_type
-	295, // [295:295] is the sub-list for extension type_name
-	295, // [295:295] is the sub-list for extension extendee
-	0,   // [0:295] is the sub-list for field type_name
+	116, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	118, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	94,  // 33: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	103, // 34: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	106, // 35: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	131, // 36: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	129, // 37: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	107, // 38: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	127, // 39: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	128, // 40: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	77,  // 41: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	84,  // 42: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	109, // 43: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	126, // 44: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	155, // 45: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	175, // 46: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	176, // 47: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	177, // 48: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	178, // 49: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	179, // 50: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	180, // 51: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	181, // 52: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	182, // 53: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	183, // 54: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	184, // 55: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	185, // 56: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	186, // 57: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	187, // 58: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	188, // 59: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	189, // 60: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	190, // 61: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	192, // 62: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	193, // 63: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	69,  // 64: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	78,  // 65: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	172, // 66: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	171, // 67: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	79,  // 68: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	80,  // 69: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	64,  // 70: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	65,  // 71: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	66,  // 72: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	68,  // 73: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	124, // 74: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	194, // 75: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	195, // 76: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	198, // 77: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 78: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	145, // 79: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	146, // 80: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	16,  // 81: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	147, // 82: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	97,  // 83: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	167, // 84: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 85: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 86: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	198, // 87: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 88: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	174, // 89: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 90: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 91: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 92: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 93: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 94: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	199, // 95: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 96: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 97: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 98: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 99: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 100: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 101: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 102: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	198, // 103: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 104: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 105: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 106: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 107: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 108: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 109: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 110: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 111: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 112: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 113: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 114: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 115: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 116: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 117: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 118: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 119: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	198, // 120: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	198, // 121: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 122: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 123: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 124: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 125: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 126: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 127: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 128: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 129: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 130: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 131: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 132: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 133: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 134: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 135: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 136: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 137: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 138: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 139: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 140: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 141: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 142: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 143: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 144: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 145: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 146: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 147: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 148: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 149: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 150: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	150, // 151: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 152: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 153: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	18,  // 154: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 155: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 156: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 157: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	18,  // 158: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	86,  // 159: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 160: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 161: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 162: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 163: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 164: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 165: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 166: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	86,  // 167: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 168: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	85,  // 169: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 170: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 171: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	85,  // 172: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 173: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	198, // 174: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	110, // 175: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	95,  // 176: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 177: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	198, // 178: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	96,  // 179: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	96,  // 180: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	100, // 181: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	102, // 182: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	97,  // 183: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	104, // 184: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 185: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 186: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 187: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	200, // 188: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	104, // 189: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	108, // 190: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	110, // 191: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	112, // 192: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	113, // 193: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	114, // 194: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	115, // 195: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	119, // 196: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	119, // 197: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	121, // 198: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	122, // 199: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	123, // 200: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	111, // 201: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	125, // 202: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	90,  // 203: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 204: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	197, // 205: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 206: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	138, // 207: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	135, // 208: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	104, // 209: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 210: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	133, // 211: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	134, // 212: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	137, // 213: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 214: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 215: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 216: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 217: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	141, // 218: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 219: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 220: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	140, // 221: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 222: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	142, // 223: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	143, // 224: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	144, // 225: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 226: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 227: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 228: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 229: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 230: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 231: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 232: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 233: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	73,  // 234: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 235: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 236: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	85,  // 237: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 238: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	198, // 239: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	148, // 240: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	86,  // 241: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 242: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	198, // 243: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	153, // 244: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	151, // 245: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	105, // 246: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	101, // 247: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	99,  // 248: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	98,  // 249: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	154, // 250: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 251: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	158, // 252: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	156, // 253: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	157, // 254: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	157, // 255: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	159, // 256: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	156, // 257: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	165, // 258: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	139, // 259: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	161, // 260: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	138, // 261: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	108, // 262: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	111, // 263: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	104, // 264: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	104, // 265: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	105, // 266: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	115, // 267: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	150, // 268: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	160, // 269: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	185, // 270: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	164, // 271: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	166, // 272: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	167, // 273: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	198, // 274: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 275: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 276: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	150, // 277: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 278: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	151, // 279: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	151, // 280: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	157, // 281: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	157, // 282: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 283: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	160, // 284: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	162, // 285: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	157, // 286: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	157, // 287: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	157, // 288: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	173, // 289: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	168, // 290: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	169, // 291: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	151, // 292: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	150, // 293: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	170, // 294: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	157, // 295: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	157, // 296: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	157, // 297: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 298: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	167, // 299: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	160, // 300: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	165, // 301: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	191, // 302: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	160, // 303: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	304, // [304:304] is the sub-list for method output_type
+	304, // [304:304] is the sub-list for method input_type
+	304, // [304:304] is the sub-list for extension type_name
+	304, // [304:304] is the sub-list for extension extendee
+	0,   // [0:304] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -17544,6 +18384,8 @@ func file_wire_log_proto_init() {
 		(*Command_MakeJoinToken)(nil),
 		(*Command_UseJoinToken)(nil),
 		(*Command_RevokeJoinToken)(nil),
+		(*Command_SetBackupPolicy)(nil),
+		(*Command_NoteArchive)(nil),
 		(*Command_KeyWrite)(nil),
 		(*Command_SetLimits)(nil),
 		(*Command_NoteAct)(nil),
@@ -17596,7 +18438,18 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[130].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[105].OneofWrappers = []any{
+		(*NoteArchive_Segment)(nil),
+		(*NoteArchive_Base)(nil),
+		(*NoteArchive_GapUntil)(nil),
+		(*NoteArchive_Wanted)(nil),
+	}
+	file_wire_log_proto_msgTypes[107].OneofWrappers = []any{
+		(*SegmentRecord_Begin)(nil),
+		(*SegmentRecord_Entry)(nil),
+		(*SegmentRecord_End)(nil),
+	}
+	file_wire_log_proto_msgTypes[139].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -17611,7 +18464,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   176,
+			NumMessages:   185,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

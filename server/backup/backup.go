@@ -1,4 +1,4 @@
-// Package backup names, lists and stores the backups that a cluster writes on a schedule; see
+// Package backup encrypts and stores the backups that a cluster writes; see
 // server.Backups. [Folder] stores them in a directory. The subpackage s3 stores them in a bucket,
 // and is separate so that only the programs that need it link an S3 client.
 package backup
@@ -24,14 +24,14 @@ type Target interface {
 	Put(ctx context.Context, name string, data io.Reader) error
 	// Open returns the content of a file, and its size in bytes.
 	Open(ctx context.Context, name string) (io.ReadCloser, int64, error)
-	// List returns the sizes of the complete files in bytes, by name. It may omit names that do not
-	// begin with [NamePrefix].
-	List(ctx context.Context) (map[string]int64, error)
+	// List returns the sizes in bytes, by name, of the complete files whose names begin with prefix. The prefix begins
+	// with [NamePrefix].
+	List(ctx context.Context, prefix string) (map[string]int64, error)
 	// Remove deletes a file. A missing file is not an error.
 	Remove(ctx context.Context, name string) error
 	// RemovePartial deletes the remains of each unfinished Put whose name matches.
 	RemovePartial(ctx context.Context, match func(name string) bool) error
-	// String describes the target in logs and in the cluster's status. It must not contain secrets.
+	// String names the target in the cluster's policy, in its status and in logs. It must not contain secrets.
 	String() string
 }
 
@@ -85,10 +85,10 @@ func ParseName(name string) (info Info, ok bool) {
 	return info, timeErr == nil && indexErr == nil && info.Name() == name
 }
 
-// List returns the backups at a target, sorted by cluster, and then oldest first. The files of cells follow
+// List returns the full backups that the schedule of release 0.2 has written to a target, sorted by cluster, and then oldest first. The files of cells follow
 // the others, and are sorted by time, because the indexes of different logs cannot be compared.
 func List(ctx context.Context, t Target) ([]Info, error) {
-	files, err := t.List(ctx)
+	files, err := t.List(ctx, NamePrefix+"2") // the year follows
 	if err != nil {
 		return nil, fmt.Errorf("cannot list %v: %w", t, err)
 	}

@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 
@@ -46,6 +47,18 @@ func ParsePublicKeys(texts ...string) (keys PublicKeys, err error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the keys cannot be used: %v", err)
 	}
 	return keys, nil
+}
+
+// Texts is the inverse of [ParsePublicKeys]. ok is false if a key has another origin, and no text.
+func (k PublicKeys) Texts() (texts []string, ok bool) {
+	for _, key := range k {
+		text, ok := key.(fmt.Stringer)
+		if !ok {
+			return nil, false
+		}
+		texts = append(texts, text.String())
+	}
+	return texts, true
 }
 
 // ParsePrivateKeys reads a file with one key in each line. Lines that begin with # are comments. It fails with BAD_REQUEST.

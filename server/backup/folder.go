@@ -80,14 +80,14 @@ func (f Folder) Open(_ context.Context, name string) (io.ReadCloser, int64, erro
 }
 
 // List implements [Target]. A directory that does not exist is empty.
-func (f Folder) List(context.Context) (map[string]int64, error) {
+func (f Folder) List(_ context.Context, prefix string) (map[string]int64, error) {
 	entries, err := os.ReadDir(string(f))
 	if ignoreMissing(err) != nil {
 		return nil, err
 	}
 	files := map[string]int64{}
 	for _, e := range entries {
-		if !e.Type().IsRegular() || strings.HasSuffix(e.Name(), partialSuffix) {
+		if !e.Type().IsRegular() || !strings.HasPrefix(e.Name(), prefix) || strings.HasSuffix(e.Name(), partialSuffix) {
 			continue
 		}
 		if info, err := e.Info(); err == nil {

@@ -30,7 +30,7 @@ type Snapshot struct {
 func (m *Machine) Snapshot() *Snapshot {
 	r := &m.reader
 	quotas, _ := r.KeyQuotas()
-	return &Snapshot{View: r.View(), hash: r.Hash(), level: r.FeatureLevel(), part: r.Cells().backupPart(), keyspace: r.keyspace.Snapshot(), keyQuotas: quotas}
+	return &Snapshot{View: r.View(), hash: r.Hash(), level: r.FeatureLevel(), part: r.Cells().BackupPart(), keyspace: r.keyspace.Snapshot(), keyQuotas: quotas}
 }
 
 // SingleUse makes WriteRecords drop Redis keys from p once they are written, and returns p. The garbage
@@ -177,7 +177,8 @@ type BackupPart struct {
 // Part describes the snapshot.
 func (p *Snapshot) Part() BackupPart { return p.part }
 
-func (c Cells) backupPart() (part BackupPart) {
+// BackupPart describes the present state.
+func (c Cells) BackupPart() (part BackupPart) {
 	own := c.Own()
 	if own == nil {
 		return part

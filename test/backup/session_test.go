@@ -1,7 +1,6 @@
 package backup_test
 
 import (
-	"bufio"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -19,16 +18,14 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/server/backup/s3"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
 // A large session has sessionMB pages of 1 MB.
 const sessionMB, itemsInPage, itemBytes = 50, 250, 4000
 
-// startEncrypting starts a cluster that encrypts its backups, and directs all commands to it.
-func startEncrypting(t *testing.T, flags ...string) *localcluster.Cluster {
+// newCluster prepares a cluster that encrypts its backups, and directs all commands to it.
+func newCluster(t *testing.T, flags ...string) *localcluster.Cluster {
 	t.Setenv("XDG_STATE_HOME", t.TempDir())
 	file, key := filepath.Join(t.TempDir(), "backup.key"), map[string]string{}
 	rig.Must(t, runBaton(&key, "snapshot", "keygen", file))
@@ -37,10 +34,16 @@ func startEncrypting(t *testing.T, flags ...string) *localcluster.Cluster {
 	t.Cleanup(c.Close)
 	c.SetProfile("lan")
 	c.AddFlags(append(flags, "--supervise=false", "--backup-encrypt-to", key["public_key"])...)
-	rig.Must(t, c.Run(t.Context()))
 	t.Setenv("BATON_ADDR", strings.Join(c.MgmtAddrs(), ","))
 	t.Setenv("BATON_PKI", c.PKI)
 	t.Setenv("BATON_BACKUP_KEY_FILE", file)
+	return c
+}
+
+// startEncrypting is newCluster, and starts the nodes.
+func startEncrypting(t *testing.T, flags ...string) *localcluster.Cluster {
+	c := newCluster(t, flags...)
+	rig.Must(t, c.Run(t.Context()))
 	return c
 }
 
@@ -81,29 +84,15 @@ func TestSessionRestoreUnderLoad(t *testing.T) {
 		t.Skip("needs SeaweedFS: make test-backup")
 	}
 	ctx, store := t.Context(), startStore(t)
-	target, err := s3.New(location, store.endpoint)
-	rig.Must(t, err)
-	c := startEncrypting(t, "--backup-to", location, "--backup-endpoint", store.endpoint, "--backup-every", "30s")
+	c := startEncrypting(t, "--backup-to", location, "--backup-endpoint", store.endpoint)
+	awaitShipped(t, c)
 	createLargeSession(ctx, t, c, "large")
 	created, want := time.Now(), hashExport(t, "large")
-	var saved backup.Info
-	rig.Await(t, "a backup with the session", func() (err error) {
-		if saved, err = backup.Newest(ctx, target); err == nil && !saved.Time.After(created) {
-			err = fmt.Errorf("the newest is %s", saved.Name())
-		}
-		return err
-	})
-	file, _, err := target.Open(ctx, saved.Name())
-	rig.Must(t, err)
-	if !backup.IsEncrypted(bufio.NewReader(file)) {
-		t.Error("the backup is not encrypted")
-	}
-	rig.Must(t, file.Close())
 	rig.Must(t, runBaton(nil, "session", "close", "large"))
 
 	l := startLoad(t, c)
 	l.measureBaseline()
-	l.measureBaton("session", "restore", "large", "--from", location+"/"+saved.Name(), "--backup-endpoint", store.endpoint)
+	l.measureBaton("session", "restore", "large", "--at", created.Format(time.RFC3339Nano))
 	if hashExport(t, "large") != want {
 		t.Error("the restored session has other content")
 	}

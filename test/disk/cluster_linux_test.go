@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// cluster is three nodes, each on a volume of its own, which write a backup every few seconds.
+// cluster is three nodes, each on a volume of its own, which write a continuous backup.
 type cluster struct {
 	*localcluster.Cluster
 	t      *testing.T
@@ -58,7 +58,7 @@ func startCluster(t *testing.T, volumeMiB [localcluster.Size]int, flags ...strin
 		nodes.Close()
 	})
 	nodes.SetProfile("wan") // the machine may be busy
-	nodes.AddFlags("--supervise=false", "--user-rate", "none", "--backup-to", t.TempDir(), "--backup-every", "20s", "--backup-keep", "2")
+	nodes.AddFlags("--supervise=false", "--user-rate", "none", "--backup-to", t.TempDir(), "--backup-retain", "1m")
 	nodes.AddFlags(flags...)
 	rig.Must(t, nodes.Run(t.Context()))
 	c.client, err = baton.Dial(t.Context(), baton.ClientConfig{Addrs: nodes.UserAddrs(0), PKI: nodes.PKI})

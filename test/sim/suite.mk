@@ -1,5 +1,5 @@
 CHECK += check-sim
-SOAK += sim sim-cells test-zones
+SOAK += sim sim-cells sim-archive test-zones
 BENCHMARKS += sim-scale
 
 # New seeds each time, unless they are given; each runs for HOURS. Both grades run
@@ -23,6 +23,10 @@ sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=�
 .PHONY: sim-cells
 sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=…
 	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run 'TestCellsGrowAndShrink$$|TestCellIsRestored' ./test/sim
+
+.PHONY: sim-archive
+sim-archive: ## the continuous backup of two cells is restored to random indexes, after kills, handoffs and failures of its target; simulated, SEEDS=…
+	BATON_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -v -timeout 1h -run TestArchiveReplaysToAnyIndex ./test/sim
 
 .PHONY: test-zones
 test-zones: ## five nodes, and two cells, lose each of three zones under load, before and after all machines are replaced; simulated, SEEDS=…

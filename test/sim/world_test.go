@@ -39,6 +39,8 @@ type world struct {
 	realFiles bool // the nodes use realFiles, and not their platters
 	// confirmMove is the ConfirmMove of the nodes that start from now on.
 	confirmMove func(context.Context, server.MoveOffer) server.Confirmation
+	// configure, if set, changes the Config of each node.
+	configure func(*machine, *server.Config)
 	// install, if set, adds to the application of each node.
 	install   func(*world, *server.Mux)
 	committed atomic.Pointer[func(m *machine, command, session string)] // see onCommit
@@ -111,6 +113,9 @@ func (w *world) config(m *machine) server.Config {
 	}
 	if w.install != nil {
 		w.install(w, cfg.Mux)
+	}
+	if w.configure != nil {
+		w.configure(m, &cfg)
 	}
 	if m.build != nil {
 		m.build(cfg.Mux)

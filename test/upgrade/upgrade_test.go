@@ -125,9 +125,10 @@ func (c *cluster) checkNewFeatures(want wire.Code) {
 		rig.Must(c.t, err)
 		_, eraseErr := a.Erase(c.ctx, nil)
 		_, limitErr := a.SetLimits(c.ctx, admin.LimitsChange{EraseWithinUS: time.Hour.Microseconds()})
+		_, policyErr := a.SetBackupPolicy(c.ctx, admin.BackupPolicyChange{RetainUS: new(time.Hour.Microseconds())})
 		rig.Must(c.t, a.Close())
-		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want {
-			c.t.Fatalf("through %s an erasure returns %v, and its limit %v; want %v", n.Name, eraseErr, limitErr, want)
+		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want || wire.CodeOf(policyErr) != want {
+			c.t.Fatalf("through %s an erasure returns %v, its limit %v, and a backup policy %v; want %v", n.Name, eraseErr, limitErr, policyErr, want)
 		}
 	}
 }
@@ -226,6 +227,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	release, next, src := buildBoth(t)
 	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
+	t.Run("backups", func(t *testing.T) { upgradeWithBackups(t, release, next) })
 	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
 	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })
 }

@@ -51,14 +51,18 @@ metrics:
     enabled: false # needs the Prometheus Operator
     labels: {}
 
-# Scheduled backups; see docs/operations/backups.md.
+# Continuous backup; see docs/operations/backups.md. These values set the cluster's policy once.
+# Change it afterwards with `baton snapshot policy set`.
 backup:
   to: "" # s3://BUCKET/PREFIX, or a directory in extraVolumeMounts that all pods share
-  every: 1h
-  keep: 24
+  interval: "" # between two uploads of the log; 10s by default
+  retain: "" # how long each moment can be restored, such as 30d, or forever; 7d by default
   encryptTo: [] # public keys from `baton snapshot keygen`; they also encrypt `baton snapshot save`
   endpoint: "" # the URL of a store other than Amazon S3
   credentialsSecret: "" # a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or use serviceAccountName
+  # The full backups until an upgrade from 0.2 is final.
+  every: 1h
+  keep: 24
 
 # Name servers remember a pod's former address, in most clusters for half a minute. A pod becomes
 # ready no earlier, so that new clients find a pod throughout a rolling update.

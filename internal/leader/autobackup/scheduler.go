@@ -1,4 +1,5 @@
-// Package autobackup writes a cluster's backups on a schedule, and deletes old backups.
+// Package autobackup writes a cluster's full backups on a schedule, and deletes old backups. It runs only at feature level 1,
+// until package archiver takes over.
 //
 // The target is the only record of the schedule: a backup is due one interval after the time in the
 // name of the cluster's newest backup. So a leader change or a restart neither adds nor skips a
@@ -65,7 +66,7 @@ type Scheduler struct {
 	cfg     Config
 	cluster string        // cfg.ClusterID in hexadecimal
 	wake    chan struct{} // ends Run's wait
-	busy    chan struct{} // a semaphore of one; see callTarget
+	busy    env.HangGuard
 
 	// Only Run uses these; see reportMissingCells.
 	incomplete string
@@ -79,7 +80,7 @@ type Scheduler struct {
 // New returns a Scheduler. It starts no goroutine: see Run.
 func New(cfg Config) *Scheduler {
 	return &Scheduler{
-		cfg: cfg, cluster: hex.EncodeToString(cfg.ClusterID), wake: make(chan struct{}, 1), busy: make(chan struct{}, 1),
+		cfg: cfg, cluster: hex.EncodeToString(cfg.ClusterID), wake: make(chan struct{}, 1), busy: env.NewHangGuard(),
 		status: admin.BackupStatus{Target: cfg.Target.String(), EveryUS: cfg.Every.Microseconds(), Encrypted: cfg.Encrypted},
 	}
 }
@@ -278,22 +279,11 @@ func (s *Scheduler) remove(ctx context.Context, old []backup.Info) error {
 	return nil
 }
 
-// callTarget runs call, but returns when ctx ends even if call does not, as happens on a network
-// file system that hangs. Later calls then wait for it, so at most one goroutine is left behind.
+// callTarget runs call, but returns when ctx ends even if call does not.
 func (s *Scheduler) callTarget(ctx context.Context, call func() error) error {
-	select {
-	case s.busy <- struct{}{}:
-		done := make(chan error, 1)
-		go func() {
-			defer func() { <-s.busy }()
-			done <- call()
-		}()
-		select {
-		case err := <-done:
-			return err
-		case <-ctx.Done():
-		}
-	case <-ctx.Done():
+	hangs, err := s.busy.Run(ctx, call)
+	if hangs {
+		return fmt.Errorf("no response from %v: %w", s.cfg.Target, err)
 	}
-	return fmt.Errorf("no response from %v: %w", s.cfg.Target, ctx.Err())
+	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -46,14 +47,14 @@ func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.D
 	}
 	if cfg.Backups != nil {
 		listing, cancel := context.WithTimeout(ctx, time.Minute)
-		list, err := backup.List(listing, cfg.Backups)
+		other, err := findClusterAt(listing, cfg.Backups)
 		cancel()
 		if err != nil {
 			return fmt.Errorf("a new cluster is founded only if its backup target has no backups: %w", err)
 		}
-		if len(list) > 0 {
+		if other != "" {
 			return wire.Errorf(wire.Code_WRONG_CLUSTER, "no new cluster was founded, because %v has backups of cluster %s. If that cluster runs: %s. "+
-				"If it is lost, use `baton snapshot restore`. A new cluster needs its own --backup-to", cfg.Backups, list[len(list)-1].ClusterID, joinInstead)
+				"If it is lost, use `baton snapshot restore`. A new cluster needs its own --backup-to", cfg.Backups, other, joinInstead)
 		}
 	}
 	// With certificates that were issued by hand, empty nodes may wait for this one. They run no Raft.
@@ -116,3 +117,19 @@ func awaitCaller(ctx context.Context, listener net.Listener, protocols []string)
 type callerHost string
 
 func (h callerHost) Error() string { return string(h) }
+
+// findClusterAt returns the id of a cluster that has backups at a target, or "".
+func findClusterAt(ctx context.Context, t backup.Target) (string, error) {
+	chains, err := archive.List(ctx, t, archive.NamePrefix)
+	if err != nil {
+		return "", err
+	}
+	if len(chains) > 0 {
+		return chains[len(chains)-1].ID.Cluster, nil
+	}
+	full, err := backup.List(ctx, t)
+	if len(full) == 0 {
+		return "", err
+	}
+	return full[len(full)-1].ClusterID, nil
+}

@@ -35,6 +35,7 @@ type NewCluster struct {
 	By                     string
 	ByteBudget, DiskBudget uint64
 	BackupKeys             []backup.PrivateKey
+	NoBackups              bool
 	Cell                   string
 	ClusterID              string
 	Empty                  bool
@@ -102,6 +103,11 @@ type LastStep struct {
 
 // Restore creates a single-node cluster from a backup, in an empty data directory; see server.RestoreContext.
 func Restore(ctx context.Context, c NewCluster, r io.Reader, last LastStep) error {
+	return c.restore(ctx, last, func(draft *cluster.Draft) error { return c.readCell(draft.UntilFailure(r), draft.Store()) })
+}
+
+// restore is Restore for the state that fill gives an empty draft.
+func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*cluster.Draft) error) error {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
@@ -131,7 +137,7 @@ func Restore(ctx context.Context, c NewCluster, r io.Reader, last LastStep) erro
 	}
 	defer draft.Close()
 	st, recovery := draft.Store(), c.recovery()
-	if err := c.readCell(draft.UntilFailure(r), st); err != nil {
+	if err := fill(draft); err != nil {
 		return draft.Explain(err)
 	}
 	if recovery.ClusterID, err = c.checkClusterID(st); err != nil {
@@ -252,7 +258,7 @@ func (c NewCluster) recovery() store.Recovery {
 		by = "an operator"
 	}
 	now := env.OSClock{}.Wall().UnixMicro()
-	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget}
+	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, NoBackups: c.NoBackups}
 }
 
 // newRoot returns the function that generates the root key of a new cluster;

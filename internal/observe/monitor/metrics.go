@@ -84,7 +84,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
-		metricBackupLast, metricBackupInterval, metricBackupFailures,
+		metricBackupAge, metricBackupGaps, metricBackupUnreachable, metricBackupLast, metricBackupInterval, metricBackupFailures,
 	}, slices.Concat(cellMetrics, databaseMetrics)...) {
 		ch <- d
 	}

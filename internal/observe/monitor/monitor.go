@@ -80,7 +80,7 @@ type Sources struct {
 	Shortfall func() int
 	// CellStats describes the work with other cells.
 	CellStats func() cells.Stats
-	// Backups returns the zero value if the node has no schedule.
+	// Backups returns the zero value if the cluster writes no backups.
 	Backups func() admin.BackupStatus
 	// Dashboard is served below /dashboard/. It authenticates its requests.
 	Dashboard http.Handler

@@ -68,13 +68,29 @@ func (t *savedTime) until(logUS uint64, now time.Time) uint64 {
 // Read reads a whole backup, and returns the sessions whose ids match. So damage anywhere in the backup is an error
 // before any session is used: SNAPSHOT_BAD. The caller closes the result.
 func Read(r io.Reader, keys []backup.PrivateKey, match func(id string) bool) (*Extract, error) {
+	return collect(match, func(c *collector) error {
+		if err := backup.Read(r, keys, c.readFile); err != nil || c.files.IsComplete() {
+			return err
+		}
+		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive lacks a cell: use another backup, or the file of one cell")
+	})
+}
+
+// ReadCells is Read for the plain backups of some cells, which feed passes to readCell one after the other.
+func ReadCells(match func(id string) bool, feed func(readCell func(io.Reader) error) error) (*Extract, error) {
+	return collect(match, func(c *collector) error {
+		return feed(func(r io.Reader) error { return c.readFile(backup.Info{}, r) })
+	})
+}
+
+func collect(match func(id string) bool, read func(*collector) error) (*Extract, error) {
 	f, err := os.CreateTemp("", "baton-sessions-*")
 	if err != nil {
 		return nil, errTemporaryFile(err)
 	}
 	_ = os.Remove(f.Name()) // if it stays, nobody has its key
 	x := &Extract{file: f, revocations: map[string][]savedRevocation{}}
-	if err := x.fill(r, keys, match); err != nil {
+	if err := x.fill(match, read); err != nil {
 		x.Close()
 		return nil, err
 	}
@@ -88,7 +104,7 @@ func errTemporaryFile(err error) error {
 // Close frees the temporary file.
 func (x *Extract) Close() { _ = x.file.Close() }
 
-func (x *Extract) fill(r io.Reader, keys []backup.PrivateKey, match func(id string) bool) error {
+func (x *Extract) fill(match func(id string) bool, read func(*collector) error) error {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
 		return err
@@ -96,12 +112,9 @@ func (x *Extract) fill(r io.Reader, keys []backup.PrivateKey, match func(id stri
 	c := &collector{match: match, sessions: map[string]*Session{}, revocations: x.revocations}
 	if err := (backup.PublicKeys{key.Recipient()}).Encrypt(x.file, func(w io.Writer) error {
 		c.out = w
-		return backup.Read(r, keys, c.readFile)
+		return read(c)
 	}); err != nil {
 		return err
-	}
-	if !c.files.IsComplete() {
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive lacks a cell: use another backup, or the file of one cell")
 	}
 	x.Sessions = slices.SortedFunc(maps.Values(c.sessions), func(a, b *Session) int { return cmp.Compare(a.ID, b.ID) })
 	size, err := x.file.Seek(0, io.SeekEnd)

@@ -49,6 +49,10 @@ type Outcome struct {
 	Keys   int    `json:"keys"`
 	Items  int    `json:"items"`
 	Timers int    `json:"alarms_and_tasks"`
+	// UndoIndex is the last log index at which the replaced session existed, if the cluster has a continuous backup. UndoCell
+	// names that log's cell, if the cluster has several.
+	UndoIndex uint64 `json:"undo_index,omitempty"`
+	UndoCell  string `json:"undo_cell,omitempty"`
 }
 
 // Restorer restores the sessions of an Extract, one at a time.
@@ -85,11 +89,28 @@ func (r *Restorer) Restore(ctx context.Context, s *Session, id string) (Outcome,
 		}
 		if err = r.complete(ctx, s, ref); err == nil {
 			out.Secret = hex.EncodeToString(secret)
+			if ref.Replaces && ref.Index != 0 {
+				out.UndoIndex, out.UndoCell = r.findEnd(ctx, ref)-1, ref.Cell
+			}
 		}
 		if wire.CodeOf(err) != wire.Code_CHANGE_MISMATCH || beginnings == beginningsMax {
 			return out, err
 		}
 	}
+}
+
+// findEnd returns the log index at which a restore has ended, from its audit record. Without that record it returns the
+// index of the beginning.
+func (r *Restorer) findEnd(ctx context.Context, ref admin.RestoreRef) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+	defer cancel()
+	explained, _ := r.to.Explain(ctx, ref.ID)
+	for _, act := range explained.Acts {
+		if act.Act == "restore" && act.Index > ref.Index {
+			return act.Index
+		}
+	}
+	return ref.Index
 }
 
 // complete sends the pages of a restore and ends it, or else aborts it.

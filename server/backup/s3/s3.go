@@ -2,7 +2,7 @@
 //
 //	bucket, err := s3.New("s3://backups/shop", "")
 //	…
-//	config.Backups = &server.Backups{To: bucket, Every: time.Hour}
+//	config.Backups = &server.Backups{To: bucket}
 package s3
 
 import (
@@ -40,6 +40,8 @@ type Bucket struct {
 	client *minio.Client
 	name   string
 	prefix string // empty, or ends with a slash
+	// endpoint is the argument of New.
+	endpoint string
 }
 
 var _ backup.Target = (*Bucket)(nil)
@@ -77,13 +79,25 @@ func New(location, endpoint string) (*Bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the store's endpoint: %w", err)
 	}
-	return &Bucket{client: client, name: name, prefix: prefix}, nil
+	return &Bucket{client: client, name: name, prefix: prefix, endpoint: endpoint}, nil
+}
+
+// Open is [New] in the form of server.Config.OpenBucket.
+func Open(location, endpoint string) (backup.Target, error) {
+	b, err := New(location, endpoint)
+	if err != nil {
+		return nil, err
+	}
+	return b, nil
 }
 
 // String returns the location.
 func (b *Bucket) String() string {
 	return strings.TrimSuffix(Scheme+b.name+"/"+b.prefix, "/")
 }
+
+// Endpoint returns the endpoint that New was given, which may be empty.
+func (b *Bucket) Endpoint() string { return b.endpoint }
 
 // Open implements [backup.Target]. Reads fail once ctx has ended.
 func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, int64, error) {
@@ -92,9 +106,9 @@ func (b *Bucket) Open(ctx context.Context, name string) (io.ReadCloser, int64, e
 }
 
 // List implements [backup.Target].
-func (b *Bucket) List(ctx context.Context) (map[string]int64, error) {
+func (b *Bucket) List(ctx context.Context, prefix string) (map[string]int64, error) {
 	files := map[string]int64{}
-	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + backup.NamePrefix}) {
+	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + prefix}) {
 		if object.Err != nil {
 			return nil, object.Err
 		}

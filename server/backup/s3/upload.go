@@ -20,6 +20,9 @@ const (
 // Put implements [backup.Target]. It sends one part at a time, with a checksum that the store verifies. The parts of
 // the first 31 GiB have 16 MiB.
 func (b *Bucket) Put(ctx context.Context, name string, data io.Reader) error {
+	if small, ok := data.(*bytes.Reader); ok && small.Len() < firstPartBytes { // it needs no buffer
+		return b.putWhole(ctx, name, small)
+	}
 	parts := partReader{r: data}
 	first, err := parts.next()
 	if err != nil {
@@ -27,8 +30,7 @@ func (b *Bucket) Put(ctx context.Context, name string, data io.Reader) error {
 	}
 	core, key := minio.Core{Client: b.client}, b.prefix+name
 	if len(first) < firstPartBytes {
-		_, err := b.client.PutObject(ctx, b.name, key, bytes.NewReader(first), int64(len(first)), minio.PutObjectOptions{SendContentMd5: true})
-		return err
+		return b.putWhole(ctx, name, bytes.NewReader(first))
 	}
 	upload, err := core.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
 	if err != nil {
@@ -49,6 +51,11 @@ func (b *Bucket) Put(ctx context.Context, name string, data io.Reader) error {
 		sent = append(sent, minio.CompletePart{PartNumber: len(sent) + 1, ETag: stored.ETag})
 	}
 	_, err = core.CompleteMultipartUpload(ctx, b.name, key, upload, sent, minio.PutObjectOptions{})
+	return err
+}
+
+func (b *Bucket) putWhole(ctx context.Context, name string, data *bytes.Reader) error {
+	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, data, int64(data.Len()), minio.PutObjectOptions{SendContentMd5: true})
 	return err
 }
 

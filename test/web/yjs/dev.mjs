@@ -66,6 +66,12 @@ class Dev {
 
   killNode(name) { process.kill(this.cluster.nodes.find(node => node.name === name).pid, 'SIGKILL') }
 
+  /** Starts the continuous backup, and resolves when it has a base. */
+  async backUpContinuously() {
+    this.operate('snapshot', 'policy', 'set', `to=${join(this.#dir, 'archive')}`)
+    await until('a base is written', () => !JSON.parse(this.operate('status', '--json')).backup.awaits_base)
+  }
+
   backUp() { this.operate('snapshot', 'save', join(this.#dir, 'backup')) }
 
   /** Replaces the cluster with one from the backup, at the same addresses. */

@@ -103,6 +103,12 @@ spec:
             - {{ printf "--backup-every=%v" .every | quote }}
             - {{ printf "--backup-keep=%v" .keep | quote }}
             - {{ printf "--backup-endpoint=%s" .endpoint | quote }}
+            {{- with .interval }}
+            - {{ printf "--backup-interval=%v" . | quote }}
+            {{- end }}
+            {{- with .retain }}
+            - {{ printf "--backup-retain=%v" . | quote }}
+            {{- end }}
             {{- end }}
             {{- end }}
             {{- range .Values.extraArgs }}

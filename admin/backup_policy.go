@@ -1,0 +1,44 @@
+package admin
+
+import "context"
+
+// BackupPolicy says where a cluster keeps its continuous backup, and how all its backups are protected.
+type BackupPolicy struct {
+	// Target is the absolute path of a directory that all nodes share, or s3://BUCKET/PREFIX. Empty: no continuous backup.
+	Target string `json:"target"`
+	// Endpoint is the URL of the bucket's store. Empty: each node's AWS_ENDPOINT_URL, or Amazon S3.
+	Endpoint string `json:"endpoint,omitempty"`
+	// EncryptTo holds up to 8 public keys. They also encrypt the result of [Client.SaveSnapshot]. Empty: no encryption.
+	EncryptTo []string `json:"encrypt_to"`
+	// IntervalUS is the time between two uploads of the log, from a second to a minute.
+	IntervalUS int64 `json:"interval_us"`
+	// RetainUS is how long each moment can be restored, at least a minute. 0: for ever.
+	RetainUS int64 `json:"retain_us"`
+	// By is who has last changed the policy. It is empty if the policy was never set.
+	By string `json:"by,omitempty"`
+	// Lagging is set only by [Client.SetBackupPolicy]. It lists the cells that do not have the change yet, and so still
+	// follow the former policy.
+	Lagging []string `json:"lagging,omitempty"`
+}
+
+// BackupPolicyChange holds new values for the fields of a [BackupPolicy]. A nil field keeps its value, except that a new
+// Target without an Endpoint removes the endpoint.
+type BackupPolicyChange struct {
+	Target     *string   `json:"target,omitempty"`
+	Endpoint   *string   `json:"endpoint,omitempty"`
+	EncryptTo  *[]string `json:"encrypt_to,omitempty"`
+	IntervalUS *int64    `json:"interval_us,omitempty"`
+	RetainUS   *int64    `json:"retain_us,omitempty"`
+	By         string    `json:"by,omitempty"`
+}
+
+// BackupPolicy returns the cluster's policy, or the defaults if it has none.
+func (a *Client) BackupPolicy(ctx context.Context) (BackupPolicy, error) {
+	return call(ctx, a, MethodBackupPolicy, struct{}{})
+}
+
+// SetBackupPolicy changes the policy, and returns it. From then on the settings of nodes no longer change it. Errors:
+// BAD_REQUEST (a value is invalid, or the leader cannot write to the new target), UPGRADE_NOT_FINAL, RETRY.
+func (a *Client) SetBackupPolicy(ctx context.Context, change BackupPolicyChange) (BackupPolicy, error) {
+	return call(ctx, a, MethodSetBackupPolicy, change)
+}

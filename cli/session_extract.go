@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/operator/restore"
+)
+
+const (
+	// shippedPoll is how often a command asks whether the cluster has shipped a moment.
+	shippedPoll = 500 * time.Millisecond
+	// shippedPatience is how long it does so, beyond the policy's interval.
+	shippedPatience = 15 * time.Second
+)
+
+// selection names the sessions that a command takes from a backup.
+type selection struct {
+	name     string
+	isPrefix bool
+	cell     string // the cell whose backup has them; empty: any
+	// live is the status of the running cluster, or the zero value.
+	live admin.Status
+	// isShipped is set if that cluster has shipped each write up to the moment, even if its backup ends before.
+	isShipped bool
+}
+
+func (s selection) matches(id string) bool {
+	return id == s.name || s.isPrefix && strings.HasPrefix(id, s.name)
+}
+
+// extractSessions reads the selected sessions from a backup. It fails if there is none.
+func (s *sourceFlags) extractSessions(ctx context.Context, con *console, source string, wanted selection) (extract *restore.Extract, err error) {
+	a, err := s.openArchive(ctx, source)
+	switch {
+	case err != nil:
+	case a != nil:
+		extract, err = s.extractFromArchive(ctx, con, a, wanted)
+	default:
+		err = s.open(ctx, con, source, nil, func(b openedBackup) (err error) {
+			extract, err = restore.Read(b, b.keys, wanted.matches)
+			return err
+		})
+	}
+	if err == nil && len(extract.Sessions) == 0 {
+		extract.Close()
+		err = &baton.Error{Code: baton.CodeUnknownSession, Message: fmt.Sprintf(
+			"no session of this backup matches %q: name a moment with --at, or a file, from when the session existed; see `baton snapshot list`", wanted.name)}
+	}
+	return extract, err
+}
+
+func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *openedArchive, wanted selection) (*restore.Extract, error) {
+	own := wanted.live.ClusterID
+	if wanted.isShipped && cmp.Or(s.fromCluster, own) == own && slices.ContainsFunc(a.clusters, func(c *archive.Cluster) bool {
+		return c.ID == own && s.at.Time.After(c.End) && checkEnds(c, wanted.live) == nil
+	}) {
+		s.at = momentFlag{} // the cluster has been idle since its backup's end
+	}
+	plan, err := s.plan(a, own, wanted.cell)
+	if err != nil {
+		return nil, err
+	}
+	return restore.ReadCells(wanted.matches, func(readCell func(io.Reader) error) error {
+		return a.replayEach(ctx, con, plan, func(r *archive.Reader, cut archive.Cut, state *fsm.FSM) (bool, error) {
+			if err := readAsBackup(ctx, state, readCell); err != nil {
+				return false, err
+			}
+			if own != "" {
+				printTakenBack(con.Stderr, r.TakenBack(ctx, cut.Chain, state.Store().Reader, wanted.matches))
+			}
+			return wanted.isPrefix || !state.Store().HasSession(wanted.name), nil
+		})
+	})
+}
+
+// awaitShipped waits until the running cluster's backup has a moment, for little more than the policy's interval. It sets
+// the fields live and isShipped of wanted.
+func awaitShipped(ctx context.Context, con *console, a *admin.Client, at momentFlag, wanted *selection) error {
+	began := time.Now()
+	for first := true; ; first = false {
+		asked := time.Now()
+		request, cancel := context.WithTimeout(ctx, shippedPatience)
+		status, err := a.Status(request)
+		cancel()
+		if err != nil {
+			return err
+		}
+		lacksMoment := func(c admin.ChainStatus) bool {
+			if at.Index != 0 {
+				return c.Cell == cmp.Or(wanted.cell, firstCell) && c.Index < at.Index && c.UnarchivedUS > 0
+			}
+			return c.UnarchivedUS > 0 && !c.Time.After(cmp.Or(at.Time, began))
+		}
+		b := status.Backup
+		waits := slices.ContainsFunc(b.Chains, lacksMoment)
+		wanted.live, wanted.isShipped = status, !waits && !at.Time.After(asked)
+		if !waits || b.Error != "" || at.Time.After(asked) || time.Since(began) > time.Duration(b.EveryUS)*time.Microsecond+shippedPatience {
+			return nil
+		}
+		if first {
+			con.logf("waiting until the cluster has shipped that moment")
+		}
+		select {
+		case <-time.After(shippedPoll):
+		case <-ctx.Done():
+			return explainInterrupt(ctx, ctx.Err())
+		}
+	}
+}
+
+// printTakenBack prints the result of archive.Reader.TakenBack.
+func printTakenBack(w io.Writer, lines []string) {
+	if len(lines) > 0 {
+		fmt.Fprintf(w, "The restore takes back these later withdrawals of access. Repeat them:\n  %s\n", strings.Join(lines, "\n  "))
+	}
+}

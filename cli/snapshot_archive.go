@@ -1,0 +1,187 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/server/backup"
+)
+
+// progressEvery is the time between two lines of progress.
+const progressEvery = 2 * time.Second
+
+// momentFlag is the value of --at.
+type momentFlag archive.Moment
+
+func (f *momentFlag) Type() string { return "moment" }
+
+func (f *momentFlag) String() string {
+	switch {
+	case f.Index != 0:
+		return strconv.FormatUint(f.Index, 10)
+	case !f.Time.IsZero():
+		return archive.FormatTime(f.Time)
+	}
+	return ""
+}
+
+func (f *momentFlag) Set(text string) error {
+	if index, err := strconv.ParseUint(text, 10, 64); err == nil && index > 0 {
+		*f = momentFlag{Index: index}
+		return nil
+	}
+	at, err := time.Parse(time.RFC3339, text)
+	if err != nil || at.IsZero() {
+		return errors.New("want a time with its zone, such as 2026-03-01T14:05:00Z or 2026-03-01T15:05:00+01:00, or a log index")
+	}
+	*f = momentFlag{Time: archive.TimeOf(at.UnixMicro())}
+	return nil
+}
+
+func (f *momentFlag) isSet() bool { return f.String() != "" }
+
+// addMomentFlags adds the flags that choose a state in a continuous backup.
+func (s *sourceFlags) addMomentFlags(f *pflag.FlagSet) {
+	f.Var(&s.at, "at", "the moment in a continuous backup: a time such as 2026-03-01T14:05:00Z, or a log index (default: the newest)")
+	s.addFromClusterFlag(f)
+}
+
+func (s *sourceFlags) addFromClusterFlag(f *pflag.FlagSet) {
+	f.StringVar(&s.fromCluster, "from-cluster", "", "the id of the cluster whose continuous backup is meant, if the location has several")
+}
+
+// openedArchive is a continuous backup.
+type openedArchive struct {
+	reader   archive.Reader
+	clusters []*archive.Cluster
+}
+
+// openArchive returns the continuous backup at source. It returns nil if source is a file, or if its newest backup is a
+// full one from the schedule of release 0.2.
+func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedArchive, error) {
+	needsArchive := s.at.isSet() || s.fromCluster != ""
+	location, name := splitSnapshotSource(source)
+	if source == standardStream || name != "" {
+		if needsArchive {
+			return nil, usageError{fmt.Errorf("--at and --from-cluster need the directory or the s3:// prefix of a continuous backup, and %s is none", source), "baton snapshot"}
+		}
+		return nil, nil
+	}
+	target, err := newBackupTarget(location, s.endpoint)
+	if err != nil {
+		return nil, usageError{err, "baton snapshot"}
+	}
+	chains, err := archive.List(ctx, target, archive.NamePrefix)
+	if err != nil {
+		return nil, localError{err}
+	}
+	a := &openedArchive{archive.Reader{Target: target}, archive.Clusters(chains)}
+	if !needsArchive {
+		full, err := backup.List(ctx, target)
+		if err != nil {
+			return nil, localError{err}
+		}
+		isNewest := func(c *archive.Cluster) bool {
+			return !slices.ContainsFunc(full, func(b backup.Info) bool { return b.Time.After(c.End) })
+		}
+		if !slices.ContainsFunc(a.clusters, isNewest) {
+			return nil, nil
+		}
+	}
+	a.reader.Keys, err = readBackupKeys(s.keyFile)
+	return a, err
+}
+
+// plan returns the plan for the moment of the flags. With a cell, it covers only that cell. own is the id of the running
+// cluster, or empty.
+func (s *sourceFlags) plan(a *openedArchive, own, cell string) (archive.Plan, error) {
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: s.fromCluster, Preferred: own}, s.at.Time)
+	if err != nil {
+		return archive.Plan{}, err
+	}
+	if cell != "" {
+		return cluster.PlanCell(cell, archive.Moment(s.at))
+	}
+	return cluster.PlanAll(archive.Moment(s.at))
+}
+
+// replayEach replays the cells of a plan into a temporary database, one after the other, and calls use with each until it
+// returns false.
+func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archive.Plan, use func(*archive.Reader, archive.Cut, *fsm.FSM) (more bool, err error)) error {
+	if plan.IsEarlier {
+		con.logf("%s", earlierMomentNote(plan.Time))
+	}
+	more := true
+	for i := 0; more && i < len(plan.Cuts); i++ {
+		cut, reader := plan.Cuts[i], a.reader
+		reader.OnRead = newProgress(con).counter(cut.Bytes())
+		if err := reader.WithScratch(func(r *archive.Reader, state *fsm.FSM) error {
+			reached, err := r.Replay(ctx, cut, state)
+			if err == nil {
+				con.logf("reached %s, index %d of cell %s", archive.FormatTime(reached.Time), reached.Index, reached.Cell)
+				more, err = use(r, cut, state)
+			}
+			return err
+		}); err != nil {
+			return explainInterrupt(ctx, err)
+		}
+	}
+	return nil
+}
+
+func earlierMomentNote(at time.Time) string {
+	return "slots were moving between the cells, so the state is that of an earlier moment, up to " + archive.FormatTime(at)
+}
+
+// readAsBackup calls read with a state in the format of a backup file.
+func readAsBackup(ctx context.Context, state *fsm.FSM, read func(io.Reader) error) error {
+	saved := state.OpenBackup()
+	defer saved.Close()
+	r, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { w.CloseWithError(ctx.Err()) })()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		w.CloseWithError(saved.Write(w))
+	}()
+	err := read(r)
+	_ = r.Close()
+	<-written
+	return err
+}
+
+// progress prints how much of an archive has been read.
+type progress struct {
+	con     *console
+	printed time.Time
+	isDone  bool
+}
+
+func newProgress(con *console) *progress { return &progress{con: con} }
+
+func (p *progress) report(done, total int64) {
+	if p.isDone || done < total && time.Since(p.printed) < progressEvery {
+		return
+	}
+	p.printed, p.isDone = time.Now(), done >= total
+	p.con.logf("replayed %s of %s", formatSize(uint64(done)), formatSize(uint64(total)))
+}
+
+// counter returns the archive.Reader.OnRead for files of a total size.
+func (p *progress) counter(total int64) func(int64) error {
+	var done int64
+	return func(bytes int64) error {
+		done += bytes
+		p.report(min(done, total), total)
+		return nil
+	}
+}

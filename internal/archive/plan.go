@@ -1,0 +1,185 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// Plan says how to get one state of all cells, in which each slot is in exactly one cell.
+type Plan struct {
+	// Time gives the same plan again. It is zero if the plan is for an index.
+	Time time.Time
+	// IsEarlier is set if a handoff of slots forces a cell to an earlier moment than was asked for.
+	IsEarlier bool
+	Cuts      []Cut // the first cell's comes first
+}
+
+// Find returns the cut of a cell.
+func (p Plan) Find(cell string) (Cut, bool) {
+	i := slices.IndexFunc(p.Cuts, func(c Cut) bool { return c.Chain.ID.Cell == cell })
+	if i < 0 {
+		return Cut{}, false
+	}
+	return p.Cuts[i], true
+}
+
+// PlanCell returns the plan for one cell, whatever the state of the other cells. It fails with BAD_REQUEST if the moment is
+// outside the archive, and with SNAPSHOT_BAD if a segment is missing.
+func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
+	h := c.historyOf(cell)
+	if len(h.intervals) == 0 {
+		return Plan{}, wire.Errorf(wire.Code_UNKNOWN_CELL, "the archive has no base of cell %s: `baton snapshot list` prints the cells", cell)
+	}
+	if at.Index != 0 {
+		for _, v := range slices.Backward(h.intervals) {
+			if v.Start().Last <= at.Index && at.Index <= v.End().Last {
+				return Plan{Cuts: []Cut{v.cut(at)}}, nil
+			}
+		}
+		return Plan{}, h.errOutside(fmt.Sprint("index ", at.Index))
+	}
+	when, err := c.resolveTime(h, at.Time)
+	if err == nil {
+		err = h.checkNoGap(c.timeToCheck(at.Time))
+	}
+	if err != nil {
+		return Plan{}, err
+	}
+	v := h.intervals[h.find(when)]
+	return Plan{Time: when, Cuts: []Cut{v.cut(v.until(when))}}, nil
+}
+
+// resolveTime returns the time of a restore, which is the archive's end for the zero time. h must have begun by then.
+func (c *Cluster) resolveTime(h *history, at time.Time) (time.Time, error) {
+	if at.IsZero() {
+		at = c.End
+	}
+	if at.After(c.End) || h.find(at) < 0 {
+		return at, h.errOutside(FormatTime(at))
+	}
+	return at, nil
+}
+
+// timeToCheck returns the time at which a restore must find no gap. The newest state lies behind all files.
+func (c *Cluster) timeToCheck(at time.Time) time.Time {
+	if at.IsZero() {
+		return c.End.Add(time.Nanosecond)
+	}
+	return at
+}
+
+// PlanAll returns the plan for all cells. Each cell stops at the moment, or at its own end. If slots were moving then, the
+// plan steps back until the cells agree. It fails like PlanCell, and with BAD_REQUEST for an index of several cells.
+func (c *Cluster) PlanAll(at Moment) (Plan, error) {
+	var histories []*history
+	for _, cell := range c.Cells() {
+		histories = append(histories, c.historyOf(cell))
+	}
+	if at.Index != 0 {
+		if len(histories) > 1 {
+			return Plan{}, wire.Errorf(wire.Code_BAD_REQUEST, "each cell has its own indexes: name a time, or for a session also its cell with --from-cell")
+		}
+		return c.PlanCell(wire.FirstCellName, at)
+	}
+	wanted, err := c.resolveTime(histories[0], at.Time)
+	if err != nil {
+		return Plan{}, err
+	}
+	for _, h := range histories {
+		if h.find(wanted) < 0 { // the cell is younger, or else the sums show that it is missing
+			continue
+		}
+		if err := h.checkNoGap(c.timeToCheck(at.Time)); err != nil {
+			return Plan{}, err
+		}
+	}
+	for _, when := range timesUpTo(histories, wanted) {
+		if stops := completeStops(histories, when); stops != nil {
+			return planOf(stops, when, wanted), nil
+		}
+	}
+	return Plan{}, wire.Errorf(wire.Code_SNAPSHOT_BAD, "up to %s, the archive has no moment of all cells: all cells must write to the same target. "+
+		"`baton snapshot list` prints the cells", FormatTime(wanted))
+}
+
+// timesUpTo returns the times that a plan tries: the wanted one, and then those of the files before it.
+func timesUpTo(histories []*history, wanted time.Time) []time.Time {
+	times := []time.Time{wanted}
+	for _, h := range histories {
+		for _, f := range slices.Concat(h.points...) {
+			if f.Time.Before(wanted) {
+				times = append(times, f.Time)
+			}
+		}
+	}
+	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
+	return times
+}
+
+// stop is a moment of one cell whose sum is known.
+type stop struct {
+	interval Interval
+	until    Moment
+	sum      uint64
+	// isEarlier is set if the sum changed around the time, so that the stop is at the file before it.
+	isEarlier bool
+}
+
+// stopAt returns the last stop up to a time.
+func (h *history) stopAt(at time.Time) (stop, bool) {
+	i := h.find(at)
+	if i < 0 || len(h.points[i]) == 0 {
+		return stop{}, false
+	}
+	v, points := h.intervals[i], h.points[i]
+	next := max(sort.Search(len(points), func(i int) bool { return points[i].Time.After(at) }), 1)
+	before := points[next-1]
+	if next < len(points) && points[next].Sum == before.Sum {
+		return stop{v, v.until(at), before.Sum, false}, true
+	}
+	return stop{v, Moment{Index: before.Last}, before.Sum, before.Last != v.End().Last && before.Time.Before(at)}, true
+}
+
+// completeStops returns the stops of the cells at a time if their sums cancel, and otherwise nil. The chain of a removed cell
+// stays in the archive, and the names do not tell it from that of an idle cell. But the others outlast it. So the chains
+// that have ended are left out one after the other, from the earliest end on.
+func completeStops(histories []*history, at time.Time) []stop {
+	var stops []stop
+	var total uint64
+	for i, h := range histories {
+		s, ok := h.stopAt(at)
+		switch {
+		case ok:
+			stops = append(stops, s)
+			total += s.sum
+		case i == 0:
+			return nil
+		}
+	}
+	slices.SortStableFunc(stops[1:], func(a, b stop) int { return a.interval.End().Time.Compare(b.interval.End().Time) })
+	hasEnded := func(s stop) bool { return !s.interval.End().Time.After(at) }
+	for total != 0 && len(stops) > 1 && hasEnded(stops[1]) {
+		left := 1 + max(slices.IndexFunc(stops[1:], func(s stop) bool { return hasEnded(s) && s.sum == total }), 0)
+		total -= stops[left].sum
+		stops = slices.Delete(stops, left, left+1)
+	}
+	if total != 0 {
+		return nil
+	}
+	return stops
+}
+
+func planOf(stops []stop, when, wanted time.Time) Plan {
+	p := Plan{Time: when, IsEarlier: when.Before(wanted)}
+	for _, s := range stops {
+		cut := s.interval.cut(s.until)
+		cut.Sum, cut.HasSum = s.sum, true
+		p.Cuts = append(p.Cuts, cut)
+		p.IsEarlier = p.IsEarlier || s.isEarlier
+	}
+	return p
+}

@@ -1,0 +1,155 @@
+package archive
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+var (
+	original = strings.Repeat("aa", wire.IDBytes)
+	restored = strings.Repeat("aa", wire.IDBytes-1) + "bb"
+	stranger = strings.Repeat("cc", wire.IDBytes)
+)
+
+func second(n int) time.Time { return time.Unix(1_000_000+int64(n), 0).UTC() }
+
+// filesOf parses words such as "10" for a base, and "11-20" for a segment, each with an optional ":SUM". The entry n is
+// from second n. The files pass through their names.
+func filesOf(cluster, cell, words string) (files []File) {
+	for word := range strings.FieldsSeq(words) {
+		f := File{Chain: ChainID{cluster, cell, "0"}, HasSum: true}
+		indexes, sum, _ := strings.Cut(word, ":")
+		var signed int64
+		_, _ = fmt.Sscan(sum, &signed)
+		if n, _ := fmt.Sscanf(indexes, "%d-%d", &f.First, &f.Last); n == 1 {
+			f.First, f.Last = 0, f.First
+		}
+		f.Time, f.Sum = second(int(f.Last)), uint64(signed)
+		if f, ok := ParseName(f.Name()); ok {
+			files = append(files, f)
+		}
+	}
+	return files
+}
+
+func wordsOf(files ...File) string {
+	var words []string
+	for _, f := range files {
+		words = append(words, strings.TrimPrefix(fmt.Sprintf("%d-%d", f.First, f.Last), "0-"))
+	}
+	return strings.Join(words, " ")
+}
+
+// describePlan returns the files and the end of each cut, or the error's code.
+func describePlan(p Plan, err error) string {
+	if err != nil {
+		return wire.CodeOf(err).Label()
+	}
+	var cuts []string
+	for _, c := range p.Cuts {
+		until := fmt.Sprint("index ", c.Until.Index)
+		if c.Until.Index == 0 {
+			until = fmt.Sprint("second ", c.Until.Time.Sub(second(0)).Seconds())
+		}
+		cuts = append(cuts, wordsOf(append([]File{c.Base}, c.Segments...)...)+" to "+until)
+	}
+	if p.IsEarlier {
+		cuts = append(cuts, "earlier")
+	}
+	return strings.Join(cuts, "; ")
+}
+
+func TestPlan(t *testing.T) {
+	at := func(n int) Moment { return Moment{Time: second(n)} }
+	const whole, withGap = "10 25 1-20 21-30 21-35 36-40", "10 50 11-20 46-60"
+	for _, c := range []struct {
+		name, first, b string
+		at             Moment
+		want           string
+	}{
+		{"the end", whole, "", Moment{}, "25 21-30 21-35 36-40 to index 40"},
+		{"a time before the second base", whole, "", at(22), "10 1-20 21-30 to second 22"},
+		{"an index", whole, "", Moment{Index: 33}, "25 21-30 21-35 to index 33"},
+		{"a base", whole, "", Moment{Index: 25}, "25 to index 25"},
+		{"too early", whole, "", at(9), "bad_request"},
+		{"too late", whole, "", at(41), "bad_request"},
+		{"an index that is too late", whole, "", Moment{Index: 41}, "bad_request"},
+		{"before a gap", withGap, "", at(20), "10 11-20 to index 20"},
+		{"in a gap", withGap, "", at(47), "bad_request"},
+		{"after a gap", withGap, "", Moment{}, "50 46-60 to index 60"},
+		{"a missing entry", "10 11-20 22-30", "", Moment{}, "snapshot_bad"},
+		{"before a missing entry", "10 11-20 22-30", "", at(15), "10 11-20 to second 15"},
+		{"an idle cell", "10:1 11-90:1", "12:-1 13-20:-1", Moment{}, "10 11-90 to index 90; 12 13-20 to index 20"},
+		{"a gap of one cell", "10:1 11-90:1", "12:-1 13-20:-1 60:-1", at(50), "bad_request"},
+		{"an index of two cells", "10:1", "10:-1", Moment{Index: 10}, "bad_request"},
+		{"a handoff", "10:1 11-20:1 21-30:2", "10:-1 11-21:-1 22-31:-2", at(25), "10 11-20 to index 20; 10 11-21 to index 21; earlier"},
+		{"a handoff of which one end is lost", "10:1 11-20:1 21-30:2", "10:-1 11-21:-1", Moment{}, "10 11-20 to index 20; 10 11-21 to index 21; earlier"},
+		{"before a cell is added", "10 11-20 21-30:1", "25:-1", at(15), "10 11-20 to second 15"},
+		{"a removed cell", "10:1 11-20:1 21-30 31-40", "10:-1 11-25:5", Moment{}, "10 11-20 21-30 31-40 to index 40"},
+		{"a cell without files", "10:1 11-20:1", "", Moment{}, "snapshot_bad"},
+	} {
+		cluster := Clusters(groupFiles(slices.Concat(filesOf(original, "first", c.first), filesOf(original, "b", c.b))))[0]
+		plan, err := cluster.PlanAll(c.at)
+		if got := describePlan(plan, err); got != c.want {
+			t.Errorf("%s: %s (%v), want %s", c.name, got, err, c.want)
+		}
+		if err == nil && c.at.Index == 0 { // each cell is restored by its own command
+			if again, _ := cluster.PlanAll(Moment{Time: plan.Time}); !strings.HasPrefix(c.want, describePlan(again, nil)) {
+				t.Errorf("%s: the plan's own time gives %s", c.name, describePlan(again, nil))
+			}
+		}
+	}
+}
+
+func TestChoose(t *testing.T) {
+	for _, c := range []struct {
+		name, other, files string
+		choice             Choice
+		at                 time.Time
+		want               string
+	}{
+		{"after a restore", restored, "50 51-60", Choice{}, time.Time{}, restored},
+		{"before a restore", restored, "50 51-60", Choice{}, second(20), original},
+		{"a rehearsal", restored, "20 21-60", Choice{}, time.Time{}, ""},
+		{"a rehearsal beside the running cluster", restored, "20 21-60", Choice{Preferred: original}, time.Time{}, original},
+		{"a cluster that was founded after a disaster", stranger, "50", Choice{}, time.Time{}, ""},
+		{"a named cluster", stranger, "50", Choice{Required: original}, time.Time{}, original},
+		{"a cluster without a base", restored, "51-60", Choice{}, time.Time{}, original},
+	} {
+		chosen, err := Choose(Clusters(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(c.other, "first", c.files)))), c.choice, c.at)
+		if (err != nil) != (c.want == "") || err == nil && chosen.ID != c.want {
+			t.Errorf("%s: %+v, %v", c.name, chosen, err)
+		}
+	}
+}
+
+// TestRetentionKeepsTheWindow: whenever the deletions stop, each base that is left leads to the end.
+func TestRetentionKeepsTheWindow(t *testing.T) {
+	all := filesOf(original, "first", "10 25 45 1-10 11-20 21-30 31-40 41-50")
+	for cutoff, want := range map[int]string{5: "1-10", 24: "1-10", 30: "10 1-10 11-20", 99: "10 25 1-10 11-20 21-30 31-40"} {
+		files := slices.Clone(all)
+		expired := groupFiles(files)[0].Expired(second(cutoff))
+		if got := wordsOf(expired...); got != want {
+			t.Errorf("up to second %d, the expired files are %s, want %s", cutoff, got, want)
+		}
+		for _, gone := range expired {
+			files = slices.DeleteFunc(files, func(f File) bool { return f == gone })
+			if list := groupFiles(files)[0].Intervals(); len(list) != 1 || list[0].End().Last != 50 || list[0].Start().Last > uint64(max(cutoff, 10)) {
+				t.Errorf("up to second %d, the files %s are left", cutoff, wordsOf(files...))
+			}
+		}
+	}
+}
+
+func TestFormer(t *testing.T) {
+	chains := groupFiles(slices.Concat(
+		filesOf(original, "first", "1 2-5"), filesOf(restored, "first", "10:1 11-20:1 21-30"), filesOf(restored, "b", "10:-1 11-25:5")))
+	if former := Former(chains); len(former) != 2 || former[0].ID.Cluster != original || former[1].ID.Cell != "b" {
+		t.Errorf("the former chains are %v", former)
+	}
+}

@@ -1,0 +1,72 @@
+package archiver
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/server/backup"
+)
+
+const (
+	// probeEvery is the time between two probes of a node, and probeRetry that after a failure.
+	probeEvery = 10 * time.Minute
+	probeRetry = 15 * time.Second
+	// probePoll is how often a node looks whether the policy has changed, or the chain has got its first base.
+	probePoll = 2 * time.Second
+)
+
+// prober finds out whether this node could write the archive, before it becomes the leader.
+type prober struct {
+	cfg *Config
+	to  *connection
+}
+
+func (p *prober) run(ctx context.Context) {
+	var probed view
+	var due time.Duration
+	for env.Sleep(ctx, p.cfg.Clock, probePoll) == nil {
+		v := p.cfg.view()
+		isSame := v.progress.GetEpoch() == probed.progress.GetEpoch() && v.progress.NeedsBase() == probed.progress.NeedsBase()
+		if v.progress == nil || isSame && p.cfg.Clock.Now() < due {
+			continue
+		}
+		err := p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v) })
+		p.to.report(ctx, v.policy, err)
+		probed, due = v, p.cfg.Clock.Now()+probeEvery
+		if err != nil {
+			due = p.cfg.Clock.Now() + probeRetry
+		}
+	}
+}
+
+func probe(ctx context.Context, t backup.Target, v view) error {
+	if err := CheckWritable(ctx, t); err != nil {
+		return err
+	}
+	chains, err := archive.List(ctx, t, v.chain.BasePrefix())
+	if err != nil || v.progress.NeedsBase() {
+		return err
+	}
+	if len(chains) == 0 || !slices.ContainsFunc(chains[0].Bases, func(f archive.File) bool { return f.Last >= v.progress.GetBaseIndex() }) {
+		return fmt.Errorf("the newest base is not in %v: all nodes must share one directory or bucket", t)
+	}
+	return nil
+}
+
+// CheckWritable writes a small file to a target, and deletes it.
+func CheckWritable(ctx context.Context, t backup.Target) error {
+	name := backup.NamePrefix + "probe-" + rand.Text()
+	if err := t.Put(ctx, name, bytes.NewReader([]byte("probe\n"))); err != nil {
+		return fmt.Errorf("cannot write to %v: %w", t, err)
+	}
+	if err := t.Remove(ctx, name); err != nil {
+		return fmt.Errorf("cannot delete in %v: %w", t, err)
+	}
+	return nil
+}

@@ -1,0 +1,124 @@
+package operator
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/server/backup"
+	"github.com/baton-cluster/baton/store"
+)
+
+// checkTargetTimeout bounds the test of a new target.
+const checkTargetTimeout = 8 * time.Second
+
+// backupPolicy reads and changes the cluster's backup policy. store/backup_policy.go has the rules.
+type backupPolicy struct{ cfg *Config }
+
+// current returns the policy, or the defaults.
+func (b backupPolicy) current() (p *wire.BackupPolicy) {
+	b.cfg.State.View(func(st *store.Reader) { p = st.BackupPolicy() })
+	return cmp.Or(p, &wire.BackupPolicy{IntervalUs: uint64(wire.BackupIntervalDefault.Microseconds()), RetainUs: uint64(wire.BackupRetainDefault.Microseconds())})
+}
+
+// keys returns the keys for each backup that this node writes or passes on. The node's own keys count only until the policy
+// says anything about keys.
+func (b backupPolicy) keys() (backup.PublicKeys, error) {
+	if p := b.current(); len(p.GetKeys()) > 0 || p.GetByOperator() {
+		return backup.ParsePublicKeys(p.GetKeys()...)
+	}
+	return b.cfg.BackupKeys, nil
+}
+
+func (b backupPolicy) get(ctx context.Context, _ struct{}) (admin.BackupPolicy, error) {
+	if err := b.cfg.CatchUp(ctx); err != nil {
+		return admin.BackupPolicy{}, err
+	}
+	return describeBackupPolicy(b.current()), nil
+}
+
+func describeBackupPolicy(p *wire.BackupPolicy) admin.BackupPolicy {
+	return admin.BackupPolicy{
+		Target: p.GetTarget(), Endpoint: p.GetEndpoint(), EncryptTo: nonNil(p.GetKeys()),
+		IntervalUS: int64(p.GetIntervalUs()), RetainUS: int64(p.GetRetainUs()), By: p.GetBy(),
+	}
+}
+
+func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) (admin.BackupPolicy, error) {
+	var isFinal bool
+	b.cfg.State.View(func(st *store.Reader) { isFinal = store.AllowsBackupPolicy(st) })
+	if !isFinal {
+		return admin.BackupPolicy{}, wire.Errorf(wire.Code_UPGRADE_NOT_FINAL, "a backup policy needs feature level 2 in all cells: run `baton upgrade finalize`")
+	}
+	next, err := b.prepare(ctx, change)
+	if err != nil {
+		return admin.BackupPolicy{}, err
+	}
+	res, err := b.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: next}}})
+	if err != nil {
+		return admin.BackupPolicy{}, err
+	}
+	if res[0].GetCode() != wire.Code_OK {
+		return admin.BackupPolicy{}, wire.Errorf(wire.Code_RETRY, "the policy was changed meanwhile, or the cell is recovering: retry")
+	}
+	// The record of the request omits texts, because an invalid one may be a secret.
+	b.cfg.Audit.Info("audit", "operator", next.By, "method", admin.MethodSetBackupPolicy.Path, "outcome", "changed",
+		"target", next.Target, "endpoint", next.Endpoint, "encrypt_to", next.Keys)
+	out := describeBackupPolicy(next)
+	out.Lagging = b.cfg.Cells.Labels(b.cfg.Cells.SpreadSettings(ctx))
+	return out, nil
+}
+
+// prepare returns the checked policy after a change.
+func (b backupPolicy) prepare(ctx context.Context, change admin.BackupPolicyChange) (*wire.BackupPolicy, error) {
+	if change == (admin.BackupPolicyChange{By: change.By}) {
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "no part of the policy to change is given")
+	}
+	old := b.current()
+	next := proto.CloneOf(old)
+	next.Version++
+	next.ByOperator, next.By = true, cmp.Or(change.By, "operator")
+	if change.Target != nil && *change.Target != old.Target {
+		next.Target, next.Endpoint = *change.Target, ""
+	}
+	if change.Endpoint != nil {
+		next.Endpoint = *change.Endpoint
+	}
+	if change.EncryptTo != nil {
+		next.Keys = *change.EncryptTo
+	}
+	if change.IntervalUS != nil {
+		next.IntervalUs = uint64(*change.IntervalUS)
+	}
+	if change.RetainUS != nil {
+		next.RetainUs = uint64(*change.RetainUS)
+	}
+	if err := next.Check(); err != nil {
+		return nil, err
+	}
+	keys, err := backup.ParsePublicKeys(next.Keys...)
+	if err != nil {
+		return nil, err
+	}
+	next.Keys, _ = keys.Texts() // without the comments that a text may have
+	return next, b.checkTarget(ctx, old, next)
+}
+
+func (b backupPolicy) checkTarget(ctx context.Context, old, next *wire.BackupPolicy) error {
+	switch {
+	case next.Target == "" && next.Endpoint != "":
+		return wire.Errorf(wire.Code_BAD_REQUEST, "an endpoint needs a bucket as the target")
+	case next.Target == "" || next.HasSameTarget(old):
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkTargetTimeout)
+	defer cancel()
+	if err := b.cfg.CheckBackupTarget(ctx, next); err != nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the policy is unchanged, because node %s cannot use the target: %v. Check the location, and the credentials of the nodes", b.cfg.Name, err)
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package operator
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/baton-cluster/baton/admin"
+)
+
+// mergeBackupStatus combines the nodes' views of their cell's backups, which are in reports by node id. Only the leader knows
+// of the writes that wait. It returns the zero value if there are no backups.
+func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.BackupStatus) {
+	var failures uint64
+	var unreachable []admin.TargetProblem
+	for _, id := range slices.Sorted(maps.Keys(reports)) {
+		b := reports[id].Backup
+		if b.Continuous && (!out.Continuous || id == leader) {
+			out = b
+		}
+		failures += b.Failures
+		unreachable = append(unreachable, b.Unreachable...)
+	}
+	if !out.Continuous {
+		return mergeScheduleStatus(reports, leader)
+	}
+	out.Failures, out.Unreachable = failures, unreachable
+	return out
+}
+
+// addBackupStatus adds the backups of a cell to those of other cells. The result describes the cell that is worst off.
+func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
+	if !sum.Continuous || !cell.Continuous {
+		return addScheduleStatus(sum, cell)
+	}
+	if cell.Last.Before(sum.Last) {
+		sum.Last = cell.Last
+	}
+	if cell.LastGap.After(sum.LastGap) {
+		sum.LastGap = cell.LastGap
+	}
+	sum.Error = cmp.Or(sum.Error, cell.Error)
+	sum.Encrypted = sum.Encrypted && cell.Encrypted
+	sum.AwaitsBase = sum.AwaitsBase || cell.AwaitsBase
+	sum.UnarchivedUS = max(sum.UnarchivedUS, cell.UnarchivedUS)
+	sum.Failures += cell.Failures
+	sum.Gaps += cell.Gaps
+	sum.Chains = slices.Concat(sum.Chains, cell.Chains)
+	sum.Unreachable = slices.Concat(sum.Unreachable, cell.Unreachable)
+	return sum
+}
