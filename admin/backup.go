@@ -31,11 +31,15 @@ type BackupStatus struct {
 	// Gaps counts the gaps in the present chains. LastGap is the last moment before the newest gap.
 	Gaps    uint64    `json:"gaps,omitempty"`
 	LastGap time.Time `json:"last_gap,omitzero"`
-	// Chains has an element for each cell that has responded.
+	// Chains has an element for each cell whose leader has responded; see [Status.HasAllChains].
 	Chains []ChainStatus `json:"chains,omitempty"`
 	// Unreachable lists the nodes that could not write the backup if they were the leader.
 	Unreachable []TargetProblem `json:"unreachable,omitempty"`
 }
+
+// HasAllChains reports whether the leader of each cell has described its continuous backup. Otherwise, as during an election,
+// Backup.UnarchivedUS may be too low.
+func (s Status) HasAllChains() bool { return len(s.Backup.Chains) >= max(len(s.Cells), 1) }
 
 // ChainStatus describes the continuous backup of one cell.
 type ChainStatus struct {

@@ -102,7 +102,7 @@ func awaitShipped(ctx context.Context, con *console, a *admin.Client, at momentF
 			return c.UnarchivedUS > 0 && !c.Time.After(cmp.Or(at.Time, began))
 		}
 		b := status.Backup
-		waits := slices.ContainsFunc(b.Chains, lacksMoment)
+		waits := b.Continuous && !status.HasAllChains() || slices.ContainsFunc(b.Chains, lacksMoment)
 		wanted.live, wanted.isShipped = status, !waits && !at.Time.After(asked)
 		if !waits || b.Error != "" || at.Time.After(asked) || time.Since(began) > time.Duration(b.EveryUS)*time.Microsecond+shippedPatience {
 			return nil

@@ -94,8 +94,8 @@ func checkEnds(cluster *archive.Cluster, status admin.Status) error {
 	switch b := status.Backup; {
 	case !b.Continuous:
 		return violation{"the running cluster has no continuous backup: see `baton snapshot policy`"}
-	case len(b.Chains) < len(status.Cells):
-		return violation{"a cell has not reported on its backup: see `baton status`"}
+	case !status.HasAllChains():
+		return violation{"the leader of a cell has not reported on its backup: see `baton status`"}
 	case b.Error != "":
 		return violation{"the running cluster cannot write its backup: " + b.Error}
 	case b.AwaitsBase:

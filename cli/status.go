@@ -157,7 +157,7 @@ func printStatus(con *console, st admin.Status) {
 			}
 		}
 		if st.Backup.Target != "" {
-			printBackupStatus(w, st.Backup, time.Now())
+			printBackupStatus(w, st, time.Now())
 		}
 		var rows [][]string
 		for _, n := range st.Nodes {

@@ -10,7 +10,8 @@ import (
 )
 
 // printBackupStatus prints the lines of "status" about backups.
-func printBackupStatus(w io.Writer, b admin.BackupStatus, now time.Time) {
+func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
+	b := st.Backup
 	line := fmt.Sprintf("backups every %s to %s, ", formatDays(b.EveryUS), b.Target)
 	if b.Encrypted {
 		line = "encrypted " + line
@@ -28,7 +29,7 @@ func printBackupStatus(w io.Writer, b admin.BackupStatus, now time.Time) {
 		line += fmt.Sprintf("; the last %s cannot be restored until a base is written", formatDays(b.UnarchivedUS))
 	case b.UnarchivedUS > 0:
 		line += fmt.Sprintf("; a write has waited for %s", formatDays(b.UnarchivedUS))
-	case b.Continuous:
+	case st.HasAllChains():
 		line += "; no write is waiting"
 	}
 	if b.Error != "" {

@@ -24,7 +24,7 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 	if !out.Continuous {
 		return mergeScheduleStatus(reports, leader)
 	}
-	out.Failures, out.Unreachable = failures, unreachable
+	out.Failures, out.Unreachable, out.Chains = failures, unreachable, reports[leader].Backup.Chains
 	return out
 }
 

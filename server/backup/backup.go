@@ -88,7 +88,7 @@ func ParseName(name string) (info Info, ok bool) {
 // List returns the full backups that the schedule of release 0.2 has written to a target, sorted by cluster, and then oldest first. The files of cells follow
 // the others, and are sorted by time, because the indexes of different logs cannot be compared.
 func List(ctx context.Context, t Target) ([]Info, error) {
-	files, err := t.List(ctx, NamePrefix+"2") // the year follows
+	files, err := t.List(ctx, NamePrefix)
 	if err != nil {
 		return nil, fmt.Errorf("cannot list %v: %w", t, err)
 	}

@@ -67,7 +67,7 @@ func awaitShipped(t *testing.T, c *localcluster.Cluster) {
 	t.Helper()
 	rig.Await(t, "a backup of all writes", func() error {
 		st, err := c.Status(t.Context())
-		if b := st.Backup; err == nil && (!b.Continuous || b.UnarchivedUS > 0 || len(b.Chains) < len(st.Cells) || st.Leader == "") {
+		if b := st.Backup; err == nil && (!st.HasAllChains() || b.UnarchivedUS > 0) {
 			err = fmt.Errorf("%+v", b)
 		}
 		return err

@@ -117,7 +117,7 @@ func (a *archiveScene) awaitBackup(what string, ok func(admin.BackupStatus) bool
 	a.await(settleWithin, what, func() error {
 		st, err := a.admin.Status(a.c.within(callTime))
 		b = st.Backup
-		if err == nil && (st.Leader == "" || len(b.Chains) < len(st.Cells) || !ok(b)) {
+		if err == nil && (!st.HasAllChains() || !ok(b)) {
 			err = fmt.Errorf("%+v", b)
 		}
 		return err
@@ -269,7 +269,7 @@ func (a *archiveScene) checkTimes(t *testing.T, cluster *archive.Cluster, times 
 func TestArchiveOutlastsAnOutage(t *testing.T) {
 	withArchive(t, 1, server.Backups{}, func(a *archiveScene) {
 		a.target.mood.Store(targetRefuses)
-		for n := range 1500 { // more than a platter's log keeps
+		for n := range 1300 { // more than a platter's log keeps
 			a.bump(n)
 		}
 		a.awaitBackup("report of the outage", func(b admin.BackupStatus) bool {

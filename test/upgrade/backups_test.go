@@ -46,7 +46,7 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 
 	rig.Must(t, c.finalize())
 	isShipped := func(b admin.BackupStatus, _ time.Time) bool {
-		return b.Continuous && b.UnarchivedUS == 0 && b.RetainUS == 0
+		return len(b.Chains) > 0 && b.UnarchivedUS == 0 && b.RetainUS == 0
 	}
 	openAndAwait("a base", isShipped)
 	openAndAwait("a segment", isShipped)

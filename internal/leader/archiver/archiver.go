@@ -93,7 +93,7 @@ func (a *Archiver) Probe(ctx context.Context) { a.prober.run(ctx) }
 
 // Status returns this node's view of its cell's archive, or the zero value if the policy has no target.
 func (a *Archiver) Status() admin.BackupStatus {
-	v := a.cfg.view()
+	leads, v := a.terms.Load() > 0, a.cfg.view()
 	if v.progress == nil {
 		return admin.BackupStatus{}
 	}
@@ -109,10 +109,13 @@ func (a *Archiver) Status() admin.BackupStatus {
 	if since := v.progress.GetUnprotectedUnixUs(); since != 0 {
 		status.AwaitsBase, status.Last = true, status.LastGap
 		chain.UnarchivedUS = max(v.nowUS-since, 1)
-	} else if a.terms.Load() > 0 {
+	} else if leads {
 		chain.UnarchivedUS = a.backlog.age(v).Microseconds()
 	}
-	status.Chains, status.UnarchivedUS = []admin.ChainStatus{chain}, chain.UnarchivedUS
+	status.UnarchivedUS = chain.UnarchivedUS
+	if leads {
+		status.Chains = []admin.ChainStatus{chain}
+	}
 	status.Error = a.segments.problem(v.policy)
 	if status.Error == "" {
 		status.Error = a.bases.problem(v.policy)

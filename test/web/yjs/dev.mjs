@@ -1,12 +1,13 @@
 // Runs app.js and page.js under baton dev. BATON_BIN replaces bin/baton, and BATON_PORT the first port.
 import assert from 'node:assert/strict'
-import { execFileSync, spawn } from 'node:child_process'
+import { execFile, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import { buildSync } from 'esbuild'
 
 const here = path => new URL(path, import.meta.url).pathname
@@ -24,10 +25,11 @@ class Dev {
   #apps = []
   #process
 
-  constructor() {
+  constructor(source) {
     const app = join(this.#dir, 'app')
     mkdirSync(join(app, 'public'), { recursive: true })
-    for (const name of ['app.js', 'package.json']) cpSync(here(name), join(app, name))
+    cpSync(here(source), join(app, 'app.js'))
+    cpSync(here('package.json'), join(app, 'package.json'))
     symlinkSync(here('node_modules'), join(app, 'node_modules'))
     writeFileSync(join(app, 'public/index.html'), '<!doctype html><link rel="icon" href="data:,"><body><script type="module" src="page.js"></script>')
     buildSync({ entryPoints: [here('page.js')], bundle: true, format: 'esm', outfile: join(app, 'public/page.js') })
@@ -50,10 +52,12 @@ class Dev {
 
   remove() { rmSync(this.#dir, { recursive: true }) }
 
-  operate(...args) {
-    const { pki, nodes } = this.cluster
-    return execFileSync(baton, [...args, '--pki', pki, '--addr', nodes.map(node => node.mgmt_addr).join()], { stdio: 'pipe' })
-  }
+  #withAddresses(args) { return [...args, '--pki', this.cluster.pki, '--addr', this.cluster.nodes.map(node => node.mgmt_addr).join()] }
+
+  operate(...args) { return execFileSync(baton, this.#withAddresses(args), { stdio: 'pipe' }) }
+
+  /** Is like `operate`, but this process's clients go on meanwhile. */
+  operateAsync(...args) { return promisify(execFile)(baton, this.#withAddresses(args)) }
 
   async deploy() { assert.ok((await fetch(new URL('/app/deploy', this.cluster.page), { method: 'POST' })).ok) }
 
@@ -88,8 +92,8 @@ class Dev {
 }
 
 /** Runs a test against a cluster, and ends the process. */
-export async function run(test) {
-  const dev = new Dev()
+export async function run(test, app = 'app.js') {
+  const dev = new Dev(app)
   try {
     await dev.start()
     await test(dev)
