@@ -104,7 +104,11 @@ func awaitShipped(ctx context.Context, con *console, a *admin.Client, at momentF
 		b := status.Backup
 		waits := b.Continuous && !status.HasAllChains() || slices.ContainsFunc(b.Chains, lacksMoment)
 		wanted.live, wanted.isShipped = status, !waits && !at.Time.After(asked)
-		if !waits || b.Error != "" || at.Time.After(asked) || time.Since(began) > time.Duration(b.EveryUS)*time.Microsecond+shippedPatience {
+		if !waits || at.Time.After(asked) {
+			return nil
+		}
+		if b.Error != "" || time.Since(began) > time.Duration(b.EveryUS)*time.Microsecond+shippedPatience {
+			fmt.Fprintln(con.Stderr, "warning: the cluster has not shipped all writes up to that moment: see `baton status`")
 			return nil
 		}
 		if first {

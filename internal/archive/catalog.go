@@ -70,8 +70,11 @@ func (c *Cluster) NewestBase() (newest Cut) {
 	return newest
 }
 
-// Former returns the chains of a List that no leader continues or prunes, as far as the names show: those of other clusters than
-// the one that has written last, those from before the recovery of a cell, and those of removed cells.
+// silenceMax is how long a cluster that has run beside another may upload nothing, and still count as running.
+const silenceMax = 2 * time.Hour
+
+// Former returns the chains of a List that no leader continues or prunes, as far as the names show: those of clusters that have
+// ended, those from before the recovery of a cell, and those of removed cells.
 func Former(chains []*Chain) []*Chain {
 	clusters := Clusters(chains)
 	if len(clusters) == 0 {
@@ -84,7 +87,9 @@ func Former(chains []*Chain) []*Chain {
 			return true
 		}
 		if c.ID.Cluster != present.ID {
-			return false
+			return slices.ContainsFunc(clusters, func(other *Cluster) bool {
+				return other.ID == c.ID.Cluster && other.End.After(present.Start) && present.End.Sub(other.End) < silenceMax
+			})
 		}
 		if cut, found := plan.Find(c.ID.Cell); err == nil && !plan.IsEarlier {
 			return found && cut.Chain == c

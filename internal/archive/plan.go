@@ -102,6 +102,9 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 			return planOf(stops, when, wanted), nil
 		}
 	}
+	if i := slices.IndexFunc(histories, func(h *history) bool { return h.find(wanted) < 0 }); i >= 0 {
+		return Plan{}, histories[i].errOutside(FormatTime(wanted))
+	}
 	return Plan{}, wire.Errorf(wire.Code_SNAPSHOT_BAD, "up to %s, the archive has no moment of all cells: all cells must write to the same target. "+
 		"`baton snapshot list` prints the cells", FormatTime(wanted))
 }

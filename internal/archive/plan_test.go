@@ -91,6 +91,7 @@ func TestPlan(t *testing.T) {
 		{"a handoff of which one end is lost", "10:1 11-20:1 21-30:2", "10:-1 11-21:-1", Moment{}, "10 11-20 to index 20; 10 11-21 to index 21; earlier"},
 		{"before a cell is added", "10 11-20 21-30:1", "25:-1", at(15), "10 11-20 to second 15"},
 		{"a removed cell", "10:1 11-20:1 21-30 31-40", "10:-1 11-25:5", Moment{}, "10 11-20 21-30 31-40 to index 40"},
+		{"before the oldest base of one cell", "10:1 11-30:1", "25:-1", at(15), "bad_request"},
 		{"a cell without files", "10:1 11-20:1", "", Moment{}, "snapshot_bad"},
 	} {
 		cluster := Clusters(groupFiles(slices.Concat(filesOf(original, "first", c.first), filesOf(original, "b", c.b))))[0]
@@ -151,5 +152,11 @@ func TestFormer(t *testing.T) {
 		filesOf(original, "first", "1 2-5"), filesOf(restored, "first", "10:1 11-20:1 21-30"), filesOf(restored, "b", "10:-1 11-25:5")))
 	if former := Former(chains); len(former) != 2 || former[0].ID.Cluster != original || former[1].ID.Cell != "b" {
 		t.Errorf("the former chains are %v", former)
+	}
+}
+
+func TestRunningClusterIsNotFormer(t *testing.T) {
+	if former := Former(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(restored, "first", "20 21-60")))); len(former) > 0 {
+		t.Errorf("beside a copy, the chain %v is offered for deletion", former[0].ID)
 	}
 }

@@ -28,7 +28,7 @@ type Reader struct {
 func (r *Reader) read(ctx context.Context, f File, onRead func(int64) error, use func(io.Reader) error) error {
 	content, _, err := r.Target.Open(ctx, f.Name())
 	if err != nil {
-		return fmt.Errorf("cannot read %s in %v: %w", f.Name(), r.Target, err)
+		return fmt.Errorf("cannot read %s in %v: %w; if the retention has just deleted that file, run the command again", f.Name(), r.Target, err)
 	}
 	defer content.Close()
 	source := &watchedReader{ctx: ctx, r: content, onRead: onRead}
