@@ -47,7 +47,7 @@ async function undoInDocument(dev) {
 const textsOf = chat => chat.messages.map(message => message.parts.filter(part => part.type === 'text').map(part => part.text).join('')).join()
 
 function openChat(dev) {
-  const chat = new BatonChat(clientOf(dev, 'ada'), 'chat:plan')
+  const chat = new BatonChat(clientOf(dev, 'ada'), 'chat:ada:plan')
   chat.follow()
   return chat
 }
@@ -61,7 +61,7 @@ async function undoInChat(dev) {
   await pages[0].sendMessage({ text: 'bad' })
   await allShow('good,noted,bad,noted')
 
-  await dev.operateAsync('session', 'restore', 'chat:plan', '--overwrite', '--at', before)
+  await dev.operateAsync('session', 'restore', 'chat:ada:plan', '--overwrite', '--at', before)
   await allShow('good,noted')
   await pages[0].sendMessage({ text: 'next' })
   pages.push(openChat(dev))
