@@ -91,10 +91,8 @@ func Former(chains []*Chain) []*Chain {
 				return other.ID == c.ID.Cluster && other.End.After(present.Start) && present.End.Sub(other.End) < silenceMax
 			})
 		}
-		if cut, found := plan.Find(c.ID.Cell); err == nil && !plan.IsEarlier {
-			return found && cut.Chain == c
-		}
-		return true
+		cut, found := plan.Find(c.ID.Cell)
+		return err != nil || plan.IsEarlier || found && cut.Chain == c
 	})
 }
 

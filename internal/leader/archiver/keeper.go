@@ -1,6 +1,7 @@
 package archiver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -83,9 +84,7 @@ func (k *keeper) keep(ctx context.Context, v view) (err error) {
 		v = k.cfg.view()
 	}
 	if v.progress != nil && (k.cfg.Clock.Now() >= k.inspectAt || v.policy.GetVersion() != k.inspected.GetVersion()) {
-		if inspectErr := k.inspect(ctx, v); err == nil {
-			err = inspectErr
-		}
+		err = cmp.Or(err, k.inspect(ctx, v))
 	}
 	return err
 }
