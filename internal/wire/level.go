@@ -17,6 +17,7 @@ var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.CommitPivot.batch":         MoveBatchLevel,
 	"baton.wire.v1.KeyWrite.no_room":          2,
 	"baton.wire.v1.SetLimits.erase_within_us": 2,
+	"baton.wire.v1.Settings.backup_policy":    2,
 	"baton.wire.v1.Settings.erase_within_us":  2,
 	"baton.wire.v1.Write.no_room":             2,
 }

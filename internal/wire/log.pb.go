@@ -866,6 +866,8 @@ type Command struct {
 	//	*Command_MakeJoinToken
 	//	*Command_UseJoinToken
 	//	*Command_RevokeJoinToken
+	//	*Command_SetBackupPolicy
+	//	*Command_NoteArchive
 	//	*Command_KeyWrite
 	//	*Command_SetLimits
 	//	*Command_NoteAct
@@ -1221,6 +1223,24 @@ func (x *Command) GetRevokeJoinToken() *RevokeJoinToken {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_RevokeJoinToken); ok {
 			return x.RevokeJoinToken
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSetBackupPolicy() *SetBackupPolicy {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_SetBackupPolicy); ok {
+			return x.SetBackupPolicy
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetNoteArchive() *NoteArchive {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_NoteArchive); ok {
+			return x.NoteArchive
 		}
 	}
 	return nil
@@ -1750,6 +1770,14 @@ type Command_RevokeJoinToken struct {
 	RevokeJoinToken *RevokeJoinToken `protobuf:"bytes,87,opt,name=revoke_join_token,json=revokeJoinToken,proto3,oneof"`
 }
 
+type Command_SetBackupPolicy struct {
+	SetBackupPolicy *SetBackupPolicy `protobuf:"bytes,90,opt,name=set_backup_policy,json=setBackupPolicy,proto3,oneof"`
+}
+
+type Command_NoteArchive struct {
+	NoteArchive *NoteArchive `protobuf:"bytes,91,opt,name=note_archive,json=noteArchive,proto3,oneof"`
+}
+
 type Command_KeyWrite struct {
 	KeyWrite *KeyWrite `protobuf:"bytes,400,opt,name=key_write,json=keyWrite,proto3,oneof"`
 }
@@ -1987,6 +2015,10 @@ func (*Command_MakeJoinToken) isCommand_Kind() {}
 func (*Command_UseJoinToken) isCommand_Kind() {}
 
 func (*Command_RevokeJoinToken) isCommand_Kind() {}
+
+func (*Command_SetBackupPolicy) isCommand_Kind() {}
+
+func (*Command_NoteArchive) isCommand_Kind() {}
 
 func (*Command_KeyWrite) isCommand_Kind() {}
 
@@ -9983,6 +10015,723 @@ func (x *SealedKeys) GetCiphertext() []byte {
 	return nil
 }
 
+// BackupPolicy says where the cluster keeps its archive, and how all backups are protected.
+type BackupPolicy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                         // rises with each change
+	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`                            // an absolute path, or s3://BUCKET/PREFIX; empty: no archive
+	Endpoint      string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                        // the URL of the bucket's store; empty: each node's default
+	Keys          []string               `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`                                // public keys of age; none: no encryption
+	IntervalUs    uint64                 `protobuf:"varint,5,opt,name=interval_us,json=intervalUs,proto3" json:"interval_us,omitempty"` // between two segments
+	RetainUs      uint64                 `protobuf:"varint,6,opt,name=retain_us,json=retainUs,proto3" json:"retain_us,omitempty"`       // 0: for ever
+	ByOperator    bool                   `protobuf:"varint,7,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"` // an operator has set the policy, so the flags of nodes no longer add to it
+	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupPolicy) Reset() {
+	*x = BackupPolicy{}
+	mi := &file_wire_log_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupPolicy) ProtoMessage() {}
+
+func (x *BackupPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BackupPolicy) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *BackupPolicy) GetEndpoint() string {
+	if x != nil {
+		return x.Endpoint
+	}
+	return ""
+}
+
+func (x *BackupPolicy) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *BackupPolicy) GetIntervalUs() uint64 {
+	if x != nil {
+		return x.IntervalUs
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetRetainUs() uint64 {
+	if x != nil {
+		return x.RetainUs
+	}
+	return 0
+}
+
+func (x *BackupPolicy) GetByOperator() bool {
+	if x != nil {
+		return x.ByOperator
+	}
+	return false
+}
+
+func (x *BackupPolicy) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+// SetBackupPolicy with policy.by_operator replaces the policy whose version is policy.version - 1. Otherwise it comes from
+// the flags of a node, and only supplies a missing target, or missing keys.
+type SetBackupPolicy struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Policy        *BackupPolicy          `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBackupPolicy) Reset() {
+	*x = SetBackupPolicy{}
+	mi := &file_wire_log_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBackupPolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBackupPolicy) ProtoMessage() {}
+
+func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SetBackupPolicy) GetPolicy() *BackupPolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+// ArchiveProgress says what the archive has of this cell's log. Its times are Unix microseconds.
+type ArchiveProgress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Epoch uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"` // the index at which the target or the keys last changed
+	// The archive has the entries after start, up to index.
+	Start  uint64 `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`
+	Index  uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	UnixUs int64  `protobuf:"varint,4,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"` // of the entry at index
+	Wanted uint64 `protobuf:"varint,5,opt,name=wanted,proto3" json:"wanted,omitempty"`               // the entries up to this index are shipped at once
+	// The newest base of this epoch. It is of use only if base_index is at least start.
+	BaseIndex  uint64 `protobuf:"varint,6,opt,name=base_index,json=baseIndex,proto3" json:"base_index,omitempty"`
+	BaseUnixUs int64  `protobuf:"varint,7,opt,name=base_unix_us,json=baseUnixUs,proto3" json:"base_unix_us,omitempty"`
+	BaseBytes  uint64 `protobuf:"varint,8,opt,name=base_bytes,json=baseBytes,proto3" json:"base_bytes,omitempty"`
+	LogBytes   uint64 `protobuf:"varint,9,opt,name=log_bytes,json=logBytes,proto3" json:"log_bytes,omitempty"` // of the segments since that base
+	// Set while no base leads to index: the time from which writes cannot be restored.
+	UnprotectedUnixUs int64  `protobuf:"varint,10,opt,name=unprotected_unix_us,json=unprotectedUnixUs,proto3" json:"unprotected_unix_us,omitempty"`
+	Gaps              uint64 `protobuf:"varint,11,opt,name=gaps,proto3" json:"gaps,omitempty"`
+	GapUnixUs         int64  `protobuf:"varint,12,opt,name=gap_unix_us,json=gapUnixUs,proto3" json:"gap_unix_us,omitempty"` // when the last gap began
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ArchiveProgress) Reset() {
+	*x = ArchiveProgress{}
+	mi := &file_wire_log_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchiveProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchiveProgress) ProtoMessage() {}
+
+func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchiveProgress) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetStart() uint64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetUnixUs() int64 {
+	if x != nil {
+		return x.UnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetWanted() uint64 {
+	if x != nil {
+		return x.Wanted
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetBaseIndex() uint64 {
+	if x != nil {
+		return x.BaseIndex
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetBaseUnixUs() int64 {
+	if x != nil {
+		return x.BaseUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetBaseBytes() uint64 {
+	if x != nil {
+		return x.BaseBytes
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetLogBytes() uint64 {
+	if x != nil {
+		return x.LogBytes
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetUnprotectedUnixUs() int64 {
+	if x != nil {
+		return x.UnprotectedUnixUs
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetGaps() uint64 {
+	if x != nil {
+		return x.Gaps
+	}
+	return 0
+}
+
+func (x *ArchiveProgress) GetGapUnixUs() int64 {
+	if x != nil {
+		return x.GapUnixUs
+	}
+	return 0
+}
+
+// NoteArchive records a change of the archive. It is refused with CHANGE_MISMATCH if the epoch has ended.
+type NoteArchive struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Epoch uint64                 `protobuf:"varint,1,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*NoteArchive_Segment
+	//	*NoteArchive_Base
+	//	*NoteArchive_GapUntil
+	//	*NoteArchive_Wanted
+	Kind          isNoteArchive_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NoteArchive) Reset() {
+	*x = NoteArchive{}
+	mi := &file_wire_log_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NoteArchive) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NoteArchive) ProtoMessage() {}
+
+func (x *NoteArchive) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *NoteArchive) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *NoteArchive) GetKind() isNoteArchive_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetSegment() *ArchivedFile {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Segment); ok {
+			return x.Segment
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetBase() *ArchivedFile {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Base); ok {
+			return x.Base
+		}
+	}
+	return nil
+}
+
+func (x *NoteArchive) GetGapUntil() uint64 {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_GapUntil); ok {
+			return x.GapUntil
+		}
+	}
+	return 0
+}
+
+func (x *NoteArchive) GetWanted() bool {
+	if x != nil {
+		if x, ok := x.Kind.(*NoteArchive_Wanted); ok {
+			return x.Wanted
+		}
+	}
+	return false
+}
+
+type isNoteArchive_Kind interface {
+	isNoteArchive_Kind()
+}
+
+type NoteArchive_Segment struct {
+	Segment *ArchivedFile `protobuf:"bytes,2,opt,name=segment,proto3,oneof"`
+}
+
+type NoteArchive_Base struct {
+	Base *ArchivedFile `protobuf:"bytes,3,opt,name=base,proto3,oneof"`
+}
+
+type NoteArchive_GapUntil struct {
+	GapUntil uint64 `protobuf:"varint,4,opt,name=gap_until,json=gapUntil,proto3,oneof"` // the archive lacks entries up to this index, and goes on after it
+}
+
+type NoteArchive_Wanted struct {
+	Wanted bool `protobuf:"varint,5,opt,name=wanted,proto3,oneof"` // the log up to this command is to be shipped at once
+}
+
+func (*NoteArchive_Segment) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Base) isNoteArchive_Kind() {}
+
+func (*NoteArchive_GapUntil) isNoteArchive_Kind() {}
+
+func (*NoteArchive_Wanted) isNoteArchive_Kind() {}
+
+type ArchivedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	First         uint64                 `protobuf:"varint,1,opt,name=first,proto3" json:"first,omitempty"` // only for a segment
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	UnixUs        int64                  `protobuf:"varint,3,opt,name=unix_us,json=unixUs,proto3" json:"unix_us,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArchivedFile) Reset() {
+	*x = ArchivedFile{}
+	mi := &file_wire_log_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArchivedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArchivedFile) ProtoMessage() {}
+
+func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *ArchivedFile) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *ArchivedFile) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *ArchivedFile) GetUnixUs() int64 {
+	if x != nil {
+		return x.UnixUs
+	}
+	return 0
+}
+
+func (x *ArchivedFile) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// SegmentRecord is a record of a segment file: one begin, the entries, and one end.
+type SegmentRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Types that are valid to be assigned to Kind:
+	//
+	//	*SegmentRecord_Begin
+	//	*SegmentRecord_Entry
+	//	*SegmentRecord_End
+	Kind          isSegmentRecord_Kind `protobuf_oneof:"kind"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentRecord) Reset() {
+	*x = SegmentRecord{}
+	mi := &file_wire_log_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentRecord) ProtoMessage() {}
+
+func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentRecord) GetKind() isSegmentRecord_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return nil
+}
+
+func (x *SegmentRecord) GetBegin() *SegmentBegin {
+	if x != nil {
+		if x, ok := x.Kind.(*SegmentRecord_Begin); ok {
+			return x.Begin
+		}
+	}
+	return nil
+}
+
+func (x *SegmentRecord) GetEntry() *SegmentEntry {
+	if x != nil {
+		if x, ok := x.Kind.(*SegmentRecord_Entry); ok {
+			return x.Entry
+		}
+	}
+	return nil
+}
+
+func (x *SegmentRecord) GetEnd() *SegmentEnd {
+	if x != nil {
+		if x, ok := x.Kind.(*SegmentRecord_End); ok {
+			return x.End
+		}
+	}
+	return nil
+}
+
+type isSegmentRecord_Kind interface {
+	isSegmentRecord_Kind()
+}
+
+type SegmentRecord_Begin struct {
+	Begin *SegmentBegin `protobuf:"bytes,1,opt,name=begin,proto3,oneof"`
+}
+
+type SegmentRecord_Entry struct {
+	Entry *SegmentEntry `protobuf:"bytes,2,opt,name=entry,proto3,oneof"`
+}
+
+type SegmentRecord_End struct {
+	End *SegmentEnd `protobuf:"bytes,3,opt,name=end,proto3,oneof"`
+}
+
+func (*SegmentRecord_Begin) isSegmentRecord_Kind() {}
+
+func (*SegmentRecord_Entry) isSegmentRecord_Kind() {}
+
+func (*SegmentRecord_End) isSegmentRecord_Kind() {}
+
+type SegmentBegin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Chain         string                 `protobuf:"bytes,1,opt,name=chain,proto3" json:"chain,omitempty"` // names the cluster, the cell and the log
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`
+	FeatureLevel  uint32                 `protobuf:"varint,3,opt,name=feature_level,json=featureLevel,proto3" json:"feature_level,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentBegin) Reset() {
+	*x = SegmentBegin{}
+	mi := &file_wire_log_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentBegin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentBegin) ProtoMessage() {}
+
+func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentBegin) GetChain() string {
+	if x != nil {
+		return x.Chain
+	}
+	return ""
+}
+
+func (x *SegmentBegin) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *SegmentBegin) GetFeatureLevel() uint32 {
+	if x != nil {
+		return x.FeatureLevel
+	}
+	return 0
+}
+
+// SegmentEntry is an entry of the log that changes the state. Raft's other entries are left out.
+type SegmentEntry struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`     // an encoded Entry; empty for a configuration
+	Voters        []string               `protobuf:"bytes,3,rep,name=voters,proto3" json:"voters,omitempty"` // of a configuration
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentEntry) Reset() {
+	*x = SegmentEntry{}
+	mi := &file_wire_log_proto_msgTypes[111]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentEntry) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentEntry) ProtoMessage() {}
+
+func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[111]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentEntry) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *SegmentEntry) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *SegmentEntry) GetVoters() []string {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+type SegmentEnd struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Entries       uint64                 `protobuf:"varint,1,opt,name=entries,proto3" json:"entries,omitempty"`
+	Last          uint64                 `protobuf:"varint,2,opt,name=last,proto3" json:"last,omitempty"`
+	HasHash       bool                   `protobuf:"varint,3,opt,name=has_hash,json=hasHash,proto3" json:"has_hash,omitempty"`
+	StateHash     uint64                 `protobuf:"fixed64,4,opt,name=state_hash,json=stateHash,proto3" json:"state_hash,omitempty"` // after the last entry
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SegmentEnd) Reset() {
+	*x = SegmentEnd{}
+	mi := &file_wire_log_proto_msgTypes[112]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SegmentEnd) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SegmentEnd) ProtoMessage() {}
+
+func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[112]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *SegmentEnd) GetEntries() uint64 {
+	if x != nil {
+		return x.Entries
+	}
+	return 0
+}
+
+func (x *SegmentEnd) GetLast() uint64 {
+	if x != nil {
+		return x.Last
+	}
+	return 0
+}
+
+func (x *SegmentEnd) GetHasHash() bool {
+	if x != nil {
+		return x.HasHash
+	}
+	return false
+}
+
+func (x *SegmentEnd) GetStateHash() uint64 {
+	if x != nil {
+		return x.StateHash
+	}
+	return 0
+}
+
 // SetTrust replaces the Trust. It is refused with RETRY unless the new version is the next one.
 type SetTrust struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -9994,7 +10743,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10006,7 +10755,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[104]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10043,7 +10792,7 @@ type LockOut struct {
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10055,7 +10804,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10090,7 +10839,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10102,7 +10851,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10134,7 +10883,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10146,7 +10895,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10193,7 +10942,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10205,7 +10954,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10259,7 +11008,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10271,7 +11020,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10327,7 +11076,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10339,7 +11088,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10368,7 +11117,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10380,7 +11129,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10423,7 +11172,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10435,7 +11184,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10573,7 +11322,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10585,7 +11334,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10651,7 +11400,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10663,7 +11412,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10712,7 +11461,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10724,7 +11473,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10803,7 +11552,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10815,7 +11564,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10907,7 +11656,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10919,7 +11668,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10962,7 +11711,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10974,7 +11723,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11070,7 +11819,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11082,7 +11831,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11236,7 +11985,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11248,7 +11997,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11283,7 +12032,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11295,7 +12044,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11339,7 +12088,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11351,7 +12100,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11436,7 +12185,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11448,7 +12197,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11498,7 +12247,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11510,7 +12259,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11641,7 +12390,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11653,7 +12402,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11968,7 +12717,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11980,7 +12729,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12178,7 +12927,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12190,7 +12939,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12373,7 +13122,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12385,7 +13134,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12423,7 +13172,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12435,7 +13184,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12488,7 +13237,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12500,7 +13249,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12557,7 +13306,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12569,7 +13318,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12613,7 +13362,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12625,7 +13374,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12762,7 +13511,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12774,7 +13523,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12804,7 +13553,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12816,7 +13565,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12857,7 +13606,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12869,7 +13618,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12892,7 +13641,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12904,7 +13653,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12950,7 +13699,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12962,7 +13711,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13020,7 +13769,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13032,7 +13781,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13083,7 +13832,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13095,7 +13844,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13156,7 +13905,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13168,7 +13917,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13320,13 +14069,14 @@ type Settings struct {
 	ItemBytesMax   uint64                 `protobuf:"varint,20,opt,name=item_bytes_max,json=itemBytesMax,proto3" json:"item_bytes_max,omitempty"`
 	EraseWithinUs  uint64                 `protobuf:"varint,21,opt,name=erase_within_us,json=eraseWithinUs,proto3" json:"erase_within_us,omitempty"`
 	DiskBudget     uint64                 `protobuf:"varint,9,opt,name=disk_budget,json=diskBudget,proto3" json:"disk_budget,omitempty"`
+	BackupPolicy   *BackupPolicy          `protobuf:"bytes,90,opt,name=backup_policy,json=backupPolicy,proto3" json:"backup_policy,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13338,7 +14088,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13433,6 +14183,13 @@ func (x *Settings) GetDiskBudget() uint64 {
 	return 0
 }
 
+func (x *Settings) GetBackupPolicy() *BackupPolicy {
+	if x != nil {
+		return x.BackupPolicy
+	}
+	return nil
+}
+
 // RevocationRange holds all revocations without a session whose identities hash to first, last or a value between.
 type RevocationRange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -13445,7 +14202,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13457,7 +14214,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13511,7 +14268,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13523,7 +14280,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13623,7 +14380,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13635,7 +14392,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13686,7 +14443,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13698,7 +14455,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13783,7 +14540,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13795,7 +14552,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13833,7 +14590,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13845,7 +14602,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13892,7 +14649,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13904,7 +14661,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14012,7 +14769,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14024,7 +14781,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14079,7 +14836,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14091,7 +14848,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14161,7 +14918,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14173,7 +14930,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14244,7 +15001,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14256,7 +15013,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14291,7 +15048,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14303,7 +15060,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14341,7 +15098,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14353,7 +15110,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14404,7 +15161,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14416,7 +15173,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14453,7 +15210,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14465,7 +15222,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14500,7 +15257,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14512,7 +15269,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14540,7 +15297,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14552,7 +15309,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14574,7 +15331,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14586,7 +15343,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14619,7 +15376,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14631,7 +15388,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14686,7 +15443,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14698,7 +15455,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14749,7 +15506,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14761,7 +15518,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14811,7 +15568,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14823,7 +15580,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14928,7 +15685,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14940,7 +15697,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14972,7 +15729,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14984,7 +15741,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15034,7 +15791,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15046,7 +15803,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15077,7 +15834,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15089,7 +15846,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15135,7 +15892,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15147,7 +15904,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15199,7 +15956,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15211,7 +15968,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15256,7 +16013,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15268,7 +16025,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15310,7 +16067,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15322,7 +16079,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15402,7 +16159,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15414,7 +16171,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15449,7 +16206,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15461,7 +16218,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15483,7 +16240,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15495,7 +16252,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15524,7 +16281,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15536,7 +16293,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15572,7 +16329,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15584,7 +16341,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15662,7 +16419,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15674,7 +16431,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15714,7 +16471,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x05Entry\x12\x17\n" +
 	"\atime_us\x18\x01 \x01(\x04R\x06timeUs\x12\x17\n" +
 	"\awall_us\x18\x02 \x01(\x03R\x06wallUs\x122\n" +
-	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x87$\n" +
+	"\bcommands\x18\x03 \x03(\v2\x16.baton.wire.v1.CommandR\bcommands\"\x96%\n" +
 	"\aCommand\x12?\n" +
 	"\finit_cluster\x18\x02 \x01(\v2\x1a.baton.wire.v1.InitClusterH\x00R\vinitCluster\x12H\n" +
 	"\x0fregister_worker\x18\x03 \x01(\v2\x1d.baton.wire.v1.RegisterWorkerH\x00R\x0eregisterWorker\x12?\n" +
@@ -15750,7 +16507,9 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rremove_worker\x18# \x01(\v2\x1b.baton.wire.v1.RemoveWorkerH\x00R\fremoveWorker\x12F\n" +
 	"\x0fmake_join_token\x18U \x01(\v2\x1c.baton.wire.v1.MakeJoinTokenH\x00R\rmakeJoinToken\x12C\n" +
 	"\x0euse_join_token\x18V \x01(\v2\x1b.baton.wire.v1.UseJoinTokenH\x00R\fuseJoinToken\x12L\n" +
-	"\x11revoke_join_token\x18W \x01(\v2\x1e.baton.wire.v1.RevokeJoinTokenH\x00R\x0frevokeJoinToken\x127\n" +
+	"\x11revoke_join_token\x18W \x01(\v2\x1e.baton.wire.v1.RevokeJoinTokenH\x00R\x0frevokeJoinToken\x12L\n" +
+	"\x11set_backup_policy\x18Z \x01(\v2\x1e.baton.wire.v1.SetBackupPolicyH\x00R\x0fsetBackupPolicy\x12?\n" +
+	"\fnote_archive\x18[ \x01(\v2\x1a.baton.wire.v1.NoteArchiveH\x00R\vnoteArchive\x127\n" +
 	"\tkey_write\x18\x90\x03 \x01(\v2\x17.baton.wire.v1.KeyWriteH\x00R\bkeyWrite\x129\n" +
 	"\n" +
 	"set_limits\x18x \x01(\v2\x18.baton.wire.v1.SetLimitsH\x00R\tsetLimits\x123\n" +
@@ -16560,7 +17319,69 @@ const file_wire_log_proto_rawDesc = "" +
 	"credential\x12\x1e\n" +
 	"\n" +
 	"ciphertext\x18\x02 \x01(\fR\n" +
-	"ciphertext\"i\n" +
+	"ciphertext\"\xdf\x01\n" +
+	"\fBackupPolicy\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
+	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1a\n" +
+	"\bendpoint\x18\x03 \x01(\tR\bendpoint\x12\x12\n" +
+	"\x04keys\x18\x04 \x03(\tR\x04keys\x12\x1f\n" +
+	"\vinterval_us\x18\x05 \x01(\x04R\n" +
+	"intervalUs\x12\x1b\n" +
+	"\tretain_us\x18\x06 \x01(\x04R\bretainUs\x12\x1f\n" +
+	"\vby_operator\x18\a \x01(\bR\n" +
+	"byOperator\x12\x0e\n" +
+	"\x02by\x18\b \x01(\tR\x02by\"F\n" +
+	"\x0fSetBackupPolicy\x123\n" +
+	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\"\xe5\x02\n" +
+	"\x0fArchiveProgress\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x17\n" +
+	"\aunix_us\x18\x04 \x01(\x03R\x06unixUs\x12\x16\n" +
+	"\x06wanted\x18\x05 \x01(\x04R\x06wanted\x12\x1d\n" +
+	"\n" +
+	"base_index\x18\x06 \x01(\x04R\tbaseIndex\x12 \n" +
+	"\fbase_unix_us\x18\a \x01(\x03R\n" +
+	"baseUnixUs\x12\x1d\n" +
+	"\n" +
+	"base_bytes\x18\b \x01(\x04R\tbaseBytes\x12\x1b\n" +
+	"\tlog_bytes\x18\t \x01(\x04R\blogBytes\x12.\n" +
+	"\x13unprotected_unix_us\x18\n" +
+	" \x01(\x03R\x11unprotectedUnixUs\x12\x12\n" +
+	"\x04gaps\x18\v \x01(\x04R\x04gaps\x12\x1e\n" +
+	"\vgap_unix_us\x18\f \x01(\x03R\tgapUnixUs\"\xd0\x01\n" +
+	"\vNoteArchive\x12\x14\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x127\n" +
+	"\asegment\x18\x02 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\asegment\x121\n" +
+	"\x04base\x18\x03 \x01(\v2\x1b.baton.wire.v1.ArchivedFileH\x00R\x04base\x12\x1d\n" +
+	"\tgap_until\x18\x04 \x01(\x04H\x00R\bgapUntil\x12\x18\n" +
+	"\x06wanted\x18\x05 \x01(\bH\x00R\x06wantedB\x06\n" +
+	"\x04kind\"g\n" +
+	"\fArchivedFile\x12\x14\n" +
+	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x17\n" +
+	"\aunix_us\x18\x03 \x01(\x03R\x06unixUs\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\"\xb0\x01\n" +
+	"\rSegmentRecord\x123\n" +
+	"\x05begin\x18\x01 \x01(\v2\x1b.baton.wire.v1.SegmentBeginH\x00R\x05begin\x123\n" +
+	"\x05entry\x18\x02 \x01(\v2\x1b.baton.wire.v1.SegmentEntryH\x00R\x05entry\x12-\n" +
+	"\x03end\x18\x03 \x01(\v2\x19.baton.wire.v1.SegmentEndH\x00R\x03endB\x06\n" +
+	"\x04kind\"_\n" +
+	"\fSegmentBegin\x12\x14\n" +
+	"\x05chain\x18\x01 \x01(\tR\x05chain\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12#\n" +
+	"\rfeature_level\x18\x03 \x01(\rR\ffeatureLevel\"P\n" +
+	"\fSegmentEntry\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +
+	"\x06voters\x18\x03 \x03(\tR\x06voters\"t\n" +
+	"\n" +
+	"SegmentEnd\x12\x18\n" +
+	"\aentries\x18\x01 \x01(\x04R\aentries\x12\x12\n" +
+	"\x04last\x18\x02 \x01(\x04R\x04last\x12\x19\n" +
+	"\bhas_hash\x18\x03 \x01(\bR\ahasHash\x12\x1d\n" +
+	"\n" +
+	"state_hash\x18\x04 \x01(\x06R\tstateHash\"i\n" +
 	"\bSetTrust\x12*\n" +
 	"\x05trust\x18\x01 \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x121\n" +
 	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"Y\n" +
@@ -16914,7 +17735,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\rfeature_level\x18\x15 \x01(\rR\ffeatureLevel\x12\x1e\n" +
 	"\breleased\x18\x16 \x03(\rB\x02\x10\x00R\breleased\x12\x16\n" +
 	"\x06epochs\x18\x17 \x01(\x04R\x06epochs\x124\n" +
-	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xa4\x04\n" +
+	"\bsettings\x18\x9d\x04 \x01(\v2\x17.baton.wire.v1.SettingsR\bsettings\"\xe6\x04\n" +
 	"\bSettings\x120\n" +
 	"\x04keys\x18\x01 \x03(\v2\x1c.baton.wire.v1.KeyGenerationR\x04keys\x126\n" +
 	"\n" +
@@ -16932,7 +17753,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0eitem_bytes_max\x18\x14 \x01(\x04R\fitemBytesMax\x12&\n" +
 	"\x0ferase_within_us\x18\x15 \x01(\x04R\reraseWithinUs\x12\x1f\n" +
 	"\vdisk_budget\x18\t \x01(\x04R\n" +
-	"diskBudget\"x\n" +
+	"diskBudget\x12@\n" +
+	"\rbackup_policy\x18Z \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\fbackupPolicy\"x\n" +
 	"\x0fRevocationRange\x12\x14\n" +
 	"\x05first\x18\x01 \x01(\x04R\x05first\x12\x12\n" +
 	"\x04last\x18\x02 \x01(\x04R\x04last\x12;\n" +
@@ -17223,7 +18045,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 178)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 187)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -17342,83 +18164,92 @@ var file_wire_log_proto_goTypes = []any{
 	(*Credential)(nil),       // 114: baton.wire.v1.Credential
 	(*Succession)(nil),       // 115: baton.wire.v1.Succession
 	(*SealedKeys)(nil),       // 116: baton.wire.v1.SealedKeys
-	(*SetTrust)(nil),         // 117: baton.wire.v1.SetTrust
-	(*LockOut)(nil),          // 118: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),   // 119: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 120: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 121: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 122: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 123: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 124: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 125: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 126: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 127: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 128: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 129: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 130: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 131: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 132: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 133: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 134: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 135: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 136: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 137: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 138: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 139: baton.wire.v1.Migration
-	(*Job)(nil),              // 140: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 141: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 142: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 143: baton.wire.v1.Revocation
-	(*Row)(nil),              // 144: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 145: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 146: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 147: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 148: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 149: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 150: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 151: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 152: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 153: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 154: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 155: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 156: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 157: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 158: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 159: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 160: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 161: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 162: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 163: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 164: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 165: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 166: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 167: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 168: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 169: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 170: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 171: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 172: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 173: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 174: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 175: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 176: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 177: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 178: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 179: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 180: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 181: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 182: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 183: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 184: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 185: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 186: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),     // 187: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),     // 188: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),          // 189: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),     // 190: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 191: baton.wire.v1.Code
-	(*Login)(nil),            // 192: baton.wire.v1.Login
-	(Permission)(0),          // 193: baton.wire.v1.Permission
+	(*BackupPolicy)(nil),     // 117: baton.wire.v1.BackupPolicy
+	(*SetBackupPolicy)(nil),  // 118: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),  // 119: baton.wire.v1.ArchiveProgress
+	(*NoteArchive)(nil),      // 120: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),     // 121: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),    // 122: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),     // 123: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),     // 124: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),       // 125: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),         // 126: baton.wire.v1.SetTrust
+	(*LockOut)(nil),          // 127: baton.wire.v1.LockOut
+	(*RevokeAPIToken)(nil),   // 128: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 129: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 130: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 131: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 132: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 133: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 134: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 135: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 136: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 137: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 138: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 139: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 140: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 141: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 142: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 143: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 144: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 145: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 146: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 147: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 148: baton.wire.v1.Migration
+	(*Job)(nil),              // 149: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 150: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 151: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 152: baton.wire.v1.Revocation
+	(*Row)(nil),              // 153: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 154: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 155: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 156: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 157: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 158: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 159: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 160: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 161: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 162: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 163: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 164: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 165: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 166: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 167: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 168: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 169: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 170: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 171: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 172: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 173: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 174: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 175: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 176: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 177: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 178: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 179: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 180: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 181: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 182: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 183: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 184: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 185: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 186: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 187: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 188: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 189: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 190: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 191: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 192: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 193: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 194: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 195: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),     // 196: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),     // 197: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),          // 198: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),     // 199: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 200: baton.wire.v1.Code
+	(*Login)(nil),            // 201: baton.wire.v1.Login
+	(Permission)(0),          // 202: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -17453,279 +18284,288 @@ var file_wire_log_proto_depIdxs = []int32{
 	93,  // 29: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
 	94,  // 30: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	95,  // 31: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	96,  // 32: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
-	105, // 33: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
-	108, // 34: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	124, // 35: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	122, // 36: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
-	109, // 37: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	120, // 38: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	121, // 39: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
-	79,  // 40: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
-	86,  // 41: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
-	111, // 42: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	119, // 43: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	148, // 44: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	168, // 45: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	169, // 46: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	170, // 47: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	171, // 48: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	172, // 49: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	173, // 50: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	174, // 51: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	175, // 52: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	176, // 53: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	177, // 54: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	178, // 55: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	179, // 56: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	180, // 57: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	181, // 58: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	182, // 59: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	183, // 60: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	185, // 61: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	186, // 62: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
-	69,  // 63: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
-	80,  // 64: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	165, // 65: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	164, // 66: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
-	81,  // 67: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
-	82,  // 68: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
-	64,  // 69: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
-	65,  // 70: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
-	66,  // 71: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
-	68,  // 72: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	117, // 73: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	187, // 74: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	188, // 75: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	191, // 76: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
-	38,  // 77: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	138, // 78: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	139, // 79: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
-	15,  // 80: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
-	16,  // 81: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	140, // 82: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
-	99,  // 83: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	160, // 84: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
-	18,  // 85: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
-	19,  // 86: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	191, // 87: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
-	17,  // 88: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	167, // 89: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
-	19,  // 90: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
-	23,  // 91: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
-	0,   // 92: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
-	18,  // 93: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
-	18,  // 94: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	192, // 95: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
-	18,  // 96: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
-	18,  // 97: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
-	34,  // 98: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
-	35,  // 99: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
-	54,  // 100: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
-	31,  // 101: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
-	32,  // 102: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	191, // 103: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
-	18,  // 104: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
-	41,  // 105: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
-	42,  // 106: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
-	43,  // 107: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
-	44,  // 108: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
-	45,  // 109: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
-	38,  // 110: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
-	31,  // 111: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
-	52,  // 112: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
-	46,  // 113: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
-	49,  // 114: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
-	33,  // 115: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
-	18,  // 116: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
-	39,  // 117: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
-	54,  // 118: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
-	50,  // 119: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	191, // 120: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	191, // 121: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
-	47,  // 122: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
-	48,  // 123: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
-	1,   // 124: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
-	50,  // 125: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
-	55,  // 126: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
-	53,  // 127: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
-	50,  // 128: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
-	55,  // 129: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
-	53,  // 130: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
-	18,  // 131: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
-	50,  // 132: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
-	38,  // 133: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
-	57,  // 134: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
-	38,  // 135: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
-	56,  // 136: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
-	38,  // 137: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
-	50,  // 138: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
-	12,  // 139: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
-	54,  // 140: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
-	38,  // 141: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
-	56,  // 142: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
-	54,  // 143: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
-	18,  // 144: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
-	18,  // 145: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
-	18,  // 146: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
-	67,  // 147: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
-	31,  // 148: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
-	52,  // 149: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
-	33,  // 150: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	143, // 151: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
-	39,  // 152: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
-	18,  // 153: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
-	88,  // 154: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
-	18,  // 155: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
-	18,  // 156: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
-	18,  // 157: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
-	2,   // 158: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 159: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
-	76,  // 160: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
-	18,  // 161: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
-	88,  // 162: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
-	18,  // 163: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
-	18,  // 164: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
-	18,  // 165: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
-	18,  // 166: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
-	18,  // 167: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
-	3,   // 168: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
-	4,   // 169: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
-	88,  // 170: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 171: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
-	87,  // 172: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
-	6,   // 173: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
-	5,   // 174: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
-	87,  // 175: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
-	5,   // 176: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	191, // 177: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
-	112, // 178: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
-	97,  // 179: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
-	8,   // 180: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	191, // 181: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
-	98,  // 182: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
-	98,  // 183: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
-	102, // 184: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
-	104, // 185: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
-	99,  // 186: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
-	106, // 187: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 188: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 189: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
-	9,   // 190: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	193, // 191: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
-	106, // 192: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
-	110, // 193: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
-	112, // 194: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
-	114, // 195: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
-	115, // 196: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
-	116, // 197: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	113, // 198: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	118, // 199: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	92,  // 200: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 201: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	190, // 202: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 203: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	131, // 204: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	128, // 205: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	106, // 206: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 207: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	126, // 208: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	127, // 209: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	130, // 210: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 211: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 212: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 213: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 214: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	134, // 215: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 216: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 217: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	133, // 218: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 219: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	135, // 220: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	136, // 221: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	137, // 222: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 223: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 224: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 225: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 226: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 227: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 228: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 229: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 230: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 231: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 232: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 233: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	87,  // 234: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 235: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	191, // 236: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	141, // 237: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	88,  // 238: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 239: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	191, // 240: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	146, // 241: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	144, // 242: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	107, // 243: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	103, // 244: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	101, // 245: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	100, // 246: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	147, // 247: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 248: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	151, // 249: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	149, // 250: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	150, // 251: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	150, // 252: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	152, // 253: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	149, // 254: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	158, // 255: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	132, // 256: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	154, // 257: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	131, // 258: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	110, // 259: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	113, // 260: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	106, // 261: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 262: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 263: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	143, // 264: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	153, // 265: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	178, // 266: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	157, // 267: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	159, // 268: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	160, // 269: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	191, // 270: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 271: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 272: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	143, // 273: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 274: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	144, // 275: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	144, // 276: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	150, // 277: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 278: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 279: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	153, // 280: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	155, // 281: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	150, // 282: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 283: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 284: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	166, // 285: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	161, // 286: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	162, // 287: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	144, // 288: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	143, // 289: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	163, // 290: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	150, // 291: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 292: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	150, // 293: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 294: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	160, // 295: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	153, // 296: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	158, // 297: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	184, // 298: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	153, // 299: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	300, // [300:300] is the sub-list for method output_type
-	300, // [300:300] is the sub-list for method input_type
-	300, // [300:300] is the sub-list for extension type_name
-	300, // [300:300] is the sub-list for extension extendee
-	0,   // [0:300] is the sub-list for field type_name
+	118, // 32: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	120, // 33: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	96,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
+	105, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
+	108, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
+	133, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	131, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	109, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
+	129, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	130, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	79,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
+	86,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
+	111, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
+	128, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	157, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	177, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	178, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	179, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	180, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	181, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	182, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	183, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	184, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	185, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	186, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	187, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	188, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	189, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	190, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	191, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	192, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	194, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	195, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	69,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
+	80,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
+	174, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	173, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	81,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
+	82,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
+	64,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
+	65,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
+	66,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
+	68,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
+	126, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	196, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	197, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	200, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
+	147, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	148, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
+	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
+	149, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	99,  // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
+	169, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
+	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
+	200, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
+	176, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
+	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
+	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
+	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
+	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
+	201, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
+	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
+	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
+	35,  // 101: baton.wire.v1.ItemChange.replaced:type_name -> baton.wire.v1.Replaced
+	54,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
+	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
+	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
+	200, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
+	41,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
+	42,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
+	43,  // 109: baton.wire.v1.Write.timer:type_name -> baton.wire.v1.TimerOrigin
+	44,  // 110: baton.wire.v1.Write.delivery:type_name -> baton.wire.v1.Delivery
+	45,  // 111: baton.wire.v1.Write.hook:type_name -> baton.wire.v1.HookOrigin
+	38,  // 112: baton.wire.v1.Write.reply:type_name -> baton.wire.v1.Reply
+	31,  // 113: baton.wire.v1.Write.changes:type_name -> baton.wire.v1.Change
+	52,  // 114: baton.wire.v1.Write.timers:type_name -> baton.wire.v1.TimerChange
+	46,  // 115: baton.wire.v1.Write.sends:type_name -> baton.wire.v1.Message
+	49,  // 116: baton.wire.v1.Write.members:type_name -> baton.wire.v1.MemberChange
+	33,  // 117: baton.wire.v1.Write.collections:type_name -> baton.wire.v1.CollectionChange
+	18,  // 118: baton.wire.v1.NodeOrigin.caller:type_name -> baton.wire.v1.Owner
+	39,  // 119: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
+	54,  // 120: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
+	50,  // 121: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
+	200, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	200, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	47,  // 124: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
+	48,  // 125: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
+	1,   // 126: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
+	50,  // 127: baton.wire.v1.Timer.id:type_name -> baton.wire.v1.TimerID
+	55,  // 128: baton.wire.v1.Timer.state:type_name -> baton.wire.v1.TimerState
+	53,  // 129: baton.wire.v1.Timer.attempt:type_name -> baton.wire.v1.Attempt
+	50,  // 130: baton.wire.v1.TimerChange.id:type_name -> baton.wire.v1.TimerID
+	55,  // 131: baton.wire.v1.TimerChange.state:type_name -> baton.wire.v1.TimerState
+	53,  // 132: baton.wire.v1.TimerChange.attempt:type_name -> baton.wire.v1.Attempt
+	18,  // 133: baton.wire.v1.Attempt.runner:type_name -> baton.wire.v1.Owner
+	50,  // 134: baton.wire.v1.AttemptRef.task:type_name -> baton.wire.v1.TimerID
+	38,  // 135: baton.wire.v1.TimerState.failure:type_name -> baton.wire.v1.Reply
+	57,  // 136: baton.wire.v1.TimerState.kept:type_name -> baton.wire.v1.KeptFailure
+	38,  // 137: baton.wire.v1.TimerState.result:type_name -> baton.wire.v1.Reply
+	56,  // 138: baton.wire.v1.TimerState.losses:type_name -> baton.wire.v1.TaskLosses
+	38,  // 139: baton.wire.v1.KeptFailure.error:type_name -> baton.wire.v1.Reply
+	50,  // 140: baton.wire.v1.ResolveFailure.timer:type_name -> baton.wire.v1.TimerID
+	12,  // 141: baton.wire.v1.ResolveFailure.step:type_name -> baton.wire.v1.ResolveFailure.Step
+	54,  // 142: baton.wire.v1.TaskReport.attempt:type_name -> baton.wire.v1.AttemptRef
+	38,  // 143: baton.wire.v1.TaskReport.result:type_name -> baton.wire.v1.Reply
+	56,  // 144: baton.wire.v1.TaskReport.losses:type_name -> baton.wire.v1.TaskLosses
+	54,  // 145: baton.wire.v1.TaskCall.attempt:type_name -> baton.wire.v1.AttemptRef
+	18,  // 146: baton.wire.v1.Cancel.owner:type_name -> baton.wire.v1.Owner
+	18,  // 147: baton.wire.v1.Ack.owner:type_name -> baton.wire.v1.Owner
+	18,  // 148: baton.wire.v1.CloseSession.owner:type_name -> baton.wire.v1.Owner
+	67,  // 149: baton.wire.v1.StageRestore.page:type_name -> baton.wire.v1.RestorePage
+	31,  // 150: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
+	52,  // 151: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
+	33,  // 152: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
+	152, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	39,  // 154: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
+	18,  // 155: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
+	88,  // 156: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
+	18,  // 157: baton.wire.v1.Inherit.heirs:type_name -> baton.wire.v1.Owner
+	18,  // 158: baton.wire.v1.BeginMigration.source:type_name -> baton.wire.v1.Owner
+	18,  // 159: baton.wire.v1.BeginMigration.target:type_name -> baton.wire.v1.Owner
+	2,   // 160: baton.wire.v1.BeginMigration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 161: baton.wire.v1.BeginMigration.metadata:type_name -> baton.wire.v1.Label
+	76,  // 162: baton.wire.v1.CommitPivot.batch:type_name -> baton.wire.v1.BatchedPivot
+	18,  // 163: baton.wire.v1.MoveIdle.source:type_name -> baton.wire.v1.Owner
+	88,  // 164: baton.wire.v1.MoveIdle.moves:type_name -> baton.wire.v1.PlannedMove
+	18,  // 165: baton.wire.v1.MoveIdle.targets:type_name -> baton.wire.v1.Owner
+	18,  // 166: baton.wire.v1.Sleep.owner:type_name -> baton.wire.v1.Owner
+	18,  // 167: baton.wire.v1.ReportDisk.owner:type_name -> baton.wire.v1.Owner
+	18,  // 168: baton.wire.v1.ReportApps.owner:type_name -> baton.wire.v1.Owner
+	18,  // 169: baton.wire.v1.ReadMarker.owner:type_name -> baton.wire.v1.Owner
+	3,   // 170: baton.wire.v1.SyncTime.decision:type_name -> baton.wire.v1.JumpDecision
+	4,   // 171: baton.wire.v1.StartJob.kind:type_name -> baton.wire.v1.JobKind
+	88,  // 172: baton.wire.v1.StartJob.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 173: baton.wire.v1.StartJob.targets:type_name -> baton.wire.v1.Owner
+	87,  // 174: baton.wire.v1.StartJob.pace:type_name -> baton.wire.v1.Pace
+	6,   // 175: baton.wire.v1.StartJob.placement:type_name -> baton.wire.v1.Placement
+	5,   // 176: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
+	87,  // 177: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
+	5,   // 178: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
+	200, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	112, // 180: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
+	97,  // 181: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
+	8,   // 182: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
+	200, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	98,  // 184: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
+	98,  // 185: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
+	102, // 186: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
+	104, // 187: baton.wire.v1.KeyWriter.answers:type_name -> baton.wire.v1.KeyAnswered
+	99,  // 188: baton.wire.v1.KeyAnswered.answer:type_name -> baton.wire.v1.KeyAnswer
+	106, // 189: baton.wire.v1.SetLimits.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 190: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 191: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
+	9,   // 192: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
+	202, // 193: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	106, // 194: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
+	110, // 195: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
+	112, // 196: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
+	114, // 197: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
+	115, // 198: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
+	116, // 199: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
+	117, // 200: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	121, // 201: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	121, // 202: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	123, // 203: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	124, // 204: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	125, // 205: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	113, // 206: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	127, // 207: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	92,  // 208: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	18,  // 209: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	199, // 210: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 211: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	140, // 212: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	137, // 213: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	106, // 214: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 215: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	135, // 216: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	136, // 217: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	139, // 218: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 219: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 220: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 221: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 222: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	143, // 223: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 224: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 225: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	142, // 226: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 227: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	144, // 228: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	145, // 229: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	146, // 230: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 231: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 232: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 233: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 234: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 235: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 236: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 237: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 238: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 239: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 240: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 241: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	87,  // 242: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 243: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	200, // 244: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	150, // 245: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	88,  // 246: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 247: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	200, // 248: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	155, // 249: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	153, // 250: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	107, // 251: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	103, // 252: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	101, // 253: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	100, // 254: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	156, // 255: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 256: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	160, // 257: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	158, // 258: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	159, // 259: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	159, // 260: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	161, // 261: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	158, // 262: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	167, // 263: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	141, // 264: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	163, // 265: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	140, // 266: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	110, // 267: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	113, // 268: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	106, // 269: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 270: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 271: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	117, // 272: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	152, // 273: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	162, // 274: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	187, // 275: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	166, // 276: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	168, // 277: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	169, // 278: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	200, // 279: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 280: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 281: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	152, // 282: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 283: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	153, // 284: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	153, // 285: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	159, // 286: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	159, // 287: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 288: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	162, // 289: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	164, // 290: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	159, // 291: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	159, // 292: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	159, // 293: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	175, // 294: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	170, // 295: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	171, // 296: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	153, // 297: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	152, // 298: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	172, // 299: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	159, // 300: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	159, // 301: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	159, // 302: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 303: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	169, // 304: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	162, // 305: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	167, // 306: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	193, // 307: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	162, // 308: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	309, // [309:309] is the sub-list for method output_type
+	309, // [309:309] is the sub-list for method input_type
+	309, // [309:309] is the sub-list for extension type_name
+	309, // [309:309] is the sub-list for extension extendee
+	0,   // [0:309] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -17767,6 +18607,8 @@ func file_wire_log_proto_init() {
 		(*Command_MakeJoinToken)(nil),
 		(*Command_UseJoinToken)(nil),
 		(*Command_RevokeJoinToken)(nil),
+		(*Command_SetBackupPolicy)(nil),
+		(*Command_NoteArchive)(nil),
 		(*Command_KeyWrite)(nil),
 		(*Command_SetLimits)(nil),
 		(*Command_NoteAct)(nil),
@@ -17819,7 +18661,18 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[132].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[107].OneofWrappers = []any{
+		(*NoteArchive_Segment)(nil),
+		(*NoteArchive_Base)(nil),
+		(*NoteArchive_GapUntil)(nil),
+		(*NoteArchive_Wanted)(nil),
+	}
+	file_wire_log_proto_msgTypes[109].OneofWrappers = []any{
+		(*SegmentRecord_Begin)(nil),
+		(*SegmentRecord_Entry)(nil),
+		(*SegmentRecord_End)(nil),
+	}
+	file_wire_log_proto_msgTypes[141].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -17834,7 +18687,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   178,
+			NumMessages:   187,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
