@@ -41,7 +41,7 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 	openAndAwait("a backup of the release", hasFullBackup)
 	ofRelease, err := backup.Newest(ctx, dir)
 	rig.Must(t, err)
-	c.roll(next, c.Nodes...)
+	c.restart(next, c.Nodes...)
 	openAndAwait("a full backup of this build", hasFullBackup)
 
 	rig.Must(t, c.finalize())
