@@ -57,7 +57,7 @@ func newSnapshotPolicySetCmd(con *console) *cobra.Command {
 			"  interval    the time between two uploads of the log, 1s to 1m; at first 10s\n" +
 			"  retain      how long each moment can be restored, such as 36h or 30d, or forever; at first 7d\n\n" +
 			"What you leave out stays. The nodes use their own credentials for a bucket, and the leader tests a new target\n" +
-			"first. After this command, the --backup- flags of nodes no longer change the policy.",
+			"first. After this command, the flags of nodes no longer change the policy.",
 		Example: "  baton snapshot policy set to=s3://backups/shop encrypt-to=age1…\n  baton snapshot policy set retain=30d",
 		Args:    cobra.MinimumNArgs(1),
 	}
