@@ -25,7 +25,7 @@ var archiveRules = []Mutant{
 		Edits: []Edit{{"store/archive.go", "case old == nil || c.GetEpoch() != old.Epoch:", "case old == nil:"}},
 	},
 	{
-		Name: "a3-log-does-not-wait", Fault: "the log is trimmed before it is shipped", Package: "test/sim", Tests: "TestArchiveOutlastsAnOutage",
+		Name: "a3-log-does-not-wait", Fault: "the log is trimmed before it is shipped", Package: "cluster", Tests: "TestLogWaitsForTheArchiveWithinItsBound",
 		Edits: []Edit{{"cluster/archive.go", "return p.GetIndex() + 1", "return math.MaxUint64"}},
 	},
 	{
