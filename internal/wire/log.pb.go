@@ -848,7 +848,6 @@ type Command struct {
 	//	*Command_Ack
 	//	*Command_Close
 	//	*Command_Assign
-	//	*Command_Inherit
 	//	*Command_Expire
 	//	*Command_Begin
 	//	*Command_Pivot
@@ -868,6 +867,7 @@ type Command struct {
 	//	*Command_RevokeJoinToken
 	//	*Command_SetBackupPolicy
 	//	*Command_NoteArchive
+	//	*Command_Inherit
 	//	*Command_KeyWrite
 	//	*Command_SetLimits
 	//	*Command_NoteAct
@@ -1066,15 +1066,6 @@ func (x *Command) GetAssign() *Assign {
 	return nil
 }
 
-func (x *Command) GetInherit() *Inherit {
-	if x != nil {
-		if x, ok := x.Kind.(*Command_Inherit); ok {
-			return x.Inherit
-		}
-	}
-	return nil
-}
-
 func (x *Command) GetExpire() *Expire {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_Expire); ok {
@@ -1241,6 +1232,15 @@ func (x *Command) GetNoteArchive() *NoteArchive {
 	if x != nil {
 		if x, ok := x.Kind.(*Command_NoteArchive); ok {
 			return x.NoteArchive
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetInherit() *Inherit {
+	if x != nil {
+		if x, ok := x.Kind.(*Command_Inherit); ok {
+			return x.Inherit
 		}
 	}
 	return nil
@@ -1698,10 +1698,6 @@ type Command_Assign struct {
 	Assign *Assign `protobuf:"bytes,14,opt,name=assign,proto3,oneof"`
 }
 
-type Command_Inherit struct {
-	Inherit *Inherit `protobuf:"bytes,70,opt,name=inherit,proto3,oneof"`
-}
-
 type Command_Expire struct {
 	Expire *Expire `protobuf:"bytes,15,opt,name=expire,proto3,oneof"`
 }
@@ -1776,6 +1772,10 @@ type Command_SetBackupPolicy struct {
 
 type Command_NoteArchive struct {
 	NoteArchive *NoteArchive `protobuf:"bytes,91,opt,name=note_archive,json=noteArchive,proto3,oneof"`
+}
+
+type Command_Inherit struct {
+	Inherit *Inherit `protobuf:"bytes,70,opt,name=inherit,proto3,oneof"`
 }
 
 type Command_KeyWrite struct {
@@ -1980,8 +1980,6 @@ func (*Command_Close) isCommand_Kind() {}
 
 func (*Command_Assign) isCommand_Kind() {}
 
-func (*Command_Inherit) isCommand_Kind() {}
-
 func (*Command_Expire) isCommand_Kind() {}
 
 func (*Command_Begin) isCommand_Kind() {}
@@ -2019,6 +2017,8 @@ func (*Command_RevokeJoinToken) isCommand_Kind() {}
 func (*Command_SetBackupPolicy) isCommand_Kind() {}
 
 func (*Command_NoteArchive) isCommand_Kind() {}
+
+func (*Command_Inherit) isCommand_Kind() {}
 
 func (*Command_KeyWrite) isCommand_Kind() {}
 
@@ -16486,8 +16486,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x06cancel\x18\v \x01(\v2\x15.baton.wire.v1.CancelH\x00R\x06cancel\x12&\n" +
 	"\x03ack\x18\f \x01(\v2\x12.baton.wire.v1.AckH\x00R\x03ack\x123\n" +
 	"\x05close\x18\r \x01(\v2\x1b.baton.wire.v1.CloseSessionH\x00R\x05close\x12/\n" +
-	"\x06assign\x18\x0e \x01(\v2\x15.baton.wire.v1.AssignH\x00R\x06assign\x122\n" +
-	"\ainherit\x18F \x01(\v2\x16.baton.wire.v1.InheritH\x00R\ainherit\x12/\n" +
+	"\x06assign\x18\x0e \x01(\v2\x15.baton.wire.v1.AssignH\x00R\x06assign\x12/\n" +
 	"\x06expire\x18\x0f \x01(\v2\x15.baton.wire.v1.ExpireH\x00R\x06expire\x125\n" +
 	"\x05begin\x18\x10 \x01(\v2\x1d.baton.wire.v1.BeginMigrationH\x00R\x05begin\x122\n" +
 	"\x05pivot\x18\x11 \x01(\v2\x1a.baton.wire.v1.CommitPivotH\x00R\x05pivot\x125\n" +
@@ -16509,7 +16508,8 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x0euse_join_token\x18V \x01(\v2\x1b.baton.wire.v1.UseJoinTokenH\x00R\fuseJoinToken\x12L\n" +
 	"\x11revoke_join_token\x18W \x01(\v2\x1e.baton.wire.v1.RevokeJoinTokenH\x00R\x0frevokeJoinToken\x12L\n" +
 	"\x11set_backup_policy\x18Z \x01(\v2\x1e.baton.wire.v1.SetBackupPolicyH\x00R\x0fsetBackupPolicy\x12?\n" +
-	"\fnote_archive\x18[ \x01(\v2\x1a.baton.wire.v1.NoteArchiveH\x00R\vnoteArchive\x127\n" +
+	"\fnote_archive\x18[ \x01(\v2\x1a.baton.wire.v1.NoteArchiveH\x00R\vnoteArchive\x122\n" +
+	"\ainherit\x18F \x01(\v2\x16.baton.wire.v1.InheritH\x00R\ainherit\x127\n" +
 	"\tkey_write\x18\x90\x03 \x01(\v2\x17.baton.wire.v1.KeyWriteH\x00R\bkeyWrite\x129\n" +
 	"\n" +
 	"set_limits\x18x \x01(\v2\x18.baton.wire.v1.SetLimitsH\x00R\tsetLimits\x123\n" +
@@ -18266,26 +18266,26 @@ var file_wire_log_proto_depIdxs = []int32{
 	62,  // 11: baton.wire.v1.Command.ack:type_name -> baton.wire.v1.Ack
 	63,  // 12: baton.wire.v1.Command.close:type_name -> baton.wire.v1.CloseSession
 	70,  // 13: baton.wire.v1.Command.assign:type_name -> baton.wire.v1.Assign
-	71,  // 14: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
-	72,  // 15: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
-	73,  // 16: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
-	75,  // 17: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
-	77,  // 18: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
-	78,  // 19: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
-	83,  // 20: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
-	84,  // 21: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
-	85,  // 22: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
-	89,  // 23: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
-	90,  // 24: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
-	91,  // 25: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
-	92,  // 26: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
-	21,  // 27: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
-	26,  // 28: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
-	93,  // 29: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
-	94,  // 30: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
-	95,  // 31: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	118, // 32: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	120, // 33: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	72,  // 14: baton.wire.v1.Command.expire:type_name -> baton.wire.v1.Expire
+	73,  // 15: baton.wire.v1.Command.begin:type_name -> baton.wire.v1.BeginMigration
+	75,  // 16: baton.wire.v1.Command.pivot:type_name -> baton.wire.v1.CommitPivot
+	77,  // 17: baton.wire.v1.Command.abort:type_name -> baton.wire.v1.AbortMigration
+	78,  // 18: baton.wire.v1.Command.end:type_name -> baton.wire.v1.EndMigration
+	83,  // 19: baton.wire.v1.Command.read_marker:type_name -> baton.wire.v1.ReadMarker
+	84,  // 20: baton.wire.v1.Command.locate:type_name -> baton.wire.v1.Locate
+	85,  // 21: baton.wire.v1.Command.tick:type_name -> baton.wire.v1.Tick
+	89,  // 22: baton.wire.v1.Command.start_job:type_name -> baton.wire.v1.StartJob
+	90,  // 23: baton.wire.v1.Command.update_job:type_name -> baton.wire.v1.UpdateJob
+	91,  // 24: baton.wire.v1.Command.end_job:type_name -> baton.wire.v1.EndJob
+	92,  // 25: baton.wire.v1.Command.rotate_keys:type_name -> baton.wire.v1.RotateKeys
+	21,  // 26: baton.wire.v1.Command.set_lease:type_name -> baton.wire.v1.SetLease
+	26,  // 27: baton.wire.v1.Command.remove_worker:type_name -> baton.wire.v1.RemoveWorker
+	93,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
+	94,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
+	95,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
+	118, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	120, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	71,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
 	96,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	105, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	108, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
@@ -18589,7 +18589,6 @@ func file_wire_log_proto_init() {
 		(*Command_Ack)(nil),
 		(*Command_Close)(nil),
 		(*Command_Assign)(nil),
-		(*Command_Inherit)(nil),
 		(*Command_Expire)(nil),
 		(*Command_Begin)(nil),
 		(*Command_Pivot)(nil),
@@ -18609,6 +18608,7 @@ func file_wire_log_proto_init() {
 		(*Command_RevokeJoinToken)(nil),
 		(*Command_SetBackupPolicy)(nil),
 		(*Command_NoteArchive)(nil),
+		(*Command_Inherit)(nil),
 		(*Command_KeyWrite)(nil),
 		(*Command_SetLimits)(nil),
 		(*Command_NoteAct)(nil),

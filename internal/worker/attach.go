@@ -212,7 +212,12 @@ func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location)
 	attached := make(chan bool, 1)
 	o := open(att, f, loc, attached)
 	o.att = att
-	w.withSession(f.GetSession(), func(s *session) { s.enqueueOp(o) })
+	w.withSession(f.GetSession(), func(s *session) {
+		if att.fresh && !att.listens { // the log would take absent clients for present ones when it makes room
+			s.enqueueOp(detachAbsentOp())
+		}
+		s.enqueueOp(o)
+	})
 	if !w.awaitAttached(att, f.GetSession(), attached) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,7 +18,7 @@ import (
 // A session that has lost its owner comes to its heir with its attachments. A client that returns goes on with its
 // attachment, and the session is activated from the local replica, so an idle session costs no command. Until a client
 // has returned, the activation does not count it as attached. Clients that stay away are detached when the time for
-// reconnects has passed. See F1 to F3 in DESIGN.md.
+// reconnects has passed, or when a new client may need their places. See F1 to F3 in DESIGN.md.
 
 // lastResults holds, for each session, a log index at or above that of the last result which this worker has got for it.
 // Sessions share places, so it needs no cleaning.
@@ -134,48 +135,60 @@ func (a *absentees) beginWait() bool {
 // detachAll detaches the absent clients that are no longer awaited.
 func (a *absentees) detachAll() {
 	w, self := a.w, a.w.selfAsOwner()
-	absent := 0
+	sessions := 0
 	defer func() {
-		if absent > 0 {
-			w.cfg.Logger.Info("clients have not returned after a failover, and are detached", "clients", absent)
+		if sessions > 0 {
+			w.cfg.Logger.Info("clients have not returned after a failover, and are detached", "sessions", sessions)
 		}
 	}()
 	for page := (store.Page{Limit: absenteesPage}); ; {
-		var inherited []state.InheritedAttachment
-		w.cfg.View(func(st *store.Reader) { inherited, page.After = st.InheritedAttachments(self, page) })
-		before := absent
-		for _, at := range inherited {
-			if a.areAwaited(at.Epoch) {
+		var inherited []state.Inheritance
+		w.cfg.View(func(st *store.Reader) { inherited, page.After = st.Inheritances(self, page) })
+		before := sessions
+		for _, in := range inherited {
+			if a.areAwaited(in.Epoch) {
 				continue
 			}
-			w.withSession(at.Session, func(s *session) {
-				if s.queues[at.Client] == nil {
-					absent++
-					s.enqueueOp(detachAbsentOp(self, at))
+			w.withSession(in.Session, func(s *session) {
+				if len(s.absentOf(in)) > 0 {
+					sessions++
+					s.enqueueOp(detachAbsentOp())
 				}
 			})
 		}
-		if page.After == "" || absent > before && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
+		if page.After == "" || sessions > before && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
 			return
 		}
 	}
 }
 
-// detachAbsentOp returns the operation that ends an inherited attachment, unless its client has returned. It needs no
+// absentOf returns the inherited attachments whose clients have no stream. s.mu is held.
+func (s *session) absentOf(in state.Inheritance) []state.Attachment {
+	return slices.DeleteFunc(slices.Clone(in.Attachments), func(a state.Attachment) bool { return s.queues[a.Client] != nil })
+}
+
+// detachAbsentOp returns the operation that ends the inherited attachments whose clients have not returned. It needs no
 // activation.
-func detachAbsentOp(self *wire.Owner, at state.InheritedAttachment) op {
+func detachAbsentOp() op {
+	var in state.Inheritance
+	var absent []state.Attachment
 	return op{
 		park:  true,
 		retry: true,
-		build: func(s *session) []*wire.Command {
-			if s.queues[at.Client] != nil {
-				return nil
+		build: func(s *session) (cmds []*wire.Command) {
+			self := s.w.selfAsOwner()
+			s.w.cfg.View(func(st *store.Reader) { in = st.Inheritance(self, s.id) })
+			absent = s.absentOf(in)
+			for _, a := range absent {
+				cmds = append(cmds, &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: s.id, Epoch: in.Epoch, Owner: self, Number: a.Number}}})
 			}
-			return []*wire.Command{{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: s.id, Epoch: at.Epoch, Owner: self, Number: at.Number}}}}
+			return cmds
 		},
-		done: func(s *session, res []*wire.Result, err error) {
-			if err == nil && res[0].GetCode() == wire.Code_OK && !res[0].GetDuplicate() && s.act != nil && s.act.epoch == at.Epoch {
-				s.followDetach(res[0], at.Client)
+		done: func(s *session, results []*wire.Result, _ error) {
+			for i, res := range results {
+				if res.GetCode() == wire.Code_OK && !res.GetDuplicate() && s.act != nil && s.act.epoch == in.Epoch {
+					s.followDetach(res, absent[i].Client)
+				}
 			}
 		},
 	}

@@ -145,6 +145,25 @@ func TestAbsentClientIsDetachedInTime(t *testing.T) {
 	}
 }
 
+func TestAbsentClientsGiveWayToNewOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "a", "b")
+		c := w.open("a", "s", true)
+		for range wire.ClientWindowsMax - 1 {
+			c.join()
+		}
+		w.failOver()
+		c = c.returnTo("b")
+		c.attached()
+		for range wire.ClientWindowsMax - 1 {
+			newcomer := w.newClient("s", c.secret)
+			newcomer.attach("b", true)
+			newcomer.attached()
+		}
+		c.ok(c.write("put", "k=1"), "k")
+	})
+}
+
 // A snapshot reports no events, so the heir must look for inherited attachments.
 func TestAbsentClientIsDetachedAfterASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

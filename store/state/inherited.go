@@ -21,23 +21,35 @@ func (s *Session) HasInheritedAttachment() bool {
 	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return wire.IsInherited(a.Number) })
 }
 
-// InheritedAttachment is an attachment that a session has brought to its owner in a failover.
-type InheritedAttachment struct {
-	Session string
-	Epoch   uint64
-	Attachment
+// Inheritance is the attachments that a session has brought to its owner in a failover, and still has.
+type Inheritance struct {
+	Session     string
+	Epoch       uint64
+	Attachments []Attachment
 }
 
-// InheritedAttachments returns the inherited attachments on one page of an owner's sessions in use. last is the page's
-// last id, or empty if no page follows.
-func (r *Reader) InheritedAttachments(o *wire.Owner, p Page) (list []InheritedAttachment, last string) {
+// Inheritance returns the zero value unless the session belongs to o.
+func (r *Reader) Inheritance(o *wire.Owner, id string) Inheritance {
+	s := r.peekHeader(id)
+	if s == nil || s.Owner != OwnerOf(o) {
+		return Inheritance{}
+	}
+	in := Inheritance{Session: id, Epoch: s.Epoch}
+	for _, a := range s.Attachments {
+		if wire.IsInherited(a.Number) {
+			in.Attachments = append(in.Attachments, a)
+		}
+	}
+	return in
+}
+
+// Inheritances returns those with attachments on one page of an owner's sessions in use. last is the page's last id, or
+// empty if no page follows.
+func (r *Reader) Inheritances(o *wire.Owner, p Page) (list []Inheritance, last string) {
 	ids := appendPage(nil, p, r, sessionsInUse, OwnerOf(o).key(nil), anyID)
 	for _, id := range ids {
-		s := r.peekHeader(id)
-		for _, a := range s.Attachments {
-			if wire.IsInherited(a.Number) {
-				list = append(list, InheritedAttachment{id, s.Epoch, a})
-			}
+		if in := r.Inheritance(o, id); len(in.Attachments) > 0 {
+			list = append(list, in)
 		}
 	}
 	if len(ids) == p.Limit {

@@ -41,6 +41,10 @@ var heirRules = []Mutant{
 		Edits: []Edit{{"internal/worker/session.go", "\ts.omitAbsentClients()\n", ""}},
 	},
 	{
+		Name: "absent-clients-fill-a-room", Fault: "after a failover, a room refuses new clients for the sake of absent ones", Package: "internal/worker", Tests: "TestAbsentClientsGiveWayToNewOnes",
+		Edits: []Edit{{"internal/worker/attach.go", "if att.fresh && !att.listens {", "if false {"}},
+	},
+	{
 		Name: "move-ends-time-to-return", Fault: "a moved session expires before its client can return", Package: "store", Tests: "TestMoveGivesAbsentClientsTimeToReturn",
 		Edits: []Edit{{"store/migration.go", "if s.HasInheritedAttachment() {", "if false {"}},
 	},
