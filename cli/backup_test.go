@@ -51,7 +51,7 @@ func TestContinuousBackup(t *testing.T) {
 	m.expect(t, exitOK, "token revoke shop")
 	m.expect(t, exitRefused, "session restore cart --overwrite --at 2001-01-01T00:00:00Z", "cannot restore 2001", "it has the moments from")
 	m.expect(t, exitRefused, "session restore cart --overwrite --at 2101-01-01T00:00:00Z", "cannot restore 2101")
-	restored := m.expect(t, exitOK, "session restore cart --overwrite --at "+before, "replayed", "reached")
+	restored := m.expect(t, exitOK, "session restore cart --overwrite --at "+before, "replayed", "reached", "--from-cluster")
 	m.expect(t, exitOK, "session export cart", "Lovelace")
 	m.expect(t, exitOK, regexp.MustCompile(`to undo: \S+ (.*)`).FindStringSubmatch(restored.stdout)[1])
 	m.expect(t, exitOK, "session export cart", "Babbage")
@@ -64,6 +64,7 @@ func TestContinuousBackup(t *testing.T) {
 	last := segments[len(segments)-1]
 	rig.Must(t, os.Rename(last, "last"))
 	m.expect(t, exitViolation, "snapshot verify backups --live", "the end of the backup is missing")
+	m.expect(t, exitRefused, "session restore cart --overwrite --at "+before, "could not be undone", "--no-undo")
 	rig.Must(t, os.Rename("last", last))
 	stop()
 
@@ -77,6 +78,30 @@ func TestContinuousBackup(t *testing.T) {
 	m.expect(t, exitRefused, restore+"broken", "a segment is missing")
 	m.expect(t, exitViolation, "snapshot verify backups", "a segment is missing")
 	m.expect(t, exitOK, "snapshot list backups", "a gap follows")
+}
+
+func TestRestoreWhileTheTargetFails(t *testing.T) {
+	t.Chdir(t.TempDir())
+	dir, err := filepath.Abs("backups")
+	rig.Must(t, err)
+	m, _ := startForCommands(t, newMachine(t), "--init", "--name", "n1")
+	m.expect(t, exitOK, "snapshot keygen key")
+	m["BATON_SECRET"] = strings.Repeat("ab", secretBytes)
+	m.expect(t, exitOK, "session open --id cart")
+	m.expect(t, exitOK, "snapshot save b.snap")
+	m.expect(t, exitOK, "snapshot policy set interval=1s to="+dir)
+	m.await(t, "status", "no write is waiting")
+	rig.Must(t, os.Rename(dir, "away"))
+	rig.Must(t, os.WriteFile(dir, nil, 0o600))
+	m.expect(t, exitOK, "session put cart name Lovelace")
+	m.await(t, "status", "FAILING")
+
+	m.expect(t, exitRefused, "session restore cart --as old --from away --at "+markMoment(t), "has not shipped all writes")
+	m.expect(t, exitRefused, "session restore cart --overwrite --from b.snap", "could not be undone")
+	m.expect(t, exitOK, "session export cart", "Lovelace")
+	if out := m.expect(t, exitOK, "session restore cart --overwrite --no-undo --from b.snap").stdout; strings.Contains(out, "to undo") {
+		t.Errorf("the command promises a way back:\n%s", out)
+	}
 }
 
 func TestInvalidBackupSettings(t *testing.T) {

@@ -32,6 +32,8 @@ type selection struct {
 	live admin.Status
 	// isShipped is set if that cluster has shipped each write up to the moment, even if its backup ends before.
 	isShipped bool
+	// isBehind is set if it has not done so in time.
+	isBehind bool
 }
 
 func (s selection) matches(id string) bool {
@@ -70,6 +72,9 @@ func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *op
 	if err != nil {
 		return nil, err
 	}
+	if wanted.isShipped && cmp.Or(s.fromCluster, own) == own {
+		plan.EarlyEnds = nil // those cells were idle
+	}
 	return restore.ReadCells(wanted.matches, func(readCell func(io.Reader) error) error {
 		return a.replayEach(ctx, con, plan, func(r *archive.Reader, cut archive.Cut, state *fsm.FSM) (bool, error) {
 			if err := readAsBackup(ctx, state, readCell); err != nil {
@@ -84,7 +89,7 @@ func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *op
 }
 
 // awaitShipped waits until the running cluster's backup has a moment, for little more than the policy's interval. It sets
-// the fields live and isShipped of wanted.
+// the fields live, isShipped and isBehind of wanted.
 func awaitShipped(ctx context.Context, con *console, a *admin.Client, at momentFlag, wanted *selection) error {
 	began := time.Now()
 	for first := true; ; first = false {
@@ -99,16 +104,17 @@ func awaitShipped(ctx context.Context, con *console, a *admin.Client, at momentF
 			if at.Index != 0 {
 				return c.Cell == cmp.Or(wanted.cell, firstCell) && c.Index < at.Index && c.UnarchivedUS > 0
 			}
-			return c.UnarchivedUS > 0 && !c.Time.After(cmp.Or(at.Time, began))
+			return cmp.Or(wanted.cell, c.Cell) == c.Cell && c.UnarchivedUS > 0 && !c.Time.After(cmp.Or(at.Time, began))
 		}
 		b := status.Backup
-		waits := b.Continuous && !status.HasAllChains() || slices.ContainsFunc(b.Chains, lacksMoment)
+		isKnown := status.HasAllChains() || slices.ContainsFunc(b.Chains, func(c admin.ChainStatus) bool { return c.Cell == wanted.cell })
+		waits := b.Continuous && !isKnown || slices.ContainsFunc(b.Chains, lacksMoment)
 		wanted.live, wanted.isShipped = status, !waits && !at.Time.After(asked)
 		if !waits || at.Time.After(asked) {
 			return nil
 		}
-		if b.Error != "" || time.Since(began) > time.Duration(b.EveryUS)*time.Microsecond+shippedPatience {
-			fmt.Fprintln(con.Stderr, "warning: the cluster has not shipped all writes up to that moment: see `baton status`")
+		if b.Error != "" && wanted.cell == "" || time.Since(began) > time.Duration(b.EveryUS)*time.Microsecond+shippedPatience {
+			wanted.isBehind = true
 			return nil
 		}
 		if first {

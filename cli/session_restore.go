@@ -31,6 +31,7 @@ type sessionRestore struct {
 	options          restore.Options
 	from, prefix, as string
 	cell             string
+	noUndo           bool
 	// policy is that of the running cluster.
 	policy admin.BackupPolicy
 }
@@ -67,6 +68,7 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	})
 	f.BoolVar(&c.options.DryRun, "dry-run", false, "only check, and print what would be restored")
 	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
+	f.BoolVar(&c.noUndo, "no-undo", false, "with --overwrite: go on even if the continuous backup could not bring the present session back")
 	f.BoolVar(&c.options.Timers, "run-alarms-and-tasks", false, "also restore alarms and tasks, with their former idempotency keys; overdue ones run at once")
 	f.Var((*sizeFlag)(&c.options.Rate), "rate", "send at most this many bytes a second, at least 64KiB")
 	return cmd
@@ -104,6 +106,11 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 		return err
 	}
 	defer extract.Close()
+	undo, err := c.prepareUndo(ctx, a)
+	if err != nil {
+		return err
+	}
+	defer undo.await(ctx, c.con, a)
 	c.options.Timeout = c.cluster.timeout
 	restorer := restore.NewRestorer(extract, a, c.options)
 	var restored, bytes uint64
@@ -116,7 +123,8 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 		switch out, err := restorer.Restore(ctx, s, id); {
 		case err == nil:
 			restored, bytes = restored+1, bytes+out.Bytes
-			c.con.print(restoredSessionJSON{out, c.undoCommand(out)}, func(w io.Writer) { c.printOutcome(w, out) })
+			line := restoredSessionJSON{out, undo.command(out)}
+			c.con.print(line, func(w io.Writer) { c.printOutcome(w, line) })
 		case isPrefix && baton.CodeOf(err) == baton.CodeSessionExists && !c.options.Overwrite:
 			c.con.logf("skipped %s, which exists", id)
 		case isPrefix && exitCode(err) == exitRefused && !isTransient(err):
@@ -152,34 +160,32 @@ func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted se
 		if err := awaitShipped(ctx, c.con, a, c.source.at, &wanted); err != nil {
 			return nil, err
 		}
+		if err := c.checkShipped(wanted); err != nil {
+			return nil, err
+		}
 	}
 	return c.source.extractSessions(ctx, c.con, c.from, wanted)
+}
+
+// checkShipped refuses a moment of the running cluster whose writes are not all in the backup. A replay would end before them,
+// as it does for an idle cell. It only warns if the newest state is wanted, or that of another cluster.
+func (c *sessionRestore) checkShipped(wanted selection) error {
+	const lacking = "the cluster has not shipped all writes up to that moment: see `baton status`"
+	own := wanted.live.ClusterID
+	switch {
+	case !wanted.isBehind:
+	case c.source.at.isSet() && cmp.Or(c.source.fromCluster, own) == own:
+		return &baton.Error{Code: baton.CodeBadRequest, Message: lacking + ". Name an earlier moment, or with --from-cell a cell whose backup works"}
+	default:
+		fmt.Fprintln(c.con.Stderr, "warning: "+lacking)
+	}
+	return nil
 }
 
 // restoredSessionJSON is one line in the output of "session restore".
 type restoredSessionJSON struct {
 	restore.Outcome
 	Undo string `json:"undo,omitempty"`
-}
-
-// undoCommand returns the command that brings a replaced session back, or "".
-func (c *sessionRestore) undoCommand(out restore.Outcome) string {
-	if out.UndoIndex == 0 {
-		return ""
-	}
-	args := []string{"session", "restore", out.ID, "--overwrite", "--at", fmt.Sprint(out.UndoIndex)}
-	if out.UndoCell != "" {
-		args = append(args, "--from-cell", out.UndoCell)
-	}
-	if len(c.policy.EncryptTo) > 0 {
-		args = append(args, "--backup-key-file", cmp.Or(c.source.keyFile, "KEY_FILE"))
-	}
-	for _, name := range []string{"addr", "pki"} {
-		if f := c.cluster.all.Lookup(name); f.Changed {
-			args = append(args, "--"+name, strings.Trim(f.Value.String(), "[]"))
-		}
-	}
-	return commandLine(args...)
 }
 
 func (c *sessionRestore) verb() string {
@@ -189,7 +195,7 @@ func (c *sessionRestore) verb() string {
 	return "restored"
 }
 
-func (c *sessionRestore) printOutcome(w io.Writer, out restore.Outcome) {
+func (c *sessionRestore) printOutcome(w io.Writer, out restoredSessionJSON) {
 	fmt.Fprintf(w, "%s %s", c.verb(), out.From)
 	if out.ID != out.From {
 		fmt.Fprintf(w, " as %s", out.ID)
@@ -207,8 +213,8 @@ func (c *sessionRestore) printOutcome(w io.Writer, out restore.Outcome) {
 	if out.Secret != "" {
 		fmt.Fprintf(w, "secret %s\n", out.Secret)
 	}
-	if undo := c.undoCommand(out); undo != "" {
-		fmt.Fprintf(w, "to undo: %s\n", undo)
+	if out.Undo != "" {
+		fmt.Fprintf(w, "to undo: %s\n", out.Undo)
 	}
 }
 

@@ -120,6 +120,9 @@ func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archi
 	if plan.IsEarlier {
 		con.logf("%s", earlierMomentNote(plan.Time))
 	}
+	for _, end := range plan.EarlyEnds {
+		fmt.Fprintln(con.Stderr, "warning: "+earlyEndNote(end.Cell, end.Time))
+	}
 	more := true
 	for i := 0; more && i < len(plan.Cuts); i++ {
 		cut, reader := plan.Cuts[i], a.reader
@@ -140,6 +143,10 @@ func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archi
 
 func earlierMomentNote(at time.Time) string {
 	return "slots were moving between the cells, so the state is that of an earlier moment, up to " + archive.FormatTime(at)
+}
+
+func earlyEndNote(cell string, end time.Time) string {
+	return fmt.Sprintf("the backup of cell %s ends before that moment, at %s. Unless the cell was idle since, its later writes are missing", cell, archive.FormatTime(end))
 }
 
 // readAsBackup calls read with a state in the format of a backup file.

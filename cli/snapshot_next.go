@@ -96,6 +96,9 @@ func printRestored(w io.Writer, r restoredJSON) {
 	if r.IsEarlier {
 		fmt.Fprintf(w, "\nNote: %s.\n", earlierMomentNote(r.At))
 	}
+	for _, end := range r.EarlyEnds {
+		fmt.Fprintf(w, "\nWarning: %s.\n", earlyEndNote(end.Cell, end.Time))
+	}
 	if len(r.TakenBack) > 0 {
 		fmt.Fprintln(w)
 		printTakenBack(w, r.TakenBack)

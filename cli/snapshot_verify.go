@@ -89,8 +89,8 @@ func printVerified(w io.Writer, v archive.Verified) {
 		v.Cell, archive.FormatTime(v.From), archive.FormatTime(v.Time), v.FromIndex, v.Index, v.Bases, v.Segments)
 }
 
-// checkEnds compares an archive with the status that its cluster had before the listing.
-func checkEnds(cluster *archive.Cluster, status admin.Status) error {
+// checkShipping returns a violation unless the status shows a continuous backup that works.
+func checkShipping(status admin.Status) error {
 	switch b := status.Backup; {
 	case !b.Continuous:
 		return violation{"the running cluster has no continuous backup: see `baton snapshot policy`"}
@@ -100,6 +100,14 @@ func checkEnds(cluster *archive.Cluster, status admin.Status) error {
 		return violation{"the running cluster cannot write its backup: " + b.Error}
 	case b.AwaitsBase:
 		return violation{"the newest writes cannot be restored until the cluster has written a base: see `baton status`"}
+	}
+	return nil
+}
+
+// checkEnds compares an archive with the status that its cluster had before the listing.
+func checkEnds(cluster *archive.Cluster, status admin.Status) error {
+	if err := checkShipping(status); err != nil {
+		return err
 	}
 	for _, live := range status.Backup.Chains {
 		if !slices.ContainsFunc(cluster.Chains, func(c *archive.Chain) bool {

@@ -34,8 +34,17 @@ type Restored struct {
 	At time.Time `json:"at,omitzero"`
 	// IsEarlier is set if a handoff of slots between cells has forced an earlier moment.
 	IsEarlier bool `json:"is_earlier,omitempty"`
+	// EarlyEnds lists the cells whose backups end before the moment. Such a cell was idle, or else its uploads had failed, and
+	// its later writes are missing.
+	EarlyEnds []EarlyEnd `json:"early_ends,omitempty"`
 	// TakenBack has a line of text for each later revocation and lock-out in this cell's log. The new cluster lacks them.
 	TakenBack []string `json:"taken_back,omitempty"`
+}
+
+// EarlyEnd is the last moment in the backup of a cell.
+type EarlyEnd struct {
+	Cell string    `json:"cell"`
+	Time time.Time `json:"time"`
 }
 
 // RestoreAt is [RestoreContext] for a moment of a continuous backup. Besides the errors of that function, it fails with
@@ -47,8 +56,12 @@ func RestoreAt(ctx context.Context, c NewCluster, at Moment) (Restored, error) {
 	if err != nil {
 		return Restored{}, err
 	}
+	var ends []EarlyEnd
+	for _, end := range read.EarlyEnds {
+		ends = append(ends, EarlyEnd(end))
+	}
 	return Restored{
 		SnapshotInfo: info, FromCluster: read.Cluster, ReachedIndex: read.Index, ReachedTime: read.Reached.Time,
-		At: read.Plan.Time, IsEarlier: read.IsEarlier, TakenBack: read.TakenBack,
+		At: read.Plan.Time, IsEarlier: read.IsEarlier, EarlyEnds: ends, TakenBack: read.TakenBack,
 	}, nil
 }

@@ -16,6 +16,23 @@ type Plan struct {
 	// IsEarlier is set if a handoff of slots forces a cell to an earlier moment than was asked for.
 	IsEarlier bool
 	Cuts      []Cut // the first cell's comes first
+	// EarlyEnds lists the cells whose chains end before the moment.
+	EarlyEnds []EarlyEnd
+}
+
+// EarlyEnd is the end of a cell's chain. The archive cannot tell a cell that was idle from then on from one whose uploads
+// have failed.
+type EarlyEnd struct {
+	Cell string
+	Time time.Time
+}
+
+// addCut adds the cut of an interval, in a plan for a time.
+func (p *Plan) addCut(v Interval, cut Cut, wanted time.Time) {
+	p.Cuts = append(p.Cuts, cut)
+	if end := v.End().Time; end.Before(wanted) {
+		p.EarlyEnds = append(p.EarlyEnds, EarlyEnd{cut.Chain.ID.Cell, end})
+	}
 }
 
 // Find returns the cut of a cell.
@@ -50,7 +67,9 @@ func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 		return Plan{}, err
 	}
 	v := h.intervals[h.find(when)]
-	return Plan{Time: when, Cuts: []Cut{v.cut(v.until(when))}}, nil
+	p := Plan{Time: when}
+	p.addCut(v, v.cut(v.until(when)), when)
+	return p, nil
 }
 
 // resolveTime returns the time of a restore, which is the archive's end for the zero time. h must have begun by then.
@@ -181,7 +200,7 @@ func planOf(stops []stop, when, wanted time.Time) Plan {
 	for _, s := range stops {
 		cut := s.interval.cut(s.until)
 		cut.Sum, cut.HasSum = s.sum, true
-		p.Cuts = append(p.Cuts, cut)
+		p.addCut(s.interval, cut, wanted)
 		p.IsEarlier = p.IsEarlier || s.isEarlier
 	}
 	return p

@@ -107,6 +107,17 @@ func TestPlan(t *testing.T) {
 	}
 }
 
+func TestPlanNamesCellsThatEndEarly(t *testing.T) {
+	cluster := Clusters(groupFiles(slices.Concat(filesOf(original, "first", "10:1 11-90:1"), filesOf(original, "b", "12:-1 13-20:-1"))))[0]
+	for at, want := range map[int][]EarlyEnd{15: nil, 20: nil, 21: {{"b", second(20)}}} {
+		all, _ := cluster.PlanAll(Moment{Time: second(at)})
+		one, _ := cluster.PlanCell("b", Moment{Time: second(at)})
+		if fmt.Sprint(all.EarlyEnds) != fmt.Sprint(want) || fmt.Sprint(one.EarlyEnds) != fmt.Sprint(want) {
+			t.Errorf("at second %d: %v and %v, want %v", at, all.EarlyEnds, one.EarlyEnds, want)
+		}
+	}
+}
+
 func TestChoose(t *testing.T) {
 	for _, c := range []struct {
 		name, other, files string

@@ -22,7 +22,7 @@ var All = []Mutant{
 		Name: "stale-owner", Fault: "epoch, incarnation and previous seq are not checked", Package: "store", Tests: "TestPivot", Nemesis: "fence-late",
 		Edits: []Edit{
 			{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"},
-			{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"},
+			{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !r.IsValid(s.Owner):", "case false:"},
 			{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"},
 			{"store/call.go", "case prev != w.Last:", "case false:"},
 			noConditionEdit, // R1 would refuse the former owner's writes, too
@@ -34,7 +34,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "no-incarnation-check", Fault: "a fenced incarnation's commands are taken", Package: "store", Tests: "TestRecover",
-		Edits: []Edit{{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !tx.IsValid(s.Owner):", "case false:"}},
+		Edits: []Edit{{"store/session.go", "case s.Owner != state.OwnerOf(c.GetOwner()) || !r.IsValid(s.Owner):", "case false:"}},
 	},
 	{
 		Name: "no-previous-seq", Fault: "a write is applied though the one before it was not", Package: "test/explore", Tests: "TestScenarios",
@@ -139,7 +139,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "assign-leaves-migration", Fault: "a reassigned session's migration lives on", Package: "test/explore", Tests: "TestScenarios",
-		Edits: []Edit{{"store/session.go", "\t\tabortMigrationOf(tx, s, \"session reassigned\")\n", ""}},
+		Edits: []Edit{{"store/session.go", "\tabortMigrationOf(tx, s, \"session reassigned\")\n", ""}},
 	},
 	{
 		Name: "epoch-reset", Fault: "epochs start from the beginning when a session is opened again", Package: "store", Tests: "TestEpochsRise",

@@ -5,11 +5,11 @@ func init() { All = append(All, heirRules...) }
 // heirRules takes out the rules by which sessions and their attachments pass to an heir (F1 to F3).
 var heirRules = []Mutant{
 	{
-		Name: "inherit-takes-any-session", Fault: "a late Inherit takes a session from its valid owner", Package: "store", Tests: "TestInheritSkips",
+		Name: "inherit-takes-any-session", Fault: "a late Inherit takes a session from its valid owner", Package: "store", Tests: "TestInheritSkipsWhatAssignRefuses",
 		Edits: []Edit{{"store/inherit.go", "s == nil || checkAssign(tx, s, m.GetEpoch(), heir) != wire.Code_OK", "s == nil"}},
 	},
 	{
-		Name: "inherit-keeps-numbers", Fault: "an heir's attachments are refused, because the former owner's numbers stay", Package: "test/explore", Tests: "TestExplore$/heir",
+		Name: "inherit-keeps-numbers", Fault: "inherited attachments keep the former owner's numbers, which collide with the heir's", Package: "store", Tests: "TestInheritKeepsClientsAttached",
 		Edits: []Edit{{"store/inherit.go", "\t\ts.InheritAttachments()\n", ""}},
 	},
 	{
@@ -33,7 +33,7 @@ var heirRules = []Mutant{
 		Edits: []Edit{{"internal/worker/heir.go", "GetIncarnation()); !holds {", "GetIncarnation()); !holds && false {"}},
 	},
 	{
-		Name: "absent-clients-stay", Fault: "a session whose client never returns never expires", Package: "internal/worker", Tests: "TestAbsentClientIsDetached",
+		Name: "absent-clients-stay", Fault: "a session whose client never returns never expires", Package: "internal/worker", Tests: "TestAbsentClientIsDetachedInTime",
 		Edits: []Edit{{"internal/worker/heir.go", "\t\ta.detachAll()\n", ""}},
 	},
 	{
