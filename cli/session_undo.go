@@ -82,7 +82,7 @@ func (u *undo) command(out restore.Outcome) string {
 		return ""
 	}
 	u.last[out.UndoCell] = max(u.last[out.UndoCell], out.UndoIndex)
-	args := []string{"session", "restore", out.ID, "--overwrite", "--at", fmt.Sprint(out.UndoIndex), "--from", u.from, "--from-cluster", u.before.ClusterID}
+	args := []string{"session", "restore", out.ID, "--overwrite", "--run-alarms-and-tasks", "--at", fmt.Sprint(out.UndoIndex), "--from", u.from, "--from-cluster", u.before.ClusterID}
 	if out.UndoCell != "" {
 		args = append(args, "--from-cell", out.UndoCell)
 	}

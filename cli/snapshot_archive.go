@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -111,7 +112,8 @@ func (s *sourceFlags) plan(a *openedArchive, own, cell string) (archive.Plan, er
 	if cell != "" {
 		return cluster.PlanCell(cell, archive.Moment(s.at))
 	}
-	return cluster.PlanAll(archive.Moment(s.at))
+	plan, err := cluster.PlanAll(archive.Moment(s.at))
+	return plan, cmp.Or(err, plan.CheckWhole())
 }
 
 // replayEach replays the cells of a plan into a temporary database, one after the other, and calls use with each until it
@@ -142,7 +144,7 @@ func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archi
 }
 
 func earlierMomentNote(at time.Time) string {
-	return "slots were moving between the cells, so the state is that of an earlier moment, up to " + archive.FormatTime(at)
+	return "slots were moving between the cells, or the newest files of a cell are missing, so the state is that of an earlier moment, up to " + archive.FormatTime(at)
 }
 
 func earlyEndNote(cell string, end time.Time) string {

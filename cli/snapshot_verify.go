@@ -70,6 +70,9 @@ func (c *snapshotVerify) run(ctx context.Context, args []string) error {
 	}
 	a.reader.OnRead = newProgress(c.con).counter(total)
 	err = a.reader.Verify(ctx, cluster, func(v archive.Verified) { c.con.print(v, func(w io.Writer) { printVerified(w, v) }) })
+	if plan, planErr := cluster.PlanAll(archive.Moment{}); err == nil && planErr == nil {
+		err = plan.CheckWhole()
+	}
 	switch {
 	case err != nil && ctx.Err() == nil && baton.CodeOf(err).String() == "snapshot_bad":
 		return violation{err.Error()}

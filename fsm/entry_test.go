@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"reflect"
 	"runtime"
 	"testing"
 
@@ -135,12 +136,15 @@ func TestEntryGolden(t *testing.T) {
 	if e.TimeUs != 5 || e.WallUs != 6 || len(e.Commands) < 21 {
 		t.Fatalf("decoded %v", e)
 	}
-	for i, c := range everyCommand()[:len(e.Commands)] {
-		// Fields that were added since are unset in the old file.
-		if c.ProtoReflect().WhichOneof(c.ProtoReflect().Descriptor().Oneofs().Get(0)).Number() !=
-			e.Commands[i].ProtoReflect().WhichOneof(c.ProtoReflect().Descriptor().Oneofs().Get(0)).Number() {
-			t.Errorf("command %d is now %v", i, e.Commands[i])
+	// Commands that were added since may stand between the old ones, and their new fields are unset in the old file.
+	old := e.Commands
+	for _, c := range everyCommand() {
+		if len(old) > 0 && reflect.TypeOf(c.Kind) == reflect.TypeOf(old[0].Kind) {
+			old = old[1:]
 		}
+	}
+	if len(old) > 0 {
+		t.Errorf("command %d is now %v", len(e.Commands)-len(old), old[0])
 	}
 }
 

@@ -18,6 +18,8 @@ type Plan struct {
 	Cuts      []Cut // the first cell's comes first
 	// EarlyEnds lists the cells whose chains end before the moment.
 	EarlyEnds []EarlyEnd
+	// isStranded is set if the cells disagree at the wanted moment although no handoff explains that; see CheckWhole.
+	isStranded bool
 }
 
 // EarlyEnd is the end of a cell's chain. The archive cannot tell a cell that was idle from then on from one whose uploads
@@ -118,7 +120,9 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 	}
 	for _, when := range timesUpTo(histories, wanted) {
 		if stops := completeStops(histories, when); stops != nil {
-			return planOf(stops, when, wanted), nil
+			p := planOf(stops, when, wanted)
+			p.isStranded = when.Before(wanted) && (len(histories) == 1 || haveSettled(histories, wanted))
+			return p, nil
 		}
 	}
 	if i := slices.IndexFunc(histories, func(h *history) bool { return h.find(wanted) < 0 }); i >= 0 {
@@ -126,6 +130,36 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 	}
 	return Plan{}, wire.Errorf(wire.Code_SNAPSHOT_BAD, "up to %s, the archive has no moment of all cells: all cells must write to the same target. "+
 		"`baton snapshot list` prints the cells", FormatTime(wanted))
+}
+
+// settledFiles is how many files a cell writes after the last change of any sum, until the other side of that change is overdue.
+const settledFiles = 2
+
+// haveSettled reports whether slots had stopped moving well before a time.
+func haveSettled(histories []*history, at time.Time) bool {
+	var changed time.Time
+	for _, h := range histories {
+		points := slices.Concat(h.points...)
+		for i := 1; i < len(points) && !points[i-1].Time.After(at); i++ {
+			if points[i].Sum != points[i-1].Sum && points[i].Time.After(changed) {
+				changed = points[i].Time
+			}
+		}
+	}
+	isOutside := func(f File) bool { return !f.Time.After(changed) || f.Time.After(at) }
+	return slices.ContainsFunc(histories, func(h *history) bool {
+		return len(slices.DeleteFunc(slices.Concat(h.points...), isOutside)) >= settledFiles
+	})
+}
+
+// CheckWhole returns SNAPSHOT_BAD if the plan has stepped back because the other side of a handoff is not in the archive. Such a
+// step may span days, so the operator must name the earlier moment.
+func (p Plan) CheckWhole() error {
+	if !p.isStranded {
+		return nil
+	}
+	return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the cells do not agree on their slots at that moment: the files of a cell are missing, or a handoff was stuck. "+
+		"The last moment at which they agree is %s: to go back so far, name it with --at", FormatTime(p.Time))
 }
 
 // timesUpTo returns the times that a plan tries: the wanted one, and then those of the files before it.

@@ -118,6 +118,27 @@ func TestPlanNamesCellsThatEndEarly(t *testing.T) {
 	}
 }
 
+func TestMissingCellIsNoHandoff(t *testing.T) {
+	for _, c := range []struct {
+		name, first, b string
+		isWhole        bool
+	}{
+		{"no file of the only other cell", "10 11-20 21-30:1", "", false},
+		{"no file of a third cell", "10:1 11-20:1 21-30:2 31-40:2 41-50:2", "10:-1 11-50:-1", false},
+		{"the last segment of a handoff is lost", "10:1 11-20:1 21-30:2", "10:-1 11-21:-1", true},
+		{"handoffs go on", "10:1 11-20:1 21-30:2 31-40:3 41-50:4", "10:-1 11-21:-1 22-31:-5 32-41:-6", true},
+	} {
+		cluster := Clusters(groupFiles(slices.Concat(filesOf(original, "first", c.first), filesOf(original, "b", c.b))))[0]
+		plan, err := cluster.PlanAll(Moment{})
+		if err != nil || !plan.IsEarlier || (plan.CheckWhole() == nil) != c.isWhole {
+			t.Errorf("%s: %s, %v", c.name, describePlan(plan, err), plan.CheckWhole())
+		}
+		if named, err := cluster.PlanAll(Moment{Time: plan.Time}); err != nil || named.CheckWhole() != nil {
+			t.Errorf("%s: the earlier moment is refused too: %v, %v", c.name, err, named.CheckWhole())
+		}
+	}
+}
+
 func TestChoose(t *testing.T) {
 	for _, c := range []struct {
 		name, other, files string

@@ -112,4 +112,16 @@ var archiveRules = []Mutant{
 		Name: "a7-own-keys", Fault: "a node without flags hands out a plain backup", Package: "cli", Tests: "TestContinuousBackup",
 		Edits: []Edit{{"internal/operator/backup_policy.go", "len(p.GetKeys()) > 0 || p.GetByOperator() {", "len(p.GetKeys()) < 0 {"}},
 	},
+	{
+		Name: "missing-cell-is-a-handoff", Fault: "a restore steps back to before a cell whose files are missing", Package: "internal/archive", Tests: "TestMissingCellIsNoHandoff",
+		Edits: []Edit{{"internal/archive/plan.go", "if !p.isStranded {", "if true {"}},
+	},
+	{
+		Name: "overwrite-without-a-backup", Fault: "an overwrite promises an undo while the backup fails", Package: "cli", Tests: "TestRestoreWhileTheTargetFails",
+		Edits: []Edit{{"cli/session_undo.go", "if err := u.checkBackup(request); err != nil {", "if err := u.checkBackup(request); err != nil && false {"}},
+	},
+	{
+		Name: "failing-cell-is-idle", Fault: "a session is restored to an older state than was named", Package: "cli", Tests: "TestRestoreWhileTheTargetFails",
+		Edits: []Edit{{"cli/session_restore.go", "case !wanted.isBehind:", "case true:"}},
+	},
 }

@@ -81,6 +81,7 @@ func (c NewCluster) plan(ctx context.Context, from ArchiveSource, out *Replayed)
 		out.Plan, err = source.PlanCell(cell, at)
 	default:
 		out.Plan, err = source.PlanAll(at)
+		err = cmp.Or(err, out.Plan.CheckWhole())
 	}
 	cut, found := out.Plan.Find(cell)
 	if err == nil && !found {
