@@ -68,8 +68,8 @@ var wide = []scope{
 	{name: "an heir that dies", nodes: 2, clients: 1, plan: "w", fences: 1, crashes: 1, inherits: 1},
 	{name: "an heir and what comes late", nodes: 2, clients: 1, plan: "wr", crashes: 1, copies: 1, inherits: 1},
 	{name: "an heir and an alarm", nodes: 2, clients: 1, plan: "w", alarms: 1, fences: 1, inherits: 1},
-	{name: "an heir and a move", nodes: 2, clients: 1, plan: "r", moves: 1, fences: 1, inherits: 1},
-	{name: "an heir and a batch", nodes: 2, clients: 1, plan: "r", moves: 1, fences: 1, inherits: 1, batches: 1},
+	{name: "an heir and a move", nodes: 2, clients: 1, plan: "r", moves: 1, inherits: hasInherited},
+	{name: "an heir and a batch", nodes: 2, clients: 1, plan: "r", moves: 1, inherits: hasInherited, batches: 1},
 }
 
 // deep are searched as far as the limit goes.

@@ -34,6 +34,21 @@ func smallNumber(number uint64) uint8 {
 	return uint8(number)
 }
 
+// hasInherited is the value of scope.inherits for a search that begins after a failover. That leaves room for a move.
+const hasInherited = 2
+
+// failOver gives the session to the second node, and starts the first again. No client has returned yet.
+func (w *world) failOver(s *state) {
+	before := *w.b.facts(s.head)
+	s.nonces++
+	w.lead(s, cmd{kind: kFence, inc: before.inc[0]})
+	w.lead(s, cmd{kind: kInherit, epoch: w.row(&s.n[0]).epoch, to: 1, toInc: before.inc[1]})
+	w.lead(s, cmd{kind: kRegister, num: s.nonces, inc: before.inc[0]})
+	for i := range w.nodes {
+		s.n[i] = node{view: s.head, up: 1, inc: w.b.facts(s.head).inc[i], next: numberFirst + 1}
+	}
+}
+
 type resumeKey struct {
 	tables uint32
 	attach cmd
