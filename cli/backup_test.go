@@ -65,6 +65,8 @@ func TestContinuousBackup(t *testing.T) {
 	rig.Must(t, os.Rename(last, "last"))
 	m.expect(t, exitViolation, "snapshot verify backups --live", "the end of the backup is missing")
 	m.expect(t, exitRefused, "session restore cart --overwrite --at "+before, "could not be undone", "--no-undo")
+	rig.Must(t, os.WriteFile(last, []byte("cut short"), 0o600))
+	m.expect(t, exitRefused, "session restore cart --overwrite --at "+before, "could not be undone")
 	rig.Must(t, os.Rename("last", last))
 	stop()
 

@@ -34,10 +34,17 @@ type selection struct {
 	isShipped bool
 	// isBehind is set if it has not done so in time.
 	isBehind bool
+	// isAtTarget is set if the backup is the one to which that cluster writes.
+	isAtTarget bool
 }
 
 func (s selection) matches(id string) bool {
 	return id == s.name || s.isPrefix && strings.HasPrefix(id, s.name)
+}
+
+// mayMatchBeyond reports whether cells other than the one with a state may have selected sessions.
+func (s selection) mayMatchBeyond(state *fsm.FSM) bool {
+	return s.isPrefix || !state.Store().HasSession(s.name)
 }
 
 // extractSessions reads the selected sessions from a backup. It fails if there is none.
@@ -72,8 +79,11 @@ func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *op
 	if err != nil {
 		return nil, err
 	}
-	if wanted.isShipped && cmp.Or(s.fromCluster, own) == own {
-		plan.EarlyEnds = nil // those cells were idle
+	if wanted.isShipped && wanted.isAtTarget && plan.Cuts[0].Chain.ID.Cluster == own {
+		if err := checkIdle(a, plan.EarlyEnds, wanted.live); err != nil {
+			return nil, err
+		}
+		plan.EarlyEnds = nil
 	}
 	return restore.ReadCells(wanted.matches, func(readCell func(io.Reader) error) error {
 		return a.replayEach(ctx, con, plan, func(r *archive.Reader, cut archive.Cut, state *fsm.FSM) (bool, error) {
@@ -83,9 +93,25 @@ func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *op
 			if own != "" {
 				printTakenBack(con.Stderr, r.TakenBack(ctx, cut.Chain, state.Store().Reader, wanted.matches))
 			}
-			return wanted.isPrefix || !state.Store().HasSession(wanted.name), nil
+			return wanted.mayMatchBeyond(state), nil
 		})
 	})
+}
+
+// checkIdle fails unless the chains that end early have all that the running cluster has shipped. Only then were their cells idle.
+func checkIdle(a *openedArchive, ends []archive.EarlyEnd, live admin.Status) error {
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: live.ClusterID}, time.Time{})
+	if err != nil {
+		return err
+	}
+	for _, chain := range live.Backup.Chains {
+		i := slices.IndexFunc(ends, func(e archive.EarlyEnd) bool { return e.Cell == chain.Cell })
+		if i >= 0 && !hasEnd(cluster, chain) {
+			return &baton.Error{Code: baton.CodeBadRequest, Message: fmt.Sprintf("the files of cell %s after %s are missing: name a moment up to then, "+
+				"or with --from-cell another cell", chain.Cell, archive.FormatTime(ends[i].Time))}
+		}
+	}
+	return nil
 }
 
 // awaitShipped waits until the running cluster's backup has a moment, for little more than the policy's interval. It sets

@@ -106,7 +106,7 @@ func (c *sessionRestore) run(ctx context.Context, args []string) error {
 		return err
 	}
 	defer extract.Close()
-	undo, err := c.prepareUndo(ctx, a)
+	undo, err := c.prepareUndo(ctx, a, selection{name: cmp.Or(c.as, name), isPrefix: isPrefix})
 	if err != nil {
 		return err
 	}
@@ -156,6 +156,7 @@ func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted se
 			return nil, localError{fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from)}
 		}
 	}
+	wanted.isAtTarget = c.from == c.policy.Target
 	if _, file := splitSnapshotSource(c.from); file == "" {
 		if err := awaitShipped(ctx, c.con, a, c.source.at, &wanted); err != nil {
 			return nil, err

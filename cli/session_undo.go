@@ -6,9 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/operator/restore"
 )
@@ -24,25 +26,23 @@ type undo struct {
 	last map[string]uint64
 }
 
-// prepareUndo returns nil if the command promises no way back. It fails if the backup does not work at present.
-func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client) (*undo, error) {
+// prepareUndo returns nil if the command promises no way back. It fails unless the backup can restore the present state of
+// the sessions that may be replaced.
+func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client, replaced selection) (*undo, error) {
 	if !c.options.Overwrite || c.noUndo || c.policy.Target == "" {
 		return nil, nil
 	}
-	request, cancel := context.WithTimeout(ctx, c.cluster.timeout)
-	defer cancel()
-	status, err := a.Status(request)
-	if err != nil {
+	if err := awaitShipped(ctx, c.con, a, momentFlag{}, &replaced); err != nil {
 		return nil, err
 	}
-	u := &undo{from: c.policy.Target, before: status, last: map[string]uint64{}}
-	u.source = sourceFlags{endpoint: cmp.Or(c.policy.Endpoint, c.source.endpoint), keyFile: c.source.keyFile, fromCluster: status.ClusterID}
+	u := &undo{from: c.policy.Target, before: replaced.live, last: map[string]uint64{}}
+	u.source = sourceFlags{endpoint: cmp.Or(c.policy.Endpoint, c.source.endpoint), keyFile: c.source.keyFile, fromCluster: u.before.ClusterID}
 	if strings.HasPrefix(u.from, "/") && !isDir(u.from) && isDir(c.from) { // this machine has the directory under another path
 		u.from = c.from
 	}
-	if err := u.checkBackup(request); err != nil {
-		return nil, &baton.Error{Code: baton.CodeBadRequest, Message: fmt.Sprintf(
-			"an overwrite could not be undone, because %v. Restore with --as, or add --no-undo to give up the present session", err)}
+	if err := u.rehearse(ctx, c.con, replaced); err != nil {
+		return nil, explainInterrupt(ctx, &baton.Error{Code: baton.CodeBadRequest, Message: fmt.Sprintf(
+			"an overwrite could not be undone: %v. Restore with --as, or add --no-undo to give up the present session", err)})
 	}
 	if len(c.policy.EncryptTo) > 0 {
 		u.extra = append(u.extra, "--backup-key-file", cmp.Or(c.source.keyFile, "KEY_FILE"))
@@ -55,24 +55,37 @@ func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client) (*und
 	return u, nil
 }
 
-// checkBackup checks that the cluster ships its log, and that the target has what was shipped. If this machine cannot list
-// the target, only the cluster's status counts.
-func (u *undo) checkBackup(ctx context.Context) error {
+// rehearse replays the backup to its end, as the command to undo would.
+func (u *undo) rehearse(ctx context.Context, con *console, replaced selection) error {
 	if err := checkShipping(u.before); err != nil {
 		return err
 	}
-	if strings.HasPrefix(u.from, "/") && !isDir(u.from) {
-		return nil
+	if replaced.isBehind {
+		return errors.New("the cluster has not shipped its newest writes")
 	}
 	a, err := u.source.openArchive(ctx, u.from)
-	if err != nil || a == nil {
-		return nil
-	}
-	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: u.before.ClusterID}, u.source.at.Time)
 	if err != nil {
-		return errors.New("the target has no base of this cluster")
+		return err
 	}
-	return checkEnds(cluster, u.before)
+	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: u.before.ClusterID}, time.Time{})
+	if err == nil {
+		err = checkEnds(cluster, u.before)
+	}
+	if err != nil {
+		return err
+	}
+	con.logf("checking that the backup has the present state")
+	var newest archive.Plan
+	for _, chain := range u.before.Backup.Chains {
+		own, err := cluster.PlanCell(chain.Cell, archive.Moment{})
+		if err != nil {
+			return err
+		}
+		newest.Cuts = append(newest.Cuts, own.Cuts...)
+	}
+	return a.replayEach(ctx, con, newest, func(_ *archive.Reader, _ archive.Cut, state *fsm.FSM) (bool, error) {
+		return replaced.mayMatchBeyond(state), nil
+	})
 }
 
 // command returns the command that brings a replaced session back, or "". It names the target and the cluster, because an

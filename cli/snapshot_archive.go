@@ -120,7 +120,7 @@ func (s *sourceFlags) plan(a *openedArchive, own, cell string) (archive.Plan, er
 // returns false.
 func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archive.Plan, use func(*archive.Reader, archive.Cut, *fsm.FSM) (more bool, err error)) error {
 	if plan.IsEarlier {
-		con.logf("%s", earlierMomentNote(plan.Time))
+		fmt.Fprintln(con.Stderr, "warning: "+earlierMomentNote(plan.Time))
 	}
 	for _, end := range plan.EarlyEnds {
 		fmt.Fprintln(con.Stderr, "warning: "+earlyEndNote(end.Cell, end.Time))

@@ -113,12 +113,17 @@ func checkEnds(cluster *archive.Cluster, status admin.Status) error {
 		return err
 	}
 	for _, live := range status.Backup.Chains {
-		if !slices.ContainsFunc(cluster.Chains, func(c *archive.Chain) bool {
-			intervals := c.Intervals()
-			return c.ID.String() == live.Name && len(intervals) > 0 && intervals[len(intervals)-1].End().Last >= live.Index
-		}) {
+		if !hasEnd(cluster, live) {
 			return violation{fmt.Sprintf("the end of the backup is missing: cell %s has shipped its log up to index %d, of %s", live.Cell, live.Index, archive.FormatTime(live.Time))}
 		}
 	}
 	return nil
+}
+
+// hasEnd reports whether an archive has the last entry that a running cell has shipped.
+func hasEnd(cluster *archive.Cluster, live admin.ChainStatus) bool {
+	return slices.ContainsFunc(cluster.Chains, func(c *archive.Chain) bool {
+		intervals := c.Intervals()
+		return c.ID.String() == live.Name && len(intervals) > 0 && intervals[len(intervals)-1].End().Last >= live.Index
+	})
 }

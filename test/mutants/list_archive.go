@@ -118,7 +118,7 @@ var archiveRules = []Mutant{
 	},
 	{
 		Name: "overwrite-without-a-backup", Fault: "an overwrite promises an undo while the backup fails", Package: "cli", Tests: "TestRestoreWhileTheTargetFails",
-		Edits: []Edit{{"cli/session_undo.go", "if err := u.checkBackup(request); err != nil {", "if err := u.checkBackup(request); err != nil && false {"}},
+		Edits: []Edit{{"cli/session_undo.go", "if err := u.rehearse(ctx, c.con, replaced); err != nil {", "if err := u.rehearse(ctx, c.con, replaced); err != nil && false {"}},
 	},
 	{
 		Name: "failing-cell-is-idle", Fault: "a session is restored to an older state than was named", Package: "cli", Tests: "TestRestoreWhileTheTargetFails",
