@@ -322,7 +322,7 @@ var All = []Mutant{
 	},
 	{
 		Name: "attach-refused-for-space", Fault: "a full cluster refuses control commands", Package: "store", Tests: "TestByteBudget",
-		Edits: []Edit{{"store/attach.go", "\tcase access != wire.Code_OK:\n", "\tcase tx.WouldExceedBudget(1):\n\t\treturn wire.Code_BUDGET_EXCEEDED\n\tcase access != wire.Code_OK:\n"}},
+		Edits: []Edit{{"store/attach.go", "\tif code := checkClient(", "\tif tx.WouldExceedBudget(1) {\n\t\treturn wire.Code_BUDGET_EXCEEDED\n\t}\n\tif code := checkClient("}},
 	},
 	{
 		Name: "errors-not-kept", Fault: "the outcome of a handler that failed is not kept", Package: "test/explore", Tests: "TestScenarios",
