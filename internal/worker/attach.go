@@ -213,8 +213,8 @@ func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location)
 	o := open(att, f, loc, attached)
 	o.att = att
 	w.withSession(f.GetSession(), func(s *session) {
-		if att.fresh && !att.listens { // the log would take absent clients for present ones when it makes room
-			s.enqueueOp(detachAbsentOp())
+		if att.fresh && !att.listens {
+			s.makeRoomFor(att)
 		}
 		s.enqueueOp(o)
 	})
@@ -251,8 +251,8 @@ func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool)
 	}
 }
 
-// withdrawAttach removes the queued operation that would attach att. It reports false
-// if the operation has already begun.
+// withdrawAttach removes the queued operations that would attach att. It reports false
+// if the last of them has already begun.
 func (s *session) withdrawAttach(att *attachment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -167,6 +167,22 @@ func (s *session) absentOf(in state.Inheritance) []state.Attachment {
 	return slices.DeleteFunc(slices.Clone(in.Attachments), func(a state.Attachment) bool { return s.queues[a.Client] != nil })
 }
 
+// inheritance returns the session's inherited attachments, as the local replica shows them.
+func (s *session) inheritance(self *wire.Owner) (in state.Inheritance) {
+	s.w.cfg.View(func(st *store.Reader) { in = st.Inheritance(self, s.id) })
+	return in
+}
+
+// makeRoomFor detaches the absent clients before a new client attaches. The log would take them for present ones, and
+// refuse the new client or evict a present one. s.mu is held.
+func (s *session) makeRoomFor(att *attachment) {
+	if len(s.absentOf(s.inheritance(s.w.selfAsOwner()))) > 0 {
+		o := detachAbsentOp()
+		o.att = att
+		s.enqueueOp(o)
+	}
+}
+
 // detachAbsentOp returns the operation that ends the inherited attachments whose clients have not returned. It needs no
 // activation.
 func detachAbsentOp() op {
@@ -177,7 +193,7 @@ func detachAbsentOp() op {
 		retry: true,
 		build: func(s *session) (cmds []*wire.Command) {
 			self := s.w.selfAsOwner()
-			s.w.cfg.View(func(st *store.Reader) { in = st.Inheritance(self, s.id) })
+			in = s.inheritance(self)
 			absent = s.absentOf(in)
 			for _, a := range absent {
 				cmds = append(cmds, &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: s.id, Epoch: in.Epoch, Owner: self, Number: a.Number}}})

@@ -72,7 +72,7 @@ type op struct {
 	// retry proposes the commands again while the log is overloaded.
 	retry  bool
 	refuse func()
-	// att is the attachment that the operation opens, if any.
+	// att is the attachment that the operation opens or prepares, if any.
 	att *attachment
 }
 
