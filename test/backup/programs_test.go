@@ -16,16 +16,15 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
 	"github.com/baton-cluster/baton/test/rig"
+	"github.com/baton-cluster/baton/test/seaweed"
 )
 
 const (
-	batonProgram         = "../../bin/baton"
-	bucket               = "backups"
-	accessKey, secretKey = "test-key", "test-secret"
+	batonProgram = "../../bin/baton"
+	bucket       = "backups"
 	// hangLimit bounds each wait.
 	hangLimit = 90 * time.Second
 )
@@ -86,33 +85,20 @@ type store struct {
 
 // startStore also puts the credentials into the environment.
 func startStore(t *testing.T) *store {
-	dir, ports := t.TempDir(), freePorts(t, 8)
-	users := filepath.Join(dir, "users.json")
-	rig.Must(t, os.WriteFile(users, fmt.Appendf(nil,
-		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin", "Read", "Write", "List"]}]}`, accessKey, secretKey), 0o600))
-	args := []string{
-		"server", "-dir=" + dir, "-ip=" + localcluster.Host, "-s3", "-s3.config=" + users, "-s3.port.iceberg=0", "-master.telemetry=false",
-		"-master.electionTimeout=1s", "-master.volumeSizeLimitMB=64", "-volume.max=32", "-volume.minFreeSpace=100MiB",
-		"-filer.localSocket=" + filepath.Join(dir, "filer.sock"), "-s3.localSocket=" + filepath.Join(dir, "s3.sock"),
-	}
-	for i, part := range []string{"s3", "master", "volume", "filer"} {
-		args = append(args, fmt.Sprintf("-%s.port=%d", part, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", part, ports[2*i+1]))
-	}
+	ports := freePorts(t, seaweed.Ports)
+	args, err := seaweed.Prepare(t.TempDir(), [seaweed.Ports]int(ports))
+	rig.Must(t, err)
 	addr := localcluster.HostPort(ports[0])
-	client, err := minio.New(addr, &minio.Options{Creds: credentials.NewStaticV4(accessKey, secretKey, ""), MaxRetries: 1})
+	client, err := seaweed.NewClient(addr)
 	rig.Must(t, err)
 	s := &store{startProcess(t, "weed", args...), minio.Core{Client: client}, "http://" + addr}
 	rig.Await(t, "the store", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 		defer cancel()
-		made := client.MakeBucket(ctx, bucket, minio.MakeBucketOptions{})
-		if _, err := client.PutObject(ctx, bucket, "probe", strings.NewReader("x"), 1, minio.PutObjectOptions{}); err != nil {
-			return fmt.Errorf("%w; making the bucket: %v", err, made)
-		}
-		return nil
+		return seaweed.MakeBucket(ctx, client, bucket)
 	})
-	t.Setenv("AWS_ACCESS_KEY_ID", accessKey)
-	t.Setenv("AWS_SECRET_ACCESS_KEY", secretKey)
+	t.Setenv("AWS_ACCESS_KEY_ID", seaweed.AccessKey)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", seaweed.SecretKey)
 	return s
 }
 

@@ -31,10 +31,10 @@ bench-python: build sdk ## processor time of a durable call of a Python handler 
 	sdk/python/tests/setup.sh
 	node test/bench/languages/calls.mjs
 
-.PHONY: bench-restate
-bench-restate: build ## HTTP calls of a TypeScript handler beside Restate's, with flags in PEER="-systems baton -parts speed -duration 5s"; installs what it needs
-	test/bench/restate/setup.sh
-	cd test/bench/restate && PATH="$(CURDIR)/bin/node-env/bin:$$PATH" $(GO) run . $(PEER)
+.PHONY: bench-peers
+bench-peers: build ## HTTP calls of a TypeScript handler beside Restate's and Rivet's, with flags in PEER="-peers rivet -parts speed -turns 1"; installs what it needs
+	test/bench/peers/setup.sh
+	cd test/bench/peers && PATH="$(CURDIR)/bin/node-env/bin:$(CURDIR)/test/backup/.tools/bin:$$PATH" $(GO) run . $(PEER)
 
 COMMIT ?= HEAD
 NEW    ?=

@@ -92,7 +92,7 @@ func (a *App) Deploy(ctx context.Context) error {
 // Endpoints returns the address of the counter's method at each of the nodes.
 func (a *App) Endpoints(nodes []*localcluster.Node) (endpoints []Endpoint) {
 	for _, n := range nodes {
-		endpoints = append(endpoints, Endpoint{"http://" + n.User + "/v1/sessions/" + Type + ":", "/calls/add?open", a.backendToken})
+		endpoints = append(endpoints, Endpoint{URLPrefix: "http://" + n.User + "/v1/sessions/" + Type + ":", URLSuffix: "/calls/add?open", Token: a.backendToken})
 	}
 	return endpoints
 }

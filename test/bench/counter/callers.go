@@ -26,6 +26,8 @@ const (
 type Endpoint struct {
 	URLPrefix, URLSuffix string // the counter's key goes between them
 	Token                string // empty: no authorization
+	// IsAction selects the format of Rivet's actions, which get the idempotency key as an argument.
+	IsAction bool
 }
 
 // add adds 1 to a counter in one attempt, and returns the total.
@@ -36,16 +38,22 @@ func (e Endpoint) add(ctx context.Context, client *http.Client, key, idempotency
 	}
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	body, err := PostJSON(ctx, client, e.URLPrefix+key+e.URLSuffix, header, "1")
+	input := "1"
+	var reply any = &total
+	if e.IsAction {
+		input = fmt.Sprintf(`{"args":[1,%q]}`, idempotencyKey)
+		reply = &struct{ Output *int64 }{&total}
+	}
+	body, err := SendJSON(ctx, client, http.MethodPost, e.URLPrefix+key+e.URLSuffix, header, input)
 	if err == nil {
-		err = json.Unmarshal(body, &total)
+		err = json.Unmarshal(body, reply)
 	}
 	return total, err
 }
 
-// PostJSON returns the body of a successful response.
-func PostJSON(ctx context.Context, client *http.Client, url string, header http.Header, body string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, strings.NewReader(body))
+// SendJSON returns the body of a successful response.
+func SendJSON(ctx context.Context, client *http.Client, method, url string, header http.Header, body string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, method, url, strings.NewReader(body))
 	if err != nil {
 		return nil, err
 	}

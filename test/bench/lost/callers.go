@@ -75,7 +75,7 @@ func (s *side) openOverHTTP(ctx context.Context, owner, entry *localcluster.Node
 	context.AfterFunc(ctx, client.CloseIdleConnections)
 	return func() error {
 		header := http.Header{"Authorization": {"Bearer " + s.token}, "Idempotency-Key": {rand.Text()}}
-		_, err := counter.PostJSON(ctx, client, "http://"+entry.User+"/v1/sessions/"+session.ID()+"/keys/count/incr", header, "{}")
+		_, err := counter.SendJSON(ctx, client, http.MethodPost, "http://"+entry.User+"/v1/sessions/"+session.ID()+"/keys/count/incr", header, "{}")
 		return err
 	}, session.Detach(ctx)
 }

@@ -1,5 +1,5 @@
-// Command restate compares Baton with Restate. Each runs a counter in TypeScript on three nodes, and
-// gets the same HTTP calls with idempotency keys. It needs Linux; run it with `make bench-restate`.
+// Command peers compares Baton with Restate and Rivet. Each runs a counter in TypeScript on three nodes, and gets the
+// same HTTP calls with idempotency keys. It needs Linux; run it with `make bench-peers`.
 //
 // It fails if a call is lost or doubled, but judges no figure.
 package main
@@ -22,7 +22,7 @@ type system interface {
 	start(ctx context.Context, dir string) error
 	// endpoints returns the address of the counter's method at each node.
 	endpoints() []counter.Endpoint
-	// meters count the processor time of the nodes and of the app.
+	// meters count the processor time of all processes, but not that of the callers.
 	meters() []harness.Meter
 	// findLeader returns a function that sends SIGKILL to a leader's process.
 	findLeader(ctx context.Context) (kill func(), err error)
@@ -37,39 +37,46 @@ type deployer interface {
 }
 
 var (
-	allSystems = []string{"baton", "restate"}
-	allParts   = []string{"speed", "deploy", "kill"}
+	allPeers = []string{"restate", "rivet"}
+	allParts = []string{"speed", "deploy", "kill"}
 
-	systems      = harness.ListFlag("systems", allSystems, allSystems, "the systems to run, one after the other")
+	peers        = harness.ListFlag("peers", allPeers, allPeers, "the systems that take turns with Baton, one after the other")
 	parts        = harness.ListFlag("parts", allParts, allParts, "the measurements; only Baton has deploy")
 	batonProgram = flag.String("baton", "../../../bin/baton", "the program of Baton's nodes")
 	keyCount     = flag.Int("keys", 64, "the number of counters, each with one call in flight")
+	partitions   = flag.Int("partitions", 1, "the partitions of a peer; with fewer, more calls share a write")
 )
 
+var newSystem = map[string]func() system{
+	"baton":   func() system { return &batonSystem{} },
+	"restate": func() system { return &restateSystem{} },
+	"rivet":   func() system { return &rivetSystem{} },
+}
+
 func main() {
-	harness.Main(harness.Options{Turns: 1, Duration: 10 * time.Second, WarmUp: 5 * time.Second}, func(ctx context.Context, r *harness.Run) error {
-		if *keyCount < 1 {
-			return errors.New("-keys must be positive")
+	harness.Main(harness.Options{Turns: 3, Duration: 10 * time.Second, WarmUp: 5 * time.Second}, func(ctx context.Context, r *harness.Run) error {
+		if *keyCount < 1 || *partitions < 1 {
+			return errors.New("-keys and -partitions must be positive")
 		}
-		var sides []harness.Side
-		for _, name := range *systems {
-			sides = append(sides, harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) {
-				return runSystem(ctx, r.Options, name)
-			}})
+		side := func(name string) harness.Side {
+			return harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) {
+				return runSystem(ctx, r.Options, newSystem[name]())
+			}}
 		}
-		return r.Compare(ctx, "counter", sides...)
+		for _, peer := range *peers {
+			if err := r.Compare(ctx, "beside_"+peer, side("baton"), side(peer)); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 }
 
 // runSystem is one turn. It starts a system anew, because a killed node stays down, and an idle system takes processor time.
-func runSystem(ctx context.Context, o harness.Options, name string) (harness.Figures, error) {
-	dir, err := os.MkdirTemp("", "bench-restate-")
+func runSystem(ctx context.Context, o harness.Options, s system) (harness.Figures, error) {
+	dir, err := os.MkdirTemp("", "bench-peers-")
 	if err != nil {
 		return nil, err
-	}
-	var s system = &restateSystem{}
-	if name == "baton" {
-		s = &batonSystem{}
 	}
 	figures, err := measure(ctx, o, s, dir)
 	s.close()

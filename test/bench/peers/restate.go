@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,8 +17,7 @@ import (
 )
 
 // restateSystem is three restate-server nodes and restate.ts. Logs and partitions have two replicas,
-// so that a write is on two disks before it is acknowledged, as in Baton. Timing, partitions and
-// retention have their defaults.
+// so that a write is on two disks before it is acknowledged, as in Baton. Timing has its defaults.
 type restateSystem struct {
 	programs localcluster.Programs
 	nodes    []restateNode
@@ -32,11 +32,15 @@ type restateNode struct {
 func (r *restateSystem) start(ctx context.Context, dir string) error {
 	programs, _ := filepath.Glob("node_modules/@restatedev/restate-server-*/bin/restate-server")
 	if len(programs) == 0 {
-		return errors.New("restate-server is not installed: run make bench-restate")
+		return errors.New("restate-server is not installed: run make bench-peers")
 	}
-	appPort, err := r.choosePorts()
+	ports, err := findPorts(3*localcluster.Size + 1)
 	if err != nil {
 		return err
+	}
+	appPort := ports[0]
+	for p := range slices.Chunk(ports[1:], 3) {
+		r.nodes = append(r.nodes, restateNode{peerPort: p[0], adminPort: p[1], ingressPort: p[2]})
 	}
 	for i := range r.nodes {
 		log := filepath.Join(dir, fmt.Sprintf("n%d.log", i+1))
@@ -50,25 +54,9 @@ func (r *restateSystem) start(ctx context.Context, dir string) error {
 	}
 	return harness.Retry(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		deployment := fmt.Sprintf(`{"uri":%q}`, loopbackURL(appPort))
-		_, err := counter.PostJSON(ctx, http.DefaultClient, loopbackURL(r.nodes[0].adminPort)+"/deployments", http.Header{}, deployment)
+		_, err := counter.SendJSON(ctx, http.DefaultClient, http.MethodPost, loopbackURL(r.nodes[0].adminPort)+"/deployments", http.Header{}, deployment)
 		return err
 	})
-}
-
-// choosePorts fills in r.nodes with free ports, and returns a free port for the app.
-func (r *restateSystem) choosePorts() (appPort int, err error) {
-	first, err := localcluster.FindPorts(0) // two ports for each node
-	if err != nil {
-		return 0, err
-	}
-	second, err := localcluster.FindPorts(0)
-	if err != nil {
-		return 0, err
-	}
-	for i := range first {
-		r.nodes = append(r.nodes, restateNode{ingressPort: first[i].User, adminPort: first[i].Mgmt, peerPort: second[i].Mgmt})
-	}
-	return second[0].User, nil
 }
 
 // nodeSettings returns the environment variables of node i.
@@ -87,6 +75,7 @@ func (r *restateSystem) nodeSettings(i int, dir string) []string {
 		"FORCE_NODE_ID":              i + 1,
 		"AUTO_PROVISION":             i == 0,
 		"DEFAULT_REPLICATION":        2,
+		"DEFAULT_NUM_PARTITIONS":     *partitions,
 		"METADATA_CLIENT__ADDRESSES": "[" + strings.Join(peers, ",") + "]",
 		"LISTEN_MODE":                "tcp",
 		"BIND_IP":                    localcluster.Host,
@@ -122,5 +111,3 @@ func (r *restateSystem) findLeader(context.Context) (kill func(), err error) {
 }
 
 func (r *restateSystem) close() { r.programs.Close() }
-
-func loopbackURL(port int) string { return "http://" + localcluster.HostPort(port) }

@@ -7,6 +7,9 @@ async function add(context: ObjectContext, amount: number): Promise<number> {
   return total
 }
 
+// Like Baton, it keeps a key for ten minutes, and no journal of a finished call.
+const counter = object({ name: 'counter', handlers: { add }, options: { idempotencyRetention: { minutes: 10 }, journalRetention: 0 } })
+
 // The SDK's own server would listen on all interfaces.
-const server = createServer(createEndpointHandler({ services: [object({ name: 'counter', handlers: { add } })] }))
+const server = createServer(createEndpointHandler({ services: [counter] }))
 server.listen({ host: '127.0.0.1', port: Number(process.env.PORT) }, () => console.log('app is ready'))

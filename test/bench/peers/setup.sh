@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs Restate, both SDKs, and a Node.js that runs TypeScript files, as far as they are missing.
+# Installs Restate, Rivet, all SDKs, SeaweedFS, and a Node.js that runs TypeScript files, as far as they are missing.
 set -e
 cd "$(dirname "$0")/../../.."
 PATH=$PWD/bin/node-env/bin:$PATH
@@ -12,5 +12,6 @@ if ! node -e 'process.exit(process.features.typescript ? 0 : 1)' 2>/dev/null; th
 fi
 install() { npm install --prefer-offline --no-fund --no-audit --loglevel=error "$@"; }
 (cd sdk/typescript && install && npm run --silent build)
-cd test/bench/restate
+test/backup/setup.sh
+cd test/bench/peers
 install --ignore-scripts # the install script of a dependency of Restate sends telemetry

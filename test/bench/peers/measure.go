@@ -33,7 +33,7 @@ func measure(ctx context.Context, o harness.Options, s system, dir string) (figu
 	callers := counter.NewCallers(s.endpoints(), keys)
 	defer callers.Close()
 	if slices.Contains(*parts, "speed") {
-		figures, err = o.Measure(ctx, callers.Load(0), append(s.meters(), harness.ClientMeter())...)
+		figures, err = o.Measure(ctx, callers.Load(0), withTotal(s.meters()), harness.ClientMeter())
 	} else {
 		_, err = callers.Load(0).RunFor(ctx, o.WarmUp)
 	}
@@ -60,6 +60,24 @@ func measure(ctx context.Context, o harness.Options, s system, dir string) (figu
 	return append(figures,
 		harness.Figure{Name: "calls", Value: float64(callers.Calls.Load())},
 		harness.Figure{Name: "retries", Value: float64(callers.Retries.Load())}), nil
+}
+
+// withTotal returns a meter that has the figures of all meters, and their sum.
+func withTotal(meters []harness.Meter) harness.Meter {
+	return func(ctx context.Context) (all harness.Figures, err error) {
+		total := harness.Figure{Name: "total_cpu_us"}
+		for _, read := range meters {
+			figures, err := read(ctx)
+			if err != nil {
+				return nil, err
+			}
+			for _, f := range figures {
+				total.Value += f.Value
+			}
+			all = append(all, figures...)
+		}
+		return append(all, total), nil
+	}
 }
 
 func measureKill(ctx context.Context, s system, callers *counter.Callers) (waitUS float64, err error) {
