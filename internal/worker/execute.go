@@ -190,15 +190,18 @@ func (s *session) commitBatch(b *batch) {
 }
 
 // propose proposes the batch's commands, and calls done under the session's mutex, on the worker's reply executor.
+// s.mu is held.
 func (b *batch) propose(done func([]*wire.Result, error)) {
 	s := b.s
 	b.spans.startCommit(len(b.cmds))
+	s.visible.begin(b.cmds)
 	s.w.propose(b.cmds, func(res []*wire.Result, err error) {
 		b.spans.endCommit(res, err)
 		s.w.replies.add(s.w.spawn, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			done(res, err)
+			s.endVisibleCommit()
 		})
 	})
 }

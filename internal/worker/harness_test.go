@@ -400,6 +400,9 @@ func testMux(w *world) *testApp {
 	m.Handle("push", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		return nil, tx.Push(p)
 	})
+	m.Handle("announce", func(tx *handler.Tx, p []byte) ([]byte, error) {
+		return nil, errors.Join(tx.Put("n", p), tx.Push(p))
+	})
 	m.Handle("fail", func(tx *handler.Tx, p []byte) ([]byte, error) {
 		_ = tx.Put("failed", p)
 		_ = tx.Push(p)

@@ -27,6 +27,9 @@ type nodeQuery struct {
 
 func (q nodeQuery) serve(ctx context.Context) (*wire.CallResp, error) {
 	defer context.AfterFunc(ctx, func() { q.req.caller.abandon(errGaveUp) })()
+	if err := q.awaitVisibleCommit(ctx); err != nil {
+		return nil, err
+	}
 	resp, err := q.bindAndRun(ctx)
 	if err != handler.ErrNeedsUpgrade {
 		return resp, err

@@ -78,9 +78,12 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 	return false
 }
 
-// newRead binds a query to the current version of the state. It returns nil if the replica is ahead; the caller then keeps
-// the query in q.reads. s.mu is held.
+// newRead binds a query to the current version of the state. It returns nil if the query must wait for a result; the caller
+// then keeps the query in q.reads. s.mu is held.
 func (s *session) newRead(q *queue, r *request) *read {
+	if s.visible.holdsQueries(q) {
+		return nil
+	}
 	c, ok := s.readContents(true)
 	if !ok {
 		s.startQueriesAfterResult(q)

@@ -3,6 +3,7 @@ package worker
 import (
 	"maps"
 	"testing"
+	"testing/synctest"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/handler"
@@ -69,6 +70,26 @@ func TestQueryDoesNotRevealAnUncommittedWrite(t *testing.T) {
 	p.Apply().Answer()
 	c.ok(1, "k")
 	other.ok(other.query("get", "k"), "1")
+}
+
+// TestQueryIsNotOlderThanAPush: another node's event stream has the push as soon as the log has applied it.
+func TestQueryIsNotOlderThanAPush(t *testing.T) {
+	inBubble(func(t *testing.T) {
+		w := newWorld(t, "a")
+		c := w.open("a", "s", true)
+		other := w.newClient("s", c.secret)
+		other.attach("a", true)
+		other.attached()
+		g := w.log.Hold(isWrite)
+		c.write("announce", "1")
+		applied := g.Next(t).Apply()
+		ofClient := other.query("get", "n")
+		ofNode := w.sendFromNode("a", "a", queryOfN())
+		synctest.Wait()
+		applied.Answer()
+		other.ok(ofClient, "1")
+		wantOutcomes(t, <-ofNode, wire.Code_OK, "1")
+	})(t)
 }
 
 // TestQueryWaitsForItsMarker, which names the incarnation of the activation.

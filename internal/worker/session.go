@@ -32,6 +32,7 @@ type session struct {
 	freeze *freeze
 	// running is the batch whose handlers are running, or nil.
 	running        *batch
+	visible        visibleCommit
 	jointAckQueued bool   // a joint acknowledgement is queued in ops
 	writesAnswered uint64 // counts the clients' writes; see queue.turn
 	// callerTurns has the latest queue.turn of each user or address, if the session has several members.

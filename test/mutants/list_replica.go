@@ -9,6 +9,14 @@ var replica = []Mutant{
 		Edits: []Edit{{"internal/worker/contents.go", "session == nil || session.Change > r.change {", "session == nil {"}},
 	},
 	{
+		Name: "query-older-than-a-push", Fault: "a query reads the state before a push that an event stream has delivered", Package: "internal/worker", Tests: "TestQueryIsNotOlderThanAPush",
+		Edits: []Edit{{"internal/worker/read.go", "if s.visible.holdsQueries(q) {", "if false {"}},
+	},
+	{
+		Name: "node-query-older-than-a-push", Fault: "so does a query over HTTP", Package: "internal/worker", Tests: "TestQueryIsNotOlderThanAPush",
+		Edits: []Edit{{"internal/worker/visible_commit.go", "if settled == nil {", "if true {"}},
+	},
+	{
 		Name: "own-changes-forgotten", Fault: "an owner drops its changes before its replica has them", Package: "internal/worker", Tests: "TestReplicaIsBehind",
 		Edits: []Edit{{"internal/worker/keys.go", "k.dropUpTo(change)\n\tif k.latest", "k.dropUpTo(1 << 63)\n\tif k.latest"}},
 	},
