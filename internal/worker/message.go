@@ -84,7 +84,7 @@ func (r *request) messageClient() string {
 type delivery struct{ message *wire.Message }
 
 // run keeps a returned message whose hook has failed. Without room for it, the message and those behind it wait until the
-// hook succeeds or there is room. If the application has no hook, the message is dropped instead.
+// hook succeeds or there is room. A message is dropped only if the application has no hook, and the session keeps too many.
 func (d delivery) run(b *batch, r *request) (*wire.Write, error) {
 	w, err := b.invokeHandler(r, r.messageClient(), b.act.opener)
 	if err != nil {
@@ -94,7 +94,7 @@ func (d delivery) run(b *batch, r *request) (*wire.Write, error) {
 	from := &wire.Delivery{Id: r.seq, Failure: reply.GetCode(), FailureText: wire.Clip(reply.GetMessage(), failureBytesMax)}
 	if r.origin == handler.FromUndeliverable && reply.GetCode() != wire.Code_OK {
 		switch keep := keepMessage(b.over, d.message, b.s.w.cfg.Wall()); {
-		case isMissingHook(reply) && (keep == nil || r.refusal != nil):
+		case isMissingHook(reply) && keep == nil:
 		case keep == nil:
 			return nil, handler.ReplyError(reply)
 		default:

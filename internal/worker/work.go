@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"math"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
@@ -72,8 +73,12 @@ const (
 )
 
 var (
-	// messagePolicy does not wait for room, because the message can return to its sender.
-	messagePolicy = policy{recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetry}
+	// messagePolicy returns a message that its receiver has no room for. It waits if the cluster has none, because the
+	// sender could not store the returned message either.
+	messagePolicy = policy{
+		roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED}, roomWait: math.MaxInt64,
+		recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
+	}
 	// joinPolicy does not wait for room, because the member's calls wait for it.
 	joinPolicy = policy{comesFirst: true, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetry}
 	// hookPolicy is for a hook that has nowhere to report a refusal.

@@ -61,6 +61,13 @@ func newWorkWorld(t *testing.T, hooks handler.Hooks) *workWorld {
 		m.Handle("todo", func(tx *handler.Tx, _ []byte) ([]byte, error) { tx.Delete("todo"); return nil, count(tx) })
 		m.Handle("alarm", func(tx *handler.Tx, _ []byte) ([]byte, error) { return nil, tx.SetAlarm("a", 0, 0, nil) })
 		m.Handle("send", func(tx *handler.Tx, _ []byte) ([]byte, error) { return nil, tx.Send("s", "count", nil) })
+		m.Handle("fill and send", func(tx *handler.Tx, _ []byte) ([]byte, error) {
+			return nil, cmp.Or(tx.Put("full", make([]byte, wire.ValueBytesMax)), tx.Send("nobody", "count", make([]byte, 64<<10)))
+		})
+		m.Handle("empty", func(tx *handler.Tx, _ []byte) ([]byte, error) {
+			tx.Delete("full")
+			return nil, nil
+		})
 	}, "a", "b")
 	for _, wk := range w.workers {
 		wk.sources = append(wk.sources, todoSource{})
@@ -137,7 +144,7 @@ var workOrigins = map[string]struct {
 		givesUp: true,
 	},
 	"timer":      {begin: func(w *workWorld) { w.call("alarm", "") }},
-	"message":    {begin: func(w *workWorld) { w.call("send", "") }, givesUp: true},
+	"message":    {begin: func(w *workWorld) { w.call("send", "") }},
 	"join":       {hooks: handler.Hooks{Join: true}, begin: (*workWorld).attach, givesUp: true},
 	"upgrade":    {hooks: handler.Hooks{Upgrade: true, StateVersion: 1}, begin: func(w *workWorld) { w.call(wire.AckMethod, "") }},
 	"new source": {begin: func(w *workWorld) { w.call("put", "todo=1") }},
@@ -256,4 +263,18 @@ func TestCallWaitsForOverloadedJoin(t *testing.T) {
 		w.run(workRetry)
 		w.client.ok(seq, "2")
 	})
+}
+
+// TestReturnedMessageWaitsForRoom: an application without a hook keeps the message, however long there was no room for that.
+func TestReturnedMessageWaitsForRoom(t *testing.T) {
+	inBubble(func(t *testing.T) {
+		w := newWorkWorld(t, handler.Hooks{})
+		w.call("fill and send", "")
+		w.run(10 * time.Minute)
+		w.call("empty", "")
+		w.run(workRetryMax)
+		if timers := w.row("s").GetTimers(); len(timers) != 1 || timers[0].GetState().GetKept().GetTo() != "nobody" {
+			t.Errorf("the session keeps %v", timers)
+		}
+	})(t)
 }

@@ -22,6 +22,10 @@ var keptFailures = []Mutant{
 	},
 	{
 		Name: "returned-message-dropped", Fault: "a message whose hook fails is dropped once 64 are kept", Package: "test/application", Tests: "TestReturnedMessagesAreKept",
-		Edits: []Edit{{"internal/worker/message.go", "case isMissingHook(reply) && (keep == nil || r.refusal != nil):", "case keep == nil || r.refusal != nil:"}},
+		Edits: []Edit{{"internal/worker/message.go", "case isMissingHook(reply) && keep == nil:", "case keep == nil:"}},
+	},
+	{
+		Name: "returned-message-needs-room", Fault: "a returned message is dropped if its session has no room to keep it", Package: "internal/worker", Tests: "TestReturnedMessageWaitsForRoom",
+		Edits: []Edit{{"internal/worker/message.go", "case isMissingHook(reply) && keep == nil:", "case isMissingHook(reply) && (keep == nil || r.refusal != nil):"}},
 	},
 }
