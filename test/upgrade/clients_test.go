@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"strings"
 	"sync/atomic"
@@ -16,34 +17,49 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// oldClient is a process with a client library of the release; see testdata.
-type oldClient struct {
+// clientProcess is a program of testdata that uses a client library. It prints a line for each round of calls.
+type clientProcess struct {
 	input  io.Closer // closing it ends the process
 	rounds atomic.Int64
+	ended  chan struct{}
 }
 
 // Write counts the lines that the process prints.
-func (o *oldClient) Write(p []byte) (int, error) {
-	o.rounds.Add(int64(bytes.Count(p, []byte("\n"))))
-	return len(p), nil
+func (p *clientProcess) Write(b []byte) (int, error) {
+	p.rounds.Add(int64(bytes.Count(b, []byte("\n"))))
+	return len(b), nil
 }
 
-// startOldClient starts a process whose failure fails load.
-func (c *cluster) startOldClient(load *errgroup.Group, program string, args ...string) {
-	o, stderr := &oldClient{}, &bytes.Buffer{}
-	cmd := exec.CommandContext(c.ctx, program, args...)
-	cmd.Stdout, cmd.Stderr = o, stderr
+// startClient starts a process with further environment variables. Its failure fails load.
+func (c *cluster) startClient(load *errgroup.Group, env []string, command ...string) {
+	p, stderr := &clientProcess{ended: make(chan struct{})}, &bytes.Buffer{}
+	cmd := exec.CommandContext(c.ctx, command[0], command[1:]...)
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stdout, cmd.Stderr = p, stderr
 	var err error
-	o.input, err = cmd.StdinPipe()
+	p.input, err = cmd.StdinPipe()
 	rig.Must(c.t, err)
 	rig.Must(c.t, cmd.Start())
-	c.old = append(c.old, o)
+	c.clients = append(c.clients, p)
 	load.Go(func() error {
+		defer close(p.ended)
 		if err := cmd.Wait(); err != nil {
-			return fmt.Errorf("%s: %w\n%s", program, err, stderr)
+			return fmt.Errorf("%v: %w\n%s", command, err, stderr)
 		}
 		return nil
 	})
+}
+
+// stopClients ends the processes, and returns how many rounds each has made.
+func (c *cluster) stopClients() (rounds []int64) {
+	for _, p := range c.clients {
+		rig.Must(c.t, p.input.Close())
+		<-p.ended
+		rounds = append(rounds, p.rounds.Load())
+	}
+	c.clients = nil
+	c.t.Logf("the client processes have made %v rounds", rounds)
+	return rounds
 }
 
 // keyedSessions is how many sessions get calls over HTTP. Their ids are fixed, and some change cells.
@@ -51,11 +67,12 @@ const keyedSessions = 8
 
 func keyedSession(i int) string { return fmt.Sprint("keyed-", i) }
 
-func (c *cluster) createToken() {
+func (c *cluster) createToken(req admin.APITokenRequest) (token string) {
 	rig.Must(c.t, c.WithAdmin(c.ctx, func(ctx context.Context, a *admin.Client) (err error) {
-		c.token, _, err = a.CreateAPIToken(ctx, admin.APITokenRequest{Name: "upgrade", Prefix: "keyed-"})
+		token, _, err = a.CreateAPIToken(ctx, req)
 		return err
 	}))
+	return token
 }
 
 // incrWithKey makes the nth call to each keyed session, or repeats it. The number is the idempotency key.

@@ -85,7 +85,7 @@ func newRoomTest(t *testing.T, release, next string) *roomTest {
 func (c *roomTest) start() {
 	rig.Must(c.t, c.Run(c.ctx))
 	c.level = c.status().FeatureLevel
-	c.createToken()
+	c.token = c.createToken(admin.APITokenRequest{Name: "upgrade", Prefix: "keyed-"})
 	var err error
 	c.client, err = baton.Dial(c.ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
 	rig.Must(c.t, err)

@@ -1,4 +1,4 @@
-// Package upgrade_test rolls a live cluster between the last release and this build, which has a higher feature level.
+// Package upgrade_test rolls a live cluster between a release and this build, which has a higher feature level.
 package upgrade_test
 
 import (
@@ -30,6 +30,8 @@ import (
 const (
 	root     = "../.."
 	sessions = 12
+	// releaseVersion is the last release with a lower feature level. The programs in testdata use its API.
+	releaseVersion = "0.2.0"
 	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
 	// finalizeTime is about as long as a finalization takes.
@@ -45,24 +47,24 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// lastRelease returns the commit in BATON_RELEASE, or the last one in the file RELEASE.
-func lastRelease(t *testing.T) string {
+// releaseCommit returns the commit in BATON_RELEASE, or that of releaseVersion in the file RELEASE.
+func releaseCommit(t *testing.T) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
 	rig.Must(t, err)
 	var commit string
 	for line := range strings.Lines(string(text)) {
-		if words := strings.Fields(line); len(words) == 2 && words[0] != "#" {
+		if words := strings.Fields(line); len(words) == 2 && words[0] == releaseVersion {
 			commit = words[1]
 		}
 	}
 	return cmp.Or(os.Getenv("BATON_RELEASE"), commit)
 }
 
-// buildBoth builds the last release, and this tree. src is the release's tree, with the clients of testdata.
+// buildBoth builds the release, and this tree. src is the release's tree, with the clients of testdata.
 func buildBoth(t *testing.T) (release, next, src string) {
 	dir := t.TempDir()
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
-	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), lastRelease(t))
+	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t))
 	run(t, dir, "tar", "xf", "src.tar")
 	rig.Must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
 	rig.Must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
@@ -75,12 +77,13 @@ func buildBoth(t *testing.T) (release, next, src string) {
 // cluster is nodes whose program is a link, so that each start can use another build.
 type cluster struct {
 	*localcluster.Cluster
-	t     *testing.T
-	ctx   context.Context
-	link  string
-	acked atomic.Int64
-	old   []*oldClient
-	token string // of the HTTP API
+	t        *testing.T
+	ctx      context.Context
+	link     string
+	counters int64 // sessions that count increments
+	acked    atomic.Int64
+	clients  []*clientProcess
+	token    string // of the HTTP API
 }
 
 func (c *cluster) use(build string) {
@@ -147,11 +150,11 @@ func (c *cluster) finalizeThroughCrash() {
 func (c *cluster) awaitCalls() {
 	c.t.Helper()
 	before := c.acked.Load()
-	for _, o := range c.old {
-		before := o.rounds.Load()
-		c.await("calls of the release's clients", func() bool { return o.rounds.Load() > before+3 })
+	for _, p := range c.clients {
+		before := p.rounds.Load()
+		c.await("calls of the client processes", func() bool { return p.rounds.Load() > before+3 })
 	}
-	c.await("calls", func() bool { return c.acked.Load() > before+10*sessions })
+	c.await("calls", func() bool { return c.acked.Load() >= before+10*c.counters })
 }
 
 // checkNewFeatures tries a command and a field that only the new level has, through each node. Each try must end with
@@ -192,7 +195,8 @@ func (c *cluster) balance(prefixes ...string) {
 
 func (c *cluster) await(what string, ok func() bool) {
 	c.t.Helper()
-	rig.Timeout(hangLimit).Eventually(c.t, what, ok)
+	rig.Timeout(hangLimit).Eventually(c.t, what, func() bool { return ok() || c.ctx.Err() != nil })
+	rig.Must(c.t, context.Cause(c.ctx))
 }
 
 func (c *cluster) finalize() error {
@@ -265,6 +269,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	release, next, src := buildBoth(t)
 	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
+	t.Run("apps", func(t *testing.T) { upgradeWithApps(t, release, next, src) })
 	t.Run("backups", func(t *testing.T) { upgradeWithBackups(t, release, next) })
 	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
 	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })
@@ -285,18 +290,13 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	for range sessions {
 		s, err := client.Open(ctx, baton.OpenOptions{})
 		rig.Must(t, err)
+		c.counters++
 		load.Go(func() error { return c.count(s, stop) })
 	}
-	prefixes := []string{"keyed-", "go-"}
-	c.startOldClient(load, filepath.Join(src, "client"), append([]string{c.PKI}, c.UserAddrs(1)...)...)
-	if exec.Command("node", "--experimental-websocket", "-e", "WebSocket").Run() == nil {
-		c.startOldClient(load, "node", append([]string{"--experimental-websocket", filepath.Join(src, "clients", "client.mjs")}, c.WebURLs()...)...)
-		prefixes = append(prefixes, "js-")
-	} else {
-		t.Log("without the JavaScript client: found no Node.js with WebSocket")
-	}
+	c.startClient(load, nil, append([]string{filepath.Join(src, "client"), c.PKI}, c.UserAddrs(1)...)...)
+	c.startClient(load, nil, append([]string{"node", "--experimental-websocket", filepath.Join(src, "clients", "client.mjs")}, c.WebURLs()...)...)
 	c.awaitCalls()
-	c.createToken()
+	c.token = c.createToken(admin.APITokenRequest{Name: "upgrade", Prefix: "keyed-"})
 	c.incrWithKey(1, false)
 	added, err := c.AddCell("b")
 	rig.Must(t, err)
@@ -333,7 +333,7 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	c.incrWithKey(3, false)
 	c.Nodes = all
 	rig.Must(t, c.Run(ctx))
-	c.balance(prefixes...)
+	c.balance("keyed-", "go-", "js-")
 	for n := 1; n <= 4; n++ {
 		c.incrWithKey(n, n < 4)
 	}
@@ -343,10 +343,7 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	c.roll(next, added[0])
 	c.verify(wire.FeatureLevel)
 	close(stop)
-	for _, o := range c.old {
-		rig.Must(t, o.input.Close())
-		t.Logf("%d rounds of a client of the release", o.rounds.Load())
-	}
+	c.stopClients()
 	rig.Must(t, load.Wait())
 	t.Logf("%d calls, none lost or doubled", c.acked.Load())
 }

@@ -1,0 +1,9 @@
+// The app after the changes that CHANGELOG.md asks for.
+import { isStepCount, streamText } from 'ai'
+import { serve } from 'baton-sdk'
+import { defineChat } from 'baton-sdk/ai'
+import { counter, doc, settings } from './common.mjs'
+
+const chat = defineChat(turn => streamText({ ...turn, ...settings }), { stopWhen: isStepCount(10) })
+
+await serve({ chat, counter, doc })
