@@ -46,6 +46,12 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 			why = append(why, n.Name+": "+f.Message)
 		}
 	}
+	if st.DiskBudget.IsUsedUp() {
+		why = append(why, "the disk budget is used up: close sessions, or raise it with `baton limits set disk-budget`")
+	}
+	if st.ByteBudget.IsUsedUp() {
+		why = append(why, "the byte budget is used up: close sessions, or raise it with `baton limits set byte-budget`")
+	}
 	if len(why) == 0 {
 		return "sessions without a valid owner, or replicas behind"
 	}
@@ -75,7 +81,8 @@ func (st *Status) LeaderOf(n NodeStatus) string {
 
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
 // disk_stalled, disk_full, snapshot_failed, no_leader, not_committing, not_joined, no_lease, stalled,
-// certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app and no_handler.
+// certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app, no_handler,
+// state_too_new and upgrade_failed.
 type Fault struct {
 	Code    string `json:"code"`
 	Message string `json:"message"`
@@ -86,6 +93,13 @@ const FaultNoApp = "no_app"
 
 // FaultNoHandler is the code of a node at which an alarm or a task waits for a handler that none of the connected apps has.
 const FaultNoHandler = "no_handler"
+
+// FaultStateTooNew is the code of a node at which requests have met a session whose state version is above that of all
+// connected apps.
+const FaultStateTooNew = "state_too_new"
+
+// FaultUpgradeFailed is the code of a node at which an app's migrate, or the upgrade hook, fails for a session.
+const FaultUpgradeFailed = "upgrade_failed"
 
 // FaultDiskLow is the code of a node whose free disk is below its reserve. The node still votes and serves.
 const FaultDiskLow = "disk_low"

@@ -30,7 +30,7 @@ type Status struct {
 	BuildFeatureLevel uint32 `json:"build_feature_level"`
 	Epoch             uint64 `json:"epoch"` // the highest so far
 	Healthy           bool   `json:"healthy"`
-	// NodesHealthy is Healthy without regard to apps and low disks. Wait for it before you start an app.
+	// NodesHealthy is Healthy without regard to apps, low disks and budgets. Wait for it before you start an app.
 	NodesHealthy     bool `json:"nodes_healthy"`
 	Quorum           int  `json:"quorum"`
 	FailureTolerance int  `json:"failure_tolerance"`
@@ -85,6 +85,9 @@ type ByteBudget struct {
 	Used  uint64 `json:"used"`
 	Limit uint64 `json:"limit"`
 }
+
+// IsUsedUp reports whether less than a hundredth of the budget is left. Large writes are refused by then, or soon will be.
+func (b ByteBudget) IsUsedUp() bool { return b.Used > b.Limit-b.Limit/100 }
 
 // Endpoint holds the addresses of a node's user port and management port.
 type Endpoint struct {

@@ -71,9 +71,11 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.SetAside, l.Storage = datadir.SetAsideDirs(n.cfg.Data), n.storage()
 	l.CertEnd, _ = n.identity.NotAfter()
 	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
+	l.FailedUpgrades = n.worker.FailedUpgrades()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
 		l.MissingHandlers = n.apps.MissingHandlers()
+		l.NewerSessions = n.apps.NewerSessions()
 	}
 	if n.serves.Load() {
 		l.Backup = n.backupStatus()

@@ -40,3 +40,26 @@ func TestSessionWithoutOwnerIsClosed(t *testing.T) {
 	h.ok(commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch}))
 	h.refuse(wire.Code_SESSION_CLOSED, commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch}))
 }
+
+// S13: a session without room can still be upgraded, because only then can its handlers delete from it.
+func TestUpgradeNeedsNoRoom(t *testing.T) {
+	h := newHarness(t)
+	h.ok(with(h.openCmd("s", "w1"), func(c *wire.Command) { c.GetOpen().Identity = "ada" }))
+	write := func(isUpgrade bool, key string, bytes int) *wire.Command {
+		return h.hookCmd(func(w *wire.Write) {
+			w.GetHook().Upgrade = isUpgrade
+			w.Changes = []*wire.Change{{Key: key, Value: make([]byte, bytes)}}
+		})
+	}
+	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 1}}))
+	h.refuse(wire.Code_QUOTA_EXCEEDED, write(true, "a", 1)) // as release 0.2 does
+	h.atLevel2()
+	h.refuse(wire.Code_QUOTA_EXCEEDED, write(false, "a", 1))
+	h.ok(write(true, "a", 2*upgradeAllowance))
+
+	h.useUpBudget(0)
+	h.refuse(wire.Code_BUDGET_EXCEEDED, write(false, "b", 1))
+	h.refuse(wire.Code_BUDGET_EXCEEDED, write(true, "b", upgradeAllowance))
+	h.ok(write(true, "b", upgradeAllowance/2))
+	h.ok(write(true, "a", 2*upgradeAllowance+1)) // what it replaces does not count
+}

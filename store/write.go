@@ -201,12 +201,20 @@ func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wir
 	return code
 }
 
+// upgradeAllowance is how many bytes an upgrade may add beyond the budgets. No quota applies to an upgrade. Until a session
+// is upgraded, no handler can read it or delete from it, so a refusal would keep its user from making room.
+const upgradeAllowance = 4 << 10
+
 func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) wire.Code {
 	sent := 0
 	for _, m := range c.GetSends() {
 		sent += state.MessageCharge(m)
 	}
 	switch {
+	case c.GetHook().GetUpgrade() && tx.FeatureLevel() >= 2:
+		if grown+sent > upgradeAllowance && tx.WouldExceedBudgets(grown+sent, p.itemBytes) {
+			return wire.Code_BUDGET_EXCEEDED
+		}
 	case c.GetNode().GetRecord() != nil && tx.WouldExceedBudgets(grown+sent+state.RecordCharge(c.GetReply()), p.itemBytes):
 		return wire.Code_BUDGET_EXCEEDED
 	case isDeletion(tx, c), c.GetNode().GetRefused():

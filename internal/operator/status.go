@@ -32,6 +32,10 @@ type LocalStatus struct {
 	Expected int                `json:"expected_nodes,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
+	// NewerSessions has examples of the sessions whose state version is above that of all connected apps.
+	NewerSessions []string `json:"newer_sessions,omitempty"`
+	// FailedUpgrades has examples of the sessions whose upgrade to a newer state version fails.
+	FailedUpgrades []string `json:"failed_upgrades,omitempty"`
 }
 
 // nodeReport is one node's contribution to a Status.
@@ -130,7 +134,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
 	out.SurvivesZoneLoss, out.CriticalZones = judgeZones(out.Nodes, out.Quorum)
 	addAppFaults(&out, missingApps)
-	addHandlerFaults(&out, reports)
+	addDeployFaults(&out, reports)
 	addDiskFaults(&out)
 	return out
 }
@@ -180,22 +184,30 @@ func addAppFaults(st *admin.Status, missing map[string][]string) {
 	}
 }
 
-// addHandlerFaults adds the faults of the nodes at which work waits for a handler.
-func addHandlerFaults(st *admin.Status, reports map[string]nodeReport) {
+// addDeployFaults adds the faults of the nodes whose sessions do not fit the application that was deployed.
+func addDeployFaults(st *admin.Status, reports map[string]nodeReport) {
 	for i := range st.Nodes {
 		n := &st.Nodes[i]
-		if missing := reports[n.ID].MissingHandlers; len(missing) > 0 {
-			st.Healthy = false
-			n.Faults = append(n.Faults, admin.Fault{Code: admin.FaultNoHandler, Message: fmt.Sprintf(
-				"no connected app has a handler for %s (no_handler): deploy an app that has it, or the work that waits for it fails",
-				wire.Clip(strings.Join(missing, ", "), 200))})
+		add := func(code string, subjects []string, format string) {
+			if len(subjects) > 0 {
+				st.Healthy = false
+				n.Faults = append(n.Faults, admin.Fault{Code: code, Message: fmt.Sprintf(format, wire.Clip(strings.Join(subjects, ", "), 200))})
+			}
 		}
+		r := reports[n.ID]
+		add(admin.FaultNoHandler, r.MissingHandlers,
+			"no connected app has a handler for %s (no_handler): deploy an app that has it, or the work that waits for it fails")
+		add(admin.FaultStateTooNew, r.NewerSessions,
+			"the connected apps are too old for sessions such as %s (state_too_new): start an app with their state version, or a higher one")
+		add(admin.FaultUpgradeFailed, r.FailedUpgrades,
+			"sessions such as %s cannot be migrated to the new state version (upgrade_failed): the node's log has the reason")
 	}
 }
 
 // addDiskFaults adds the faults of the nodes whose disks are low. They are no faults of /readyz, because such a node must
-// get the requests that delete data.
+// get the requests that delete data. A budget that is used up also makes the cell unhealthy.
 func addDiskFaults(st *admin.Status) {
+	st.Healthy = st.Healthy && !st.DiskBudget.IsUsedUp() && !st.ByteBudget.IsUsedUp()
 	for i := range st.Nodes {
 		n := &st.Nodes[i]
 		if !n.Storage.DiskLow {

@@ -1,8 +1,10 @@
 package operator
 
 import (
+	"strings"
 	"testing"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -33,6 +35,18 @@ func TestTolerance(t *testing.T) {
 	}{{3, 2, true, 1}, {0, 2, true, 0}, {1, 2, false, -1}, {2, 2, false, 0}} {
 		if got := failureTolerance(c.sound, c.quorum, c.led); got != c.want {
 			t.Errorf("%+v: %d", c, got)
+		}
+	}
+}
+
+func TestUsedUpBudgetIsUnhealthy(t *testing.T) {
+	for used, want := range map[uint64]bool{0: true, 990: true, 991: false, 2000: false} {
+		budget := admin.ByteBudget{Used: used, Limit: 1000}
+		for name, st := range map[string]admin.Status{"byte budget": {Healthy: true, ByteBudget: budget}, "disk budget": {Healthy: true, DiskBudget: budget}} {
+			addDiskFaults(&st)
+			if isNamed := strings.Contains(st.WhyUnhealthy(0), name); st.Healthy != want || isNamed == want {
+				t.Errorf("with %d of 1000 bytes of the %s, healthy is %v: %s", used, name, st.Healthy, st.WhyUnhealthy(0))
+			}
 		}
 	}
 }

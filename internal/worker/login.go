@@ -141,7 +141,7 @@ func (h loginHooks) run(ctx context.Context, row *wire.SessionRow, c contents, u
 		return hook(&view)
 	}()
 	switch code := wire.CodeOf(err); {
-	case err == nil, err == handler.ErrNoAuthorizer, code == wire.Code_NO_APP, code == wire.Code_APPLICATION_ERROR:
+	case err == nil, err == handler.ErrNoAuthorizer, code == wire.Code_NO_APP, code == wire.Code_APPLICATION_ERROR, code == wire.Code_UPGRADE_FAILED:
 		return err
 	case code.RefusesCredentials():
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "%s", errorMessage(err))

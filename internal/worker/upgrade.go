@@ -98,15 +98,33 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 		b.act.stateVersion = s.w.stateVersion
 		return
 	}
-	if r.event.inApp {
+	s.w.unupgraded.Add(s.id)
+	switch {
+	case wire.CodeOf(err) == wire.Code_BUDGET_EXCEEDED:
+		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "there is no room for the session's new state version: %s", refusalMessage(wire.Code_BUDGET_EXCEEDED))
+		s.w.cfg.Logger.Error("there is no room to upgrade a session; its handlers do not run until there is", "session", s.id)
+	case r.event.inApp:
 		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the migrate of the session's type has failed: see the logs of app and node, and call again later")
 		s.w.cfg.Logger.Error("the migrate of an app failed; the session's handlers do not run until it succeeds", "session", s.id, "err", err)
-	} else {
+	default:
 		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the session's state could not be upgraded from version %d to %d: see the node's log, and call again later", b.act.stateVersion, s.w.stateVersion)
 		s.w.cfg.Logger.Error("the upgrade hook failed; the session's handlers do not run until it succeeds", "session", s.id, "from", b.act.stateVersion, "to", s.w.stateVersion, "err", err)
 	}
 	s.w.counters.add(HookFailed)
 	s.keepActive() // so that the next call finds the failure and its pause
+}
+
+// FailedUpgrades returns examples of the active sessions whose upgrade has failed, and is still due.
+func (w *Worker) FailedUpgrades() (ids []string) {
+	return w.unupgraded.Select(func(id string) bool {
+		s := w.findSession(id)
+		if s == nil {
+			return false
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.upgrade.refusal(s) != nil
+	})
 }
 
 // bypassesApplication reports whether the worker serves a request itself, without the session's keys.

@@ -33,6 +33,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/live"
 	"github.com/baton-cluster/baton/internal/worker/locate"
 	"github.com/baton-cluster/baton/internal/worker/login"
+	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/internal/worker/streams"
 	"github.com/baton-cluster/baton/migrate"
@@ -193,6 +194,7 @@ type Worker struct {
 	absentees  absentees
 	departures departures
 	access     access
+	unupgraded recent.Sessions // whose upgrade has failed
 
 	lastResults lastResults
 	markers     markers

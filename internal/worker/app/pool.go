@@ -22,6 +22,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/recent"
 	"github.com/baton-cluster/baton/internal/worker/room"
 	"github.com/baton-cluster/baton/store"
 )
@@ -85,6 +86,7 @@ type Pool struct {
 	hostings                                              hostings
 	memoryLosses                                          memoryLosses
 	absences                                              absences
+	tooNew                                                recent.Sessions // that have met only apps of lower state versions
 
 	mu        sync.Mutex
 	conns     []*conn // replaced, never modified
@@ -348,7 +350,10 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 		return best, nil
 	case best.conn != nil:
 		return p.chooseAt(session, stored, kind, name)
-	case other > serving && !isSilent, other < serving && !isSilent && err == nil:
+	case other > serving && !isSilent:
+		err = otherVersionError(session, name, serving, other)
+	case other < serving && !isSilent && err == nil:
+		p.tooNew.Add(session)
 		err = otherVersionError(session, name, serving, other)
 	case isSilent:
 		err = wire.Errorf(wire.Code_NO_APP, "the apps that serve the session type %q do not respond to node %s: see their logs", typ, p.cfg.Self)

@@ -104,6 +104,25 @@ func otherVersionError(session, name string, serving, other uint32) error {
 	return wire.Errorf(wire.Code_NO_APP, "the session %q has the state version %d, and the connected apps only %d: start an app with version %[2]d or a higher one", session, serving, other)
 }
 
+// NewerSessions returns examples of the sessions that requests have met, and that are newer than all connected apps of their type.
+func (p *Pool) NewerSessions() (ids []string) {
+	return p.tooNew.Select(func(session string) bool { return p.hasOnlyOlderApps(session, p.versionInReplica(session)) })
+}
+
+func (p *Pool) hasOnlyOlderApps(session string, stored uint32) (found bool) {
+	typ, _ := typeOf(session)
+	for _, c := range p.connections() {
+		switch t := c.typeServing(typ, session); {
+		case t == nil:
+		case t.StateVersion >= stored:
+			return false
+		default:
+			found = true
+		}
+	}
+	return found
+}
+
 // hasAppData reports whether an app has stored anything in a session.
 func hasAppData(v *handler.View) bool {
 	for range v.Scan(wire.AppPrefix, "") {

@@ -14,7 +14,7 @@ import (
 )
 
 // Hooks runs the application's authorization on the local replica. Its errors are those of handler.Authorizer, with
-// the codes NO_APP, RETRY, APPLICATION_ERROR or HANDLER_ERROR.
+// the codes NO_APP, RETRY, APPLICATION_ERROR, UPGRADE_FAILED or HANDLER_ERROR.
 type Hooks interface {
 	Authorize(ctx context.Context, session string, user User) (Answer, error)
 	// AuthorizeOpen returns the TTL with which a user may open a session, or 0.

@@ -15,6 +15,14 @@ export async function checkVersions(t, nodes, baton) {
   const backEnd = connect({ nodes, token: 'dev' }), page = connect({ nodes, credentials: 'ada' }), apps = [], migrated = []
   const attached = page.session('price:page'), late = page.session('price:login')
   t.after(() => Promise.all([attached.detach(), late.detach(), ...apps.map(app => app.close())]))
+  function faults() {
+    try {
+      return baton('status')
+    } catch (unhealthy) {
+      return `${unhealthy.stdout}${unhealthy.stderr}`
+    }
+  }
+
   async function start(definition) {
     let connected = 0
     const app = await serve({ price: defineSession(definition) }, { nodes, token, handleSignals: false, log: { info() { connected++ }, error() {} } })
@@ -95,10 +103,16 @@ export async function checkVersions(t, nodes, baton) {
   await t.test('a failing migrate changes nothing, and the older app gets only older sessions', async () => {
     await assert.rejects(price('broken').call('add', 1), { code: 'upgrade_failed' })
     await assert.rejects(price('broken').query('show'), { code: 'upgrade_failed' })
+    await assert.rejects(page.session('price:broken').query('show'), { code: 'upgrade_failed' })
+    assert.match(faults(), /price:broken .*\(upgrade_failed\)/)
     await start(euros)
+    assert.doesNotMatch(faults(), /upgrade_failed/)
     assert.equal(await price('broken').query('show'), '-1 euros')
     assert.equal(await price('call').query('show'), '203 cents')
     await current.close()
     for (const name of ['call', 'new']) await assert.rejects(price(name).query('show', undefined, { timeoutMs: 500 }), { code: 'no_app', message: /state version 1/ })
+    assert.match(faults(), /price:call.*\(state_too_new\)/)
+    await start(cents)
+    assert.doesNotMatch(faults(), /state_too_new/)
   })
 }
