@@ -13,6 +13,10 @@ var causes = []Mutant{
 		Edits: []Edit{{"internal/worker/alarm_run.go", "EveryUs: every, Cause: handler.NewCause()", "EveryUs: every, Cause: state.GetCause()"}},
 	},
 	{
+		Name: "key-of-restored-task", Fault: "a task has a new key when a restore repeats the alarm that starts it", Package: "internal/worker/handler", Tests: "TestKeysOfTasks",
+		Edits: []Edit{{"internal/worker/handler/fence.go", "if !r.IsStored {", "if true {"}},
+	},
+	{
 		Name: "key-of-node-call", Fault: "calls of nodes have the same keys in two restores of one backup", Package: "test/application", Tests: "TestKeysDifferBetweenCauses",
 		Edits: []Edit{{"internal/worker/node_call.go", "b.invokeHandler(r, l.client,", "b.invokeHandler(r, l.window,"}},
 	},

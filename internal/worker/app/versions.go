@@ -139,10 +139,11 @@ func (r *run) needsMigration(stored, ofApp uint32) bool {
 
 // migrate is the worker's upgrade hook for apps. It does nothing if the newer apps have left in the meantime.
 func (p *Pool) migrate(tx *handler.Tx) error {
+	from := versionOf(tx.View())
+	to := p.servingVersion(tx.Session(), from)
+	tx.SetCause(tx.Fence().Client+" by an app", uint64(to))
 	v := tx.View()
-	from := versionOf(v)
 	r := &run{pool: p, tx: tx, view: v, req: &request{Kind: kindMigrate, Name: kindMigrate, Input: strconv.AppendUint(nil, uint64(from), 10)}}
-	to := p.servingVersion(v.Session(), from)
 	if to > from && hasAppData(v) {
 		if _, err := r.execute(); err != nil {
 			return err

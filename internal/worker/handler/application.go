@@ -144,6 +144,15 @@ const (
 	FromUpgrade
 )
 
+// IsStored reports whether the origin is a timer or a message of the session.
+func (o Origin) IsStored() bool {
+	switch o {
+	case FromMessage, FromAlarm, FromAlarmFailure, FromUndeliverable, FromTaskResult, FromExpiry:
+		return true
+	}
+	return false
+}
+
 // Stream is one run of a handler on a byte stream. streams.Run implements it, and documents the methods.
 type Stream interface {
 	io.ReadWriter

@@ -35,6 +35,8 @@ type State interface {
 // Request is the request for which a handler runs.
 type Request struct {
 	Fence Fence
+	// IsStored is set if the request's cause is stored with the session, so that a restore may run it once more.
+	IsStored bool
 	// Internal is set if the caller may call internal methods.
 	Internal bool
 	// Tab is the client or page that has made a call or a query. It is zero for all other requests.

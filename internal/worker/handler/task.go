@@ -78,7 +78,7 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 	case tx.Timer(wire.TaskTimer(name, key)) != nil:
 		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
 	}
-	state := &wire.TimerState{Cause: NewCause(), Traceparent: tx.req.Caller.Traceparent()}
+	state := &wire.TimerState{Cause: tx.req.causeOfTask(input), Traceparent: tx.req.Caller.Traceparent()}
 	return tx.ChangeTimer(&wire.TimerChange{Id: wire.TaskTimer(name, key), Payload: bytes.Clone(input), State: state})
 }
 

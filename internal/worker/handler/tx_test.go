@@ -193,3 +193,27 @@ func TestMembersDuringHooks(t *testing.T) {
 		}
 	}
 }
+
+// TestKeysOfTasks: a restore runs an alarm once more. The task that the alarm starts must not charge twice.
+func TestKeysOfTasks(t *testing.T) {
+	start := func(origin handler.Origin, seq uint64, input string) (cause uint64) {
+		r := handlertest.Request()
+		r.Fence.Seq, r.IsStored = seq, origin.IsStored()
+		guard := &handler.Guard{Application: hooksOnly{}, Tasks: struct{ handler.TaskRunner }{}}
+		tx := handler.NewOverlay(guard, &handlertest.Session{}, 1).Begin(r)
+		if err := tx.StartTask("shop:charge", "", []byte(input)); err != nil {
+			t.Fatal(err)
+		}
+		return keep(t, tx).GetTimers()[0].GetState().GetCause()
+	}
+	first := start(handler.FromAlarm, 1, "5")
+	if start(handler.FromAlarm, 1, "5") != first {
+		t.Error("the same alarm starts the same task with another key")
+	}
+	if start(handler.FromAlarm, 2, "5") == first || start(handler.FromAlarm, 1, "6") == first {
+		t.Error("the task of another alarm, or with another input, has the same key")
+	}
+	if ofCall := start(handler.FromNode, 1, "5"); start(handler.FromNode, 1, "5") == ofCall {
+		t.Error("two calls with one idempotency key start tasks with one key")
+	}
+}
