@@ -21,7 +21,7 @@ const (
 
 	// SegmentBytes is the Segment.Bytes at which a writer ends a segment.
 	SegmentBytes = 16 << 20
-	// segmentEntryOverhead is what an entry counts beside its data. It bounds the number of entries.
+	// segmentEntryOverhead is added to the size of each entry, so that the size of a segment also bounds its number of entries.
 	segmentEntryOverhead = 64
 	// segmentBytesMax bounds the decompressed blocks that a reader accepts.
 	segmentBytesMax = 2 * SegmentBytes

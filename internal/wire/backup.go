@@ -42,7 +42,7 @@ func (p *BackupPolicy) HasSameTarget(other *BackupPolicy) bool {
 	return p.GetTarget() == other.GetTarget() && p.GetEndpoint() == other.GetEndpoint()
 }
 
-// NeedsBase reports whether the archive lacks a base of this epoch from which its newest entry can be reached.
+// NeedsBase reports whether a new base is needed: this epoch has none, or the log has a gap after the newest one.
 func (p *ArchiveProgress) NeedsBase() bool {
 	return p.GetBaseIndex() == 0 || p.GetBaseIndex() < p.GetStart()
 }

@@ -54,7 +54,7 @@ func (j *jobRun) awaitsRoomForBatches(window, busy int) bool {
 	return j.batches.pending > 0 && (2*busy > window || own > 0 && 2*j.busy > own)
 }
 
-// batchSelection is the response of source and target to a planned batch.
+// batchSelection divides the sessions of a planned batch by what source and target have said about each.
 type batchSelection struct {
 	alone    []string // these cannot move in a batch at the moment
 	refused  []refusedMove
@@ -107,7 +107,7 @@ func (sel *batchSelection) selectSessions(ctx context.Context, r *run, m *move, 
 	return offers
 }
 
-// confirmOffers sorts the offers by their verdicts. It runs outside the director's loop.
+// confirmOffers asks source and target about the offers, and records their answers in sel. It runs outside the director's loop.
 func (sel *batchSelection) confirmOffers(ctx context.Context, r *run, offers []*wire.MoveOffer, source, target *wire.WorkerRow) {
 	var answers []jointConfirmation
 	answers, sel.blame, sel.err = r.confirmWithSourceAndTarget(ctx, source, target, &wire.ConfirmReq{Offers: offers})
