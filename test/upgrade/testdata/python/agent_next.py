@@ -17,14 +17,14 @@ async def say(tx: baton.Tx[baton.NoState], text: str) -> None:
 @agent.call
 async def answer(tx: baton.Tx[baton.NoState], text: str) -> None:
     status = await assistant.status(tx)
-    await assistant.answer(tx, status["questions"][0]["id"], text)
+    await assistant.answer(tx, status.questions[0].id, text)
 
 
 @agent.query
 async def thread(view: baton.View[baton.NoState]) -> dict[str, list[str]]:
     messages = await assistant.messages(view, limit=10_000)
     status = await assistant.status(view)
-    return {"messages": [m["text"] for m in messages], "questions": [q["value"] for q in status["questions"]]}
+    return {"messages": [m["text"] for m in messages], "questions": [q.value for q in status.questions]}
 
 
 baton.serve(agent).run()
