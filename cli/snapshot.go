@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -245,6 +247,11 @@ func (c *snapshotRestore) obtainCertificate(ctx context.Context, con *console, h
 	node := startFlags{name: n.Name, data: n.Data, mgmtAddr: n.MgmtAddr, join: c.join}
 	token, _ := con.Env("BATON_JOIN_TOKEN")
 	enrols := token != "" && n.ClusterID != "" && !n.InitPKI
+	if exported, _ := con.Env("BATON_PKI"); n.InitPKI && exported == n.PKI && n.PKI != node.ownPKI() {
+		if _, err := os.Stat(filepath.Join(n.PKI, "ca.crt")); err == nil {
+			return usageError{fmt.Errorf("--init makes new certificates, but BATON_PKI names %s, which has those of a cluster: unset BATON_PKI", n.PKI), "baton snapshot restore"}
+		}
+	}
 	if (n.InitPKI || enrols) && !hasPKIFlag {
 		n.PKI = node.ownPKI()
 	}

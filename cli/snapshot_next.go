@@ -106,6 +106,7 @@ func printRestored(w io.Writer, r restoredJSON) {
 	if r.BackupTarget != "" && (r.Cell == "" || r.Cell == firstCell) {
 		fmt.Fprintf(w, "\nThe cluster will write its backups to %s. If it is only a copy, restore it with --no-backups instead.\n", r.BackupTarget)
 	}
+	fmt.Fprintln(w, "\nIf this replaces a cluster that still runs, stop its nodes first. Clients that reach them would go on writing there.")
 	fmt.Fprintln(w, "\nNext steps; replace the words in capitals:")
 	for i, step := range r.Next {
 		fmt.Fprintf(w, "\n%d. %s:\n   %s\n", i+1, step.What, step.Command)

@@ -108,6 +108,7 @@ type notice struct {
 	Session string   `json:"session,omitempty"`
 	Epoch   uint64   `json:"epoch,string,omitempty"`
 	Reason  string   `json:"reason,omitempty"`
+	Cluster string   `json:"cluster,omitempty"`
 	Self    string   `json:"self,omitempty"`
 	Nodes   []Node   `json:"nodes,omitempty"`
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"encoding/hex"
 	"errors"
 	"log/slog"
 	"maps"
@@ -250,6 +251,17 @@ func (p *Pool) remove(c *conn) {
 	p.noteChange()
 }
 
+// describeCluster returns the message "nodes". A restored cluster accepts the tokens of its original, and has higher epochs. So
+// an app that reaches both can choose the restored one.
+func (p *Pool) describeCluster(nodes []Node) notice {
+	n := notice{Type: "nodes", Self: p.cfg.Self, Nodes: nodes}
+	p.cfg.View(func(st *store.Reader) {
+		n.Cluster = hex.EncodeToString(st.Cluster().GetClusterId())
+		n.Epoch = st.Epochs()
+	})
+	return n
+}
+
 // watch sends an app the list of nodes after each change, and ends the connection when the app is
 // unresponsive or its token is no longer valid.
 func (p *Pool) watch(c *conn) {
@@ -259,7 +271,7 @@ func (p *Pool) watch(c *conn) {
 	for first := true; p.checkToken(c); first = false {
 		if nodes := p.cfg.Nodes(); first || !slices.Equal(nodes, sent) {
 			select {
-			case c.out <- encodeNotice(notice{Type: "nodes", Self: p.cfg.Self, Nodes: nodes}):
+			case c.out <- encodeNotice(p.describeCluster(nodes)):
 				sent = nodes
 			default: // the app is behind; blocking would also stop the pings
 			}

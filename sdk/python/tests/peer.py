@@ -22,9 +22,9 @@ class Peer:
             self._queue = json.loads(await self.socket.recv())
         return self._queue.pop(0)
 
-    async def greet(self, name="n1", nodes=()):
+    async def greet(self, name="n1", nodes=(), **fields):
         self.hello = await self.receive()
-        await self.send({"type": "nodes", "self": name, "nodes": nodes})
+        await self.send({"type": "nodes", "self": name, "nodes": nodes, **fields})
         return self
 
     def run(self, name, **fields):

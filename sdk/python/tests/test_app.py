@@ -225,6 +225,20 @@ async def await_log(caplog, text):
         await asyncio.sleep(0.01)
 
 
+async def test_only_the_restored_cluster_is_served(caplog):
+    async with listen() as former, listen() as restored, baton.serve(declare("call", tag), nodes=[former.url, restored.url], token="t", grace=0):
+        first, peer = await former.accept(), await restored.accept()
+        await first.greet("n1", cluster="aa", epoch="9")
+        await first.exchange("tag", input="a", state={})
+        await peer.greet("n1", cluster="bb", epoch="1800000000000000")
+        await first.socket.wait_closed()
+        again = await former.accept()
+        await again.greet("n1", cluster="aa", epoch="9")
+        await again.socket.wait_closed()
+        assert "error" not in await peer.exchange("tag", input="a", state={})
+        assert caplog.text.count(f"refused by {former.url}: it belongs to a cluster") == 1
+
+
 async def test_refusal_is_logged(caplog):
     async with listen(process_request=lambda socket, _: socket.respond(401, '{"code":"token_unknown","message":"no such token"}')) as node:
         async with baton.serve(declare("call"), nodes=node.url, token="t"):

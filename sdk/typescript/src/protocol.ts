@@ -56,7 +56,7 @@ interface RoomMember { id: string; identity: string; tab: string }
 export interface RoomSignal { name: string; value: unknown; from: RoomMember }
 export interface RoomUpdate { type: 'update'; id: number; members?: RoomMember[]; version?: string; signals?: RoomSignal[]; mark?: number; stop?: boolean }
 
-export interface NodesMessage { type: 'nodes'; self: string; nodes?: { name: string; url: string }[] }
+export interface NodesMessage { type: 'nodes'; self: string; cluster?: string; epoch?: string; nodes?: { name: string; url: string }[] }
 
 /** What a message `read` of the app selects. */
 export interface Selection {

@@ -149,7 +149,11 @@ interface Link {
   connection?: Connection
   /** The node has accepted the connection, and no other link serves that node. */
   serving: boolean
+  /** The id of the node's cluster, and its highest epoch at the last `nodes` message. A node of 0.2 sends neither. */
+  cluster?: { id: string; epoch: bigint }
 }
+
+const formerCluster = 'it belongs to a cluster that a restore or a recovery has replaced. Stop its nodes, and remove them from BATON_NODES'
 
 /** Keeps one connection to each node. Several addresses may lead to one node; only one of them is used. */
 class Pool {
@@ -214,6 +218,8 @@ class Pool {
   }
 
   #handleNodes(link: Link, message: NodesMessage): void {
+    link.cluster = message.cluster ? { id: message.cluster, epoch: BigInt(message.epoch ?? 0) } : undefined
+    if (!this.#keepNewerCluster(link)) return
     link.node = message.self
     if (!link.serving && this.#isServed(link.node)) link.connection?.leave()
     else if (!link.serving) {
@@ -231,6 +237,20 @@ class Pool {
     this.#insecure = new Set(insecure.map(({ url }) => url))
     this.#announced = usable.map(({ url }) => url)
     for (const { url, name } of usable) void this.#maintain(url, name)
+  }
+
+  // Serves only one cluster, because clients would otherwise write to both. Reports whether that is the cluster of the link.
+  #keepNewerCluster(link: Link): boolean {
+    const { cluster } = link
+    if (!cluster) return true
+    const others = [...this.#links.values()].filter(other => other.serving && other.cluster && other.cluster.id !== cluster.id)
+    const isNewer = others.every(other => other.cluster!.epoch < cluster.epoch)
+    for (const former of isNewer ? others : [link]) {
+      former.serving = false
+      former.node = undefined // the newer cluster may have a node of that name
+      former.connection?.terminate(formerCluster, true)
+    }
+    return isNewer
   }
 
   // Reports whether a connection to an announced URL would expose the token against the operator's choice.

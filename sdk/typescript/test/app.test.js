@@ -180,6 +180,19 @@ test('the app connects to the announced nodes, and once to a node with two addre
   assert.deepEqual(await (await (await alias.accept()).greet('a')).receive(), { type: 'leaving' })
 })
 
+test('an app that reaches a cluster and its restored copy serves only the copy', async t => {
+  const [former, restored] = [await listen(t), await listen(t)]
+  const { lines } = startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, [former.url, restored.url])
+  const greetAsFormer = async () => (await former.accept()).greet('n1', [], { cluster: 'aa', epoch: '9' })
+  const first = await greetAsFormer()
+  await first.exchange('one', { state: {} })
+  const peer = await (await restored.accept()).greet('n1', [], { cluster: 'bb', epoch: '1800000000000000' })
+  await first.closed
+  await (await greetAsFormer()).closed
+  assert.equal((await peer.exchange('one', { state: {} })).reply, 1)
+  assert.equal(lines.filter(line => line.startsWith(`baton: refused by ${former.url}: it belongs to a cluster`)).length, 1)
+})
+
 test('an app that was given an https URL connects to no announced http URL', async t => {
   const [a, plain, listed] = [await listen(t), await listen(t), await listen(t)]
   const { lines } = startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, ['https://127.0.0.1:1', a.url, listed.url])

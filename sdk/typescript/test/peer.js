@@ -35,9 +35,9 @@ class Peer {
     return this.#queue.shift()
   }
 
-  async greet(self = 'n1', nodes = []) {
+  async greet(self = 'n1', nodes = [], fields = {}) {
     this.hello = await this.receive()
-    this.send({ type: 'nodes', self, nodes })
+    this.send({ type: 'nodes', self, nodes, ...fields })
     return this
   }
 

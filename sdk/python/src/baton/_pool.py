@@ -14,6 +14,8 @@ from ._protocol import Message
 # The longest delays before a reconnect, in seconds: while a node is down, and while it rejects the app.
 _DELAY_MAX, _REFUSED_DELAY_MAX = 0.25, 2.0
 
+_FORMER_CLUSTER = "it belongs to a cluster that a restore or a recovery has replaced. Stop its nodes, and remove them from BATON_NODES"
+
 
 @dataclass
 class _Link:
@@ -25,6 +27,9 @@ class _Link:
     connection: Connection | None = None
     #: The node has accepted the connection, and no other link serves that node.
     serving: bool = False
+    #: The id of the node's cluster, and its highest epoch at the last message nodes. A node of 0.2 sends neither.
+    cluster: str | None = None
+    epoch: int = 0
 
 
 class Pool:
@@ -87,6 +92,9 @@ class Pool:
         del self._links[link.url]
 
     def _handle_nodes(self, link: _Link, message: Message) -> None:
+        link.cluster, link.epoch = message.get("cluster"), int(message.get("epoch", 0))
+        if not self._keep_newer_cluster(link):
+            return
         link.node = message["self"]
         if not link.serving and self._is_served(link.node):
             assert link.connection
@@ -104,6 +112,19 @@ class Pool:
         self._insecure, self._announced = insecure, names.keys() - insecure
         for url in self._announced:
             self._add(url, names[url])
+
+    def _keep_newer_cluster(self, link: _Link) -> bool:
+        """Serves only one cluster, because clients would otherwise write to both. Returns whether that is the cluster of the link."""
+        if link.cluster is None:
+            return True
+        others = [other for other, _ in self._links.values() if other.serving and other.cluster not in (None, link.cluster)]
+        is_newer = all(other.epoch < link.epoch for other in others)
+        for former in others if is_newer else [link]:
+            former.serving = False
+            former.node = None  # the newer cluster may have a node of that name
+            assert former.connection
+            former.connection.terminate(_FORMER_CLUSTER, True)
+        return is_newer
 
     def _is_downgrade(self, url: str) -> bool:
         """Returns whether a connection to an announced URL would expose the token against the operator's choice."""
