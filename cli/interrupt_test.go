@@ -84,3 +84,15 @@ func TestRestoreWarnsOfADiskBudgetThatDoesNotFit(t *testing.T) {
 		}
 	}
 }
+
+// TestCopyTakesNoExportedCertificates: an operator's shell names the certificates of the production cluster.
+func TestCopyTakesNoExportedCertificates(t *testing.T) {
+	env := map[string]string{"BATON_PKI": filepath.Join(t.TempDir(), "pki")}
+	if r := runBaton(nil, "", "pki", "init", env["BATON_PKI"]); r.code != exitOK {
+		t.Fatalf("%+v", r)
+	}
+	r := runBaton(env, string(backupWithBudget(t, 1<<20)), restoreArgs("-", filepath.Join(t.TempDir(), "copy"))...)
+	if r.code != exitUsage || !strings.Contains(r.stderr, "unset BATON_PKI") {
+		t.Errorf("%+v", r)
+	}
+}

@@ -52,3 +52,13 @@ func (id *TimerID) Label() string {
 
 // KeepsFailure reports whether the timer holds a failure that waits for an operator.
 func (t *Timer) KeepsFailure() bool { return t.GetState().GetKept() != nil }
+
+// NextOccurrence returns the state and the time of a recurring alarm's first occurrence after nowUS. The occurrence s was
+// due at scheduledUS. The alarm keeps its phase, and skips the periods that have passed.
+//
+// The cause counts the periods. So an occurrence has the same idempotency key when a restore repeats it.
+func (s *TimerState) NextOccurrence(scheduledUS, nowUS uint64) (next *TimerState, dueUS uint64) {
+	every := s.GetEveryUs()
+	periods := (nowUS-min(nowUS, scheduledUS))/every + 1
+	return &TimerState{EveryUs: every, Cause: s.GetCause() + periods, Kept: s.GetKept()}, scheduledUS + periods*every
+}

@@ -114,10 +114,9 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 	if every == 0 {
 		return nil
 	}
-	// Keep the phase, and skip the periods that have passed.
-	late := w.cfg.LogTime() - min(w.cfg.LogTime(), state.GetScheduledUs())
-	next := setAlarmAgain(id, &wire.TimerState{EveryUs: every, Cause: handler.NewCause(), Kept: state.GetKept()}, 0)
-	next.DueUs = state.GetScheduledUs() + (late/every+1)*every
+	nextState, dueUS := state.NextOccurrence(state.GetScheduledUs(), w.cfg.LogTime())
+	next := setAlarmAgain(id, nextState, 0)
+	next.DueUs = dueUS
 	return next
 }
 

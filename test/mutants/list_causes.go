@@ -10,7 +10,11 @@ var causes = []Mutant{
 	},
 	{
 		Name: "key-of-occurrence", Fault: "all occurrences of a recurring alarm have one key", Package: "test/application", Tests: "TestKeysOutlastRetries",
-		Edits: []Edit{{"internal/worker/alarm_run.go", "EveryUs: every, Cause: handler.NewCause()", "EveryUs: every, Cause: state.GetCause()"}},
+		Edits: []Edit{{"internal/wire/timer.go", "Cause: s.GetCause() + periods", "Cause: s.GetCause()"}},
+	},
+	{
+		Name: "key-of-later-occurrence", Fault: "after a restore, an occurrence has the key of another", Package: "internal/operator/restore", Tests: "TestRestoredAlarmKeepsItsTimeAndKey",
+		Edits: []Edit{{"internal/wire/timer.go", "Cause: s.GetCause() + periods", "Cause: s.GetCause() + 1"}},
 	},
 	{
 		Name: "key-of-restored-task", Fault: "a task has a new key when a restore repeats the alarm that starts it", Package: "internal/worker/handler", Tests: "TestKeysOfTasks",

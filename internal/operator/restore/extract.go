@@ -56,13 +56,17 @@ type savedRevocation struct {
 // savedTime is the moment at which one file of a backup was written.
 type savedTime state.SnapshotTime
 
+// logTimeAt returns the log time that the file's cluster would have at a later moment.
+func (t *savedTime) logTimeAt(now time.Time) uint64 {
+	if t.UnixUS == 0 {
+		return t.LogUS
+	}
+	return t.LogUS + uint64(max(now.UnixMicro()-t.UnixUS, 0))
+}
+
 // until returns the microseconds from now to a log time of the file, or 0 if that time has passed.
 func (t *savedTime) until(logUS uint64, now time.Time) uint64 {
-	nowUS := t.LogUS
-	if t.UnixUS != 0 {
-		nowUS += uint64(max(now.UnixMicro()-t.UnixUS, 0))
-	}
-	return state.TimeLeft(logUS, nowUS)
+	return state.TimeLeft(logUS, t.logTimeAt(now))
 }
 
 // Read reads a whole backup, and returns the sessions whose ids match. So damage anywhere in the backup is an error

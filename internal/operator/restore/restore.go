@@ -172,10 +172,21 @@ func (r *Restorer) convertTimers(page *wire.RestorePage, saved *savedTime) {
 	}
 	page.Timers = slices.DeleteFunc(page.Timers, func(t *wire.TimerChange) bool { return !r.options.Timers || !t.GetId().IsWork() })
 	for _, t := range page.Timers {
-		t.AfterUs, t.DueUs = min(saved.until(t.DueUs, time.Now()), uint64(wire.AlarmDelayMax.Microseconds())), 0
-		if t.State != nil {
-			t.State.ScheduledUs = 0 // a time of the backup's log
-		}
+		convertTimer(t, saved, time.Now())
+	}
+}
+
+// convertTimer replaces the times of the backup's log with a delay. A recurring alarm whose time has passed goes on with its
+// next occurrence, because a run at once would shift all later ones.
+func convertTimer(t *wire.TimerChange, saved *savedTime, now time.Time) {
+	scheduledUS := cmp.Or(t.State.GetScheduledUs(), t.DueUs)
+	if t.State.GetEveryUs() != 0 && saved.until(scheduledUS, now) == 0 {
+		t.State, t.DueUs = t.State.NextOccurrence(scheduledUS, saved.logTimeAt(now))
+	}
+	t.AfterUs = min(saved.until(t.DueUs, now), uint64(wire.AlarmDelayMax.Microseconds()))
+	t.DueUs = 0
+	if t.State != nil {
+		t.State.ScheduledUs = 0
 	}
 }
 

@@ -44,8 +44,8 @@ func NewCause() uint64 { return max(rand.Uint64(), 1) }
 // causeOfTask returns the cause of a task that the request starts. If a restore runs a stored request once more, and it starts
 // the task with the same input, the task gets its former idempotency key.
 //
-// A call may be made again with the same key after its record has expired, so its tasks get new causes. So do all alarms: after a
-// restore, one that sets itself again would otherwise get the keys of other days.
+// A call may be made again with the same key after its record has expired, so its tasks get new causes. So do the alarms that a
+// handler sets: after a restore, one that sets itself again would otherwise get the keys of other days.
 func (r Request) causeOfTask(input []byte) uint64 {
 	if !r.IsStored {
 		return NewCause()

@@ -1,0 +1,31 @@
+package restore
+
+import (
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// TestRestoredAlarmKeepsItsTimeAndKey: each alarm was due 10 s after the backup.
+func TestRestoredAlarmKeepsItsTimeAndKey(t *testing.T) {
+	const second, cause = 1_000_000, 70
+	savedAt := time.Unix(1_000, 0)
+	saved := &savedTime{LogUS: 5 * second, UnixUS: savedAt.UnixMicro()}
+	for name, c := range map[string]struct {
+		everyUS              uint64
+		later                time.Duration
+		wantAfter, wantCause uint64
+	}{
+		"once, not yet due":      {0, 4 * time.Second, 6 * second, cause},
+		"once, overdue":          {0, time.Minute, 0, cause},
+		"recurring, not yet due": {20 * second, 4 * time.Second, 6 * second, cause},
+		"recurring, overdue":     {20 * second, time.Minute, 10 * second, cause + 3},
+	} {
+		timer := &wire.TimerChange{DueUs: 15 * second, State: &wire.TimerState{EveryUs: c.everyUS, Cause: cause}}
+		convertTimer(timer, saved, savedAt.Add(c.later))
+		if timer.AfterUs != c.wantAfter || timer.State.Cause != c.wantCause || timer.DueUs != 0 {
+			t.Errorf("%s: %v, want a delay of %d and the cause %d", name, timer, c.wantAfter, c.wantCause)
+		}
+	}
+}
