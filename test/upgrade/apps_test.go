@@ -145,6 +145,6 @@ func upgradeWithApps(t *testing.T, release, next, src string) {
 	a.startClients(nextSDKs, rounds[0], rounds[1])
 	c.crash(c.leader())
 	c.stopClients()
-	rig.Must(t, load.Wait())
 	c.verify(wire.FeatureLevel)
+	rig.Must(t, load.Wait())
 }

@@ -236,7 +236,24 @@ async def test_only_the_restored_cluster_is_served(caplog):
         await again.greet("n1", cluster="aa", epoch="9")
         await again.socket.wait_closed()
         assert "error" not in await peer.exchange("tag", input="a", state={})
-        assert caplog.text.count(f"refused by {former.url}: it belongs to a cluster") == 1
+        assert caplog.text.count(f"refused by {former.url}: its cluster was replaced") == 1
+        await peer.socket.close()
+        await restored.accept()
+        await (await former.accept()).greet("n1", cluster="aa", epoch="9")
+        await former.accept()  # it was refused again
+
+
+async def test_restored_cluster_that_was_away_is_served_again():
+    async with listen() as former, listen() as restored, baton.serve(declare("call", tag), nodes=[former.url, restored.url], token="t", grace=0):
+        before = await (await restored.accept()).greet("n1", cluster="bb", epoch="1800000000000000")
+        await before.exchange("tag", input="a", state={})
+        await before.socket.close()
+        starting = await restored.accept()
+        peer = await (await former.accept()).greet("n1", cluster="aa", epoch="9")
+        await peer.exchange("tag", input="a", state={})
+        await starting.socket.close()
+        await (await restored.accept()).greet("n1", cluster="bb", epoch="1800000000000000")
+        await peer.socket.wait_closed()
 
 
 async def test_refusal_is_logged(caplog):

@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StateCache } from './cache.js'
+import { ClusterChoice } from './cluster-choice.js'
 import { Connection } from './connection.js'
 import { SessionType } from './define.js'
 import type { Runtime } from './dispatcher.js'
@@ -149,15 +150,16 @@ interface Link {
   connection?: Connection
   /** The node has accepted the connection, and no other link serves that node. */
   serving: boolean
-  /** The id of the node's cluster, and its highest epoch at the last `nodes` message. A node of 0.2 sends neither. */
-  cluster?: { id: string; epoch: bigint }
+  /** The id of the cluster that was last known at the address. A node of 0.2 sends none. */
+  cluster?: string
 }
 
-const formerCluster = 'it belongs to a cluster that a restore or a recovery has replaced. Stop its nodes, and remove them from BATON_NODES'
+const formerCluster = 'its cluster was replaced by a restore or a recovery. Stop its nodes; or, to go back to it, stop the newer cluster and restart the app'
 
 /** Keeps one connection to each node. Several addresses may lead to one node; only one of them is used. */
 class Pool {
   readonly #links = new Map<string, Link>()
+  readonly #clusters = new ClusterChoice()
   #seeds: readonly string[] = []
   #announced: readonly string[] = [] // the URLs in the latest `nodes` message
   #insecure = new Set<string>() // the URLs that the latest `nodes` message has announced in vain
@@ -189,15 +191,15 @@ class Pool {
   }
 
   // Reconnects to an address for as long as it is a seed or is announced.
-  async #maintain(url: string, node?: string): Promise<void> {
+  async #maintain(url: string, node?: string, cluster?: string): Promise<void> {
     if (this.#links.has(url)) return
-    const link: Link = { url, node, serving: false }
+    const link: Link = { url, node, cluster, serving: false }
     this.#links.set(url, link)
     let delayMs = 10
     let logged = '' // Each reason is logged once, not at each retry.
     while (!this.#closed && (this.#seeds.includes(url) || this.#announced.includes(url))) {
       let limitMs = maxDelayMs
-      if (!this.#isServed(link.node)) {
+      if (!this.#isServed(link)) {
         link.connection = new Connection(url, this.token, this.hello, this.runtime, message => this.#handleNodes(link, message))
         const { why, refused } = await link.connection.ended
         const lost = link.serving
@@ -206,7 +208,7 @@ class Pool {
         if (this.#closed) break
         if (lost) delayMs = 10
         if (refused) limitMs = maxRefusedDelayMs
-        if (lost || (why !== logged && !this.#isServed(link.node))) {
+        if (lost || (why !== logged && !this.#isServed(link))) {
           this.runtime.log.error(`baton: ${refused ? 'refused by' : lost ? 'disconnected from' : 'cannot connect to'} ${url}: ${why}; retrying`)
           logged = why
         }
@@ -218,10 +220,11 @@ class Pool {
   }
 
   #handleNodes(link: Link, message: NodesMessage): void {
-    link.cluster = message.cluster ? { id: message.cluster, epoch: BigInt(message.epoch ?? 0) } : undefined
-    if (!this.#keepNewerCluster(link)) return
     link.node = message.self
-    if (!link.serving && this.#isServed(link.node)) link.connection?.leave()
+    link.cluster = message.cluster
+    if (message.cluster) this.#leaveReplacedClusters(message.cluster, BigInt(message.epoch ?? 0))
+    if (this.#clusters.isReplaced(link.cluster)) return
+    if (!link.serving && this.#isServed(link)) link.connection?.leave()
     else if (!link.serving) {
       link.serving = true
       this.runtime.log.info(`baton: connected to ${link.node} at ${link.url}, serving ${[...this.runtime.types.keys()].join(', ')}`)
@@ -230,27 +233,22 @@ class Pool {
     const nodes = (message.nodes ?? []).map(({ name, url }) => ({ name, url: normalizeURL(url ?? '') })).filter(({ url }) => isNodeURL(url))
     const insecure = nodes.filter(({ url }) => this.#isDowngrade(url)), usable = nodes.filter(node => !insecure.includes(node))
     for (const { url, name } of insecure) {
-      if (this.#insecure.has(url) || this.#isServed(name)) continue
+      if (this.#insecure.has(url) || this.#isServed({ node: name, cluster: link.cluster })) continue
       this.runtime.log.error(`baton: not connecting to ${name} at ${url}, because the app was given an https URL. ` +
         `Start ${name} with --advertise-web-url https://…, or add an https URL of ${name} to BATON_NODES`)
     }
     this.#insecure = new Set(insecure.map(({ url }) => url))
     this.#announced = usable.map(({ url }) => url)
-    for (const { url, name } of usable) void this.#maintain(url, name)
+    for (const { url, name } of usable) void this.#maintain(url, name, link.cluster)
   }
 
-  // Serves only one cluster, because clients would otherwise write to both. Reports whether that is the cluster of the link.
-  #keepNewerCluster(link: Link): boolean {
-    const { cluster } = link
-    if (!cluster) return true
-    const others = [...this.#links.values()].filter(other => other.serving && other.cluster && other.cluster.id !== cluster.id)
-    const isNewer = others.every(other => other.cluster!.epoch < cluster.epoch)
-    for (const former of isNewer ? others : [link]) {
-      former.serving = false
-      former.node = undefined // the newer cluster may have a node of that name
-      former.connection?.terminate(formerCluster, true)
+  #leaveReplacedClusters(cluster: string, epoch: bigint): void {
+    const links = [...this.#links.values()]
+    this.#clusters.meet(cluster, epoch, id => links.some(link => link.serving && link.cluster === id))
+    for (const link of links.filter(link => this.#clusters.isReplaced(link.cluster))) {
+      link.serving = false
+      link.connection?.terminate(formerCluster, true)
     }
-    return isNewer
   }
 
   // Reports whether a connection to an announced URL would expose the token against the operator's choice.
@@ -258,7 +256,8 @@ class Pool {
     return url.startsWith('http:') && !this.#seeds.includes(url) && this.#seeds.some(seed => seed.startsWith('https:'))
   }
 
-  #isServed(node: string | undefined): boolean {
-    return [...this.#links.values()].some(link => link.serving && link.node === node)
+  // A restored cluster has nodes with the names of its original. A node that has sent no cluster counts for any.
+  #isServed({ node, cluster }: Pick<Link, 'node' | 'cluster'>): boolean {
+    return [...this.#links.values()].some(link => link.serving && link.node === node && (link.cluster ?? cluster) === (cluster ?? link.cluster))
   }
 }

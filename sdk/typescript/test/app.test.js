@@ -190,7 +190,25 @@ test('an app that reaches a cluster and its restored copy serves only the copy',
   await first.closed
   await (await greetAsFormer()).closed
   assert.equal((await peer.exchange('one', { state: {} })).reply, 1)
-  assert.equal(lines.filter(line => line.startsWith(`baton: refused by ${former.url}: it belongs to a cluster`)).length, 1)
+  assert.equal(lines.filter(line => line.startsWith(`baton: refused by ${former.url}: its cluster was replaced`)).length, 1)
+  peer.socket.terminate()
+  await restored.accept()
+  await (await greetAsFormer()).closed
+})
+
+test('an app returns to a restored cluster that was away when its original came up', async t => {
+  const [former, restored] = [await listen(t), await listen(t)]
+  startApp(t, { s: defineSession({ calls: { one: () => 1 } }) }, [former.url, restored.url])
+  const greetAsRestored = async () => (await restored.accept()).greet('n1', [], { cluster: 'bb', epoch: '1800000000000000' })
+  const before = await greetAsRestored()
+  await before.exchange('one', { state: {} })
+  before.socket.terminate()
+  const starting = await restored.accept()
+  const peer = await (await former.accept()).greet('n1', [], { cluster: 'aa', epoch: '9' })
+  await peer.exchange('one', { state: {} })
+  starting.socket.terminate()
+  await greetAsRestored()
+  await peer.closed
 })
 
 test('an app that was given an https URL connects to no announced http URL', async t => {

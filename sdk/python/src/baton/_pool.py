@@ -7,6 +7,7 @@ import ssl
 from dataclasses import dataclass
 
 from ._cluster import is_node_url, log
+from ._cluster_choice import ClusterChoice
 from ._connection import Connection
 from ._dispatcher import Runtime
 from ._protocol import Message
@@ -14,7 +15,7 @@ from ._protocol import Message
 # The longest delays before a reconnect, in seconds: while a node is down, and while it rejects the app.
 _DELAY_MAX, _REFUSED_DELAY_MAX = 0.25, 2.0
 
-_FORMER_CLUSTER = "it belongs to a cluster that a restore or a recovery has replaced. Stop its nodes, and remove them from BATON_NODES"
+_FORMER_CLUSTER = "its cluster was replaced by a restore or a recovery. Stop its nodes; or, to go back to it, stop the newer cluster and restart the app"
 
 
 @dataclass
@@ -27,9 +28,8 @@ class _Link:
     connection: Connection | None = None
     #: The node has accepted the connection, and no other link serves that node.
     serving: bool = False
-    #: The id of the node's cluster, and its highest epoch at the last message nodes. A node of 0.2 sends neither.
+    #: The id of the cluster that was last known at the address. A node of 0.2 sends none.
     cluster: str | None = None
-    epoch: int = 0
 
 
 class Pool:
@@ -41,11 +41,12 @@ class Pool:
         self._links: dict[str, tuple[_Link, asyncio.Task[None]]] = {}
         self._announced: set[str] = set()  # the URLs in the latest message nodes
         self._insecure: set[str] = set()  # those that it has announced in vain
+        self._clusters = ClusterChoice()
         self._closed = False
         #: Is set when the first node has accepted the app.
         self.accepted = asyncio.Event()
         for url in seeds:
-            self._add(url, None)
+            self._add(url, None, None)
 
     async def close(self, grace: float) -> None:
         """Lets the runs and tasks finish for some seconds, and disconnects."""
@@ -64,9 +65,9 @@ class Pool:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    def _add(self, url: str, node: str | None) -> None:
+    def _add(self, url: str, node: str | None, cluster: str | None) -> None:
         if url not in self._links and not self._closed:
-            link = _Link(url, node)
+            link = _Link(url, node, cluster=cluster)
             self._links[url] = link, asyncio.create_task(self._maintain(link))
 
     async def _maintain(self, link: _Link) -> None:
@@ -74,7 +75,7 @@ class Pool:
         delay, logged = 0.01, ""  # each reason is logged once, not at each retry
         while link.url in self._seeds or link.url in self._announced:
             limit = _DELAY_MAX
-            if not self._is_served(link.node):
+            if not self._is_served(link.node, link.cluster):
                 link.connection = Connection(link.url, self._token, self._hello, self._runtime, functools.partial(self._handle_nodes, link))
                 why, refused = await link.connection.run(self._tls)
                 lost, link.connection, link.serving = link.serving, None, False
@@ -84,7 +85,7 @@ class Pool:
                     delay = 0.01
                 if refused:
                     limit = _REFUSED_DELAY_MAX
-                if lost or (why != logged and not self._is_served(link.node)):
+                if lost or (why != logged and not self._is_served(link.node, link.cluster)):
                     log.error("%s %s: %s; retrying", "refused by" if refused else "disconnected from" if lost else "cannot connect to", link.url, why)
                     logged = why
             delay = min(2 * delay, limit)
@@ -92,11 +93,12 @@ class Pool:
         del self._links[link.url]
 
     def _handle_nodes(self, link: _Link, message: Message) -> None:
-        link.cluster, link.epoch = message.get("cluster"), int(message.get("epoch", 0))
-        if not self._keep_newer_cluster(link):
+        link.node, link.cluster = message["self"], message.get("cluster")
+        if link.cluster:
+            self._leave_replaced_clusters(link.cluster, int(message.get("epoch", 0)))
+        if link.cluster in self._clusters.replaced:
             return
-        link.node = message["self"]
-        if not link.serving and self._is_served(link.node):
+        if not link.serving and self._is_served(link.node, link.cluster):
             assert link.connection
             link.connection.leave()
         elif not link.serving:
@@ -106,29 +108,25 @@ class Pool:
         names = {url: node["name"] for node in message.get("nodes", ()) if is_node_url(url := node.get("url", "").strip().rstrip("/"))}
         insecure = set(filter(self._is_downgrade, names))
         for url in insecure - self._insecure:
-            if not self._is_served(names[url]):
+            if not self._is_served(names[url], link.cluster):
                 log.error("not connecting to %s at %s, because the app was given an https URL. Start the node with "
                           "--advertise-web-url https://…, or add an https URL of it to BATON_NODES", names[url], url)
         self._insecure, self._announced = insecure, names.keys() - insecure
         for url in self._announced:
-            self._add(url, names[url])
+            self._add(url, names[url], link.cluster)
 
-    def _keep_newer_cluster(self, link: _Link) -> bool:
-        """Serves only one cluster, because clients would otherwise write to both. Returns whether that is the cluster of the link."""
-        if link.cluster is None:
-            return True
-        others = [other for other, _ in self._links.values() if other.serving and other.cluster not in (None, link.cluster)]
-        is_newer = all(other.epoch < link.epoch for other in others)
-        for former in others if is_newer else [link]:
-            former.serving = False
-            former.node = None  # the newer cluster may have a node of that name
-            assert former.connection
-            former.connection.terminate(_FORMER_CLUSTER, True)
-        return is_newer
+    def _leave_replaced_clusters(self, cluster: str, epoch: int) -> None:
+        links = [link for link, _ in self._links.values()]
+        self._clusters.meet(cluster, epoch, lambda id: any(link.serving and link.cluster == id for link in links))
+        for link in links:
+            if link.connection and link.cluster in self._clusters.replaced:
+                link.serving = False
+                link.connection.terminate(_FORMER_CLUSTER, True)
 
     def _is_downgrade(self, url: str) -> bool:
         """Returns whether a connection to an announced URL would expose the token against the operator's choice."""
         return not url.startswith("https:") and url not in self._seeds and any(seed.startswith("https:") for seed in self._seeds)
 
-    def _is_served(self, node: str | None) -> bool:
-        return any(link.serving and link.node == node for link, _ in self._links.values())
+    def _is_served(self, node: str | None, cluster: str | None) -> bool:
+        """A restored cluster has nodes with the names of its original. A node that has sent no cluster counts for any."""
+        return any(link.serving and link.node == node and (link.cluster or cluster) == (cluster or link.cluster) for link, _ in self._links.values())
