@@ -75,6 +75,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
 		l.MissingHandlers = n.apps.MissingHandlers()
+		l.AwaitedApps = n.apps.AwaitedPrefixes()
 		l.NewerSessions = n.apps.NewerSessions()
 	}
 	if n.serves.Load() {

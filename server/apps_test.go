@@ -565,7 +565,8 @@ func TestUnknownTypeFailsPromptly(t *testing.T) {
 	}
 }
 
-// TestQueryWaitsForApp: a node's query waits for an app beyond the time limit of handlers.
+// TestQueryWaitsForApp: a node's query waits for an app beyond the time limit of handlers. The status names the app,
+// although the cluster has never had it, as after a restore.
 func TestQueryWaitsForApp(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HandlerTimeout = &server.Web{}, 20*time.Millisecond }})
@@ -575,6 +576,9 @@ func TestQueryWaitsForApp(t *testing.T) {
 	defer cancel()
 	if _, err := s.node.Query(ctx, s.id, "get", nil); wire.CodeOf(err) != wire.Code_NO_APP {
 		t.Errorf("the query failed with %v", err)
+	}
+	if st := statusAt(t, c, s.node); st.Healthy || !strings.Contains(st.WhyUnhealthy(0), "cart:* (no_app)") {
+		t.Errorf("healthy: %v; %s", st.Healthy, st.WhyUnhealthy(0))
 	}
 }
 

@@ -32,6 +32,8 @@ type LocalStatus struct {
 	Expected int                `json:"expected_nodes,omitempty"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
+	// AwaitedApps has the prefixes of the sessions that wait for the first app of their type.
+	AwaitedApps []string `json:"awaited_apps,omitempty"`
 	// NewerSessions has examples of the sessions whose state version is above that of all connected apps.
 	NewerSessions []string `json:"newer_sessions,omitempty"`
 	// FailedUpgrades has examples of the sessions whose upgrade to a newer state version fails.
@@ -133,6 +135,9 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	out.Quorum = len(voterIDs(voters))/2 + 1
 	out.FailureTolerance = failureTolerance(reachable, out.Quorum, out.Leader != "")
 	out.SurvivesZoneLoss, out.CriticalZones = judgeZones(out.Nodes, out.Quorum)
+	for id, r := range reports {
+		missingApps[id] = append(missingApps[id], r.AwaitedApps...)
+	}
 	addAppFaults(&out, missingApps)
 	addDeployFaults(&out, reports)
 	addDiskFaults(&out)

@@ -88,6 +88,7 @@ type Pool struct {
 	memoryLosses                                          memoryLosses
 	absences                                              absences
 	tooNew                                                recent.Sessions // that have met only apps of lower state versions
+	postponedFor                                          recent.Sessions // whose requests have found no app
 
 	mu        sync.Mutex
 	conns     []*conn // replaced, never modified
@@ -378,6 +379,7 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 // recordPostponed counts an attempt that found no app, and logs it at intervals.
 func (p *Pool) recordPostponed(session, name string, why error) {
 	p.postponed.Add(1)
+	p.postponedFor.Add(session)
 	last, now := p.warned.Load(), time.Now().UnixNano()
 	if now-last >= int64(warnEvery) && p.warned.CompareAndSwap(last, now) {
 		p.cfg.Log.Warn("requests wait for an app", "session", session, "handler", name, "why", why)

@@ -32,6 +32,21 @@ func (c *conn) isDependable() bool {
 	return !c.leaving.Load() && !c.pulse.isSilent() && c.process.hasSteadyLink()
 }
 
+// AwaitedPrefixes returns the prefixes of the sessions whose requests have found no app, as long as none is connected. It
+// complements store.Reader.MissingApps, which knows only the apps that have been there since the last restore or recovery.
+func (p *Pool) AwaitedPrefixes() (prefixes []string) {
+	if len(p.connections()) > 0 {
+		return nil
+	}
+	p.cfg.View(func(st *store.Reader) {
+		for _, session := range p.postponedFor.Select(func(id string) bool { return st.Header(id) != nil && !st.HasHadApp(id) && st.HasAppToken(id) }) {
+			typ, _ := typeOf(session)
+			prefixes = append(prefixes, typ+":")
+		}
+	})
+	return slices.Compact(prefixes)
+}
+
 func (p *Pool) noteChange() {
 	p.version.Add(1)
 	select {
