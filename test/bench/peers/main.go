@@ -58,6 +58,10 @@ func main() {
 		if *keyCount < 1 || *partitions < 1 {
 			return errors.New("-keys and -partitions must be positive")
 		}
+		// With backtraces, a call costs Rivet several times as much: see findings/rivet-backtrace-cost.sh.
+		if err := os.Setenv("RUST_BACKTRACE", "0"); err != nil {
+			return err
+		}
 		side := func(name string) harness.Side {
 			return harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) {
 				return runSystem(ctx, r.Options, newSystem[name]())

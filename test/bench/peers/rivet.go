@@ -30,7 +30,8 @@ const (
 var rivetWorkerID = regexp.MustCompile(`worker_id=(\S+)`)
 
 // rivetSystem is three instances of rivet-engine, the bucket that they need, and rivet.ts. Each partition is on all
-// three, and a write is on two disks before it is acknowledged. Timing has its defaults.
+// three, and a write is on two disks before it is acknowledged. Timing has its defaults. Balancing is off, because it
+// would choose the number of partitions.
 type rivetSystem struct {
 	programs   localcluster.Programs
 	nodes      []rivetNode
@@ -106,7 +107,7 @@ func (n rivetNode) writeConfig(dataDir, storeURL string) error {
 		"guard": {"host": %[2]q, "port": %[3]d},
 		"api_peer": {"host": %[2]q, "port": %[4]d, "advertise_address": "%[2]s:%[4]d"},
 		"metrics": {"host": %[2]q, "port": %[5]d},
-		"storage": {"log_directory": %[6]q},
+		"storage": {"log_directory": %[6]q, "balancing": {"enabled": false}},
 		"object_storage": {"primary": {"s3": {"endpoint": %[7]q, "bucket": %[8]q, "region": "us-east-1", "access_key_id": %[9]q, "secret_access_key": %[10]q}}}
 	}`, rivetToken, localcluster.Host, n.gatewayPort, n.peerPort, n.metricsPort, dataDir, storeURL, rivetBucket, seaweed.AccessKey, seaweed.SecretKey), 0o600)
 }
