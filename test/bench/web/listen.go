@@ -181,7 +181,8 @@ func dialQUIC(ctx context.Context, addr string, i int) (link, error) {
 	if err != nil {
 		return nil, err
 	}
-	t, err := transport(i / perIP)
+	const clientsPerSocket = 500
+	t, err := transport(i / clientsPerSocket)
 	if err != nil {
 		return nil, err
 	}

@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	clients = 10_000
-	dials   = 32 // at once
-	perIP   = 500
-	settle  = 10 * time.Second
-	echoing = 10 * time.Second
+	clients   = 10_000
+	dials     = 32  // at once
+	addresses = 200 // so that none reaches the rate to which a node holds an address
+	settle    = 10 * time.Second
+	echoing   = 10 * time.Second
 )
 
 // load prints the memory that a server takes for a client in kB, calls a second, and the
@@ -103,7 +103,7 @@ func dial(ctx context.Context, p peer, addr string, i int) (link, error) {
 }
 
 func (p peer) dialWebSocket(ctx context.Context, addr string, i int) (link, error) {
-	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+i/perIP))}}
+	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+i%addresses))}}
 	l := new(webLink)
 	hc := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := from.DialContext(ctx, network, addr)
