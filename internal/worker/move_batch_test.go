@@ -244,6 +244,7 @@ func TestTokenOfABatchIsValidForOneSession(t *testing.T) {
 	b.warmUp("t")
 	b.abort()
 	b.target["t"].bye(wire.Code_MIGRATION_ENDED)
+	w.forgotten("b") // until then, the token is refused as revoked
 	b.attachWith("s", b.tokens["s"]).bye(wire.Code_TOKEN_UNKNOWN)
 	w.forgotten("b")
 }

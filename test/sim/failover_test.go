@@ -176,7 +176,8 @@ const prompt = 20 * time.Millisecond
 
 // TestReadsRideThroughElections: the leader crashes, without a word. The sessions
 // of the other workers are read all the while, from memory, under their leases;
-// what is written waits for the election, and is done then.
+// what is written waits for the election, and is done then. The writes push nothing,
+// because reads wait for a write that does (worker.visibleCommit).
 func TestReadsRideThroughElections(t *testing.T) {
 	scene(t, func(s *stage) {
 		leader := s.leader()
@@ -195,7 +196,8 @@ func TestReadsRideThroughElections(t *testing.T) {
 		leader.stop(false)
 		var took time.Duration
 		for name, session := range sessions {
-			s.bump(session)
+			_, err := session.Put(s.c.within(patience), "during", []byte("the election"))
+			rig.Must(t, err)
 			took = time.Since(crashed) // the leader's process takes a while to end
 			s.note("a write at %s is done", name)
 		}
