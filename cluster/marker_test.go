@@ -109,20 +109,13 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		default:
 		}
 	})
-	answers := make(chan *wire.Result, 2)
+	var futures []raft.ApplyFuture // they have no results, because the group waits for none
 	propose := func(cmd *wire.Command) (data []byte) {
 		data, err := fsm.EncodeEntry(&wire.Entry{Commands: []*wire.Command{cmd}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		future := leader.c.group.Raft().Apply(data, 0)
-		go func() {
-			if future.Error() != nil {
-				answers <- nil
-				return
-			}
-			answers <- future.Response().([]*wire.Result)[0]
-		}()
+		futures = append(futures, leader.c.group.Raft().Apply(data, 0))
 		return data
 	}
 	propose(tick()) // its subscriber holds the state machine
@@ -141,8 +134,9 @@ func TestLaggingStateConfirmsNothing(t *testing.T) {
 		t.Errorf("a state machine that lacks the fence says %v", res)
 	}
 	close(release)
-	<-answers
-	<-answers
+	for _, future := range futures {
+		_ = future.Error() // a busy leader may have lost its office
+	}
 }
 
 // The asking node counts for the majority only as a voter in the leader's term.
