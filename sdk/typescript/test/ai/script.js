@@ -88,6 +88,9 @@ export class Player {
     return resultOf(result, item)
   }
 
+  /** Counts a run of the provider's tool, which has no key. */
+  countMail(toolCallId) { this.#effect(toolCallId, crypto.randomUUID()) }
+
   /** Is the function of the app. */
   respond(turn, point) {
     const plan = this.#planOf(turn.messages)
@@ -135,7 +138,7 @@ export class Player {
         const sent = { toolCallId: `mail_${item}`, toolName: 'mail', dynamic: true }
         yield { type: 'tool-call', ...sent, input: JSON.stringify({ item }), providerExecuted: true }
         yield { type: 'tool-result', ...sent, result: 'sent' }
-        if (!await point(`mail ${item}`, true)) this.#effect(item, crypto.randomUUID())
+        await point(sent.toolCallId, true)
       }
       if (image) yield { type: 'file', mediaType: 'image/png', data: { type: 'data', data: bytes(image, item) } }
       if (error) yield { type: 'error', error: new Error('private') }

@@ -71,10 +71,13 @@ class Side {
 export class PlainSide extends Side {
   constructor(actions) {
     super(actions, () => 'none', 30_000)
+    const point = async (name, isMail) => {
+      if (isMail) this.player.countMail(name)
+    }
     const route = async (_, { body }) => {
       const { messages } = JSON.parse(body)
       if (messages.at(-1).role === 'user' && this.refuses(messages.at(-1))) return new Response('no credit', { status: 402 })
-      const stream = this.player.respond({ messages: await convertToModelMessages(messages), stopWhen }, async () => false)
+      const stream = this.player.respond({ messages: await convertToModelMessages(messages), stopWhen }, point)
       // Only an answer that goes on keeps its id.
       const messageId = messages.at(-1).role === 'assistant' ? messages.at(-1).id : crypto.randomUUID()
       const withId = new TransformStream({ transform: (chunk, out) => out.enqueue(chunk.type === 'start' ? { ...chunk, messageId } : chunk) })
@@ -171,15 +174,22 @@ export class BatonSide extends Side {
       return never
     }
     // A process that has crashed does nothing more.
-    const point = async (name, waitsForCommit) => {
+    const point = async (name, isMail) => {
       if (life.isCrashed) return never
-      if (waitsForCommit) return this.until('the result is saved', () => life.isCrashed || life.commits.has(name)).then(() => life.isCrashed && never, () => never)
+      if (isMail) return this.until('the result is saved', () => life.isCrashed || life.commits.has(name)).then(() => life.isCrashed && never, () => never)
       const isWord = name.startsWith('word')
       const fault = this.#drawFault(name, ['crash', 'reload', isWord ? 'cut' : 'crash'])
       if (fault && fault !== 'reload') await sleep(150) // so that pages have the chunks before it
       if (life.isCrashed) return never
       if (fault && fault !== 'reload' && isWord) this.repeats++
       return fault === 'crash' ? crash() : fault === 'cut'
+    }
+    // A run counts when its result is saved, also by a later attempt that has found it among the outputs. Before that, it may be repeated.
+    const countMails = chunks => {
+      for (const { toolCallId } of chunks.filter(chunk => chunk.type === 'tool-output-available' && chunk.providerExecuted)) {
+        this.player.countMail(toolCallId)
+        life.commits.add(toolCallId)
+      }
     }
     const chat = defineChat(turn => this.player.respond(turn, point), {
       stopWhen,
@@ -199,8 +209,8 @@ export class BatonSide extends Side {
           const fault = /^(tool-exec|tool-output|finish$|upload)/.test(last.type) ? this.#drawFault(`${last.type} ${last.toolCallId}`, ['before', 'after', 'reload']) : undefined
           if (fault === 'before' || fault === 'after') this.repeats += last.type === 'tool-execution-start' && fault === 'after' ? 0 : 2
           if (fault !== 'before') await task.call(name, input)
+          if (fault !== 'before' && name === 'save') countMails(input.chunks)
           if (fault === 'before' || fault === 'after') throw (void crash(), new Error('crashed'))
-          if (last.providerExecuted) life.commits.add(last.toolCallId.replace('_', ' '))
         },
       },
     })
