@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
@@ -40,8 +41,15 @@ func TestUserRate(t *testing.T) {
 	}})
 
 	ctx, large := rig.Context(t), make([]byte, 600<<10)
+	// A request that is sent again is charged again, and would put its user over the limit too early.
+	dialWithoutResends := func(user string) *baton.Client {
+		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: baton.Token(user), ResponseTimeout: time.Duration(rig.DefaultTimeout)})
+		rig.Must(t, err)
+		t.Cleanup(func() { _ = client.Close() })
+		return client
+	}
 	open := func(user string) *baton.Session {
-		s, err := c.clientWith(user, c.User...).Open(ctx, baton.OpenOptions{Node: "n1"})
+		s, err := dialWithoutResends(user).Open(ctx, baton.OpenOptions{Node: "n1"})
 		rig.Must(t, err)
 		return s
 	}
@@ -49,7 +57,7 @@ func TestUserRate(t *testing.T) {
 		_, err := s.Put(ctx, "k", large)
 		return err
 	}
-	resumer := c.clientWith("resumer", c.User...)
+	resumer := dialWithoutResends("resumer")
 	for user, exceed := range map[string]func(first, second *baton.Session){
 		"writer": func(_, second *baton.Session) { _ = put(second) },
 		"reader": func(first, _ *baton.Session) {
