@@ -4,14 +4,17 @@
 //   1. Ids of messages and approvals are random.
 //   2. An answer exists from its request on. So a function that throws leaves an empty answer.
 //
+// The side without Baton is corrected for this one:
+//   3. `sendMessage()` continues the last answer, and not an earlier one that has failed after an approval.
+//
 // The scripts avoid these, and ai.test.js and e2e-ai.js test them:
-//   3. A stop, an error or a new message gives each open tool call an error as its result.
-//   4. Two calls with one id in one step are two parts. A page's result goes only to the open call with its id.
-//   5. A message during an answer is queued.
-//   6. `setMessages` cannot change stored messages. The scripts call `removeMessages` and `clear` instead.
-//   7. The URL of a file that a browser could run has the type application/octet-stream.
-//   8. A page sends each approval and result at once, without `sendAutomaticallyWhen`.
-//   9. An answer that the `timeout` of `streamText` has ended has an error.
+//   4. A stop, an error or a new message gives each open tool call an error as its result.
+//   5. Two calls with one id in one step are two parts. A page's result goes only to the open call with its id.
+//   6. A message during an answer is queued.
+//   7. `setMessages` cannot change stored messages. The scripts call `removeMessages` and `clear` instead.
+//   8. The URL of a file that a browser could run has the type application/octet-stream.
+//   9. A page sends each approval and result at once, without `sendAutomaticallyWhen`.
+//  10. An answer that the `timeout` of `streamText` has ended has an error.
 import { createHash } from 'node:crypto'
 
 const shorten = text => text.length > 200 ? `${text.length} characters, ${createHash('md5').update(text).digest('hex')}` : text

@@ -76,6 +76,7 @@ export class PlainSide extends Side {
     }
     const route = async (_, { body }) => {
       const { messages } = JSON.parse(body)
+      if (messages.at(-1).role === 'user') this.chat.pendingApprovalMessageId = undefined // see differences.js
       if (messages.at(-1).role === 'user' && this.refuses(messages.at(-1))) return new Response('no credit', { status: 402 })
       const stream = this.player.respond({ messages: await convertToModelMessages(messages), stopWhen }, point)
       // Only an answer that goes on keeps its id.
