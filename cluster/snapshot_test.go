@@ -1,12 +1,14 @@
 package cluster
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -46,17 +48,68 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	// The data is no snapshot, so raft would report an error if it tried to restore it.
 	const data = "unused"
 	id := raft.ServerID(follower.id.ID)
-	self := leader.c.group.Transport().EncodePeer(raft.ServerID(leader.id.ID), raft.ServerAddress(leader.addr))
-	req := &raft.InstallSnapshotRequest{
-		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id.ID), Addr: self},
-		SnapshotVersion: raft.SnapshotVersionMax, Term: leader.c.group.Raft().CurrentTerm(), Size: int64(len(data)),
-		Configuration: raft.EncodeConfiguration(leader.c.group.Raft().GetConfiguration().Configuration()),
-		LastLogIndex:  end.Index - 5, LastLogTerm: end.Term,
-	}
+	req := snapshotRequest(leader, raftlog.Position{Index: end.Index - 5, Term: end.Term}, int64(len(data)))
 	var resp raft.InstallSnapshotResponse
 	if err := leader.c.group.Transport().InstallSnapshot(id, transport.Address(id), req, &resp, strings.NewReader(data)); err != nil || !resp.Success {
 		t.Errorf("an old snapshot: response %+v, error %v", resp, err)
 	}
 	write()
 	sameState(t, nodes)
+}
+
+// Raft takes the snapshot that has ended last for the newest. If that were the follower's own, it would forget the entries
+// of the leader's.
+func TestOwnSnapshotDoesNotEndAfterANewerOne(t *testing.T) {
+	t.Parallel()
+	nodes, disks := sickCluster(t, steady)
+	leader, others := leaderOf(t, nodes)
+	late := others[0]
+	sameState(t, nodes)
+	hang, taken := make(chan struct{}), make(chan error, 1)
+	disks[late].catch("snapshot", illness{hang: hang})
+	go func() { taken <- late.c.TakeSnapshot() }()
+	rig.Eventually(t, "a snapshot that hangs", func() bool { return disks[late].hangs("snapshot") })
+	disks[late].catch("snapshot", illness{})
+
+	late.c.group.Transport().SetIsolated(true)
+	for range 20 {
+		rig.Must(t, leader.c.Barrier(testCtx(t)))
+	}
+	rig.Must(t, leader.c.TakeSnapshot())
+	rig.Must(t, leader.c.log.TrimBeforeSnapshot())
+	end := leader.c.group.SnapshotEnd()
+	late.c.group.Transport().SetIsolated(false)
+	rig.Eventually(t, "a response to the leader's snapshot", func() bool {
+		err := sendSnapshot(t, leader, late)
+		return err == nil || strings.Contains(err.Error(), "writing a snapshot of its own")
+	})
+	close(hang)
+	rig.Must(t, <-taken)
+
+	sameState(t, nodes)
+	want := strconv.FormatUint(end.Index, 10)
+	rig.Eventually(t, "the leader's snapshot as the newest", func() bool { return late.c.group.Raft().Stats()["last_snapshot_index"] == want })
+}
+
+// sendSnapshot sends the leader's newest snapshot, as raft does.
+func sendSnapshot(t *testing.T, leader, to *testNode) error {
+	newest, _ := leader.c.FSM().NewestSnapshot()
+	meta, data, err := leader.c.lender.snaps.Open(newest.ID)
+	rig.Must(t, err)
+	defer data.Close()
+	req := snapshotRequest(leader, raftlog.Position{Index: meta.Index, Term: meta.Term}, meta.Size)
+	req.ConfigurationIndex = meta.ConfigurationIndex
+	id := raft.ServerID(to.id.ID)
+	return leader.c.group.Transport().InstallSnapshot(id, transport.Address(id), req, new(raft.InstallSnapshotResponse), data)
+}
+
+func snapshotRequest(leader *testNode, end raftlog.Position, size int64) *raft.InstallSnapshotRequest {
+	g := leader.c.group
+	self := g.Transport().EncodePeer(raft.ServerID(leader.id.ID), raft.ServerAddress(leader.addr))
+	return &raft.InstallSnapshotRequest{
+		RPCHeader:       raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(leader.id.ID), Addr: self},
+		SnapshotVersion: raft.SnapshotVersionMax, Term: g.Raft().CurrentTerm(), Size: size,
+		Configuration: raft.EncodeConfiguration(g.Raft().GetConfiguration().Configuration()),
+		LastLogIndex:  end.Index, LastLogTerm: end.Term,
+	}
 }

@@ -21,7 +21,8 @@ type compactor struct {
 	wake chan struct{} // signals that a snapshot is due
 	// keepers counts the calls of KeepLog that are not released.
 	keepers atomic.Int64
-	// taking is full during a snapshot, because each snapshot sets how much of the log stays.
+	// taking is full during a snapshot, because each snapshot sets how much of the log stays. It is also full while
+	// raft installs the snapshot of a leader.
 	taking chan struct{}
 }
 
@@ -29,6 +30,16 @@ func (c *compactor) init(id string) {
 	c.turn = xxhash.Sum64String(id) % snapshotTurns
 	c.wake = make(chan struct{}, 1)
 	c.taking = make(chan struct{}, 1)
+}
+
+// pause implements transport.Config.PauseSnapshots.
+func (c *compactor) pause() (resume func(), ok bool) {
+	select {
+	case c.taking <- struct{}{}:
+		return func() { <-c.taking }, true
+	default:
+		return nil, false
+	}
 }
 
 // logLimits returns the limits in force. They are lower while the disk is low.

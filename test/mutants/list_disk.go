@@ -92,6 +92,10 @@ func (unsyncedFile) Sync() error { return nil }
 		Edits: []Edit{{"internal/raft/transport/inbound.go", "			g.handleSnapshot(rpc, req)\n", "			g.deliver(rpc)\n"}},
 	},
 	{
+		Name: "snapshots-overlap", Fault: "a follower's own snapshot ends after a newer one that it has installed", Package: "cluster", Tests: "TestOwnSnapshotDoesNotEndAfterANewerOne",
+		Edits: []Edit{{"cluster/group/compact.go", "		return nil, false\n", "		return func() {}, true\n"}},
+	},
+	{
 		Name: "needed-follower-paused", Fault: "a follower that commits need gets its entries in batches", Package: "internal/raft/transport", Tests: "TestFollowerFaultDelaysOneCommit",
 		Edits: []Edit{{"internal/raft/transport/pace.go", "return ahead >= len(voters)/2 //", "return true //"}},
 	},

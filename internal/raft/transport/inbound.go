@@ -15,6 +15,7 @@ type inboundGuard struct {
 	raftNetwork
 	// applied returns raft's applied index, and compacted the last index of the newest snapshot.
 	applied, compacted func() uint64
+	pauseSnapshots     func() (resume func(), ok bool)
 	room               Room // nil: all fits
 	log                hclog.Logger
 
@@ -29,7 +30,7 @@ type inboundGuard struct {
 
 func newInboundGuard(t raftNetwork, appends <-chan raft.RPC, onPreVote func(*raft.RequestPreVoteRequest), c Config) *inboundGuard {
 	g := &inboundGuard{
-		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, room: c.Room, log: c.Log,
+		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, pauseSnapshots: c.PauseSnapshots, room: c.Room, log: c.Log,
 		appends: appends, onPreVote: onPreVote, checked: make(chan raft.RPC), closed: make(chan struct{}),
 	}
 	g.running.Go(g.run)
@@ -59,7 +60,7 @@ func (g *inboundGuard) run() {
 			g.handleSnapshot(rpc, req)
 		case *raft.AppendEntriesRequest:
 			trimAppend(req, g.compacted())
-			g.deliverIfRoom(rpc, g.fitsEntries(req.Entries))
+			g.deliverIfRoom(rpc, req.Entries)
 		case *raft.RequestPreVoteRequest:
 			g.onPreVote(req)
 			g.deliver(rpc)
@@ -76,8 +77,20 @@ func (g *inboundGuard) deliver(rpc raft.RPC) {
 	}
 }
 
-func (g *inboundGuard) deliverIfRoom(rpc raft.RPC, fits bool) {
-	if fits {
+// ask delivers a request, and waits for raft's response. It reports false if the transport was closed.
+func (g *inboundGuard) ask(command any, data io.Reader) (raft.RPCResponse, bool) {
+	responses := make(chan raft.RPCResponse, 1)
+	g.deliver(raft.RPC{Command: command, Reader: data, RespChan: responses})
+	select {
+	case r := <-responses:
+		return r, true
+	case <-g.closed:
+		return raft.RPCResponse{}, false
+	}
+}
+
+func (g *inboundGuard) deliverIfRoom(rpc raft.RPC, entries []*raft.Log) {
+	if g.fitsEntries(entries) {
 		g.deliver(rpc)
 	} else {
 		rpc.Respond(nil, ErrNoRoom)
@@ -104,7 +117,7 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	}
 	applied := g.applied()
 	if !probed.Success && req.LastLogIndex > applied {
-		g.deliverIfRoom(rpc, g.room == nil || g.room.FitsCatchUp(uint64(req.Size)))
+		g.installSnapshot(rpc, req)
 		return
 	}
 	g.log.Info("skipping a snapshot whose entries this server has already", "index", req.LastLogIndex, "applied", applied)
@@ -114,23 +127,35 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	})
 }
 
+// installSnapshot delivers a snapshot, and keeps this server from taking one meanwhile. Raft takes the snapshot that has
+// ended last for the newest, even if that is its own older one, and has by then discarded the log between the two.
+func (g *inboundGuard) installSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
+	if g.room != nil && !g.room.FitsCatchUp(uint64(req.Size)) {
+		rpc.Respond(nil, ErrNoRoom)
+		return
+	}
+	resume, ok := g.pauseSnapshots()
+	if !ok {
+		rpc.Respond(nil, errTakingSnapshot)
+		return
+	}
+	defer resume()
+	if r, ok := g.ask(req, rpc.Reader); ok {
+		rpc.Respond(r.Response, r.Error)
+	}
+}
+
 // probeForSnapshotEnd sends raft an empty request that follows the snapshot's last entry. It
 // succeeds if the log holds that entry. Raft also checks the leader's term, and finishes all
 // earlier requests first. probe reports false if the transport was closed.
 func (g *inboundGuard) probeForSnapshotEnd(req *raft.InstallSnapshotRequest) (*raft.AppendEntriesResponse, bool) {
-	responses := make(chan raft.RPCResponse, 1)
-	g.deliver(raft.RPC{RespChan: responses, Command: &raft.AppendEntriesRequest{
+	r, ok := g.ask(&raft.AppendEntriesRequest{
 		RPCHeader: req.RPCHeader, Term: req.Term, PrevLogEntry: req.LastLogIndex, PrevLogTerm: req.LastLogTerm,
-	}})
-	select {
-	case r := <-responses:
-		if resp, ok := r.Response.(*raft.AppendEntriesResponse); ok {
-			return resp, true
-		}
-		return &raft.AppendEntriesResponse{}, true // raft rejects the snapshot for the same reason
-	case <-g.closed:
-		return nil, false
+	}, nil)
+	if resp, isResponse := r.Response.(*raft.AppendEntriesResponse); isResponse {
+		return resp, true
 	}
+	return &raft.AppendEntriesResponse{}, ok // raft rejects the snapshot for the same reason
 }
 
 // trimAppend removes the entries up to compacted from a request. They are committed, and so equal

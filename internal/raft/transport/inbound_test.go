@@ -3,10 +3,13 @@ package transport
 import (
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // inbox is a network whose inbound requests a test supplies.
@@ -34,7 +37,8 @@ func TestSnapshotsAreChecked(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			network := inbox{requests: make(chan raft.RPC)}
-			g := newInboundGuard(network, nil, nil, Config{Applied: func() uint64 { return 100 }, Log: hclog.NewNullLogger()})
+			pause := func() (func(), bool) { return func() {}, true }
+			g := newInboundGuard(network, nil, nil, Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()})
 			defer g.Close()
 			responses, data := make(chan raft.RPCResponse, 1), strings.NewReader("state")
 			network.requests <- raft.RPC{
@@ -58,6 +62,27 @@ func TestSnapshotsAreChecked(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestNoSnapshotIsTakenDuringAnInstall(t *testing.T) {
+	network := inbox{requests: make(chan raft.RPC)}
+	var paused atomic.Bool
+	pause := func() (func(), bool) { return func() { paused.Store(false) }, paused.CompareAndSwap(false, true) }
+	g := newInboundGuard(network, nil, nil, Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()})
+	defer g.Close()
+	responses := make(chan raft.RPCResponse)
+	network.requests <- raft.RPC{Command: &raft.InstallSnapshotRequest{Term: 5, LastLogIndex: 101}, RespChan: responses}
+	probe := <-g.Consumer()
+	probe.Respond(&raft.AppendEntriesResponse{Term: 5}, nil)
+	install := <-g.Consumer()
+	if !paused.Load() {
+		t.Error("the server may take a snapshot while raft installs one")
+	}
+	install.Respond(&raft.InstallSnapshotResponse{Term: 5, Success: true}, nil)
+	if r := <-responses; r.Error != nil || !r.Response.(*raft.InstallSnapshotResponse).Success {
+		t.Errorf("the leader gets %+v", r)
+	}
+	rig.Eventually(t, "the end of the pause", func() bool { return !paused.Load() })
 }
 
 func TestTrimAppend(t *testing.T) {

@@ -48,6 +48,9 @@ type Room interface {
 // within ten seconds.
 var ErrNoRoom = wire.Errorf(wire.Code_UNAVAILABLE, "the server's disk has no room")
 
+// errTakingSnapshot is the response to a snapshot that has to wait. The leader sends it again.
+var errTakingSnapshot = wire.Errorf(wire.Code_UNAVAILABLE, "the server is writing a snapshot of its own")
+
 // Config configures a Transport. All fields but Room are required.
 type Config struct {
 	// Self is this server's advertised address. Addresses returns Self for this
@@ -71,7 +74,10 @@ type Config struct {
 	// Applied returns raft's applied index, and Compacted the last index of the newest snapshot
 	// that the state machine includes.
 	Applied, Compacted func() uint64
-	Room               Room
+	// PauseSnapshots keeps this server from taking snapshots until resume is called. It reports false,
+	// and does not wait, if the server is taking one.
+	PauseSnapshots func() (resume func(), ok bool)
+	Room           Room
 
 	Clock     env.Clock
 	RPC       time.Duration // timeout of one request
