@@ -50,7 +50,7 @@ func LockDir(dir string) (*DirLock, error) {
 	if dir == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node needs a data directory")
 	}
-	if err := fileowner.MkdirAll(dir, 0o700); err != nil {
+	if err := makeDurableDir(dir); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be made: %w", dir, err)
 	}
 	if err := checkFormat(dir); err != nil {
@@ -70,6 +70,24 @@ func LockDir(dir string) (*DirLock, error) {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the data directory %s cannot be locked: %w", dir, err)
 	}
 	return &DirLock{dir: dir, file: f}, nil
+}
+
+// makeDurableDir creates a directory and its parents, and syncs the name of each new one.
+func makeDurableDir(dir string) error {
+	parent := filepath.Dir(filepath.Clean(dir))
+	if _, err := os.Lstat(dir); !os.IsNotExist(err) || parent == dir {
+		return fileowner.MkdirAll(dir, 0o700)
+	}
+	if err := makeDurableDir(parent); err != nil {
+		return err
+	}
+	if err := fileowner.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if err := raftlog.SyncDir(parent); !os.IsPermission(err) { // a parent need not be readable
+		return err
+	}
+	return nil
 }
 
 // RemoveIfUnused deletes the directory if it has nothing but the lock.
