@@ -141,6 +141,9 @@ func (s *platterSink) Close() error {
 	s.snap.meta.Size = int64(len(s.snap.data))
 	d := s.v.d
 	err := s.v.commit(partLog, func() {
+		if n := len(d.snaps); n > 0 && d.snaps[n-1].meta.Index > s.snap.meta.Index {
+			d.violated("has completed the snapshot %s after the newer %s", s.snap.meta.ID, d.snaps[n-1].meta.ID)
+		}
 		if d.snaps = append(d.snaps, s.snap); len(d.snaps) > snapshotsKept {
 			d.snaps = slices.Delete(d.snaps, 0, 1)
 		}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
@@ -27,6 +28,16 @@ func (f *databaseFiles) Link(from, to string) error {
 	f.linking.Lock()
 	defer f.linking.Unlock()
 	return f.MemFS.Link(from, to)
+}
+
+// makeDurableDir creates the data directory, which the product has created among the real files.
+func (f *databaseFiles) makeDurableDir(dir string) {
+	_ = f.MkdirAll(dir, 0o700)
+	for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if parent, err := f.OpenDir(filepath.Dir(dir)); err == nil {
+			_ = errors.Join(parent.Sync(), parent.Close())
+		}
+	}
 }
 
 // cutDatabase gives the next process a copy of the database's files, so that the present one no longer changes them.

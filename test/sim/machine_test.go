@@ -79,6 +79,9 @@ type machine struct {
 func (m *machine) mgmt() string { return m.ip + ":7401" }
 func (m *machine) user() string { return m.ip + ":7400" }
 
+// violation is world.violation for something that the machine's node has done.
+func (m *machine) violation(format string, args ...any) { m.w.violation(m.name+" "+format, args...) }
+
 // boot starts the machine's node, unless one runs. It does not wait for it.
 func (m *machine) boot() {
 	m.mu.Lock()

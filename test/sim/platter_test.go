@@ -73,6 +73,7 @@ type platter struct {
 	slow       time.Duration     // how long a sync takes at least
 	told       func(kind string) // counts what befell it
 	die        func()            // ends the machine's process at once
+	violated   func(format string, args ...any)
 }
 
 // part is what a disk's trouble is confined to.
@@ -118,10 +119,10 @@ type extent struct {
 	was []byte
 }
 
-func newPlatter(seed uint64, told func(string), die func()) *platter {
+func newPlatter(seed uint64, told func(string), die func(), violated func(string, ...any)) *platter {
 	return &platter{
 		rng: rand.New(rand.NewPCG(seed, 77)), files: map[string]*file{}, stable: map[string][]byte{},
-		database: newDatabaseFiles(), lucky: true, told: told, die: die,
+		database: newDatabaseFiles(), lucky: true, told: told, die: die, violated: violated,
 	}
 }
 
@@ -142,6 +143,7 @@ func (d *platter) Open(dir string) (raft.LogStore, raft.StableStore, raft.Snapsh
 		d.told("set-aside")
 	}
 	d.node = node
+	d.database.makeDurableDir(dir)
 	d.session++
 	d.ill, d.rotten = d.fail != nil || d.stall != nil, len(d.flipped) > 0 || d.lostFile
 	v := &platterView{d, d.session}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -73,7 +72,7 @@ func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 
 // addMachine gives a machine a disk, clocks and a certificate.
 func (w *world) addMachine(m *machine) {
-	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die)
+	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die, m.violation)
 	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}, dog: w.dog}
 	rig.Must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
 	w.machines = append(w.machines, m)
@@ -106,7 +105,7 @@ func (w *world) config(m *machine) server.Config {
 	cfg := server.Config{
 		Name: m.name, Cell: m.cell, Zone: m.zone, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: authorize, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
-		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter,
+		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter, Log: newDamageLog(m),
 	}
 	if w.realFiles {
 		cfg.Disk = realFiles
@@ -124,7 +123,7 @@ func (w *world) config(m *machine) server.Config {
 		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}
 	if w.install != nil {
-		cfg.Log = slog.New(commitWatcher{cmp.Or(cfg.Log, slog.New(slog.DiscardHandler)).Handler(), m})
+		cfg.Log = slog.New(commitWatcher{cfg.Log.Handler(), m})
 	}
 	return w.drawn(cfg)
 }

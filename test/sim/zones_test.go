@@ -55,7 +55,7 @@ func loseEachZone(t *testing.T, prepare func(*world), grow func(*stage)) {
 				for i, m := range s.machines {
 					m.stop(false)
 					rig.Must(t, os.RemoveAll(filepath.Join(s.dir, m.name)))
-					m.disk = newPlatter(seed+uint64(i)<<40, s.count, m.die)
+					m.disk = newPlatter(seed+uint64(i)<<40, s.count, m.die, m.violation)
 					s.startAll([]*machine{m})
 					s.healthy()
 				}
