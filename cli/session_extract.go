@@ -42,7 +42,7 @@ func (s selection) matches(id string) bool {
 	return id == s.name || s.isPrefix && strings.HasPrefix(id, s.name)
 }
 
-// mayMatchBeyond reports whether cells other than the one with a state may have selected sessions.
+// mayMatchBeyond reports whether other cells may have selected sessions too. state is that of one cell.
 func (s selection) mayMatchBeyond(state *fsm.FSM) bool {
 	return s.isPrefix || !state.Store().HasSession(s.name)
 }
