@@ -105,7 +105,7 @@ func (w *world) config(m *machine) server.Config {
 	cfg := server.Config{
 		Name: m.name, Cell: m.cell, Zone: m.zone, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
 		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: authorize, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
-		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter, Log: newDamageLog(m),
+		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter, Log: newStoryLog(m),
 	}
 	if w.realFiles {
 		cfg.Disk = realFiles
