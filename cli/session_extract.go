@@ -42,7 +42,7 @@ func (s selection) matches(id string) bool {
 	return id == s.name || s.isPrefix && strings.HasPrefix(id, s.name)
 }
 
-// mayMatchBeyond reports whether other cells may have selected sessions too. state is that of one cell.
+// mayMatchBeyond reports, given the state of one cell, whether the selection may also match sessions in other cells.
 func (s selection) mayMatchBeyond(state *fsm.FSM) bool {
 	return s.isPrefix || !state.Store().HasSession(s.name)
 }

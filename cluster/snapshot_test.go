@@ -57,8 +57,8 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	sameState(t, nodes)
 }
 
-// Raft takes the snapshot that has ended last for the newest. If that were the follower's own, it would forget the entries
-// of the leader's.
+// Raft treats whichever snapshot finishes last as the newest. If that were the follower's own older one, the follower
+// would forget the snapshot that it has installed.
 func TestOwnSnapshotDoesNotEndAfterANewerOne(t *testing.T) {
 	t.Parallel()
 	nodes, disks := sickCluster(t, steady)

@@ -72,7 +72,7 @@ func LockDir(dir string) (*DirLock, error) {
 	return &DirLock{dir: dir, file: f}, nil
 }
 
-// makeDurableDir creates a directory and its parents, and syncs the name of each new one.
+// makeDurableDir creates a directory and its parents, and syncs the parent of each new one so that it survives a power cut.
 func makeDurableDir(dir string) error {
 	parent := filepath.Dir(filepath.Clean(dir))
 	if _, err := os.Lstat(dir); !os.IsNotExist(err) || parent == dir {

@@ -127,8 +127,8 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 	})
 }
 
-// installSnapshot delivers a snapshot, and keeps this server from taking one meanwhile. Raft takes the snapshot that has
-// ended last for the newest, even if that is its own older one, and has by then discarded the log between the two.
+// installSnapshot delivers the leader's snapshot, and keeps this server from taking its own meanwhile. Raft treats
+// whichever snapshot finishes last as the newest. If that were the older local one, its last index would go back.
 func (g *inboundGuard) installSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
 	if g.room != nil && !g.room.FitsCatchUp(uint64(req.Size)) {
 		rpc.Respond(nil, ErrNoRoom)

@@ -48,7 +48,7 @@ type Room interface {
 // within ten seconds.
 var ErrNoRoom = wire.Errorf(wire.Code_UNAVAILABLE, "the server's disk has no room")
 
-// errTakingSnapshot is the response to a snapshot that has to wait. The leader sends it again.
+// errTakingSnapshot rejects the leader's snapshot while this server is writing its own. The leader retries.
 var errTakingSnapshot = wire.Errorf(wire.Code_UNAVAILABLE, "the server is writing a snapshot of its own")
 
 // Config configures a Transport. All fields but Room are required.
