@@ -70,7 +70,8 @@ const (
 	flakyAlarm = "bank/flaky/"
 )
 
-// Register adds the application to mux. Alarms of other names go to others.
+// Register adds the application to mux. Alarms of other names go to others, also those that
+// Baton gives up because three owners in a row have crashed.
 func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload []byte) error) {
 	work := registerWork(mux)
 	server.Handle(mux, start, func(tx *server.Tx, p Plan) (struct{}, error) {
@@ -105,12 +106,17 @@ func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload [
 		}
 		return others(tx, name, payload)
 	})
-	mux.OnAlarmFailure(func(tx *server.Tx, name string, _ []byte, err error) error {
-		if name == tickAlarm || !strings.Contains(name, "bank") {
+	mux.OnAlarmFailure(func(tx *server.Tx, name string, payload []byte, err error) error {
+		ownersCrashed := baton.CodeOf(err) == baton.CodeHandlerPanic
+		ours := strings.Contains(name, "bank")
+		if !ours && ownersCrashed {
+			return others(tx, name, payload)
+		}
+		if !ours || name == tickAlarm {
 			return nil
 		}
 		return update(tx, func(a *account) error {
-			if baton.CodeOf(err) != baton.CodeHandlerPanic { // that code follows the crashes of three owners in a row
+			if !ownersCrashed {
 				a.fault("the alarm %s was given up: %v", name, err)
 			}
 			a.Coins, a.Held = a.Coins+1, a.Held-1
