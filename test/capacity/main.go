@@ -37,7 +37,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", "", "the directory for the nodes' files, which then stay (default: a temporary one)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	ctx, cancel := context.WithTimeout(ctx, 45*time.Minute)
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Hour) // for a run that hangs
 	err := run(ctx, o)
 	cancel()
 	stop()
