@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -82,14 +83,35 @@ func (d *platter) TuneDatabase(cfg *database.Config) {
 		if op.Kind != errorfs.OpCreate || !strings.HasSuffix(op.Path, ".sst") || !strings.Contains(op.Path, "working") {
 			return nil
 		}
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.told("write-back")
-		if d.part == partAll {
-			return d.fail
+		err := d.beginWriteBack()
+		if err != nil {
+			// Pebble repeats a failed flush at once until it is closed. Virtual time must pass meanwhile,
+			// because the node waits for its clients before it closes the database.
+			time.Sleep(syncTime)
 		}
-		return nil
+		return err
 	}))
+}
+
+// beginWriteBack returns the error of the creation of a database file.
+func (d *platter) beginWriteBack() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.told("write-back")
+	if d.doomedWriteBack != nil {
+		d.fail, d.part, d.ill = d.doomedWriteBack, partAll, true
+		d.doomedWriteBack = nil
+	}
+	if d.part == partAll {
+		return d.fail
+	}
+	return nil
+}
+
+func (d *platter) failNextWriteBack(err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.doomedWriteBack = err
 }
 
 // LogLimits makes snapshots frequent on most disks, and the log so short that they are sent.

@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -70,6 +71,28 @@ func (s *stage) badDisk(story string, ill *machine, p part, err error) {
 	ill.end()
 	ill.boot()
 	s.healthy()
+}
+
+// TestDiskFailsDuringWriteBack: the database is the first to meet a failed disk. The node stops and says why,
+// and its session goes on at another node.
+func TestDiskFailsDuringWriteBack(t *testing.T) {
+	scene(t, func(s *stage) {
+		ill := s.followers()[0]
+		session := s.openAt("s", ill, time.Hour)
+		ill.disk.failNextWriteBack(syscall.EIO)
+		for key := range 64 { // twice what a database of the simulation may keep in memory
+			_, err := session.Put(s.t.Context(), fmt.Sprint(key), make([]byte, 8<<10))
+			rig.Must(s.t, err)
+		}
+		time.Sleep(goesOnWithin)
+		if fell, why := ill.fallen(); !fell || !strings.Contains(fmt.Sprint(why), syscall.EIO.Error()) {
+			s.violation("%s has not stopped, or not said why: %v, %v", ill.name, fell, why)
+		}
+		s.bump(session)
+		ill.end()
+		ill.boot()
+		s.healthy()
+	})
 }
 
 // TestSlowDiskOfTheLeader: the syncs of the leader's disk take half a second each, which

@@ -67,6 +67,8 @@ type platter struct {
 	ill      bool   // it has failed or hung since the present start
 	rotten   bool   // as the present start found it
 	doomed   int    // the next sync of so many bytes is met by a power cut; 0: none
+	// The disk fails with this error at the next write-back.
+	doomedWriteBack error
 	// The next change of the list of segments is met by a crash.
 	doomedList bool
 	lucky      bool              // no crash comes by itself
