@@ -20,6 +20,9 @@ import (
 	"time"
 )
 
+// timeLimit ends a run that hangs. Two slow cores need an hour and a half for a run that is sound.
+const timeLimit = 3 * time.Hour
+
 type options struct {
 	sessions, large int
 	memoryMiB       int
@@ -37,7 +40,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", "", "the directory for the nodes' files, which then stay (default: a temporary one)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Hour) // for a run that hangs
+	ctx, cancel := context.WithTimeout(ctx, timeLimit)
 	err := run(ctx, o)
 	cancel()
 	stop()

@@ -4,5 +4,5 @@ test-capacity.needs = linux
 CAPACITY ?=
 
 .PHONY: test-capacity
-test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, about an hour and up to 50 GB
+test-capacity: ## three nodes of 512 MiB hold 2 million sessions and ten of 100 MB, through kills, a new node and a restore; Linux, one or two hours and up to 50 GB
 	$(GO) run ./test/capacity $(CAPACITY)

@@ -213,7 +213,7 @@ func (t *trial) replaceNode(ctx context.Context) error {
 // command runs a command of baton against the cluster, under the same limit of memory as the nodes.
 func (t *trial) command(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
-	cmd.Env = append(os.Environ(), "BATON_PKI="+t.nodes.PKI, "BATON_ADDR="+strings.Join(t.nodes.MgmtAddrs(), ","), "BATON_TIMEOUT="+patience.String())
+	cmd.Env = append(os.Environ(), "BATON_PKI="+t.nodes.PKI, "BATON_ADDR="+strings.Join(t.nodes.MgmtAddrs(), ","), "BATON_TIMEOUT="+timeLimit.String())
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Start(); err != nil {
 		return err
