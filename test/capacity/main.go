@@ -20,7 +20,7 @@ import (
 	"time"
 )
 
-// timeLimit ends a run that hangs. Two slow cores need an hour and a half for a run that is sound.
+// timeLimit ends a run that hangs. On two slow cores, a run can take more than an hour and a half.
 const timeLimit = 3 * time.Hour
 
 type options struct {
