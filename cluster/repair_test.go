@@ -144,7 +144,14 @@ func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
 	commitEntries(t, others, 10)
 	rig.Must(t, damaged.replaceSnapshotFrom(others[0]))
 
-	wantHash, wantIndex, _ := others[0].c.FSM().HashAt(others[0].c.group.SnapshotEnd().Index)
+	// After an election, the snapshot may end with the new leader's barrier, which the state machine never sees.
+	lender := others[0].c
+	_, applied, _ := lender.FSM().HashAt(0)
+	end := min(lender.group.SnapshotEnd().Index, applied)
+	wantHash, wantIndex, ok := lender.FSM().HashAt(end)
+	if !ok {
+		t.Fatalf("%s knows no hash at %d", others[0].name, end)
+	}
 	if index, hash := readOffline(t, damaged.dir); index != wantIndex || hash != wantHash {
 		t.Errorf("recover finds the hash %x at %d, want %x at %d", hash, index, wantHash, wantIndex)
 	}
