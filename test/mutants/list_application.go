@@ -44,7 +44,7 @@ var application = []Mutant{
 		Edits: []Edit{{"store/state/timers.go", " && attempt.GetToken() == ref.GetToken()", ""}},
 	},
 	{
-		Name: "task-of-lost-runner", Fault: "a task whose node was lost waits for its timeout", Package: "test/sim", Tests: "TestBankThroughFaults", Nemesis: "kill",
+		Name: "task-of-lost-runner", Fault: "a task whose node was lost waits for its timeout", Package: "test/application", Tests: "TestTaskWhoseRunnerIsLostAfterAMove", Nemesis: "kill",
 		Edits: []Edit{{"store/state/timers.go", " || t.GetAttempt() != nil && !r.IsValidCaller(OwnerOf(t.GetAttempt().GetRunner()))", ""}},
 	},
 	{

@@ -55,6 +55,8 @@ export class History {
     this.#random = newRandom(seed)
     this.tokenSeconds = this.#pick([2, 3600, 3600])
     this.backEnd = world.backEnd.session(this.id)
+    // Some pages load with an expired token. Random steps rarely reach this case, because a renewal may use up the trouble first.
+    if (seed % 4 === 0) this.#troubles = [user => this.#expiredToken(user)]
   }
 
   run() { return sockets.run(this.#sockets, () => this.#run()) }
@@ -87,6 +89,8 @@ export class History {
     let left = this.#random() * entries.reduce((sum, [, weight]) => sum + weight, 0)
     return entries.find(([, weight]) => (left -= weight) < 0)[0]
   }
+
+  #expiredToken(user) { return this.world.token(user, -60) }
 
   #takeAny(list) { return list.splice(Math.floor(this.#random() * list.length), 1)[0] }
 
@@ -224,7 +228,7 @@ export class History {
 
   /** Lets the function fail when it is next called: at the next renewal, ban or login. */
   async failCredentials() {
-    const troubles = [() => { throw new TypeError('Failed to fetch') }, () => null, user => this.world.token(user, -60)]
+    const troubles = [() => { throw new TypeError('Failed to fetch') }, () => null, user => this.#expiredToken(user)]
     this.#troubles = [this.#pick(troubles), this.#pick(troubles)].slice(this.#pick([0, 1]))
     if (this.tokenSeconds > 60 || this.wishes.loops.length === 0) return
     await this.#eventually('the failures of the function that are left', () => this.#troubles.length, 0)
