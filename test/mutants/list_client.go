@@ -34,7 +34,10 @@ var client = []Mutant{
 	},
 	{
 		Name: "former-detaches", Fault: "the late end of a stream of a former stay detaches the client", Package: "internal/worker", Tests: "TestFormerStreamDetachesNobody",
-		Edits: []Edit{{"internal/worker/attach.go", "s.act.epoch != att.epoch || ", ""}},
+		Edits: []Edit{ // each of the two conditions prevents the fault
+			{"internal/worker/attach.go", "s.act.epoch != att.epoch || ", ""},
+			{"internal/worker/attach.go", "|| replaced {", "|| replaced && s.act.epoch == att.epoch {"},
+		},
 	},
 	{
 		Name: "own-attach-displaces", Fault: "a client's own attach that falls into a freeze ends its session", Package: "internal/worker", Tests: "TestOwnAttachUnderAFreezeDisplacesNobody",
