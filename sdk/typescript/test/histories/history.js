@@ -55,7 +55,7 @@ export class History {
     this.#random = newRandom(seed)
     this.tokenSeconds = this.#pick([2, 3600, 3600])
     this.backEnd = world.backEnd.session(this.id)
-    // Some pages load with an expired token. Random steps rarely reach this case, because a renewal may use up the trouble first.
+    // Some pages get an expired token at their first login. The random steps mostly hand one out at a renewal instead.
     if (seed % 4 === 0) this.#troubles = [user => this.#expiredToken(user)]
   }
 
