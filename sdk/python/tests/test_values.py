@@ -113,6 +113,31 @@ async def test_what_came_back_in_release_0_2_is_accepted(annotation, value):
         assert await pass_through(place, annotation, value) == value, place
 
 
+@dataclass(frozen=True)
+class Booking:
+    seats: frozenset[int]
+
+
+@pytest.mark.parametrize("annotation, make", [
+    (set[int], set),
+    (RootModel[set[int]], lambda seats: RootModel[set[int]](set(seats))),
+    (dict[int, list[set[int]]], lambda seats: {1: [set(seats)]}),
+    (set[Booking], lambda seats: {Booking(frozenset(seats)), Booking(frozenset([4]))}),
+], ids=["set", "root", "in containers", "in a set"])
+async def test_equal_sets_give_a_task_the_same_input(annotation, make):
+    """After a restore, a task keeps its idempotency key only if its input has the same text."""
+    assert list(set([0, 8])) != list(set([8, 0]))
+    codec = baton._codec.Codec(annotation, "input")
+    assert codec.encode(make([0, 8])) == codec.encode(make([8, 0]))
+    assert await pass_through("task", annotation, make([8, 0])) == make([0, 8])
+
+
+async def test_set_keeps_the_order_that_its_serializer_needs():
+    bounds = pydantic.PlainSerializer(lambda seats: [min(seats), max(seats)])
+    between = pydantic.BeforeValidator(lambda ends: list(range(ends[0], ends[1] + 1)))
+    assert await pass_through("task", Annotated[set[int], bounds, between], {9, 10, 11}) == {9, 10, 11}
+
+
 async def test_time_in_a_repeated_hour_keeps_its_instant():
     moment = datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Oslo"))
     assert (await pass_through("state", datetime, moment)).timestamp() == moment.timestamp()

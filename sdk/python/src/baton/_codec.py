@@ -13,7 +13,7 @@ from ._conceal import check_hidden, conceal
 from ._forbidden import drop_forbidden
 from ._forms import find_forms, keep_forms
 from ._json import SCALARS, encode_plain, to_plain
-from ._parts import SECRETS, SEQUENCES, SETS, omit_unset, parts, reveal, unwrap
+from ._parts import SECRETS, SEQUENCES, SETS, omit_unset, parts, reveal, sort_sets, unwrap
 from ._refusals import Comparison, describe_invalid, describe_unwritable
 from ._schema import Schema, is_record
 from ._slots import Slot
@@ -172,7 +172,8 @@ class Codec(Generic[T]):
         """Encodes an input, a result or a checkpoint. What fails goes to `on_failure` as plain JSON, so only a call `reveals` secrets."""
         if type(value) in self._exact:
             return self._to_json(value, value)
-        return encode_plain(self.dump_checked(value, self.subject, reveals=reveals))
+        plain = self.dump_checked(value, self.subject, reveals=reveals)
+        return self._encode_sorted(value, plain, reveals=reveals) if self.schema.has_sets else encode_plain(plain)
 
     def dump_checked(self, value: T, path: str, *, reveals: bool, is_annotated: bool = True) -> Any:
         """Is dump, but refuses a value that would not come back. It leaves out unset fields, so that they come back unset.
@@ -241,6 +242,15 @@ class Codec(Generic[T]):
         is_json_of_record = type(value) is dict and is_record(back)  # as a caller would send it
         comparison.check(value, plain if is_json_of_record else back, path)
         return plain
+
+    def _encode_sorted(self, value: T, plain: Any, *, reveals: bool) -> bytes:
+        """Encodes a checked dump so that equal sets have the same text, on which the idempotency key of a task can depend."""
+        unsorted = encode_plain(plain)
+        sort_sets(self.schema, value, plain)
+        try:
+            return encode_plain(self._check_dump(Comparison(self.schema, revealed=reveals), value, plain, self.subject))
+        except ValueError:  # a serializer of the application has written a list whose order matters
+            return unsorted
 
     def _as_record(self, value: T) -> T:
         """Returns the record that a dict stands for, so that its class decides what callers get, or else the dict."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr
 
-from ._json import SCALARS, to_plain
+from ._json import SCALARS, encode_plain, to_plain
 from ._schema import Field, Schema
 
 SECRETS = (Secret, SecretStr, SecretBytes)
@@ -112,6 +112,18 @@ def _add_excluded(record: Any, field: Field, plain: dict[str, Any], bytes_mode: 
         plain[field.key] = to_plain(value, bytes_mode)
     except ValueError:
         pass  # a validator may make it again; if none does, the comparison refuses the value
+
+
+def sort_sets(schema: Schema, value: Any, plain: Any) -> None:
+    """Sorts the lists that stand for sets in a dump. The order of a set differs between processes.
+
+    After that, the indexes of such a list no longer fit the value, so no other function may walk the two together.
+    """
+    value = unwrap(value)
+    for place, part in parts(schema, value, plain):
+        sort_sets(schema, part, plain[place])
+    if isinstance(value, SETS) and type(plain) is list:
+        plain.sort(key=encode_plain)
 
 
 def omit_unset(schema: Schema, value: Any, plain: Any, *, only_none: bool) -> bool:
