@@ -88,6 +88,11 @@ class Size(str, enum.Enum):
     BIG = "big"
 
 
+@dataclass(frozen=True)
+class HashedUncompared:
+    data: Any = field(compare=False)
+
+
 def changed_private():
     value = Private()
     value._seen = 1
@@ -118,12 +123,25 @@ class Booking:
     seats: frozenset[int]
 
 
+Span = Annotated[set[int], pydantic.PlainSerializer(lambda days: [min(days), max(days)]),
+                 pydantic.BeforeValidator(lambda ends: list(range(ends[0], ends[1] + 1)))]
+
+
+@dataclass
+class Stay:
+    rooms: set[int]
+    days: Span
+
+
 @pytest.mark.parametrize("annotation, make", [
     (set[int], set),
     (RootModel[set[int]], lambda seats: RootModel[set[int]](set(seats))),
     (dict[int, list[set[int]]], lambda seats: {1: [set(seats)]}),
     (set[Booking], lambda seats: {Booking(frozenset(seats)), Booking(frozenset([4]))}),
-], ids=["set", "root", "in containers", "in a set"])
+    (Annotated[set[int], pydantic.PlainValidator(set)], set),
+    (Annotated[set[int], pydantic.PlainSerializer(list)], set),
+    (Stay, lambda seats: Stay(set(seats), {9, 10, 11})),
+], ids=["set", "root", "in containers", "in a set", "plain validator", "serializer", "beside a serializer"])
 async def test_equal_sets_give_a_task_the_same_input(annotation, make):
     """After a restore, a task keeps its idempotency key only if its input has the same text."""
     assert list(set([0, 8])) != list(set([8, 0]))
@@ -132,10 +150,37 @@ async def test_equal_sets_give_a_task_the_same_input(annotation, make):
     assert await pass_through("task", annotation, make([8, 0])) == make([0, 8])
 
 
-async def test_set_keeps_the_order_that_its_serializer_needs():
-    bounds = pydantic.PlainSerializer(lambda seats: [min(seats), max(seats)])
-    between = pydantic.BeforeValidator(lambda ends: list(range(ends[0], ends[1] + 1)))
-    assert await pass_through("task", Annotated[set[int], bounds, between], {9, 10, 11}) == {9, 10, 11}
+@pytest.mark.parametrize("annotation, value", [
+    (Span, {9, 10, 11}),
+    (Annotated[list[Span], pydantic.PlainValidator(lambda spans: [set(range(first, last + 1)) for first, last in spans])], [{9, 10, 11}]),
+    (Annotated[set[int], pydantic.PlainSerializer(lambda days: [sorted(days), 1]), pydantic.BeforeValidator(lambda pair: list(pair[0]))], {9, 10}),
+], ids=["serializer", "serializer within a plain validator", "validator that raises"])
+async def test_set_keeps_the_order_that_its_serializer_needs(annotation, value):
+    assert await pass_through("task", annotation, value) == value
+
+
+class Contact(BaseModel, frozen=True):
+    id: int
+    email: str | None = None
+
+    def __hash__(self):
+        return self.id
+
+
+def by_id(contacts):
+    return sorted(contacts, key=lambda contact: contact.id)
+
+
+@pytest.mark.parametrize("annotation, make", [
+    (Annotated[set[Contact], pydantic.PlainSerializer(lambda contacts: by_id(contacts)[::-1])], set),
+    (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: contacts[::-1]), AfterValidator(by_id)], list),
+    (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: {"all": contacts}), pydantic.BeforeValidator(lambda data: data["all"])], list),
+], ids=["sorted set", "reversed list", "wrapped list"])
+@pytest.mark.parametrize("email", [None, "bob@example.com"])
+async def test_unset_fields_stay_with_their_model_if_a_serializer_moves_it(annotation, make, email):
+    for place in ["input", "task", "result", "alarm", "message"]:
+        back = await pass_through(place, annotation, make([Contact(id=1), Contact(id=2, email=email)]))
+        assert [contact.model_dump(exclude_unset=True) for contact in by_id(back)] == [{"id": 1}, {"id": 2, "email": email}], place
 
 
 async def test_time_in_a_repeated_hour_keeps_its_instant():
@@ -163,6 +208,7 @@ async def test_time_in_a_repeated_hour_keeps_its_instant():
     (defaultdict[str, int], defaultdict(lambda: 100), ": the defaultdict would come back with another factory"),
     (time_of_day, time_of_day(9, tzinfo=ZoneInfo("Europe/Oslo")), ": the time would come back without its zone"),
     (Uncompared, Uncompared(b"a"), ".data: bytes would come back as str"),
+    (set[HashedUncompared], {HashedUncompared(b"a")}, ".data: bytes would come back as str"),
 ], ids=lambda case: type(case).__name__)
 async def test_refusal_names_the_field(annotation, value, expected):
     for place in PLACES[:-1]:

@@ -1,5 +1,6 @@
 """The conversion of an application's values to JSON and back. A value comes back as it was written, or is refused."""
 
+import contextlib
 import functools
 import json
 from collections.abc import Iterator, Mapping
@@ -13,12 +14,14 @@ from ._conceal import check_hidden, conceal
 from ._forbidden import drop_forbidden
 from ._forms import find_forms, keep_forms
 from ._json import SCALARS, encode_plain, to_plain
-from ._parts import SECRETS, SEQUENCES, SETS, omit_unset, parts, reveal, sort_sets, unwrap
+from ._parts import SECRETS, SEQUENCES, SETS, parts, reveal, unwrap
 from ._refusals import Comparison, describe_invalid, describe_unwritable
 from ._schema import Schema, is_record
+from ._sets import sort_sets
 from ._slots import Slot
 from ._survey import Survey
 from ._unknown import RENAME_ADVICE, Part, Source, UnknownFields
+from ._unset import loses_set_field, omit_unset, omit_unset_none
 
 T = TypeVar("T")
 
@@ -103,11 +106,11 @@ class Codec(Generic[T]):
             return value
         return self.load(known)
 
-    def dump(self, value: T, *, reveals: bool = True) -> Any:
+    def dump(self, value: T, *, reveals: bool = True, exclude_unset: bool = False) -> Any:
         """Returns dicts, lists and scalars, with the secrets and the excluded fields if it `reveals` them. It checks nothing."""
         try:
             plain = to_plain(value) if self._annotation is Any else self._serializer.to_python(
-                value, mode="json", by_alias=True, round_trip=True, warnings=False)
+                value, mode="json", by_alias=True, round_trip=True, exclude_unset=exclude_unset, warnings=False)
             return reveal(self.schema, value, plain) if reveals and self.schema.hides else plain
         except (ValueError, TypeError):
             raise self.unwritable(value) from None
@@ -173,7 +176,9 @@ class Codec(Generic[T]):
         if type(value) in self._exact:
             return self._to_json(value, value)
         plain = self.dump_checked(value, self.subject, reveals=reveals)
-        return self._encode_sorted(value, plain, reveals=reveals) if self.schema.has_sets else encode_plain(plain)
+        if self.schema.has_sets or self.schema.has_validators:  # a validator may make a set
+            return self._encode_sorted(value, plain, reveals=reveals)
+        return encode_plain(plain)
 
     def dump_checked(self, value: T, path: str, *, reveals: bool, is_annotated: bool = True) -> Any:
         """Is dump, but refuses a value that would not come back. It leaves out unset fields, so that they come back unset.
@@ -185,13 +190,10 @@ class Codec(Generic[T]):
             self.check_lasting(ValueError)
         comparison = Comparison(self.schema, revealed=reveals, allows_json=not is_annotated and self.schema.has_any)
         try:
-            plain = self.dump(value, reveals=reveals)
-            if self.schema.has_records and omit_unset(self.schema, value, plain, only_none=not (is_annotated and reveals)):
-                try:
+            for plain in self._dumps_without_unset(value, reveals=reveals, only_none=not (is_annotated and reveals)):
+                with contextlib.suppress(ValueError):  # a union or a validator needs the fields
                     return self._check_dump(comparison, value, plain, path)
-                except ValueError:  # a union or a validator needs the fields
-                    plain = self.dump(value, reveals=reveals)
-            return self._check_dump(comparison, value, plain, path)
+            return self._check_dump(comparison, value, self.dump(value, reveals=reveals), path)
         except ValueError as refusal:
             if not (reveals and self.schema.hides):
                 raise
@@ -237,6 +239,33 @@ class Codec(Generic[T]):
             Comparison(_ANY).check(_common(plain, again), _common(again, plain), self.subject)
         return value
 
+    def _dumps_without_unset(self, value: T, *, reveals: bool, only_none: bool) -> Iterator[Any]:
+        """Yields dumps that lack unset fields, the one that lacks the most first."""
+        if not self.schema.has_records:
+            return
+        plain = self.dump(value, reveals=reveals)
+        omit_unset(self.schema, value, plain, only_none=only_none)
+        if not self.schema.has_serializers:
+            yield plain
+            return
+        try:
+            lean = self.dump(value, reveals=reveals, exclude_unset=True)
+        except ValueError:  # a serializer needs the fields
+            lean = None
+        omit_unset_none(plain, lean)
+        if not self._has_mispaired(value, plain):
+            yield plain
+        plain = self.dump(value, reveals=reveals)
+        omit_unset_none(plain, lean)
+        yield plain
+
+    def _has_mispaired(self, value: T, plain: Any) -> bool:
+        """Returns whether omit_unset has taken one model for another, as it does if a serializer has rearranged them."""
+        try:
+            return loses_set_field(self.schema, value, self._parse(self._to_json(value, plain)))
+        except ValueError:
+            return True
+
     def _check_dump(self, comparison: Comparison, value: T, plain: Any, path: str) -> Any:
         back = self._parse(self._to_json(value, plain))
         is_json_of_record = type(value) is dict and is_record(back)  # as a caller would send it
@@ -246,11 +275,15 @@ class Codec(Generic[T]):
     def _encode_sorted(self, value: T, plain: Any, *, reveals: bool) -> bytes:
         """Encodes a checked dump so that equal sets have the same text, on which the idempotency key of a task can depend."""
         unsorted = encode_plain(plain)
-        sort_sets(self.schema, value, plain)
-        try:
-            return encode_plain(self._check_dump(Comparison(self.schema, revealed=reveals), value, plain, self.subject))
-        except ValueError:  # a serializer of the application has written a list whose order matters
-            return unsorted
+        for in_serializers in (True, False):  # the order that a serializer has chosen may have a meaning
+            ordered = json.loads(unsorted)
+            sort_sets(self.root, value, ordered, in_serializers=in_serializers)
+            if ordered == plain:
+                break
+            with contextlib.suppress(Exception):  # a validator may raise anything for another order
+                self._check_dump(Comparison(self.schema, revealed=reveals), value, ordered, self.subject)
+                return encode_plain(ordered)
+        return unsorted
 
     def _as_record(self, value: T) -> T:
         """Returns the record that a dict stands for, so that its class decides what callers get, or else the dict."""

@@ -6,7 +6,7 @@ from typing import Any
 
 from pydantic import BaseModel, RootModel, Secret, SecretBytes, SecretStr
 
-from ._json import SCALARS, encode_plain, to_plain
+from ._json import SCALARS, to_plain
 from ._schema import Field, Schema
 
 SECRETS = (Secret, SecretStr, SecretBytes)
@@ -45,6 +45,12 @@ def named_parts(schema: Schema, value: Any) -> Iterable[tuple[Any, Any]]:
     if isinstance(value, SEQUENCES + SETS):
         return enumerate(value)
     return (fields_of(schema, value) or {}).items()
+
+
+def equal_members(value: Iterable[Any], other: Iterable[Any]) -> list[tuple[Any, Any]]:
+    """Returns the members that two sets share, each as it is in the one and in the other."""
+    others = {member: member for member in other}
+    return [(member, others[member]) for member in value if member in others]
 
 
 def inner_values(schema: Schema, value: Any) -> list[Any]:
@@ -112,42 +118,3 @@ def _add_excluded(record: Any, field: Field, plain: dict[str, Any], bytes_mode: 
         plain[field.key] = to_plain(value, bytes_mode)
     except ValueError:
         pass  # a validator may make it again; if none does, the comparison refuses the value
-
-
-def sort_sets(schema: Schema, value: Any, plain: Any) -> None:
-    """Sorts the lists that stand for sets in a dump. The order of a set differs between processes.
-
-    After that, the indexes of such a list no longer fit the value, so no other function may walk the two together.
-    """
-    value = unwrap(value)
-    for place, part in parts(schema, value, plain):
-        sort_sets(schema, part, plain[place])
-    if isinstance(value, SETS) and type(plain) is list:
-        plain.sort(key=encode_plain)
-
-
-def omit_unset(schema: Schema, value: Any, plain: Any, *, only_none: bool) -> bool:
-    """Removes from a dump the fields of models that were never set, and returns whether there were any.
-
-    A field stays unless its default is sure to give the same value. So does a Literal, which may tell a union's members apart.
-    """
-    value = unwrap(value)
-    omitted = False
-    if isinstance(value, BaseModel) and type(plain) is dict and (layout := schema.layout(value)):
-        for name in layout.fields.keys() - value.model_fields_set:
-            field = layout.fields[name]
-            part = getattr(value, name, ABSENT)
-            if field.key in plain and (part is None or not only_none) and _is_fixed_default(field, part):
-                del plain[field.key]
-                omitted = True
-    for place, part in parts(schema, value, plain):
-        omitted |= omit_unset(schema, part, plain[place], only_none=only_none)
-    return omitted
-
-
-def _is_fixed_default(field: Field, value: Any) -> bool:
-    node = field.default
-    if not node or field.has_factory or node["schema"]["type"] == "literal":
-        return False
-    default = node["default_factory"]() if "default_factory" in node else node.get("default")
-    return type(value) is type(default) and (value == default) is True

@@ -9,7 +9,7 @@ from typing import Any
 from pydantic import BaseModel, ValidationError
 
 from ._json import encode_plain, to_plain
-from ._parts import SECRETS, SEQUENCES, SETS, fields_of, named_parts, unwrap
+from ._parts import SECRETS, SEQUENCES, SETS, equal_members, fields_of, named_parts, unwrap
 from ._private import INITIAL, initial_value
 from ._schema import Field, Schema, is_record
 
@@ -45,6 +45,9 @@ class Comparison:
             self._check_behaviour(value, back, path)
         if isinstance(value, Mapping) and isinstance(back, Mapping):
             return self._check_mapping(value, back, path)
+        if isinstance(value, SETS) and isinstance(back, SETS):
+            for member, other in equal_members(value, back):  # == may ignore some of their fields
+                self.check(member, other, path)
         if any(isinstance(value, kind) and isinstance(back, kind) for kind in SEQUENCES) and len(value) == len(back):
             for index, (part, other) in enumerate(zip(value, back)):
                 self.check(part, other, f"{path}.{index}")
