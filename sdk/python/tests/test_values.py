@@ -175,12 +175,41 @@ def by_id(contacts):
     (Annotated[set[Contact], pydantic.PlainSerializer(lambda contacts: by_id(contacts)[::-1])], set),
     (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: contacts[::-1]), AfterValidator(by_id)], list),
     (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: {"all": contacts}), pydantic.BeforeValidator(lambda data: data["all"])], list),
-], ids=["sorted set", "reversed list", "wrapped list"])
+    (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: [one.model_dump(exclude_unset=True) for one in contacts[::-1]]),
+               AfterValidator(by_id)], list),
+    (Annotated[set[Contact], pydantic.WrapSerializer(lambda contacts, write: sorted(write(contacts), key=lambda plain: -plain["id"]))], set),
+], ids=["sorted set", "reversed list", "wrapped list", "own exclude_unset", "sorted JSON"])
 @pytest.mark.parametrize("email", [None, "bob@example.com"])
 async def test_unset_fields_stay_with_their_model_if_a_serializer_moves_it(annotation, make, email):
     for place in ["input", "task", "result", "alarm", "message"]:
         back = await pass_through(place, annotation, make([Contact(id=1), Contact(id=2, email=email)]))
         assert [contact.model_dump(exclude_unset=True) for contact in by_id(back)] == [{"id": 1}, {"id": 2, "email": email}], place
+
+
+async def test_models_that_differ_only_in_unset_fields_are_not_exchanged():
+    twins = [Contact(id=1), Contact(id=1, email=None)]
+    in_place = Annotated[list[Contact], pydantic.PlainSerializer(list)]
+    assert [contact.model_fields_set for contact in await pass_through("task", in_place, twins)] == [{"id"}, {"id", "email"}]
+    moved = Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: {"all": contacts}), pydantic.BeforeValidator(lambda data: data["all"])]
+    assert "a serializer moves models" in (await pass_through("task", moved, twins)).message
+
+
+async def test_models_that_a_serializer_moves_and_changes_are_not_exchanged():
+    tagged = pydantic.PlainSerializer(lambda contacts: [{"kind": "contact", **contact.model_dump()} for contact in contacts[::-1]])
+    back = await pass_through("task", Annotated[list[Contact], tagged, AfterValidator(by_id)], [Contact(id=1), Contact(id=2, email=None)])
+    assert "a serializer moves models" in back.message
+
+
+async def test_serializer_that_drops_none_leaves_other_fields_unset():
+    class Sparse(BaseModel):
+        note: str | None = None
+        role: str = "user"
+
+        @pydantic.model_serializer(mode="wrap")
+        def drop_none(self, write):
+            return {key: part for key, part in write(self).items() if part is not None}
+
+    assert "role" not in (await pass_through("input", Sparse, Sparse(note=None))).model_fields_set
 
 
 async def test_time_in_a_repeated_hour_keeps_its_instant():

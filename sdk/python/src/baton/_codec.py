@@ -21,7 +21,7 @@ from ._sets import sort_sets
 from ._slots import Slot
 from ._survey import Survey
 from ._unknown import RENAME_ADVICE, Part, Source, UnknownFields
-from ._unset import loses_set_field, omit_unset, omit_unset_none
+from ._unset import UnsetFields
 
 T = TypeVar("T")
 
@@ -106,11 +106,11 @@ class Codec(Generic[T]):
             return value
         return self.load(known)
 
-    def dump(self, value: T, *, reveals: bool = True, exclude_unset: bool = False) -> Any:
+    def dump(self, value: T, *, reveals: bool = True) -> Any:
         """Returns dicts, lists and scalars, with the secrets and the excluded fields if it `reveals` them. It checks nothing."""
         try:
             plain = to_plain(value) if self._annotation is Any else self._serializer.to_python(
-                value, mode="json", by_alias=True, round_trip=True, exclude_unset=exclude_unset, warnings=False)
+                value, mode="json", by_alias=True, round_trip=True, warnings=False)
             return reveal(self.schema, value, plain) if reveals and self.schema.hides else plain
         except (ValueError, TypeError):
             raise self.unwritable(value) from None
@@ -190,9 +190,8 @@ class Codec(Generic[T]):
             self.check_lasting(ValueError)
         comparison = Comparison(self.schema, revealed=reveals, allows_json=not is_annotated and self.schema.has_any)
         try:
-            for plain in self._dumps_without_unset(value, reveals=reveals, only_none=not (is_annotated and reveals)):
-                with contextlib.suppress(ValueError):  # a union or a validator needs the fields
-                    return self._check_dump(comparison, value, plain, path)
+            if self.schema.has_records:
+                return self._dump_without_unset(comparison, value, path, only_none=not (is_annotated and reveals))
             return self._check_dump(comparison, value, self.dump(value, reveals=reveals), path)
         except ValueError as refusal:
             if not (reveals and self.schema.hides):
@@ -239,32 +238,21 @@ class Codec(Generic[T]):
             Comparison(_ANY).check(_common(plain, again), _common(again, plain), self.subject)
         return value
 
-    def _dumps_without_unset(self, value: T, *, reveals: bool, only_none: bool) -> Iterator[Any]:
-        """Yields dumps that lack unset fields, the one that lacks the most first."""
-        if not self.schema.has_records:
-            return
-        plain = self.dump(value, reveals=reveals)
-        omit_unset(self.schema, value, plain, only_none=only_none)
-        if not self.schema.has_serializers:
-            yield plain
-            return
+    def _dump_without_unset(self, comparison: Comparison, value: T, path: str, *, only_none: bool) -> Any:
+        unset = UnsetFields(self.schema, value, reveals=comparison.revealed, only_none=only_none)
+        plain = self.dump(value, reveals=comparison.revealed)
+        unset.omit(plain)
         try:
-            lean = self.dump(value, reveals=reveals, exclude_unset=True)
-        except ValueError:  # a serializer needs the fields
-            lean = None
-        omit_unset_none(plain, lean)
-        if not self._has_mispaired(value, plain):
-            yield plain
-        plain = self.dump(value, reveals=reveals)
-        omit_unset_none(plain, lean)
-        yield plain
-
-    def _has_mispaired(self, value: T, plain: Any) -> bool:
-        """Returns whether omit_unset has taken one model for another, as it does if a serializer has rearranged them."""
-        try:
-            return loses_set_field(self.schema, value, self._parse(self._to_json(value, plain)))
-        except ValueError:
-            return True
+            self._check_dump(comparison, value, plain, path)
+        except ValueError:  # a union or a validator needs the fields
+            return self._check_dump(comparison, value, self.dump(value, reveals=comparison.revealed), path)
+        if unset.needs_check:
+            full = self.dump(value, reveals=comparison.revealed)
+            full_back = self._parse(encode_plain(full))
+            if unset.is_same_in(full_back):  # the serializer leaves the fields out itself
+                return self._check_dump(comparison, value, full, path)
+            unset.check(self._parse(encode_plain(plain)), full_back, path)
+        return plain
 
     def _check_dump(self, comparison: Comparison, value: T, plain: Any, path: str) -> Any:
         back = self._parse(self._to_json(value, plain))
@@ -301,7 +289,7 @@ class Codec(Generic[T]):
         try:
             plain = self.dump(value)
             if not is_strict:
-                omit_unset(schema, value, plain, only_none=False)
+                UnsetFields(schema, value, reveals=True, only_none=False).omit(plain)
             back = self._parse(self._to_json(value, plain))
         except ValueError:
             if schema.presents or schema.hides:  # callers get JSON that need not parse

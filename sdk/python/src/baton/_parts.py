@@ -48,8 +48,8 @@ def named_parts(schema: Schema, value: Any) -> Iterable[tuple[Any, Any]]:
 
 
 def equal_members(value: Iterable[Any], other: Iterable[Any]) -> list[tuple[Any, Any]]:
-    """Returns the members that two sets share, each as it is in the one and in the other."""
-    others = {member: member for member in other}
+    """Returns the members that two sets share and that are no scalars, each as it is in the one and in the other."""
+    others = {member: member for member in other if type(member) not in SCALARS}
     return [(member, others[member]) for member in value if member in others]
 
 

@@ -117,6 +117,8 @@ class Schema:
         #: What it reads from the JSON of another version may differ between two runs, or from what was stored.
         self.may_misread = self.has_factories or self.has_validators or any(layout.former_keys for layout in self.layouts)
         self.has_serializers = any(map(has_own_serializer, nodes))
+        #: A serializer may move models, so that their places in the JSON are not those in the value. A plain validator may hide one.
+        self.may_rearrange = "function-plain" in kinds or any(has_own_serializer(node) and node["type"] not in _SCALAR_KINDS for node in nodes)
         #: Code of the application makes parts of its JSON, and may return any object.
         self.runs_code = self.has_serializers or any(
             field["return_schema"]["type"] not in _SCALAR_KINDS for node in nodes for field in node.get("computed_fields", ()))

@@ -19,6 +19,7 @@ def sort_sets(slot: Slot, value: Any, plain: Any, *, in_serializers: bool) -> No
     while isinstance(value, RootModel):
         value = value.root
     for place, part in parts(slot.schema, value, plain):
-        sort_sets(slot.inner(value, place), part, plain[place], in_serializers=in_serializers)
+        if type(plain[place]) in (list, dict):
+            sort_sets(slot.inner(value, place), part, plain[place], in_serializers=in_serializers)
     if type(value) in SETS and type(plain) is list:
         plain.sort(key=encode_plain)
