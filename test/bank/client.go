@@ -126,14 +126,23 @@ func (b *Bank) Ticks(ctx context.Context, c *baton.Client) ([]int, error) {
 
 func (b *Bank) withSessions(ctx context.Context, c *baton.Client, f func(int, *baton.Session) error) error {
 	return b.forEach(func(i int) error {
-		s, err := c.Resume(ctx, b.ID(i), b.secrets[i])
+		s, err := b.Resume(ctx, c, i)
 		if err != nil {
 			return err
 		}
-		s.OnPush(nil)
-		s.OnGap(func(baton.Gap) {})
 		return errors.Join(f(i, s), s.Detach(ctx))
 	})
+}
+
+// Resume attaches c to account i. The session ignores its pushes.
+func (b *Bank) Resume(ctx context.Context, c *baton.Client, i int) (*baton.Session, error) {
+	s, err := c.Resume(ctx, b.ID(i), b.secrets[i])
+	if err != nil {
+		return nil, err
+	}
+	s.OnPush(nil)
+	s.OnGap(func(baton.Gap) {})
+	return s, nil
 }
 
 // Stop cancels the recurring alarms. Messages, tasks and other alarms continue.
@@ -149,6 +158,7 @@ func (b *Bank) Stop(ctx context.Context, c *baton.Client) error {
 func (b *Bank) Settle(ctx context.Context, c *baton.Client) (Counts, error) {
 	err := b.Stop(ctx, c)
 	var last, sum total
+	stalled := false // the last two audits agree
 	// The accounts are not read at one instant, so two audits must agree.
 	for pause := 2 * time.Second; err == nil && (sum != last || !sum.isBalanced(b.Accounts)); pause += pause / 2 {
 		last = sum
@@ -158,8 +168,12 @@ func (b *Bank) Settle(ctx context.Context, c *baton.Client) (Counts, error) {
 		select {
 		case <-time.After(pause):
 			sum, err = b.audit(ctx, c)
+			stalled = sum == last
 		case <-ctx.Done():
 			err = ctx.Err()
+			if stalled {
+				err = errors.New("the accounts no longer change")
+			}
 		}
 	}
 	if err != nil {

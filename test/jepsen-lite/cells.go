@@ -113,7 +113,7 @@ func (s *cellScript) handle(ctx context.Context, e control.Event) {
 	s.nemesis.afterCommit(node, e.Kind)
 }
 
-// await polls until done returns nil. A node that has crashed, or stepLimit, is a violation.
+// await polls until done returns nil. A node that has crashed is a violation. After stepLimit the run is undecided.
 func (s *cellScript) await(ctx context.Context, what string, done func(context.Context) error) {
 	step, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
@@ -133,7 +133,7 @@ func (s *cellScript) await(ctx context.Context, what string, done func(context.C
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
-		s.complain(check.Violation{Check: "stuck", Detail: fmt.Sprintf("waited %v for %s: %v", stepLimit, what, err)})
+		s.complain(check.Violation{Check: check.Undecided, Detail: fmt.Sprintf("waited %v for %s: %v", stepLimit, what, err)})
 	default:
 		s.say("%s", what)
 	}

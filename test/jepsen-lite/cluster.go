@@ -285,6 +285,13 @@ func (c *cluster) dial(ctx context.Context, i int) (*baton.Client, error) {
 	return baton.Dial(ctx, baton.ClientConfig{Addrs: addrs, PKI: c.pki, Network: c.network(i), Credentials: userCredentials})
 }
 
+// dialPinned makes a client that connects only to node i, whatever happens to that node.
+func (c *cluster) dialPinned(ctx context.Context, i int) (*baton.Client, error) {
+	return baton.Dial(ctx, baton.ClientConfig{
+		Addrs: []string{c.mesh.PublicUser(i)}, RelayOnly: true, NoStandby: true, PKI: c.pki, Network: c.network(i % c.clients), Credentials: userCredentials,
+	})
+}
+
 // collect asks the nodes for their serving intervals, once every step, until
 // ctx ends. A node forgets them at kill -9, but what it has reported is kept.
 func (c *cluster) collect(ctx context.Context, step time.Duration) {

@@ -71,9 +71,7 @@ func (c *cluster) sizes(ctx context.Context) (all []control.Process, largest siz
 // grown closes all clients and waits until nodes, and this process, are about as
 // large as they were before.
 func (t *torture) grown(ctx context.Context) {
-	for _, c := range t.load.clients {
-		c.Close()
-	}
+	t.load.closeClients()
 	ctx, cancel := context.WithTimeout(ctx, growthLimit)
 	defer cancel()
 	g := &t.size

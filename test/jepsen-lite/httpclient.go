@@ -59,6 +59,18 @@ func (r httpResponse) failure() (e errorBody) {
 	return e
 }
 
+// classifyResponse returns the name under which to report a final read that has failed. resp and err are the results of retry.
+func classifyResponse(resp httpResponse, err error) string {
+	if err != nil {
+		return check.Undecided
+	}
+	code, _ := wire.CodeNamed(resp.failure().Code)
+	if code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED {
+		return check.SessionLost
+	}
+	return "unavailable"
+}
+
 // retry sends a request to the node first, and then to random nodes, until a response is not
 // retryable. It fails only when ctx ends.
 func (h *httpClient) retry(ctx context.Context, req httpRequest, first int, rng *rand.Rand) (httpResponse, error) {

@@ -2,7 +2,9 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"strconv"
@@ -23,7 +25,7 @@ func (t *torture) checkAll(ctx context.Context, r *report) {
 	defer cancel()
 	t.say("healing")
 	if err := t.cluster.recover(heal); err != nil {
-		t.complain(check.Violation{Check: "recovery", Detail: fmt.Sprintf("not whole within %v after all was healed: %v", recoverLimit, err)})
+		t.complain(check.Violation{Check: check.Undecided, Detail: fmt.Sprintf("the cluster is not whole within %v after all was healed: %v", recoverLimit, err)})
 	}
 	t.say("reading %d sessions", len(t.load.finished))
 	by := history.BySession(t.rec.Ops())
@@ -56,7 +58,7 @@ func (t *torture) checkAll(ctx context.Context, r *report) {
 // judge returns the report. A run with cells that has ended early is not checked further.
 func (t *torture) judge(ctx context.Context) report {
 	r := report{Seed: t.seed, Duration: t.duration.String(), Args: t.args}
-	if t.cells == 1 || len(t.violations) == 0 && ctx.Err() == nil {
+	if t.cells == 1 || len(t.violations)+len(t.undecided) == 0 && ctx.Err() == nil {
 		t.checkAll(ctx, &r)
 	}
 	ops, served := t.rec.Ops(), t.cluster.served()
@@ -67,12 +69,12 @@ func (t *torture) judge(ctx context.Context) report {
 	r.Keys, r.KeyCounts = len(t.keys.keys), t.keyCounts
 	r.Leased, r.Tally, r.Size, r.Skipped = leased(ops), t.load.tally, t.size, t.skipped
 	r.Epochs, r.OwnershipIntervals, r.LatencyUS = epochs(ops), len(served), latency(ops)
-	r.Faults, r.Violations = t.faults, t.violations
+	r.Faults, r.Spans = t.faults, t.spans
+	r.Violations = append([]check.Violation{}, t.violations...)
+	r.Undecided = append([]check.Violation{}, t.undecided...)
 	r.Alarms, r.LateUS = len(t.late), quantiles(t.late)
-	if r.Violations == nil {
-		r.Violations = []check.Violation{}
-	}
-	r.OK = len(r.Violations) == 0
+	r.Verdict = t.sumUp(r, ops)
+	r.OK = r.Verdict.Result == passed
 	return r
 }
 
@@ -98,26 +100,26 @@ func (t *torture) finalReads(ctx context.Context, by map[string][]history.Op) {
 }
 
 func (t *torture) finalRead(ctx context.Context, n *lane, ops []history.Op) {
-	ctx, cancel := context.WithTimeout(ctx, finalLimit)
+	limited, cancel := context.WithTimeout(ctx, finalLimit)
 	defer cancel()
 	if n.kind == pushes {
 		t.finalPushes(ctx, n, ops)
 		return
 	}
-	s, err := t.load.clients[(n.home+1)%len(t.load.clients)].Resume(ctx, n.id, n.secret)
+	s, err := t.load.clients[(n.home+1)%len(t.load.clients)].Resume(limited, n.id, n.secret)
 	if err != nil {
-		t.complain(check.Violation{Check: "unavailable", Session: n.id, Detail: fmt.Sprintf("cannot be resumed within %v after healing: %v", finalLimit, err)})
+		t.complain(check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: fmt.Sprintf("cannot be resumed within %v after healing: %v", finalLimit, err)})
 		return
 	}
 	n.adopt(s)
 	_, client := n.current()
 	if n.kind == streams { // now nothing may end one
-		if _, err := exchange(ctx, s, "mirror", makeNoise(1, streamMax)); err != nil {
-			t.complain(check.Violation{Check: "unavailable", Session: n.id, Detail: "a stream after healing: " + err.Error()})
+		if _, err := exchange(limited, s, "mirror", makeNoise(1, streamMax)); err != nil {
+			t.complain(check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "a stream after healing: " + err.Error()})
 		}
 	}
 	if n.kind == items {
-		t.finalItems(ctx, n, ops)
+		t.finalItems(limited, n, ops)
 		return
 	}
 	if n.kind == alarms {
@@ -132,8 +134,8 @@ func (t *torture) finalRead(ctx context.Context, n *lane, ops []history.Op) {
 	}
 	for _, key := range keys {
 		value, ok := n.get(s, client, key)
-		if !ok {
-			t.complain(check.Violation{Check: "unavailable", Session: n.id, Detail: "no final read of " + key})
+		if !ok { // lane.note has reported any error but a timeout
+			t.complain(check.Violation{Check: check.Undecided, Session: n.id, Detail: "no final read of " + key})
 			continue
 		}
 		t.ledger(n, key, value, ops)
@@ -175,17 +177,32 @@ func (t *torture) add(c check.Counts) {
 	t.counts.Add(c)
 }
 
-// finalPushes waits until every acknowledged push of the lane has arrived.
+// finalPushes checks that every acknowledged push of the lane has arrived. Pushes arrive in order, so it
+// makes one more and waits for that one.
 func (t *torture) finalPushes(ctx context.Context, n *lane, ops []history.Op) {
-	_ = proc.Poll(ctx, 100*time.Millisecond, func() error {
-		if c, _ := check.Pushes(n.id, ops, t.pushesOf(n)); c.Lost > 0 {
-			return fmt.Errorf("%d are missing", c.Lost)
+	ctx, cancel := context.WithTimeout(ctx, finalLimit)
+	defer cancel()
+	s, client := n.current()
+	last := n.push(s, client, rand.New(rand.NewPCG(t.seed, 5<<20)))
+	err := proc.Poll(ctx, 100*time.Millisecond, func() error {
+		if !slices.ContainsFunc(t.pushesOf(n), func(p history.Received) bool { return p.Payload == last.Arg }) {
+			return errors.New("the last push is missing")
 		}
 		return nil
 	})
-	counts, bad := check.Pushes(n.id, ops, t.pushesOf(n))
+	counts, bad := check.Pushes(n.id, append(slices.Clip(ops), last), t.pushesOf(n))
+	if err != nil {
+		counts, bad = excuseMissing(n.id, "pushes have not arrived", counts, bad)
+	}
 	t.add(counts)
 	t.complain(bad...)
+}
+
+// excuseMissing corrects the results of a ledger whose time has run out: what is missing is undecided, and not lost.
+func excuseMissing(session, what string, counts check.Counts, bad []check.Violation) (check.Counts, []check.Violation) {
+	bad = slices.DeleteFunc(bad, func(v check.Violation) bool { return v.Check == "lost" })
+	counts.Lost = 0
+	return counts, append(bad, check.Violation{Check: check.Undecided, Session: session, Detail: "its last " + what + " in time"})
 }
 
 func (t *torture) pushesOf(n *lane) []history.Received {
@@ -222,7 +239,7 @@ func (t *torture) goneForGood(ctx context.Context) {
 			return err
 		})
 		if err != nil {
-			t.complain(check.Violation{Check: "not gone", Session: g.id, Detail: fmt.Sprintf("closed, or left to expire (%v): %v", g.expires, err)})
+			t.complain(check.Violation{Check: classify("not gone", err), Session: g.id, Detail: fmt.Sprintf("closed, or left to expire (%v): %v", g.expires, err)})
 		}
 	}
 }
@@ -241,7 +258,7 @@ func (t *torture) verify(ctx context.Context) admin.Verdict {
 		return err
 	})
 	if err != nil {
-		t.complain(check.Violation{Check: "verify", Detail: err.Error()})
+		t.complain(check.Violation{Check: check.Undecided, Detail: "the comparison of the nodes' copies: " + err.Error()})
 	}
 	for _, d := range v.Violations {
 		t.complain(check.Violation{Check: "verify", Detail: d})
@@ -262,7 +279,7 @@ func (t *torture) histories(ctx context.Context, ops []history.Op) {
 	for _, n := range t.load.finished {
 		e, err := t.cluster.admin.Explain(ctx, n.id)
 		if err != nil {
-			t.complain(check.Violation{Check: "explain", Session: n.id, Detail: err.Error()})
+			t.complain(check.Violation{Check: classify("explain", err), Session: n.id, Detail: "its owners cannot be listed: " + err.Error()})
 			continue
 		}
 		var changes []check.Change

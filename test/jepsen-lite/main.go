@@ -6,7 +6,7 @@
 //
 // It needs no root, starts only its own children and takes them along when it
 // ends, however it ends. Exit codes: 0 no violation, 1 it could not run, 2 wrong
-// usage, 5 a violation.
+// usage, 5 a violation, 6 undecided: a check only ran out of time.
 package main
 
 import (
@@ -25,6 +25,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 	"github.com/baton-cluster/baton/test/jepsen-lite/netns"
@@ -36,6 +37,7 @@ const (
 	exitFailed    = 1
 	exitUsage     = 2
 	exitViolation = 5
+	exitUndecided = 6
 	exitNoSpaces  = 77 // of the run within the namespace, which could not begin
 )
 
@@ -62,7 +64,7 @@ func program(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		}
 		o.spaces = false
 		o.skipped = append(o.skipped, fmt.Sprintf("network namespaces and firewall: %v; proxies cut instead", why))
-		fmt.Fprintln(stderr, "jepsen-lite: not done:", o.skipped[0])
+		fmt.Fprintln(stderr, "jepsen-lite: left out:", o.skipped[0])
 	}
 	r, err := run(ctx, o)
 	if errors.Is(err, errNoSpaces) {
@@ -83,10 +85,7 @@ func program(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	} else {
 		print(stdout, r)
 	}
-	if !r.OK {
-		return exitViolation
-	}
-	return exitOK
+	return exitCodes[r.Verdict.Result]
 }
 
 // again runs this program within a network namespace that ends with it. why
@@ -121,7 +120,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.SetOutput(stderr)
 	f.StringVar(&o.node, "node", "", "node program, as ./node builds it (default: built from this repository)")
 	f.StringVar(&o.sdk, "sdk", "", "directory of the built TypeScript SDK, for the apps (default: that of this repository)")
-	f.DurationVar(&o.duration, "duration", time.Minute, "how long load and faults last; healing and checking come on top")
+	f.DurationVar(&o.duration, "duration", time.Minute, "how long load and faults last; waits for service, healing and checking come on top")
 	f.Uint64Var(&o.seed, "seed", 0, "what draws faults and load (0: a new one, which is printed)")
 	f.IntVar(&o.nodes, "nodes", 3, "node processes; of an even number all but one vote")
 	f.IntVar(&o.cells, "cells", 1, "grow to so many cells of three nodes and shrink back, under a lighter load, however long that takes")
@@ -131,7 +130,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.DurationVar(&o.think, "think", 20*time.Millisecond, "mean pause of a worker between its operations")
 	f.StringVar(&kinds, "faults", "all", "comma-separated kinds of faults, all or none")
 	f.StringVar(&o.dir, "keep", "", "put data and logs here, and leave them")
-	f.StringVar(&o.page, "report", "", "write the report as one HTML page to this file (default: into the run's directory, if that stays)")
+	f.StringVar(&o.page, "report", "", "write the report as one HTML page to this file (default: into the directory of --keep, or else run/jepsen in the repository)")
 	f.BoolVar(&o.spaces, "namespaces", false, "give hosts network namespaces and a firewall, where this is root on a Linux that has them")
 	f.BoolVar(&o.inside, "inside", false, "for itself: it runs in the namespace already")
 	f.BoolVar(&asJSON, "json", false, "print the report as one JSON object")
@@ -158,6 +157,7 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	o.args = append(o.args, fmt.Sprint("--seed=", o.seed))
 	var err error
 	o.kinds, err = parseKinds(kinds)
+	o.opening = kinds == "all"
 	if o.inside && kinds == "all" {
 		o.kinds = append(slices.Clone(o.kinds), nemesis.LinkDown)
 	}
@@ -193,11 +193,39 @@ func parseKinds(s string) ([]nemesis.Kind, error) {
 
 // print is the report for people.
 func print(w io.Writer, r report) {
+	fmt.Fprintln(w)
+	for _, f := range r.Verdict.Figures() {
+		fmt.Fprintf(w, "%-24s%s\n", f.Name, f.Value)
+	}
+	fmt.Fprintln(w)
+	printCounts(w, r)
+	fmt.Fprintln(w)
+	printFindings(w, "VIOLATION ", r.Violations)
+	printFindings(w, "", r.Undecided)
+	for _, what := range r.Skipped {
+		fmt.Fprintln(w, "left out:", what)
+	}
+	fmt.Fprintln(w, "chart and report:", r.Page)
+	fmt.Fprintln(w, r.Conclusion())
+	if !r.OK {
+		fmt.Fprintf(w, "Data and logs are in %s. To repeat the run:\n%s\n", r.Dir, replay(r))
+	}
+}
+
+func printFindings(w io.Writer, prefix string, findings []check.Violation) {
+	const most = 50
+	for _, v := range findings[:min(len(findings), most)] {
+		fmt.Fprintf(w, "%s%s\n", prefix, v)
+	}
+	if len(findings) > most {
+		fmt.Fprintf(w, "… and %d more\n", len(findings)-most)
+	}
+}
+
+// printCounts says how much was done.
+func printCounts(w io.Writer, r report) {
 	c := r.Counts
-	fmt.Fprintf(w, "goroutines %d before, %d after; heap %.1f and %.1f MB; of the clients %d and %d goroutines\n",
-		r.Size.Before.Goroutines, r.Size.After.Goroutines, float64(r.Size.Before.HeapBytes)/1e6, float64(r.Size.After.HeapBytes)/1e6,
-		r.Size.ClientsBefore, r.Size.ClientsAfter)
-	fmt.Fprintf(w, "seed %d, %.1f s, %d faults\n", r.Seed, float64(r.DurationUS)/1e6, len(r.Faults))
+	fmt.Fprintf(w, "seed %d, %d ms, %d faults\n", r.Seed, r.DurationUS/1000, len(r.Spans))
 	fmt.Fprintf(w, "%d sessions over %d epochs, %d operations: %d writes acknowledged, %d unknown, %d failed; %d reads, %d under leases\n",
 		r.Sessions, r.Epochs, r.Ops, c.Acked, c.Unknown, c.Failed, c.Reads, r.Leased)
 	fmt.Fprintf(w, "%d Redis keys: %d writes acknowledged, %d unknown; %d reads; lost %d, duplicated %d\n",
@@ -216,26 +244,10 @@ func print(w io.Writer, r report) {
 	fmt.Fprintf(w, "%d alarms, late by p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
 		r.Alarms, float64(r.LateUS.P50)/1e3, float64(r.LateUS.P99)/1e3, float64(r.LateUS.Max)/1e3)
 	fmt.Fprintf(w, "%d nodes were fenced because their processes had ended\n", r.Proofs)
-	fmt.Fprintf(w, "lost %d, duplicated %d; %d serving intervals compared; state hashes of %d nodes compared\n",
-		c.Lost, c.Duplicated, r.OwnershipIntervals, len(r.Verify.Hashes))
-	for i, v := range r.Violations {
-		if i == 50 {
-			fmt.Fprintf(w, "… and %d more\n", len(r.Violations)-i)
-			break
-		}
-		fmt.Fprintln(w, "VIOLATION", v)
-	}
-	for _, what := range r.Skipped {
-		fmt.Fprintln(w, "not done:", what)
-	}
-	if r.Page != "" {
-		fmt.Fprintln(w, "report:", r.Page)
-	}
-	if !r.OK {
-		fmt.Fprintf(w, "FAILED: %d violations; data and logs are in %s; again with\n%s\n", len(r.Violations), r.Dir, replay(r))
-		return
-	}
-	fmt.Fprintln(w, "OK: no violation")
+	fmt.Fprintf(w, "%d records of who owned a session compared; state hashes of %d nodes compared\n", r.OwnershipIntervals, len(r.Verify.Hashes))
+	fmt.Fprintf(w, "goroutines %d before, %d after; heap %.1f and %.1f MB; of the clients %d and %d goroutines\n",
+		r.Size.Before.Goroutines, r.Size.After.Goroutines, float64(r.Size.Before.HeapBytes)/1e6, float64(r.Size.After.HeapBytes)/1e6,
+		r.Size.ClientsBefore, r.Size.ClientsAfter)
 }
 
 func sum(counts map[string]int) (n int) {

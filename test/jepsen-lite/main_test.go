@@ -15,7 +15,6 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
-	"github.com/baton-cluster/baton/test/jepsen-lite/nemesis"
 	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 	"github.com/baton-cluster/baton/test/mutants"
 )
@@ -25,7 +24,7 @@ import (
 func tryMutant(t *testing.T, self, bin, faults, seed, duration string, more ...string) (int, report) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	args := append([]string{"--node", bin, "--faults", faults, "--seed", seed, "--duration", duration, "--json"}, more...)
+	args := append([]string{"--node", bin, "--faults", faults, "--seed", seed, "--duration", duration, "--json", "--report", filepath.Join(t.TempDir(), "report.html")}, more...)
 	var code int
 	if self == "" {
 		code = program(t.Context(), args, &out, &errs)
@@ -36,7 +35,7 @@ func tryMutant(t *testing.T, self, bin, faults, seed, duration string, more ...s
 		code = cmd.ProcessState.ExitCode()
 	}
 	var r report
-	if code != exitOK && code != exitViolation {
+	if code != exitOK && code != exitViolation && code != exitUndecided {
 		t.Fatalf("exit %d: %s", code, errs.String())
 	}
 	if err := json.Unmarshal(out.Bytes(), &r); err != nil {
@@ -52,7 +51,7 @@ func tryMutant(t *testing.T, self, bin, faults, seed, duration string, more ...s
 const seedsMax = 3
 
 // TestMutants: the product as it is passes, and the same source with one rule
-// taken out exits 5.
+// taken out does not.
 func TestMutants(t *testing.T) {
 	if os.Getenv("BATON_MUTANTS") == "" || raceDetector {
 		t.Skip("builds and runs clusters for minutes: make mutants")
@@ -76,7 +75,7 @@ func TestMutants(t *testing.T) {
 	}
 	code, r := tryMutant(t, "", good, strings.Join(all, ","), "1", "20s")
 	if code != exitOK {
-		t.Fatalf("the product itself: %v", r.Violations)
+		t.Fatalf("the product itself: %v", slices.Concat(r.Violations, r.Undecided))
 	}
 	t.Logf("the product: %d operations, %d sessions, %d epochs, no violation; HTTP: %+v", r.Ops, r.Sessions, r.Epochs, r.HTTP)
 	for _, m := range visible {
@@ -139,13 +138,13 @@ func plant(t *testing.T, root string, m mutants.Mutant) (overlay string) {
 	return overlay
 }
 
-// catchMutant fails unless a run with one of seedsMax seeds finds a violation.
+// catchMutant fails unless a run with one of seedsMax seeds fails. A mutant that makes the cluster hang leaves the run undecided.
 func catchMutant(t *testing.T, m mutants.Mutant, self, bin string, more ...string) {
 	t.Helper()
 	for seed := 1; seed <= seedsMax; seed++ {
 		code, r := tryMutant(t, self, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
-		if code == exitViolation {
-			t.Logf("%s: caught with seed %d, %d violations: %v", m.Fault, seed, len(r.Violations), r.Violations[0])
+		if code != exitOK {
+			t.Logf("%s: caught with seed %d, %s: %v", m.Fault, seed, r.Conclusion(), slices.Concat(r.Violations, r.Undecided)[0])
 			_ = os.RemoveAll(r.Dir)
 			return
 		}
@@ -219,7 +218,7 @@ func TestParse(t *testing.T) {
 	if err != nil || !asJSON || len(o.kinds) != 2 || o.seed == 0 || o.progress != nil {
 		t.Fatalf("%+v %v", o, err)
 	}
-	if o, _, _ := parse([]string{"--faults", "none"}, &bytes.Buffer{}); len(nemesis.Plan(1, o.duration, warm, 3, o.kinds)) != 0 {
+	if o, _, _ := parse([]string{"--faults", "none"}, &bytes.Buffer{}); len(o.drawPlan()) != 0 {
 		t.Error("faults none plans faults")
 	}
 }

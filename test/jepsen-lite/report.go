@@ -31,19 +31,21 @@ const (
 
 // page is what the template shows.
 type page struct {
-	Report   report
-	Replay   string
-	Width    float64
-	Height   float64
-	Faults   rows
-	Owners   rows
-	OK, Bad  string // SVG paths: operations that ended well, and not
-	Most     int    // operations in a bucket
-	Latency  []curve
-	Seconds  []tick
-	Nodes    []node
-	Gaps     []gap
-	Pictures []picture
+	Report     report
+	Replay     string
+	Width      float64
+	Height     float64
+	Partitions rows
+	Bands      []bar // the times of partitions, behind the owners
+	Faults     rows  // the other faults
+	Owners     rows
+	OK, Bad    string // SVG paths: operations that ended well, and not
+	Most       int    // operations in a bucket
+	Latency    []curve
+	Ticks      []tick
+	Nodes      []node
+	Gaps       []gap
+	Pictures   []picture
 }
 
 type rows struct {
@@ -75,7 +77,7 @@ type node struct{ Name, Color string }
 // gap is a time in which a session that had load was not served at all.
 type gap struct {
 	Session  string
-	From, To float64
+	From, To int64 // in milliseconds
 }
 
 type picture struct {
@@ -83,7 +85,7 @@ type picture struct {
 	Page    string
 }
 
-var palette = []string{"#4878cf", "#d65f5f", "#6acc65", "#b47cc7", "#c4ad66", "#77bedb", "#555555"}
+var palette = []string{"#4878cf", "#ee9a3a", "#6acc65", "#b47cc7", "#c4ad66", "#77bedb", "#555555"}
 
 func nodeColor(name string, nodes int) string {
 	for i := range nodes {
@@ -96,7 +98,7 @@ func nodeColor(name string, nodes int) string {
 
 // write makes the page.
 func (t *torture) write(w io.Writer, r report) error {
-	tpl, err := template.New("report").Parse(reportPage)
+	tpl, err := template.New("report").Funcs(template.FuncMap{"ms": formatMilliseconds}).Parse(reportPage)
 	if err != nil {
 		return err
 	}
@@ -109,16 +111,20 @@ func (t *torture) write(w io.Writer, r report) error {
 		return math.Round(10*chartWidth*float64(min(max(at, 0), length))/float64(length)) / 10
 	}
 	p := page{Report: r, Replay: replay(r), Width: chartWidth, Height: chartHeight}
-	p.Faults = faultRows(t.spans, scale)
+	p.Partitions = faultRows(t.spans, true, t.nodes, scale)
+	p.Faults = faultRows(t.spans, false, t.nodes, scale)
+	for _, row := range p.Partitions.Rows {
+		p.Bands = append(p.Bands, row.Bars...)
+	}
 	p.Owners = ownerRows(ops, t.nodes, scale)
 	p.availability(ops, length)
 	p.latencies(ops, length)
 	for i := range t.nodes {
 		p.Nodes = append(p.Nodes, node{mesh.Node(i), nodeColor(mesh.Node(i), t.nodes)})
 	}
-	for i := range 11 {
-		at := length / 10 * int64(i)
-		p.Seconds = append(p.Seconds, tick{scale(at), fmt.Sprintf("%.0f s", float64(at)/1e9)})
+	step := (length/10/1e9 + 1) * 1e9 // whole seconds
+	for at := int64(0); at <= length; at += step {
+		p.Ticks = append(p.Ticks, tick{scale(at), fmt.Sprintf("%d ms", at/1e6)})
 	}
 	p.Gaps = longestGaps(ops)
 	for _, v := range r.Violations {
@@ -134,12 +140,16 @@ func replay(r report) string {
 	return fmt.Sprintf("make jepsen DURATION=%s JEPSEN=%q", r.Duration, strings.Join(r.Args, " "))
 }
 
-func faultRows(spans []nemesis.Span, scale func(int64) float64) rows {
+// faultRows has a row for each kind of partition, or for each other kind of fault.
+func faultRows(spans []nemesis.Span, partitions bool, nodes int, scale func(int64) float64) rows {
 	by := map[string][]bar{}
 	for _, s := range spans {
+		if s.Kind.IsPartition() != partitions {
+			continue
+		}
 		by[string(s.Kind)] = append(by[string(s.Kind)], bar{
-			X: scale(s.From), W: max(scale(s.To)-scale(s.From), 1.5), Color: "#c44e52",
-			Title: fmt.Sprintf("%s %s, %.1f to %.1f s", s.Kind, s.Node, float64(s.From)/1e9, float64(s.To)/1e9),
+			X: scale(s.From), W: max(scale(s.To)-scale(s.From), 1.5), Color: nodeColor(s.Node, nodes),
+			Title: fmt.Sprintf("%s %s, %d to %d ms", s.Kind, s.Node, s.From/1e6, s.To/1e6),
 		})
 	}
 	return stack(by)
@@ -186,7 +196,7 @@ func ownerRows(ops []history.Op, nodes int, scale func(int64) float64) rows {
 	for k, r := range terms {
 		by[k.session] = append(by[k.session], bar{
 			X: scale(r.from), W: max(scale(r.to)-scale(r.from), 1), Color: nodeColor(r.node, nodes),
-			Title: fmt.Sprintf("%s, epoch %d: %s answered from %.2f to %.2f s", k.session, k.epoch, r.node, float64(r.from)/1e9, float64(r.to)/1e9),
+			Title: fmt.Sprintf("%s, epoch %d: %s answered from %d to %d ms", k.session, k.epoch, r.node, r.from/1e6, r.to/1e6),
 		})
 	}
 	for _, bars := range by {
@@ -270,7 +280,7 @@ func longestGaps(ops []history.Op) []gap {
 				continue
 			}
 			if last >= 0 && op.Call < last+int64(1e9) && op.Return-last > int64(1e9) {
-				out = append(out, gap{session, float64(last) / 1e9, float64(op.Return) / 1e9})
+				out = append(out, gap{session, last / 1e6, op.Return / 1e6})
 			}
 			last = op.Return
 		}
@@ -280,3 +290,6 @@ func longestGaps(ops []history.Op) []gap {
 }
 
 func writeFile(path string, b []byte) error { return os.WriteFile(path, b, 0o600) }
+
+// formatMilliseconds formats microseconds.
+func formatMilliseconds(us int64) string { return fmt.Sprintf("%.1f ms", float64(us)/1e3) }

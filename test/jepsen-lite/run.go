@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -33,7 +34,8 @@ type options struct {
 	accounts int
 	think    time.Duration
 	kinds    []nemesis.Kind
-	dir      string // keep everything here; empty: a directory that goes, unless there is a violation
+	opening  bool   // the plan is nemesis.DefaultPlan
+	dir      string // keep everything here; empty: a directory that goes, if the run passes
 	spaces   bool   // hosts have network namespaces of their own, and a firewall
 	inside   bool   // this is the process in the namespace
 	skipped  []string
@@ -44,6 +46,7 @@ type options struct {
 
 // report is what a run ends with.
 type report struct {
+	Verdict            verdict           `json:"verdict"`
 	OK                 bool              `json:"ok"`
 	Seed               uint64            `json:"seed"`
 	Duration           string            `json:"duration"` // as asked for
@@ -68,8 +71,10 @@ type report struct {
 	LateUS             admin.Quantiles   `json:"late_us"` // how late they have run
 	Plan               []nemesis.Fault   `json:"plan"`
 	Faults             []nemesis.Event   `json:"faults"`
+	Spans              []nemesis.Span    `json:"spans"`
 	Verify             admin.Verdict     `json:"verify"`
 	Violations         []check.Violation `json:"violations"`
+	Undecided          []check.Violation `json:"undecided"`      // checks that ran out of time
 	Dir                string            `json:"dir,omitempty"`  // data and logs
 	Page               string            `json:"page,omitempty"` // the report as a page
 }
@@ -97,6 +102,8 @@ type torture struct {
 
 	mu         sync.Mutex
 	violations []check.Violation
+	undecided  []check.Violation
+	demands    []demand
 	faults     []nemesis.Event
 	spans      []nemesis.Span
 	counts     check.Counts
@@ -108,9 +115,14 @@ type torture struct {
 func (t *torture) complain(v ...check.Violation) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.violations = append(t.violations, v...)
 	for _, v := range v {
-		t.say("VIOLATION %s", v)
+		if v.Check == check.Undecided {
+			t.undecided = append(t.undecided, v)
+			t.say("%s", v)
+		} else {
+			t.violations = append(t.violations, v)
+			t.say("VIOLATION %s", v)
+		}
 		t.abort()
 	}
 }
@@ -136,7 +148,7 @@ func (t *torture) say(format string, args ...any) {
 	if t.rec != nil {
 		at = time.Duration(t.rec.Now())
 	}
-	fmt.Fprintf(t.progress, "%7.2fs  %s\n", at.Seconds(), fmt.Sprintf(format, args...))
+	fmt.Fprintf(t.progress, "%7d ms  %s\n", at.Milliseconds(), fmt.Sprintf(format, args...))
 }
 
 // run builds, tortures and judges. An error means that it could not be done;
@@ -162,14 +174,11 @@ func run(ctx context.Context, o options) (report, error) {
 		return report{}, err
 	}
 	t.rec = history.NewRecorder()
-	if err := t.dialAll(boot); err != nil {
+	err = t.dialAll(boot)
+	defer t.load.closeClients()
+	if err != nil {
 		return report{}, err
 	}
-	defer func() {
-		for _, c := range t.load.clients {
-			c.Close()
-		}
-	}()
 	if t.keys, err = newKeyLoad(t.load); err != nil {
 		return report{}, err
 	}
@@ -178,7 +187,7 @@ func run(ctx context.Context, o options) (report, error) {
 		return report{}, err
 	}
 	if sdk, err := findSDK(o.sdk); err != nil {
-		t.skipped = append(t.skipped, fmt.Sprintf("HTTP callers and apps: %v", err))
+		t.skipped = append(t.skipped, fmt.Sprintf("HTTP callers, TypeScript apps and their faults: %v", err))
 		t.kinds = slices.DeleteFunc(slices.Clone(t.kinds), nemesis.Kind.HitsApps)
 	} else if t.http, err = newHTTPLoad(boot, t.load, sdk); err != nil {
 		return report{}, err
@@ -187,7 +196,7 @@ func run(ctx context.Context, o options) (report, error) {
 	}
 	var plan []nemesis.Fault
 	if o.cells == 1 {
-		plan = nemesis.Plan(o.seed, o.duration, warm, o.nodes, t.kinds)
+		plan = t.drawPlan()
 		t.say("seed %d: %d nodes, %d clients, %d slots, %d faults in %v", o.seed, o.nodes, o.clients, o.slots, len(plan), o.duration)
 	} else {
 		t.say("seed %d: %d cells, %d clients, %d slots", o.seed, o.cells, o.clients, o.slots)
@@ -199,7 +208,16 @@ func run(ctx context.Context, o options) (report, error) {
 		r.Dir = dir
 		remove = func() {}
 	}
-	return r, errors.Join(t.writePage(&r, dir), t.keepHistories(r, dir), ctx.Err())
+	err = t.writePage(&r, dir)
+	return r, errors.Join(err, t.keepHistories(r, dir), ctx.Err())
+}
+
+// drawPlan returns the faults of a run with one cell.
+func (o options) drawPlan() []nemesis.Fault {
+	if o.opening {
+		return nemesis.DefaultPlan(o.seed, o.duration, warm, o.nodes, o.kinds)
+	}
+	return nemesis.Plan(o.seed, o.duration, warm, o.nodes, o.kinds)
 }
 
 // historiesMax are kept of sessions with violations.
@@ -212,7 +230,7 @@ func (t *torture) keepHistories(r report, dir string) error {
 		by = history.BySession(t.rec.Ops())
 	}
 	kept := 0
-	for _, v := range r.Violations {
+	for _, v := range slices.Concat(r.Violations, r.Undecided) {
 		ops := by[v.Session]
 		delete(by, v.Session)
 		if kept++; len(ops) == 0 || kept > historiesMax {
@@ -229,14 +247,27 @@ func (t *torture) keepHistories(r report, dir string) error {
 	return nil
 }
 
-// writePage writes the report as a page where that was asked for, or where it is of
-// use.
-func (t *torture) writePage(r *report, dir string) error {
-	if r.Page = t.page; r.Page == "" && r.Dir != "" {
-		r.Page = filepath.Join(dir, "report.html")
+// pagePath returns the file for the page of a run whose data is in dir.
+func (o options) pagePath(dir string) (string, error) {
+	if o.page != "" {
+		return filepath.Abs(o.page)
 	}
-	if r.Page == "" {
-		return nil
+	if o.dir != "" {
+		return filepath.Join(dir, "report.html"), nil
+	}
+	root, err := proc.Root()
+	if err != nil {
+		root = os.TempDir()
+	}
+	pages := filepath.Join(root, "run", "jepsen")
+	name := fmt.Sprintf("%s-seed-%d.html", time.Now().Format("20060102-150405"), o.seed)
+	return filepath.Join(pages, name), os.MkdirAll(pages, 0o755)
+}
+
+// writePage writes the report as a page, and sets r.Page.
+func (t *torture) writePage(r *report, dir string) (err error) {
+	if r.Page, err = t.pagePath(dir); err != nil {
+		return err
 	}
 	var b bytes.Buffer
 	if err := t.write(&b, *r); err != nil {
@@ -270,7 +301,7 @@ const denseRun = 5 * time.Minute
 
 func (t *torture) dialAll(ctx context.Context) error {
 	t.load = &load{
-		rec: t.rec, seed: t.seed, think: t.think, skewed: t.cells == 1 && slices.Contains(t.kinds, nemesis.Skew), live: map[string]bool{}, poke: make(chan struct{}),
+		rec: t.rec, seed: t.seed, think: t.think, skewed: t.cells == 1 && slices.Contains(t.kinds, nemesis.Skew), live: map[string]bool{}, lanes: map[string]*lane{}, poke: make(chan struct{}),
 		pace:    max(1, float64(t.duration)/float64(denseRun)),
 		cluster: t.cluster, tally: tally{Thefts: map[string]int{}},
 		complain: func(kind, session, detail string) {
@@ -286,6 +317,13 @@ func (t *torture) dialAll(ctx context.Context) error {
 		}
 		t.load.clients = append(t.load.clients, c)
 	}
+	for i := range t.cluster.started {
+		c, err := t.cluster.dialPinned(ctx, i)
+		if err != nil {
+			return err
+		}
+		t.load.pinned = append(t.load.pinned, c)
+	}
 	return nil
 }
 
@@ -294,9 +332,7 @@ func (t *torture) dialAll(ctx context.Context) error {
 func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 	span, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if t.cells == 1 {
-		defer time.AfterFunc(t.duration, cancel).Stop()
-	} else {
+	if t.cells > 1 {
 		t.abort = cancel
 	}
 	collecting, stop := context.WithCancel(ctx)
@@ -315,12 +351,20 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 	}
 	wg.Go(func() { t.load.run(span, t.slots) })
 	if t.cells == 1 {
-		(&nemesis.Runner{World: t.cluster, Apps: apps, Now: t.rec.Now, Log: t.recordFault, Did: t.recordSpan}).Run(span, plan)
+		t.runPlan(span, plan, apps)
 	} else {
 		t.runCells(span)
-		cancel()
 	}
+	cancel()
 	wg.Wait()
 	stop()
 	collector.Wait()
+}
+
+// runPlan returns when the plan has ended, and its faults are undone.
+func (t *torture) runPlan(ctx context.Context, plan []nemesis.Fault, apps nemesis.Apps) {
+	r := &nemesis.Runner{World: t.cluster, Apps: apps, Now: t.rec.Now, Log: t.recordFault, Did: t.recordSpan}
+	if err := r.Run(ctx, plan, t.duration); err != nil {
+		t.complain(check.Violation{Check: check.Undecided, Detail: err.Error()})
+	}
 }

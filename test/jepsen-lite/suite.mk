@@ -5,7 +5,8 @@ DURATION ?= 60s
 JEPSEN   ?=
 
 .PHONY: jepsen
-jepsen: sdk ## processes, faults, recorded histories, checkers, for DURATION=60s; flags in JEPSEN="--seed 7 --report r.html --namespaces"
+jepsen: ## partitions, kills and other faults on real nodes, and a verdict, for DURATION=60s; flags in JEPSEN="--seed 7 --namespaces"
+	@$(MAKE) --no-print-directory sdk || echo 'The TypeScript SDK could not be built. The run goes on.'
 	cd test/jepsen-lite && $(GO) run . -duration $(DURATION) $(JEPSEN)
 
 .PHONY: jepsen-long

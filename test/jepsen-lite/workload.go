@@ -3,7 +3,9 @@ package main
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/control"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 )
@@ -60,7 +63,8 @@ const (
 // load is all slots together.
 type load struct {
 	rec     *history.Recorder
-	clients []*baton.Client
+	clients []*baton.Client // one on each client host
+	pinned  []*baton.Client // one for each node of the first cell; see dialPinned
 	seed    uint64
 	think   time.Duration
 	skewed  bool // clocks run at different rates
@@ -73,7 +77,8 @@ type load struct {
 	tally    tally
 	gone     []gone // sessions that must not be there in the end
 	live     map[string]bool
-	poke     chan struct{} // closed and replaced to have displacers act at once
+	lanes    map[string]*lane // all that were opened
+	poke     chan struct{}    // closed and replaced to have displacers act at once
 	finished []*lane
 	nextID   int
 }
@@ -126,11 +131,45 @@ func (l *load) yield(ctx context.Context) {
 func (l *load) ids() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	var out []string
-	for id := range l.live {
-		out = append(out, id)
+	return slices.Sorted(maps.Keys(l.live))
+}
+
+// isLive reports whether a session is under load.
+func (l *load) isLive(id string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.live[id]
+}
+
+// liveLanes returns the lanes that are under load.
+func (l *load) liveLanes() (live []*lane) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for id, n := range l.lanes {
+		if l.live[id] {
+			live = append(live, n)
+		}
 	}
-	return out
+	return live
+}
+
+// writesOf returns the writes of lanes among ops.
+func (l *load) writesOf(ops []history.Op) (writes []history.Op) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, op := range ops {
+		if l.lanes[op.Session] != nil && !op.ReadOnly() {
+			writes = append(writes, op)
+		}
+	}
+	return writes
+}
+
+// closeClients may be called again.
+func (l *load) closeClients() {
+	for _, c := range slices.Concat(l.clients, l.pinned) {
+		c.Close()
+	}
 }
 
 // setLive adds a session to the sessions under load, or removes it.
@@ -164,7 +203,10 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 	if !n.open(ctx) {
 		return
 	}
-	l.setLive(n.id, true)
+	l.mu.Lock()
+	l.lanes[n.id] = n
+	l.live[n.id] = true
+	l.mu.Unlock()
 	span, cancel := context.WithTimeout(ctx, generation/2+time.Duration(rng.Int64N(int64(generation))))
 	defer cancel()
 	var wg sync.WaitGroup
@@ -295,8 +337,11 @@ func (n *lane) work(ctx context.Context, rng *rand.Rand) {
 func (n *lane) displace(ctx context.Context, rng *rand.Rand) {
 	var ghosts sync.WaitGroup
 	defer ghosts.Wait()
+	timedOut := false // the lane may have no client then, so the next one comes at once
 	for {
-		n.load.await(ctx, 3*time.Second+time.Duration(rng.Int64N(int64(12*time.Second))))
+		if !timedOut {
+			n.load.await(ctx, 3*time.Second+time.Duration(rng.Int64N(int64(12*time.Second))))
+		}
 		if n.spent(ctx) {
 			return
 		}
@@ -308,6 +353,7 @@ func (n *lane) displace(ctx context.Context, rng *rand.Rand) {
 		}
 		rctx, cancel := context.WithTimeout(ctx, opLimit)
 		s, err := n.load.clients[rng.IntN(len(n.load.clients))].Resume(rctx, n.id, n.secret)
+		timedOut = err != nil && rctx.Err() != nil
 		cancel()
 		switch {
 		case err == nil:
@@ -317,8 +363,8 @@ func (n *lane) displace(ctx context.Context, rng *rand.Rand) {
 				defer ghosts.Done()
 				n.haunt(ctx, old, client)
 			}()
-		case rctx.Err() == nil:
-			n.load.complain("resume", n.id, err.Error())
+		case isGone(err):
+			n.load.complain(check.SessionLost, n.id, err.Error())
 		}
 	}
 }
@@ -402,9 +448,9 @@ func (n *lane) write(s *baton.Session, client int, rng *rand.Rand) {
 	})
 }
 
-func (n *lane) push(s *baton.Session, client int, rng *rand.Rand) {
+func (n *lane) push(s *baton.Session, client int, rng *rand.Rand) history.Op {
 	value := n.unique(rng)
-	n.do(client, history.Op{Key: "push", Kind: history.Push, Arg: value}, func(ctx context.Context) (string, baton.Reply, error) {
+	return n.do(client, history.Op{Key: "push", Kind: history.Push, Arg: value}, func(ctx context.Context) (string, baton.Reply, error) {
 		r, err := s.Push(ctx, []byte(value))
 		return "", r, err
 	})
@@ -492,7 +538,7 @@ func (n *lane) note(op history.Op, err error) {
 	switch code {
 	case "ok", "deadline_exceeded", "displaced", "unavailable", "retry", "overloaded", "shutting_down", "cancelled":
 	default:
-		n.end("session", fmt.Sprintf("%s %s: %v", op.Kind, op.Key, err))
+		n.end(classify("session", err), fmt.Sprintf("%s %s: %v", op.Kind, op.Key, err))
 	}
 }
 
@@ -509,7 +555,7 @@ func (n *lane) gone(client int, why error) {
 	switch {
 	case int64(client) <= n.napped.Load():
 	case baton.CodeOf(why).String() != "displaced":
-		n.end("session", why.Error())
+		n.end(classify("session", why), why.Error())
 	case n.kind != register && n.kind != appends:
 		n.end("displaced", "the only client of the session was displaced")
 	}

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"time"
 
@@ -31,9 +31,12 @@ const (
 
 // remind sets an alarm.
 func (n *lane) remind(s *baton.Session, client int, rng *rand.Rand) {
-	r := control.Reminder{Name: n.unique(rng), After: time.Duration(rng.Int64N(int64(alarmMax)))}
+	n.setAlarm(s, client, control.Reminder{Name: n.unique(rng), After: time.Duration(rng.Int64N(int64(alarmMax)))})
+}
+
+func (n *lane) setAlarm(s *baton.Session, client int, r control.Reminder) history.Op {
 	r.Due = time.Now().Add(r.After).UnixNano()
-	n.do(client, history.Op{Key: "alarm", Kind: history.Alarm, Arg: r.Name}, func(ctx context.Context) (string, baton.Reply, error) {
+	return n.do(client, history.Op{Key: "alarm", Kind: history.Alarm, Arg: r.Name}, func(ctx context.Context) (string, baton.Reply, error) {
 		reply, err := s.Call(ctx, control.Remind, r.Encode())
 		return "", reply, err
 	})
@@ -41,36 +44,84 @@ func (n *lane) remind(s *baton.Session, client int, rng *rand.Rand) {
 
 // finalAlarms waits until every alarm of the lane has run that was acknowledged.
 func (t *torture) finalAlarms(ctx context.Context, n *lane, s *baton.Session, ops []history.Op) {
-	tolerated := time.Duration(0)
+	ledger := alarmLedger{session: n.id, ops: ops}
 	if n.load.skewed {
-		tolerated = alarmEarly
+		ledger.early = alarmEarly
 	}
-	var counts check.Counts
-	var bad []check.Violation
-	var ran map[string][]time.Duration
-	err := proc.Poll(ctx, 200*time.Millisecond, func() error {
+	ledger.set = func() history.Op {
+		_, client := n.current()
+		return n.setAlarm(s, client, control.Reminder{Name: "last", After: time.Millisecond})
+	}
+	ledger.read = func(ctx context.Context) (map[string][]time.Duration, error) {
 		reply, err := s.Query(ctx, control.Reminded, nil)
-		if err == nil {
-			ran, err = parseReminded(reply.Payload)
-		}
 		if err != nil {
-			return fmt.Errorf("its alarms cannot be read: %w", err)
+			return nil, err
 		}
-		if counts, bad = check.Alarms(n.id, ops, ran, tolerated); counts.Lost > 0 {
-			return errors.New("some have not run")
-		}
-		return nil
-	})
-	if err != nil && counts.Lost == 0 {
-		bad = append(bad, check.Violation{Check: "unavailable", Session: n.id, Detail: err.Error()})
+		return parseReminded(reply.Payload)
+	}
+	counts, bad, err := ledger.settle(ctx)
+	if err != nil {
+		bad = append(bad, check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "its alarms cannot be read: " + err.Error()})
 	}
 	t.add(counts)
 	t.complain(bad...)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, times := range ran {
+	for _, times := range ledger.ran {
 		t.late = append(t.late, times...)
 	}
+}
+
+// alarmLedger compares the alarms that were set in a session with those that have run.
+type alarmLedger struct {
+	session string
+	ops     []history.Op
+	early   time.Duration // by how much an alarm may be early
+	// read returns by how much each alarm was late, for each time that it has run.
+	read func(context.Context) (map[string][]time.Duration, error)
+	// set sets an alarm that is due at once.
+	set func() history.Op
+
+	ran map[string][]time.Duration // the last result of read
+}
+
+// settle waits until all acknowledged alarms have run. An alarm that is missing after finalLimit may only be
+// late, so it counts as lost only if an alarm that is set after that time overtakes it. settle fails if it could never read.
+func (l *alarmLedger) settle(ctx context.Context) (check.Counts, []check.Violation, error) {
+	err := l.await(ctx, func() bool {
+		counts, _ := check.Alarms(l.session, l.ops, l.ran, l.early)
+		return counts.Lost == 0
+	})
+	if l.ran == nil {
+		return check.Tally(l.ops), nil, err
+	}
+	if err != nil {
+		last := l.set()
+		l.ops = append(slices.Clip(l.ops), last)
+		err = l.await(ctx, func() bool { return len(l.ran[last.Arg]) > 0 })
+	}
+	counts, bad := check.Alarms(l.session, l.ops, l.ran, l.early)
+	if err != nil {
+		counts, bad = excuseMissing(l.session, "alarms have not run", counts, bad)
+	}
+	return counts, bad, nil
+}
+
+// await reads until done returns true, for at most finalLimit.
+func (l *alarmLedger) await(ctx context.Context, done func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, finalLimit)
+	defer cancel()
+	return proc.Poll(ctx, 200*time.Millisecond, func() error {
+		ran, err := l.read(ctx)
+		if err != nil {
+			return err
+		}
+		l.ran = ran
+		if !done() {
+			return errors.New("an alarm has not run")
+		}
+		return nil
+	})
 }
 
 func parseReminded(text []byte) (map[string][]time.Duration, error) {

@@ -45,7 +45,7 @@ func (t *torture) finalBank(ctx context.Context) bank.Counts {
 		counts, err = t.bank.Settle(ctx, c)
 	}
 	if err != nil {
-		t.complain(check.Violation{Check: "bank", Detail: err.Error()})
+		t.complain(check.Violation{Check: classify("bank", err), Detail: err.Error()})
 	}
 	return counts
 }

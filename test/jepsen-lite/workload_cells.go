@@ -216,7 +216,7 @@ func (p *cellProbes) checkEpochs(ctx context.Context) error {
 		s, err := p.cluster.admin.Session(ctx, id)
 		switch {
 		case isGone(err):
-			p.complain("lost", id, err.Error())
+			p.complain(check.SessionLost, id, err.Error())
 		case err != nil:
 			return err
 		case s.Epoch < p.epochs[i]:
@@ -288,7 +288,7 @@ func (p *cellProbes) finish(ctx context.Context) {
 	for _, id := range p.witnesses {
 		resp, err := p.retry(ctx, httpRequest{method: http.MethodGet, path: id + "/keys/n"}, 0)
 		if resp.status != http.StatusOK && resp.failure().Code != "key_not_found" {
-			p.complain("lost", id, fmt.Sprintf("no final read: %v, %v", resp, err))
+			p.complain(classifyResponse(resp, err), id, fmt.Sprintf("no final read: %v, %v", resp, err))
 			return
 		}
 		sum, _ := strconv.ParseInt(strings.TrimSpace(resp.body), 10, 64) // 0 without the key

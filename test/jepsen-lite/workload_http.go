@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -14,7 +15,6 @@ import (
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
-	"github.com/baton-cluster/baton/test/jepsen-lite/proc"
 )
 
 // HTTP callers append ids to journals, which are sessions of the app in app.mjs. The id of a call is
@@ -122,6 +122,14 @@ func (h *httpLoad) run(ctx context.Context) {
 		})
 	}
 	wg.Wait()
+}
+
+// liveJournals returns the journals that are under load.
+func (h *httpLoad) liveJournals() []*journal {
+	h.journalsMu.Lock()
+	all := slices.Clone(h.journals)
+	h.journalsMu.Unlock()
+	return slices.DeleteFunc(all, func(j *journal) bool { return !h.isLive(j.id) })
 }
 
 func forkRand(rng *rand.Rand) *rand.Rand { return rand.New(rand.NewPCG(rng.Uint64(), rng.Uint64())) }
@@ -244,13 +252,14 @@ func (j *journal) compare(first completedCall, again httpResponse) {
 }
 
 // add calls a method that appends an id, and then fails with wantCode unless that is empty.
-func (j *journal) add(client int, method, wantCode string, rng *rand.Rand) {
+func (j *journal) add(client int, method, wantCode string, rng *rand.Rand) history.Op {
 	op := history.Op{Client: client, Key: "length", Kind: history.Incr, Arg: "1"}
 	id, resp := j.call(&op, method, wantCode, rng)
 	if wantCode != "" { // even without a response
 		op.Outcome = history.Fail
 	}
 	j.record(op, id, resp)
+	return op
 }
 
 // read queries the length and the digest.
@@ -283,10 +292,11 @@ func (j *journal) record(op history.Op, id string, resp httpResponse) {
 }
 
 // deferID starts a task, whose result sets an alarm.
-func (j *journal) deferID(client int, rng *rand.Rand) {
+func (j *journal) deferID(client int, rng *rand.Rand) history.Op {
 	op := history.Op{Client: client, Key: "settled", Kind: history.Alarm}
 	op.Arg, _ = j.call(&op, "defer", "", rng)
 	j.load.rec.Add(op)
+	return op
 }
 
 // repeat sends a random completed call again.
@@ -325,7 +335,7 @@ func (h *httpLoad) judge(ctx context.Context, by map[string][]history.Op) httpCo
 	close(queue)
 	wg.Wait()
 	if h.counts.Acked == 0 {
-		h.complain("unavailable", "", "no HTTP call was acknowledged")
+		h.complain(check.Undecided, "", "no HTTP call was acknowledged")
 	}
 	h.counts.Journals, h.counts.Apps = len(h.journals), h.apps.started
 	return h.counts
@@ -371,36 +381,35 @@ func (j *journal) judge(ctx context.Context, ops []history.Op, rng *rand.Rand) [
 	})
 	bad = append(bad, more...)
 	bad = append(bad, check.Journal(j.id, j.ops, state.IDs)...)
+	if j.reader.last.Seq < state.lastPush {
+		return append(bad, check.Violation{Check: check.Undecided, Detail: fmt.Sprintf("the events have reached push %d of %d", j.reader.last.Seq, state.lastPush)})
+	}
 	return append(bad, check.Events(j.id, j.reader.events, state.IDs)...)
 }
 
 // awaitSettled reads the journal until all acknowledged tasks and their alarms have run. The state is
 // nil if the journal cannot be read.
 func (j *journal) awaitSettled(ctx context.Context, alarms []history.Op, rng *rand.Rand) (state *journalState, bad []check.Violation) {
-	ctx, cancel := context.WithTimeout(ctx, finalLimit)
-	defer cancel()
-	err := proc.Poll(ctx, 200*time.Millisecond, func() error {
+	failure := check.Undecided
+	ledger := alarmLedger{session: j.id, ops: alarms}
+	ledger.set = func() history.Op { return j.deferID(j.load.number(), rng) }
+	ledger.read = func(ctx context.Context) (map[string][]time.Duration, error) {
 		resp, err := j.send(ctx, httpRequest{method: http.MethodGet, path: j.id + "/queries/all"}, 0, rng)
-		if err != nil {
-			return err
-		}
 		read := &journalState{lastPush: resp.lastPush}
-		if resp.status != http.StatusOK || json.Unmarshal([]byte(resp.body), read) != nil {
-			return fmt.Errorf("the query got %v", resp)
+		if err != nil || resp.status != http.StatusOK || json.Unmarshal([]byte(resp.body), read) != nil {
+			failure = classifyResponse(resp, err)
+			return nil, fmt.Errorf("the query got %v, %v", resp, err)
 		}
+		state = read
 		ran := map[string][]time.Duration{}
 		for _, id := range read.Settled {
 			ran[id] = append(ran[id], 0)
 		}
-		var counts check.Counts
-		state = read
-		if counts, bad = check.Alarms(j.id, alarms, ran, 0); counts.Lost > 0 {
-			return fmt.Errorf("%d alarms have not run", counts.Lost)
-		}
-		return nil
-	})
-	if state == nil {
-		bad = append(bad, check.Violation{Check: "unavailable", Detail: "no final read: " + err.Error()})
+		return ran, nil
+	}
+	_, bad, err := ledger.settle(ctx)
+	if err != nil {
+		bad = append(bad, check.Violation{Check: failure, Detail: "no final read: " + err.Error()})
 	}
 	return state, bad
 }

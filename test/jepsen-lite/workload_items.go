@@ -38,9 +38,9 @@ func (n *lane) collect(ctx context.Context, rng *rand.Rand) {
 	for !n.spent(ctx) {
 		round, cancel := context.WithTimeout(ctx, itemsRound/2+time.Duration(rng.Int64N(int64(itemsRound/2))))
 		var wg sync.WaitGroup
-		for host := range min(len(n.load.clients), 2) {
-			n.guest(round, host, rng.Uint64(), &wg, change)
-			n.guest(round, host, rng.Uint64(), &wg, look)
+		for _, c := range n.load.clients[:min(len(n.load.clients), 2)] {
+			n.guest(round, c, rng.Uint64(), &wg, change)
+			n.guest(round, c, rng.Uint64(), &wg, look)
 		}
 		wg.Wait()
 		cancel()
@@ -80,7 +80,12 @@ func (n *lane) onItems(s *baton.Session, client int, op history.Op) history.Op {
 func (t *torture) finalItems(ctx context.Context, n *lane, ops []history.Op) {
 	s, client := n.current()
 	var length, last int
-	_, err := fmt.Sscan(n.onItems(s, client, history.Op{Kind: history.Look}).Ret, &length, &last)
+	look := n.onItems(s, client, history.Op{Kind: history.Look})
+	if look.Outcome != history.OK { // lane.note has reported any error but a timeout
+		t.complain(check.Violation{Check: check.Undecided, Session: n.id, Detail: "no final read of the list: " + look.Error})
+		return
+	}
+	_, err := fmt.Sscan(look.Ret, &length, &last)
 	final := map[int]string{}
 	for after, more := 0, true; more && err == nil; {
 		var r baton.Reply
@@ -94,7 +99,7 @@ func (t *torture) finalItems(ctx context.Context, n *lane, ops []history.Op) {
 	}
 	switch {
 	case err != nil:
-		t.complain(check.Violation{Check: "unavailable", Session: n.id, Detail: "no final read of the list: " + err.Error()})
+		t.complain(check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "no final read of the list: " + err.Error()})
 	case len(final) != length:
 		t.complain(check.Violation{Check: "lost", Session: n.id, Detail: fmt.Sprintf("the list has the length %d, and %d items", length, len(final))})
 	default:

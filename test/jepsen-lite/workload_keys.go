@@ -297,7 +297,7 @@ func (t *torture) finalKeys(ctx context.Context, by map[string][]history.Op) {
 	defer k.close()
 	c, err := k.agents[0].connect(ctx)
 	if err != nil {
-		t.complain(check.Violation{Check: "unavailable", Detail: "the agent after healing: " + err.Error()})
+		t.complain(check.Violation{Check: classify("unavailable", err), Detail: "the agent after healing: " + err.Error()})
 		return
 	}
 	defer c.Close()
@@ -306,7 +306,7 @@ func (t *torture) finalKeys(ctx context.Context, by map[string][]history.Op) {
 		_ = c.Send(key.read(key.id)...) // an error shows in the reply
 		value, err := k.receive(c, op)
 		if err != nil {
-			t.complain(check.Violation{Check: "unavailable", Session: key.id, Detail: "no final read: " + err.Error()})
+			t.complain(check.Violation{Check: classify("unavailable", err), Session: key.id, Detail: "no final read: " + err.Error()})
 			return
 		}
 		counts, bad := check.Tally(by[key.id]), []check.Violation(nil)
@@ -318,6 +318,6 @@ func (t *torture) finalKeys(ctx context.Context, by map[string][]history.Op) {
 		t.complain(bad...)
 	}
 	if t.keyCounts.Acked == 0 || t.keyCounts.Reads == 0 {
-		t.complain(check.Violation{Check: "unavailable", Detail: "no Redis key was written and read"})
+		t.complain(check.Violation{Check: check.Undecided, Detail: "no Redis key was written and read"})
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 )
 
@@ -25,34 +26,38 @@ const (
 )
 
 // share has clients on all hosts attach to the lane's session: on each some
-// readers, and on two of them a writer.
+// readers, and on two of them a writer. One more reader stays at each node. That reader never writes, because
+// a write would block it at a node that is cut off, where stale reads are most likely.
 func (n *lane) share(ctx context.Context, rng *rand.Rand, wg *sync.WaitGroup) {
-	for host := range n.load.clients {
+	for _, c := range n.load.pinned {
+		n.guest(ctx, c, rng.Uint64(), wg, n.watch)
+	}
+	for host, c := range n.load.clients {
 		for range readersPerHost {
-			n.guest(ctx, host, rng.Uint64(), wg, n.read)
+			n.guest(ctx, c, rng.Uint64(), wg, n.read)
 		}
 		for range glancersPerHost {
-			n.guest(ctx, host, rng.Uint64(), wg, n.glance)
+			n.guest(ctx, c, rng.Uint64(), wg, n.glance)
 		}
 		if host < 2 {
-			n.guest(ctx, host, rng.Uint64(), wg, n.set)
+			n.guest(ctx, c, rng.Uint64(), wg, n.set)
 		}
 	}
 }
 
-// guest has one more client on a host do things to the session until the lane
+// guest has one more instance of a client do things to the session until the lane
 // has had enough.
-func (n *lane) guest(ctx context.Context, host int, seed uint64, wg *sync.WaitGroup, do func(*baton.Session, int, *rand.Rand)) {
+func (n *lane) guest(ctx context.Context, c *baton.Client, seed uint64, wg *sync.WaitGroup, do func(*baton.Session, int, *rand.Rand)) {
 	wg.Add(1)
 	go func() {
 		defer wg.Done()
-		rng := rand.New(rand.NewPCG(seed, uint64(host)))
+		rng := rand.New(rand.NewPCG(seed, 0))
 		rctx, cancel := context.WithTimeout(ctx, opLimit)
-		s, err := n.load.clients[host].Resume(rctx, n.id, n.secret)
+		s, err := c.Resume(rctx, n.id, n.secret)
 		cancel()
 		if err != nil {
-			if rctx.Err() == nil {
-				n.load.complain("resume", n.id, err.Error())
+			if isGone(err) {
+				n.load.complain(check.SessionLost, n.id, err.Error())
 			}
 			return
 		}
@@ -79,6 +84,11 @@ func (n *lane) set(s *baton.Session, client int, rng *rand.Rand) {
 func (n *lane) glance(s *baton.Session, client int, rng *rand.Rand) {
 	n.get(s, client, "r")
 	pause(context.Background(), time.Duration(rng.Int64N(int64(2*glancePause))))
+}
+
+func (n *lane) watch(s *baton.Session, client int, _ *rand.Rand) {
+	n.get(s, client, "r")
+	pause(context.Background(), time.Duration(n.load.pace*float64(n.load.think)))
 }
 
 func (n *lane) read(s *baton.Session, client int, rng *rand.Rand) {

@@ -60,8 +60,8 @@ func TestLinear(t *testing.T) {
 	}
 }
 
-// TestUnknownVerdictIsViolation: a search that runs out of time must not pass.
-func TestUnknownVerdictIsViolation(t *testing.T) {
+// TestSearchOutOfTimeIsUndecided: a search that runs out of time must not pass.
+func TestSearchOutOfTimeIsUndecided(t *testing.T) {
 	var ops []history.Op
 	for i := range 24 {
 		// Unknown increments of distinct size: no reduction applies, and no sum
@@ -70,7 +70,7 @@ func TestUnknownVerdictIsViolation(t *testing.T) {
 	}
 	ops = append(ops, op(history.Get, "", "7", 2, 3, history.OK))
 	got := Linear(ops, time.Millisecond)
-	if len(got) != 1 || !strings.Contains(got[0].Detail, "undecided") {
+	if len(got) != 1 || got[0].Check != Undecided {
 		t.Fatalf("got %v", got)
 	}
 }
@@ -359,5 +359,20 @@ func TestLeases(t *testing.T) {
 		if v := Leases("s", changes, tc.ops); len(v) > 0 != tc.bad {
 			t.Errorf("%s: %v", name, v)
 		}
+	}
+}
+
+func TestStaleReadIsNamed(t *testing.T) {
+	ops := []history.Op{
+		op(history.Put, "a", "", 0, 1, history.OK),
+		op(history.Put, "b", "", 2, 4, history.OK),
+		op(history.Get, "", "a", 3, 9, history.OK), // concurrent with the second write
+	}
+	if v, found := findStaleRead(ops); found {
+		t.Errorf("got %v", v)
+	}
+	got := Linear(append(ops, op(history.Get, "", "a", 5, 6, history.OK)), limit)
+	if len(got) != 1 || got[0].Check != "stale read" {
+		t.Errorf("got %v", got)
 	}
 }

@@ -17,7 +17,15 @@ import (
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 )
 
-// Violation is one promise seen broken.
+// Names of checks that a verdict treats specially.
+const (
+	// Undecided is the name for a check that has only run out of time. It shows no broken promise, but the run does not pass.
+	Undecided = "undecided"
+	// SessionLost means that a session which must exist is unknown, closed or expired.
+	SessionLost = "session lost"
+)
+
+// Violation is one promise seen broken, or a check that is Undecided.
 type Violation struct {
 	Check   string `json:"check"`
 	Session string `json:"session,omitempty"`
@@ -84,7 +92,7 @@ func describe(input, _ any) string {
 }
 
 // Linear checks each (session, key) of the operations on its own, for at most
-// limit each. What the search cannot decide in time is a violation too.
+// limit each. What the search cannot decide in time is Undecided.
 func Linear(ops []history.Op, limit time.Duration) []Violation {
 	var out []Violation
 	for _, part := range partition(ops) {
@@ -95,6 +103,9 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 			}
 			model = counterModel
 		} else if isValidUniqueRegister(part) {
+			continue
+		} else if v, found := findStaleRead(part); found {
+			out = append(out, v)
 			continue
 		}
 		if part[0].Key == history.ItemsKey {
@@ -109,7 +120,8 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 		v := Violation{Check: "linearizability", Session: part[0].Session}
 		v.Detail = fmt.Sprintf("key %q: %d operations cannot be put in an order that explains their results", part[0].Key, len(part))
 		if result == porcupine.Unknown {
-			v.Detail = fmt.Sprintf("key %q: undecided after %v over %d operations; shorten the run or lower the faults", part[0].Key, limit, len(part))
+			v.Check = Undecided
+			v.Detail = fmt.Sprintf("key %q: the search among %d operations has not ended in %d ms", part[0].Key, len(part), limit.Milliseconds())
 		} else {
 			v.Picture = picture(model, all, limit)
 		}

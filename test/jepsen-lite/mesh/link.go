@@ -13,6 +13,12 @@ type Policy struct {
 	// Blocked: packets are dropped, stream bytes are held until it is lifted
 	// (as TCP's retransmissions would bring them in the end, late).
 	Blocked bool
+	// Closed has the receiver's ports that the sender cannot reach. Packets for them are dropped. Streams
+	// that the sender has dialled to them are held in both directions, while those that the receiver has dialled work.
+	Closed Ports
+	// ClosedToNew has the receiver's ports at which the sender cannot begin a TCP or QUIC connection.
+	// Connections that exist go on, and so does gossip over UDP.
+	ClosedToNew Ports
 	// Delay and Jitter: packets wait Delay plus a random share of Jitter, and
 	// so may overtake each other; stream bytes wait as long but stay in order.
 	Delay, Jitter time.Duration
@@ -73,6 +79,19 @@ func (l *link) get() Policy {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.policy
+}
+
+// refuses reports whether a packet for a port is dropped because the port is closed. isNew says whether the
+// packet begins a connection.
+func (l *link) refuses(port Ports, isNew bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.policy.Closed&port == 0 && (!isNew || l.policy.ClosedToNew&port == 0) {
+		return false
+	}
+	l.stats.Packets++
+	l.stats.Dropped++
+	return true
 }
 
 // packet decides one packet's fate: after how long each of its copies arrives,
@@ -137,9 +156,14 @@ func (l *link) chunk(size int, dialled bool) time.Duration {
 
 // open waits until the link is not blocked. It reports false if ctx ended.
 func (l *link) open(ctx context.Context) bool {
+	return l.await(ctx, func(p Policy) bool { return !p.Blocked })
+}
+
+// await waits until the link has a policy that allows something. It reports false if ctx ended.
+func (l *link) await(ctx context.Context, allows func(Policy) bool) bool {
 	for {
 		l.mu.Lock()
-		if !l.policy.Blocked {
+		if allows(l.policy) {
 			l.mu.Unlock()
 			return ctx.Err() == nil
 		}

@@ -32,6 +32,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/baton-cluster/baton/test/jepsen-lite/netns"
 )
 
 // Sizes and limits.
@@ -49,10 +51,10 @@ type Config struct {
 	Nodes   int
 	Clients int
 	// Net, where set, is the network that hosts have addresses in, instead of
-	// random loopback ones; see Hosts and Own. Drop then blocks directions: all
-	// of them at each call, by source and destination of packets.
+	// random loopback ones; see Hosts and Own. Drop then blocks directions and
+	// closes TCP ports. Each call has all rules.
 	Net  *[3]byte
-	Drop func(pairs [][2]netip.Addr) error
+	Drop func([]netns.Rule) error
 }
 
 // Hosts are the addresses of nodes and clients in net, by name.
@@ -101,8 +103,8 @@ type Mesh struct {
 	mu    sync.Mutex
 	links map[[2]string]*link
 	pipes map[*pipe]struct{}
-	// blocked by Config.Drop, and what that failed with first.
-	blocked map[[2]string]bool
+	// dropped has the parts of policies that Config.Drop enforces, and dropErr is what that failed with first.
+	dropped map[[2]string]Policy
 	dropErr error
 
 	nodes []*nodeProxy
@@ -122,7 +124,7 @@ func New(cfg Config) (*Mesh, error) {
 			net:     [3]byte{127, byte(64 + rand.IntN(128)), byte(rand.IntN(256))},
 			links:   map[[2]string]*link{},
 			pipes:   map[*pipe]struct{}{},
-			blocked: map[[2]string]bool{},
+			dropped: map[[2]string]Policy{},
 		}
 		if cfg.Net != nil {
 			m.net = *cfg.Net
@@ -265,40 +267,52 @@ func (m *Mesh) link(from, to string) *link {
 // Set gives the direction from→to a policy. Names are those of Node and Client.
 func (m *Mesh) Set(from, to string, p Policy) {
 	if m.cfg.Drop != nil {
-		m.drop(from, to, p.Blocked)
+		m.drop(from, to, Policy{Blocked: p.Blocked, Closed: p.Closed, ClosedToNew: p.ClosedToNew})
 		p.Blocked = false
 	}
 	m.link(from, to).set(p)
 }
 
-// drop has the packets from→to dropped, or no more. They travel from the sender to
-// the receiver's proxy and on, or, as answers do, through the sender's.
-func (m *Mesh) drop(from, to string, blocked bool) {
+// drop gives the firewall a new policy for from→to.
+func (m *Mesh) drop(from, to string, p Policy) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	k := [2]string{from, to}
-	if m.blocked[k] == blocked {
+	if m.dropped[k] == p {
 		return
 	}
-	m.blocked[k] = blocked
-	if !blocked {
-		delete(m.blocked, k)
+	m.dropped[k] = p
+	var rules []netns.Rule
+	for k, p := range m.dropped {
+		rules = append(rules, m.rules(k[0], k[1], p)...)
 	}
+	if err := m.cfg.Drop(rules); err != nil && m.dropErr == nil {
+		m.dropErr = err
+	}
+}
+
+// rules returns the firewall's rules for a policy of from→to. Packets travel from the sender to the receiver's
+// proxy and on, or, as answers do, through the sender's proxy. The proxies close UDP ports themselves.
+func (m *Mesh) rules(from, to string, p Policy) (rules []netns.Rule) {
 	hosts := Hosts(m.net, m.cfg.Nodes, m.cfg.Clients)
-	var pairs [][2]netip.Addr
-	for k := range m.blocked {
-		for i := range m.cfg.Nodes {
-			if k[1] == Node(i) {
-				pairs = append(pairs, [2]netip.Addr{hosts[k[0]], m.ip(publicNode + i)})
-			}
-			if k[0] == Node(i) {
-				pairs = append(pairs, [2]netip.Addr{m.ip(publicNode + i), hosts[k[1]]})
+	for i := range m.cfg.Nodes {
+		proxy := m.ip(publicNode + i)
+		if from == Node(i) && p.Blocked {
+			rules = append(rules, netns.Rule{From: proxy, To: hosts[to]})
+		}
+		if to != Node(i) {
+			continue
+		}
+		if p.Blocked {
+			rules = append(rules, netns.Rule{From: hosts[from], To: proxy})
+		}
+		for _, number := range m.streamPorts() {
+			if port := m.portOf(number); (p.Closed|p.ClosedToNew)&port != 0 {
+				rules = append(rules, netns.Rule{From: hosts[from], To: proxy, Port: uint16(number), NewOnly: p.Closed&port == 0})
 			}
 		}
 	}
-	if err := m.cfg.Drop(pairs); err != nil && m.dropErr == nil {
-		m.dropErr = err
-	}
+	return rules
 }
 
 // DropErr is what Config.Drop failed with first.

@@ -64,6 +64,9 @@ type packetProxy struct {
 	node *nodeProxy
 	conn *net.UDPConn
 	real netip.AddrPort // where the node itself listens
+	port Ports
+
+	handshakes handshakes
 
 	mu     sync.Mutex
 	flows  map[netip.AddrPort]*flow
@@ -84,6 +87,7 @@ func newPacketProxy(n *nodeProxy, port int) (*packetProxy, error) {
 	return &packetProxy{
 		node: n, conn: conn,
 		real:  n.m.realAddr(n.i, port),
+		port:  n.m.portOf(port),
 		flows: map[netip.AddrPort]*flow{},
 	}, nil
 }
@@ -125,19 +129,24 @@ func (p *packetProxy) run() {
 			continue // an ICMP error of an earlier write, as when a node is down
 		}
 		src = netip.AddrPortFrom(src.Addr().Unmap(), src.Port())
-		out := p.sender(src)
+		l := m.link(m.who(src.Addr()), p.node.name)
+		if l.refuses(p.port, p.port == UserPort && p.handshakes.isNew(buf[:n])) {
+			continue
+		}
+		out := p.sender(src, buf[:n])
 		if out == nil {
 			continue
 		}
-		fate = m.link(m.who(src.Addr()), p.node.name).packet(n, fate)
+		fate = l.packet(n, fate)
 		deliver(out, buf[:n], p.real, fate)
 	}
 }
 
-// sender returns the socket whose address stands for src towards the node.
-func (p *packetProxy) sender(src netip.AddrPort) *net.UDPConn {
+// sender returns the socket whose address stands for src, which has sent a packet, towards the node.
+func (p *packetProxy) sender(src netip.AddrPort, packet []byte) *net.UDPConn {
 	for _, peer := range p.node.m.nodes {
 		if peer.user.real == src {
+			peer.user.handshakes.noteSent(packet)
 			return peer.user.conn
 		}
 		if peer.mgmt.real == src {

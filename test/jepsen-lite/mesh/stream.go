@@ -38,7 +38,9 @@ func (n *nodeProxy) serve(c *net.TCPConn) {
 	m := n.m
 	defer m.wg.Done()
 	src := c.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
-	p := &pipe{from: m.who(src), to: n.name, in: c}
+	port := c.LocalAddr().(*net.TCPAddr).Port
+	p := &pipe{from: m.who(src), to: n.name, port: m.portOf(port), in: c}
+	p.there = m.link(p.from, p.to)
 	p.ctx, p.cancel = context.WithCancel(m.ctx)
 	defer p.cancel()
 	m.mu.Lock()
@@ -50,18 +52,19 @@ func (n *nodeProxy) serve(c *net.TCPConn) {
 		delete(m.pipes, p)
 		m.mu.Unlock()
 	}()
-	there, back := m.link(p.from, p.to), m.link(p.to, p.from)
+	back := m.link(p.to, p.from)
+	canDial := func(l Policy) bool { return !l.Blocked && (l.Closed|l.ClosedToNew)&p.port == 0 }
 	// A connection needs both directions to come about.
-	if !there.open(p.ctx) || !back.open(p.ctx) {
+	if !p.there.await(p.ctx, canDial) || !back.open(p.ctx) {
 		return
 	}
-	out, err := n.dial(p.ctx, c.LocalAddr().(*net.TCPAddr).Port)
+	out, err := n.dial(p.ctx, port)
 	if err != nil || !p.join(out) {
 		return
 	}
 	var wg sync.WaitGroup
 	wg.Add(2)
-	go func() { defer wg.Done(); p.copy(c, out, there, true) }()
+	go func() { defer wg.Done(); p.copy(c, out, p.there, true) }()
 	go func() { defer wg.Done(); p.copy(out, c, back, false) }()
 	wg.Wait()
 	p.finish()
@@ -80,6 +83,8 @@ func (n *nodeProxy) dial(ctx context.Context, port int) (*net.TCPConn, error) {
 // pipe is one proxied stream.
 type pipe struct {
 	from, to string
+	port     Ports // that was dialled
+	there    *link // from the host that has dialled
 	ctx      context.Context
 	cancel   context.CancelFunc
 
@@ -130,6 +135,12 @@ func (p *pipe) reset() {
 	}
 }
 
+// open waits until the pipe's port is not closed, and l, which is one of its directions, is not blocked. It
+// reports false if the pipe has ended.
+func (p *pipe) open(l *link) bool {
+	return p.there.await(p.ctx, func(l Policy) bool { return l.Closed&p.port == 0 }) && l.open(p.ctx)
+}
+
 type chunk struct {
 	data []byte
 	due  time.Time
@@ -152,7 +163,7 @@ func (p *pipe) copy(src, dst *net.TCPConn, l *link, dialled bool) {
 				return
 			}
 		}
-		if l.open(p.ctx) {
+		if p.open(l) {
 			_ = dst.CloseWrite()
 		}
 	}()
@@ -166,7 +177,7 @@ func (p *pipe) copy(src, dst *net.TCPConn, l *link, dialled bool) {
 			if err != io.EOF && !isClosed(err) {
 				// A reset travels like data, too: the other side learns of it
 				// only if the link lets it.
-				if l.open(p.ctx) {
+				if p.open(l) {
 					p.reset()
 				}
 			}
@@ -187,7 +198,7 @@ func (p *pipe) write(dst *net.TCPConn, c chunk, l *link) bool {
 			return false
 		}
 	}
-	if !l.open(p.ctx) {
+	if !p.open(l) {
 		return false
 	}
 	_, err := dst.Write(c.data)

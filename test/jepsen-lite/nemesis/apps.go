@@ -28,7 +28,7 @@ func (r *Runner) disturbApps(ctx context.Context, f Fault, rng *rand.Rand) {
 	defer cancel()
 	r.appTurn <- struct{}{}
 	defer func() { <-r.appTurn }()
-	for ; end.Err() == nil; r.sleep(end, appPause) {
+	for ; end.Err() == nil; sleep(end, appPause) {
 		victims := rng.Perm(r.Apps.Count())
 		if f.Kind == AppDeploy {
 			for _, i := range victims {
@@ -43,7 +43,7 @@ func (r *Runner) disturbApps(ctx context.Context, f Fault, rng *rand.Rand) {
 			r.Apps.Kill(i)
 			r.logf("kill app %d", i+1)
 		}
-		r.sleep(end, time.Duration(rng.Int64N(int64(f.For)/2+1)))
+		sleep(end, time.Duration(rng.Int64N(int64(f.For)/2+1)))
 		for _, i := range victims {
 			r.try(r.Apps.Start(i), "start app %d", i+1)
 		}

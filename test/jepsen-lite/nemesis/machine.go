@@ -42,8 +42,8 @@ func (r *Runner) disk(ctx context.Context, f Fault, node int) {
 	err := r.setFaults(ctx, node, func(c *control.Faults) {
 		c.Full, c.SyncFails, c.Stalled, c.NoMemory = f.Kind == DiskFull, f.Kind == SyncFail, f.Kind == DiskStall, f.Kind == NoMemory
 	})
-	if r.try(err, "%s %s for %v", f.Kind, name, f.For.Round(time.Millisecond)) {
-		r.sleep(ctx, f.For)
+	if r.try(err, "%s %s for %v", f.Kind, name, rounded(f.For)) {
+		r.hold(ctx, f)
 	}
 	_ = r.setFaults(ctx, node, func(c *control.Faults) { c.Full, c.SyncFails, c.Stalled, c.NoMemory = false, false, false, false }) // it may have ended
 	settle, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleLimit)
@@ -67,7 +67,7 @@ func (r *Runner) stallLeader(ctx context.Context, f Fault) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() {
-		if r.sleep(ctx, stallHead) {
+		if sleep(ctx, stallHead) {
 			r.network(ctx, f, node, r.around(node, true, true, false))
 		}
 	})
@@ -94,7 +94,7 @@ func (r *Runner) forget(ctx context.Context, f Fault, node int) {
 	}
 	sure := r.damage(ctx, f, node)
 	for end := r.Now() + int64(rejoinLimit); r.World.Whole(ctx) != nil && r.Now() < end; {
-		if !r.sleep(ctx, time.Second) {
+		if !sleep(ctx, time.Second) {
 			return
 		}
 	}
@@ -113,7 +113,7 @@ func (r *Runner) damage(ctx context.Context, f Fault, node int) (sure bool) {
 			down = append(down, (node+i)%w.Nodes())
 		}
 		r.try(w.Kill(down[1]), "kill %s", mesh.Node(down[1]))
-		r.sleep(ctx, f.For/2)
+		sleep(ctx, f.For/2)
 	} else {
 		defer r.take(node)()
 	}
@@ -130,7 +130,7 @@ func (r *Runner) damage(ctx context.Context, f Fault, node int) (sure bool) {
 	}
 	for at, i := range down {
 		if at == 2 {
-			r.sleep(ctx, electionTime)
+			sleep(ctx, electionTime)
 		}
 		r.try(w.Start(i), "start %s", mesh.Node(i))
 	}
@@ -156,7 +156,7 @@ func (r *Runner) clocks(ctx context.Context, f Fault, rng *rand.Rand) {
 		wall := time.Duration(rng.Int64N(int64(2*day))) - day
 		r.try(r.setFaults(ctx, i, set(rate, wall)), "%s %s: rate %.3f, wall clock off by %v", f.Kind, mesh.Node(i), rate, wall.Round(time.Second))
 	}
-	r.sleep(ctx, f.For)
+	sleep(ctx, f.For)
 	for i := range r.World.Nodes() {
 		r.try(r.setFaults(ctx, i, set(0, 0)), "%s %s is over", f.Kind, mesh.Node(i))
 	}
@@ -173,7 +173,7 @@ func (r *Runner) asleep(ctx context.Context, f Fault, node int) {
 		return
 	}
 	if r.try(r.World.Pause(node), "pause %s", name) {
-		r.sleep(ctx, f.For)
+		r.hold(ctx, f)
 		r.try(r.World.Resume(node), "resume %s", name)
 	}
 	r.try(r.setFaults(ctx, node, func(c *control.Faults) { c.Asleep = false }), "%s is awake", name)

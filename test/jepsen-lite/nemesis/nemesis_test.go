@@ -3,6 +3,7 @@ package nemesis
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"reflect"
 	"slices"
@@ -157,19 +158,27 @@ func (w *world) SetLink(from, to string, p mesh.Policy) {
 	}
 }
 
-// whole fails unless everything is as it was.
-func (w *world) whole(t *testing.T) {
-	t.Helper()
+// leftBehind returns the faults that are in force.
+func (w *world) leftBehind() (faults []string) {
 	if w.up != [3]bool{true, true, true} || w.paused != [3]bool{} || w.drains != [3]bool{} || w.faults != [3]control.Faults{} {
-		t.Errorf("left behind: up %v, paused %v, draining %v, faults %v", w.up, w.paused, w.drains, w.faults)
+		faults = append(faults, fmt.Sprintf("up %v, paused %v, draining %v, faults %v", w.up, w.paused, w.drains, w.faults))
 	}
 	if w.apps != (appsDown{}) {
-		t.Errorf("left behind: apps down %v", w.apps)
+		faults = append(faults, fmt.Sprint("apps down ", w.apps))
 	}
 	for l, p := range w.links {
 		if p != (mesh.Policy{}) {
-			t.Errorf("left behind: %v %+v", l, p)
+			faults = append(faults, fmt.Sprintf("%v %+v", l, p))
 		}
+	}
+	return faults
+}
+
+// whole fails unless everything is as it was.
+func (w *world) whole(t *testing.T) {
+	t.Helper()
+	for _, what := range w.leftBehind() {
+		t.Error("left behind:", what)
 	}
 	for _, b := range w.bad {
 		t.Error(b)
@@ -193,8 +202,8 @@ func TestRunUndoesAll(t *testing.T) {
 				time.AfterFunc(time.Duration(20+seed)*time.Second, cancel)
 			}
 			defer cancel()
-			runner(w).Run(ctx, Plan(seed, 2*time.Minute, time.Second, 3, Kinds))
-			runner(w).Run(ctx, Plan(seed, 20*time.Second, time.Second, 3, OptionalKinds))
+			_ = runner(w).Run(ctx, Plan(seed, 2*time.Minute, time.Second, 3, Kinds), 2*time.Minute)
+			_ = runner(w).Run(ctx, Plan(seed, 20*time.Second, time.Second, 3, OptionalKinds), 20*time.Second)
 			w.whole(t)
 			if w.cut == 0 && seed%2 == 0 {
 				t.Error("nothing was ever blocked")
@@ -209,10 +218,10 @@ func TestOverlap(t *testing.T) {
 		w := newWorld()
 		done := make(chan struct{})
 		go func() {
-			runner(w).Run(t.Context(), []Fault{
+			_ = runner(w).Run(t.Context(), []Fault{
 				{At: time.Second, For: 2 * time.Second, Kind: Isolate, Target: "n1"},
 				{At: 2 * time.Second, For: 4 * time.Second, Kind: OneWayOut, Target: "n1"},
-			})
+			}, time.Minute)
 			close(done)
 		}()
 		time.Sleep(4 * time.Second)

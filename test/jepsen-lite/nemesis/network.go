@@ -13,8 +13,8 @@ import (
 // what one undoes, another may still hold.
 func (r *Runner) network(ctx context.Context, f Fault, node int, hops []hop) {
 	undo := r.force(hops)
-	r.logf("%s %s for %v", f.Kind, mesh.Node(node), f.For.Round(time.Millisecond))
-	r.sleep(ctx, f.For)
+	r.logf("%s %s for %v", f.Kind, mesh.Node(node), rounded(f.For))
+	r.hold(ctx, f)
 	undo()
 	r.logf("%s %s is over", f.Kind, mesh.Node(node))
 }
@@ -53,14 +53,16 @@ func (r *Runner) apply(hops []hop) {
 
 func add(a, b mesh.Policy) mesh.Policy {
 	return mesh.Policy{
-		Blocked: a.Blocked || b.Blocked,
-		Delay:   max(a.Delay, b.Delay),
-		Jitter:  max(a.Jitter, b.Jitter),
-		Dialled: max(a.Dialled, b.Dialled),
-		Loss:    max(a.Loss, b.Loss),
-		Dup:     max(a.Dup, b.Dup),
-		Reorder: max(a.Reorder, b.Reorder),
-		Rate:    stricter(a.Rate, b.Rate),
+		Blocked:     a.Blocked || b.Blocked,
+		Closed:      a.Closed | b.Closed,
+		ClosedToNew: a.ClosedToNew | b.ClosedToNew,
+		Delay:       max(a.Delay, b.Delay),
+		Jitter:      max(a.Jitter, b.Jitter),
+		Dialled:     max(a.Dialled, b.Dialled),
+		Loss:        max(a.Loss, b.Loss),
+		Dup:         max(a.Dup, b.Dup),
+		Reorder:     max(a.Reorder, b.Reorder),
+		Rate:        stricter(a.Rate, b.Rate),
 	}
 }
 

@@ -55,7 +55,7 @@ func (r *Runner) oversleep(ctx context.Context, f Fault, rng *rand.Rand) {
 		if id, node, ok := r.shared(ctx, rng.Uint64()); ok {
 			r.outlast(ctx, id, node, rng)
 		}
-		r.sleep(ctx, heirHead)
+		sleep(ctx, heirHead)
 	}
 }
 
@@ -74,15 +74,15 @@ func (r *Runner) outlast(ctx context.Context, id string, node int, rng *rand.Ran
 	}
 	undo := r.force(hops)
 	found := r.succeeded(ctx, id, node)
-	r.sleep(ctx, heirHead)
+	sleep(ctx, heirHead)
 	r.try(r.World.Resume(node), "resume %s, succeeded: %v", name, found)
-	r.sleep(ctx, heirHead) // it answers
+	sleep(ctx, heirHead) // it answers
 	undo()
 }
 
 // succeeded waits until another node owns the session.
 func (r *Runner) succeeded(ctx context.Context, id string, node int) bool {
-	for limit := r.Now() + int64(heirLimit); r.Now() < limit && r.sleep(ctx, heirEvery); {
+	for limit := r.Now() + int64(heirLimit); r.Now() < limit && sleep(ctx, heirEvery); {
 		ask, cancel := context.WithTimeout(ctx, time.Second)
 		now, err := r.World.OwnerOf(ask, id, (node+1)%r.World.Nodes())
 		cancel()
@@ -113,7 +113,7 @@ func (r *Runner) late(ctx context.Context, f Fault, rng *rand.Rand) {
 		defer close(done)
 		r.network(ctx, f, node, slow)
 	}()
-	r.sleep(ctx, lateHead)
+	sleep(ctx, lateHead)
 	r.process(ctx, Fault{Kind: Pause, For: f.For}, node)
 	<-done
 }

@@ -9,59 +9,64 @@ import (
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/baton-cluster/baton/test/jepsen-lite/mesh"
 )
 
 // Kind of fault.
 type Kind string
 
 const (
-	Kill      Kind = "kill"         // SIGKILL, restart after For
-	Pause     Kind = "pause"        // SIGSTOP, SIGCONT after For
-	Isolate   Kind = "isolate"      // a node from all other nodes; clients reach it
-	CutOff    Kind = "cut-off"      // a node from all others
-	OneWayIn  Kind = "one-way-in"   // a node hears no other node
-	OneWayOut Kind = "one-way-out"  // no other node hears it
-	Halves    Kind = "halves"       // two groups, clients on both sides
-	Ring      Kind = "ring"         // each node hears only one neighbour
-	Bridge    Kind = "bridge"       // two nodes see each other only through a third
-	ClientCut Kind = "client-cut"   // clients from the owner of a session, no more
-	Slow      Kind = "slow"         // delay and jitter everywhere
-	Lossy     Kind = "lossy"        // packets lost and duplicated everywhere
-	Sever     Kind = "sever"        // all streams between nodes reset, again and again
-	MoveLead  Kind = "move-leader"  // leadership handed on
-	MoveVote  Kind = "move-vote"    // a voter's vote goes to a spare, and on
-	Drain     Kind = "drain"        // a node drained, undrained after For
-	Migrate   Kind = "migrate"      // random sessions moved to random nodes
-	Roll      Kind = "rolling"      // every node stopped in order and started again
-	KillAll   Kind = "kill-all"     // all at once, restart after For
-	PauseKill Kind = "pause-kill"   // SIGSTOP, then SIGKILL, then restart
-	Flap      Kind = "flap"         // a node cut off and back in quick turns
-	KillTwice Kind = "kill-restart" // killed again as soon as it runs
-	FenceLate Kind = "fence-late"   // an owner stopped and fenced, and slow to learn of it when it goes on
-	Late      Kind = "late-answers" // an owner stopped, while what it sent a client host is under way for as long
-	Oversleep Kind = "oversleep"    // an owner stopped until another has taken its place
-	Jobs      Kind = "jobs"         // all the while: one node after the other drained, sessions rebalanced
-	Reorder   Kind = "reorder"      // packets overtake each other everywhere
-	Rate      Kind = "rate-limit"   // a node's links carry little
-	DiskFull  Kind = "disk-full"    // a node's disk has no room
-	SyncFail  Kind = "fsync-error"  // a node's disk cannot sync, and forgets what it should have
-	DiskStall Kind = "disk-stall"   // writes to a node's disk do not end
-	FlipLog   Kind = "flip-log"     // a bit of a killed node's log is flipped
-	FlipSnap  Kind = "flip-snap"    // a bit of its newest snapshot
-	CutFile   Kind = "cut-file"     // its log, its log's metadata, or a snapshot is cut short
-	LoseFile  Kind = "lose-file"    // a node is down, then all crash, and a file of another is missing, cut or blank
-	Wipe      Kind = "wipe"         // its data directory is removed: a new voter comes in its place
-	Skew      Kind = "clock-skew"   // each node's clock runs at another rate
-	Step      Kind = "clock-step"   // wall clocks jump by up to a day
-	LinkDown  Kind = "link-down"    // a node's link is down; only where nodes have networks of their own
-	Sleep     Kind = "sleep"        // a node's machine sleeps: its timers' clock stands still
-	NoMemory  Kind = "no-memory"    // a node's process runs out of memory
-	Alone     Kind = "unsupervised" // a node's supervisor is killed; later the node is, and that is not reported
-	Service   Kind = "service"      // a service manager ends all processes of a node, and starts it at once
-	OldProofs Kind = "old-proofs"   // the proofs that former incarnations have ended are sent again and again
-	AppDeploy Kind = "app-deploy"   // each app replaced by a new process, repeatedly
-	AppKill   Kind = "app-kill"     // SIGKILL of one app or all apps, repeatedly
-	Stuck     Kind = "stuck-leader" // the leader isolated while its disk stalls, so that it cannot step down
+	Kill       Kind = "kill"         // SIGKILL, restart after For
+	Pause      Kind = "pause"        // SIGSTOP, SIGCONT after For
+	Isolate    Kind = "isolate"      // a node from all other nodes; clients reach it
+	CutOff     Kind = "cut-off"      // a node from all others
+	OneWayIn   Kind = "one-way-in"   // a node hears no other node
+	OneWayOut  Kind = "one-way-out"  // no other node hears it
+	NoDialIn   Kind = "no-dial-in"   // no node and no client can dial a node's ports
+	NoDialOut  Kind = "no-dial-out"  // a node cannot dial the ports of any other
+	NoDialLink Kind = "no-dial-link" // a node cannot dial the leader's ports, or the leader not the node's
+	Halves     Kind = "halves"       // two groups, clients on both sides
+	Ring       Kind = "ring"         // each node hears only one neighbour
+	Bridge     Kind = "bridge"       // two nodes see each other only through a third
+	ClientCut  Kind = "client-cut"   // clients from the owner of a session, no more
+	Slow       Kind = "slow"         // delay and jitter everywhere
+	Lossy      Kind = "lossy"        // packets lost and duplicated everywhere
+	Sever      Kind = "sever"        // all streams between nodes reset, again and again
+	MoveLead   Kind = "move-leader"  // leadership handed on
+	MoveVote   Kind = "move-vote"    // a voter's vote goes to a spare, and on
+	Drain      Kind = "drain"        // a node drained, undrained after For
+	Migrate    Kind = "migrate"      // random sessions moved to random nodes
+	Roll       Kind = "rolling"      // every node stopped in order and started again
+	KillAll    Kind = "kill-all"     // all at once, restart after For
+	PauseKill  Kind = "pause-kill"   // SIGSTOP, then SIGKILL, then restart
+	Flap       Kind = "flap"         // a node cut off and back in quick turns
+	KillTwice  Kind = "kill-restart" // killed again as soon as it runs
+	FenceLate  Kind = "fence-late"   // an owner stopped and fenced, and slow to learn of it when it goes on
+	Late       Kind = "late-answers" // an owner stopped, while what it sent a client host is under way for as long
+	Oversleep  Kind = "oversleep"    // an owner stopped until another has taken its place
+	Jobs       Kind = "jobs"         // all the while: one node after the other drained, sessions rebalanced
+	Reorder    Kind = "reorder"      // packets overtake each other everywhere
+	Rate       Kind = "rate-limit"   // a node's links carry little
+	DiskFull   Kind = "disk-full"    // a node's disk has no room
+	SyncFail   Kind = "fsync-error"  // a node's disk cannot sync, and forgets what it should have
+	DiskStall  Kind = "disk-stall"   // writes to a node's disk do not end
+	FlipLog    Kind = "flip-log"     // a bit of a killed node's log is flipped
+	FlipSnap   Kind = "flip-snap"    // a bit of its newest snapshot
+	CutFile    Kind = "cut-file"     // its log, its log's metadata, or a snapshot is cut short
+	LoseFile   Kind = "lose-file"    // a node is down, then all crash, and a file of another is missing, cut or blank
+	Wipe       Kind = "wipe"         // its data directory is removed: a new voter comes in its place
+	Skew       Kind = "clock-skew"   // each node's clock runs at another rate
+	Step       Kind = "clock-step"   // wall clocks jump by up to a day
+	LinkDown   Kind = "link-down"    // a node's link is down; only where nodes have networks of their own
+	Sleep      Kind = "sleep"        // a node's machine sleeps: its timers' clock stands still
+	NoMemory   Kind = "no-memory"    // a node's process runs out of memory
+	Alone      Kind = "unsupervised" // a node's supervisor is killed; later the node is, and that is not reported
+	Service    Kind = "service"      // a service manager ends all processes of a node, and starts it at once
+	OldProofs  Kind = "old-proofs"   // the proofs that former incarnations have ended are sent again and again
+	AppDeploy  Kind = "app-deploy"   // each app replaced by a new process, repeatedly
+	AppKill    Kind = "app-kill"     // SIGKILL of one app or all apps, repeatedly
+	Stuck      Kind = "stuck-leader" // the leader isolated while its disk stalls, so that it cannot step down
 )
 
 // Kinds lists the faults that a plan draws from by default, in a fixed order.
@@ -69,7 +74,7 @@ var Kinds = []Kind{
 	Kill, Pause, Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Slow, Lossy,
 	Sever, MoveLead, MoveVote, Drain, Migrate, Roll, KillAll, PauseKill, Flap, KillTwice, FenceLate, Late, Oversleep,
 	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, LoseFile, Wipe, Skew, Step, Sleep, Jobs,
-	NoMemory, Alone, Service, OldProofs, AppDeploy, AppKill,
+	NoMemory, Alone, Service, OldProofs, NoDialIn, NoDialOut, NoDialLink, AppDeploy, AppKill,
 }
 
 // OptionalKinds lists the faults that a plan has only on request.
@@ -77,6 +82,22 @@ var OptionalKinds = []Kind{Stuck}
 
 // HitsApps reports whether the fault acts on apps and not on nodes.
 func (k Kind) HitsApps() bool { return k == AppDeploy || k == AppKill }
+
+// closesPorts reports whether the fault blocks connections by who dials.
+func (k Kind) closesPorts() bool { return k == NoDialIn || k == NoDialOut || k == NoDialLink }
+
+// IsPartition reports whether the fault keeps some hosts from reaching others.
+func (k Kind) IsPartition() bool {
+	return k.closesPorts() || slices.Contains([]Kind{Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Flap, LinkDown}, k)
+}
+
+// hitsMinority reports whether the fault is a lasting one of one node or one link, so that the other nodes work and
+// all clients reach them.
+func (k Kind) hitsMinority() bool {
+	return k.closesPorts() || slices.Contains([]Kind{
+		Kill, Pause, PauseKill, Sleep, Alone, Isolate, CutOff, OneWayIn, OneWayOut, Bridge, ClientCut, LinkDown, DiskFull, SyncFail, DiskStall, NoMemory,
+	}, k)
+}
 
 // Target selectors besides node names.
 const (
@@ -86,15 +107,26 @@ const (
 
 // Fault is one step of a plan.
 type Fault struct {
-	At     time.Duration `json:"at"`  // since the run began
+	At     time.Duration `json:"at"`  // since the plan began
 	For    time.Duration `json:"for"` // until it is undone
 	Kind   Kind          `json:"kind"`
 	Target string        `json:"target,omitempty"`
 	Pick   uint64        `json:"pick"` // randomness for choices at run time
+	// Opening marks a fault of the opening; see DefaultPlan.
+	Opening bool `json:"opening,omitempty"`
+	// Ports has the ports that the fault closes. NewOnly spares the connections that exist.
+	Ports   mesh.Ports `json:"ports,omitempty"`
+	NewOnly bool       `json:"new_only,omitempty"`
+
+	// demandsService is set when a fault of a minority begins, and not in faults that are parts of another.
+	demandsService bool
 }
 
+// rounded is a duration in milliseconds, for the log.
+func rounded(d time.Duration) string { return fmt.Sprint(d.Milliseconds(), " ms") }
+
 func (f Fault) String() string {
-	return fmt.Sprintf("%6.2fs %s %s for %v", f.At.Seconds(), f.Kind, f.Target, f.For.Round(time.Millisecond))
+	return fmt.Sprintf("%s: %s %s for %v", rounded(f.At), f.Kind, f.Target, rounded(f.For))
 }
 
 // Quarter is how a run is divided: three quarters with faults, one calm.
@@ -128,7 +160,9 @@ func drawFaults(rng *rand.Rand, length, warm time.Duration, nodes int, kinds []K
 	var out []Fault
 	if i := slices.Index(kinds, Jobs); i >= 0 {
 		kinds = slices.Delete(slices.Clone(kinds), i, i+1)
-		out = append(out, Fault{At: warm, For: length - warm, Kind: Jobs, Pick: rng.Uint64()})
+		if warm < length {
+			out = append(out, Fault{At: warm, For: length - warm, Kind: Jobs, Pick: rng.Uint64()})
+		}
 		if len(kinds) == 0 {
 			return out
 		}
@@ -158,6 +192,9 @@ func drawFaults(rng *rand.Rand, length, warm time.Duration, nodes int, kinds []K
 			// Long enough for a failover now and then, and too short for one.
 			f.For = quarter/5 + time.Duration(rng.Int64N(int64(quarter)*4/5))
 			f.For = min(f.For, begin+quarter-f.At)
+			if f.Kind.closesPorts() {
+				drawPorts(&f)
+			}
 			out = append(out, f)
 		}
 	}

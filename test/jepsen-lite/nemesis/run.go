@@ -72,8 +72,8 @@ type Event struct {
 	What string `json:"what"`
 }
 
-// Seconds is At.
-func (e Event) Seconds() float64 { return float64(e.At) / 1e9 }
+// Milliseconds is At.
+func (e Event) Milliseconds() int64 { return e.At / 1e6 }
 
 // Span is for how long a fault was under way, in nanoseconds since the run began.
 type Span struct {
@@ -90,6 +90,11 @@ type Runner struct {
 	Now   func() int64 // nanoseconds since the run began
 	Log   func(Event)
 	Did   func(Span) // may be nil
+	// DemandService, if set, is called during a fault of a minority that has been the only fault since a time. The
+	// fault lasts, and no other begins, until the call returns.
+	DemandService func(ctx context.Context, f Fault, since int64)
+
+	schedule *schedule
 
 	mu     sync.Mutex
 	next   int
@@ -109,9 +114,11 @@ type hop struct {
 	policy   mesh.Policy
 }
 
-// Run carries out the plan and returns when all of it is undone, or, once ctx
-// ends, as soon as what was under way is undone.
-func (r *Runner) Run(ctx context.Context, plan []Fault) {
+// Run carries out a plan that begins now, and lasts for length. Faults that are prolonged make it last longer.
+// Run returns when all faults are undone; once ctx ends, it undoes them at once. It fails if a fault
+// of the opening has found no target.
+func (r *Runner) Run(ctx context.Context, plan []Fault, length time.Duration) error {
+	r.schedule = newSchedule(r.Now)
 	r.active = map[int][]hop{}
 	r.memory, r.sleeper = make(chan struct{}, 1), make(chan struct{}, 1)
 	r.appTurn = make(chan struct{}, 1)
@@ -121,27 +128,46 @@ func (r *Runner) Run(ctx context.Context, plan []Fault) {
 		r.turns[i] = make(chan struct{}, 1)
 	}
 	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	for _, f := range plan {
-		if !r.sleep(ctx, f.At-time.Duration(r.Now())) {
-			break
+		switch {
+		case !r.schedule.await(ctx, f.At, f.weight()):
+			return nil
+		case f.Opening:
+			if err := r.open(ctx, f); err != nil && ctx.Err() == nil {
+				return err
+			}
+		default:
+			wg.Go(func() {
+				defer r.schedule.count(-f.weight())
+				node := r.resolve(ctx, f)
+				if f.Kind.closesPorts() {
+					r.moveSessionsTo(ctx, node)
+				}
+				r.inflict(ctx, f, node)
+			})
 		}
-		wg.Add(1)
-		go func() {
-			defer wg.Done()
-			r.inflict(ctx, f)
-		}()
 	}
-	wg.Wait()
+	r.schedule.await(ctx, length, 0)
+	return nil
 }
 
-func (r *Runner) sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(max(d, 0))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
+// weight is how many faults are in force from the time at which f is due. Jobs and faults of apps leave all nodes
+// working, and a fault of the opening is counted only when it has found its target.
+func (f Fault) weight() int {
+	if f.Opening || f.Kind == Jobs || f.Kind.HitsApps() {
+		return 0
+	}
+	return 1
+}
+
+// hold waits while a fault is in force. If a fault of a minority is the only fault when its time is
+// up, it lasts until DemandService returns.
+func (r *Runner) hold(ctx context.Context, f Fault) {
+	if sleep(ctx, f.For) && f.demandsService {
+		r.schedule.ifAlone(func(since int64) { r.DemandService(ctx, f, since) })
 	}
 }
 
@@ -160,9 +186,9 @@ func (r *Runner) try(err error, format string, args ...any) bool {
 }
 
 // inflict does one fault and undoes it.
-func (r *Runner) inflict(ctx context.Context, f Fault) {
+func (r *Runner) inflict(ctx context.Context, f Fault, node int) {
 	rng := rand.New(rand.NewPCG(f.Pick, f.Pick))
-	node := r.resolve(ctx, f)
+	f.demandsService = r.DemandService != nil && f.Kind.hitsMinority()
 	if r.Did != nil {
 		from := r.Now()
 		defer func() { r.Did(Span{f.Kind, mesh.Node(node), from, r.Now()}) }()
@@ -180,7 +206,7 @@ func (r *Runner) inflict(ctx context.Context, f Fault) {
 		r.moveVotes(ctx, f, rng)
 	case Drain:
 		if r.try(r.World.Drain(ctx, node), "drain %s", mesh.Node(node)) {
-			r.sleep(ctx, f.For)
+			sleep(ctx, f.For)
 		}
 		r.undrain(ctx, node)
 	case Migrate:
@@ -189,9 +215,11 @@ func (r *Runner) inflict(ctx context.Context, f Fault) {
 		r.sever(ctx, f)
 	case LinkDown:
 		if r.try(r.World.LinkDown(node, true), "link of %s is down", mesh.Node(node)) {
-			r.sleep(ctx, f.For)
+			r.hold(ctx, f)
 		}
 		r.try(r.World.LinkDown(node, false), "link of %s is up", mesh.Node(node))
+	case NoDialIn, NoDialOut, NoDialLink:
+		r.closePorts(ctx, f, node, rng)
 	case Flap:
 		r.flap(ctx, f, node)
 	case FenceLate:
@@ -262,22 +290,22 @@ func (r *Runner) process(ctx context.Context, f Fault, node int) {
 	switch f.Kind {
 	case Pause:
 		if r.try(w.Pause(node), "pause %s", name) {
-			r.sleep(ctx, f.For)
+			r.hold(ctx, f)
 			r.try(w.Resume(node), "resume %s", name)
 		}
 		return
 	case PauseKill:
 		if r.try(w.Pause(node), "pause %s", name) {
-			r.sleep(ctx, f.For)
+			r.hold(ctx, f)
 		}
 	case KillTwice:
 		r.try(w.Kill(node), "kill %s", name)
 		r.try(w.Start(node), "start %s", name)
-		r.sleep(ctx, f.For)
+		sleep(ctx, f.For)
 	}
 	r.try(w.Kill(node), "kill %s", name)
 	if f.Kind == Kill {
-		r.sleep(ctx, f.For)
+		r.hold(ctx, f)
 	}
 	r.try(w.Start(node), "start %s", name)
 }
@@ -289,7 +317,7 @@ func (r *Runner) killAll(ctx context.Context, f Fault) {
 	for i := range r.turns {
 		r.try(r.World.Kill(i), "kill %s", mesh.Node(i))
 	}
-	r.sleep(ctx, f.For/4) // no node serves during this time
+	sleep(ctx, f.For/4) // no node serves during this time
 	for i := range r.turns {
 		r.try(r.World.Start(i), "start %s", mesh.Node(i))
 	}
@@ -312,7 +340,7 @@ func (r *Runner) roll(ctx context.Context) {
 			}
 			r.try(r.World.Start(i), "start %s", mesh.Node(i))
 		}()
-		r.sleep(ctx, time.Second)
+		sleep(ctx, time.Second)
 	}
 }
 
@@ -321,7 +349,7 @@ func (r *Runner) undrain(ctx context.Context, node int) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 20*time.Second)
 	defer cancel()
 	for !r.try(r.World.Undrain(ctx, node), "undrain %s", mesh.Node(node)) {
-		if !r.sleep(ctx, 500*time.Millisecond) {
+		if !sleep(ctx, 500*time.Millisecond) {
 			return
 		}
 	}
@@ -337,7 +365,7 @@ func (r *Runner) migrate(ctx context.Context, f Fault, rng *rand.Rand) {
 		} else {
 			failed++
 		}
-		r.sleep(end, 20*time.Millisecond)
+		sleep(end, 20*time.Millisecond)
 	}
 	r.logf("migrated %d sessions, %d refused or aborted", done, failed)
 }
@@ -349,10 +377,10 @@ func (r *Runner) jobs(ctx context.Context, f Fault, rng *rand.Rand) {
 	for end.Err() == nil {
 		node := rng.IntN(r.World.Nodes())
 		r.try(r.World.Drain(end, node), "drain %s", mesh.Node(node))
-		r.sleep(end, jobMin+time.Duration(rng.Int64N(int64(jobMin))))
+		sleep(end, jobMin+time.Duration(rng.Int64N(int64(jobMin))))
 		r.undrain(ctx, node)
 		r.try(r.World.Rebalance(end), "rebalance")
-		r.sleep(end, jobMin+time.Duration(rng.Int64N(int64(jobMin))))
+		sleep(end, jobMin+time.Duration(rng.Int64N(int64(jobMin))))
 	}
 }
 
@@ -367,21 +395,21 @@ func (r *Runner) moveVotes(ctx context.Context, f Fault, rng *rand.Rand) {
 	for end.Err() == nil {
 		what, err := r.World.MoveVote(ctx, rng.Uint64())
 		r.try(err, "move the vote of %s", what)
-		r.sleep(end, jobMin+time.Duration(rng.Int64N(int64(jobMin))))
+		sleep(end, jobMin+time.Duration(rng.Int64N(int64(jobMin))))
 	}
 }
 
 func (r *Runner) sever(ctx context.Context, f Fault) {
 	end, cancel := context.WithTimeout(ctx, f.For)
 	defer cancel()
-	r.logf("sever all streams between nodes for %v", f.For.Round(time.Millisecond))
+	r.logf("sever all streams between nodes for %v", rounded(f.For))
 	for end.Err() == nil {
 		for i := range r.World.Nodes() {
 			for j := range i {
 				r.World.Sever(mesh.Node(i), mesh.Node(j))
 			}
 		}
-		r.sleep(end, f.For/severTimes)
+		sleep(end, f.For/severTimes)
 	}
 }
 
@@ -395,7 +423,7 @@ func (r *Runner) flap(ctx context.Context, f Fault, node int) {
 	for i := 0; end.Err() == nil; i++ {
 		part := Fault{Kind: CutOff, For: f.For / 8}
 		r.network(end, part, node, r.around(node, true, true, true))
-		r.sleep(end, f.For/8)
+		sleep(end, f.For/8)
 	}
 }
 
@@ -440,12 +468,12 @@ func (r *Runner) fenceLate(ctx context.Context, f Fault, node int) {
 	}()
 	name := mesh.Node(node)
 	for end.Err() == nil && r.try(r.World.Pause(node), "pause %s, to which %s talks slowly", name, mesh.Node(leader)) {
-		for !r.try(r.World.Fence(end, node), "fence %s", name) && r.sleep(end, newsDelay) {
+		for !r.try(r.World.Fence(end, node), "fence %s", name) && sleep(end, newsDelay) {
 		}
 		r.World.Displace()
-		r.sleep(end, newsDelay) // the new owners answer
+		sleep(end, newsDelay) // the new owners answer
 		r.try(r.World.Resume(node), "resume %s", name)
-		r.sleep(end, 4*newsDelay) // by then it has registered again, and may own sessions
+		sleep(end, 4*newsDelay) // by then it has registered again, and may own sessions
 	}
 	<-done
 }

@@ -15,9 +15,10 @@ func (r *Runner) unsupervised(ctx context.Context, f Fault, node int) {
 	defer r.take(node)()
 	name := mesh.Node(node)
 	r.try(r.World.KillSupervisor(node), "kill the supervisor of %s", name)
-	r.sleep(ctx, f.For/2)
+	f.For /= 2
+	sleep(ctx, f.For)
 	r.try(r.World.Kill(node), "kill %s", name)
-	r.sleep(ctx, f.For/2)
+	r.hold(ctx, f)
 	r.try(r.World.Start(node), "start %s", name)
 }
 
@@ -46,6 +47,6 @@ func (r *Runner) oldProofs(ctx context.Context, f Fault) {
 		if !r.try(err, "send %d old proofs", n) {
 			return
 		}
-		r.sleep(end, time.Second)
+		sleep(end, time.Second)
 	}
 }

@@ -1,12 +1,13 @@
 package netns
 
 import (
+	"encoding/binary"
 	"fmt"
-	"net/netip"
 	"sync"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 )
 
 // firewall is a table in the namespace of the process. It sees what comes in from
@@ -34,13 +35,22 @@ func newFirewall() (*firewall, error) {
 	return f, nil
 }
 
-// Where addresses are in an IPv4 header.
+// Offsets in the headers of IPv4 and TCP.
 const (
-	sourceAt = 12
-	destAt   = 16
+	protocolAt = 9
+	sourceAt   = 12
+	destAt     = 16
+	portAt     = 2
+	flagsAt    = 13
 )
 
-func (f *firewall) drop(pairs [][2]netip.Addr) error {
+// Flags of TCP.
+const (
+	flagSYN = 0x02
+	flagACK = 0x10
+)
+
+func (f *firewall) drop(rules []Rule) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	c, err := nftables.New()
@@ -49,16 +59,32 @@ func (f *firewall) drop(pairs [][2]netip.Addr) error {
 	}
 	for _, chain := range f.chains { // all in one transaction
 		c.FlushChain(chain)
-		for _, p := range pairs {
-			c.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: []expr.Any{
-				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: sourceAt, Len: 4},
-				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: p[0].AsSlice()},
-				&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: destAt, Len: 4},
-				&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: p[1].AsSlice()},
-				&expr.Counter{},
-				&expr.Verdict{Kind: expr.VerdictDrop},
-			}})
+		for _, r := range rules {
+			c.AddRule(&nftables.Rule{Table: f.table, Chain: chain, Exprs: append(r.conditions(), &expr.Verdict{Kind: expr.VerdictDrop})})
 		}
 	}
 	return c.Flush()
+}
+
+// conditions returns the expressions that select the rule's packets.
+func (r Rule) conditions() []expr.Any {
+	var all []expr.Any
+	equals := func(header expr.PayloadBase, offset uint32, want []byte) {
+		all = append(all,
+			&expr.Payload{DestRegister: 1, Base: header, Offset: offset, Len: uint32(len(want))},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: want})
+	}
+	equals(expr.PayloadBaseNetworkHeader, sourceAt, r.From.AsSlice())
+	equals(expr.PayloadBaseNetworkHeader, destAt, r.To.AsSlice())
+	if r.Port != 0 {
+		equals(expr.PayloadBaseNetworkHeader, protocolAt, []byte{unix.IPPROTO_TCP})
+		equals(expr.PayloadBaseTransportHeader, portAt, binary.BigEndian.AppendUint16(nil, r.Port))
+	}
+	if r.NewOnly {
+		all = append(all,
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1},
+			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{flagSYN | flagACK}, Xor: []byte{0}},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{flagSYN}})
+	}
+	return all
 }

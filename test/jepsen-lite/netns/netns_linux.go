@@ -202,9 +202,8 @@ func (n *Net) Join(name string) (back func() error, err error) {
 	}, nil
 }
 
-// Drop has the firewall drop every packet from one address to another of each pair,
-// and no other.
-func (n *Net) Drop(pairs [][2]netip.Addr) error { return n.fw.drop(pairs) }
+// Drop has the firewall drop every packet that a rule selects, and no other.
+func (n *Net) Drop(rules []Rule) error { return n.fw.drop(rules) }
 
 // Close lets the namespaces go. Processes in them keep theirs.
 func (n *Net) Close() {

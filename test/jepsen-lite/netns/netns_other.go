@@ -22,5 +22,5 @@ func New(map[string]netip.Addr, []netip.Addr, netip.Addr) (*Net, error) { return
 func (n *Net) SetLink(string, bool) error        { return errNone }
 func (n *Net) Do(string, func() error) error     { return errNone }
 func (n *Net) Join(string) (func() error, error) { return nil, errNone }
-func (n *Net) Drop([][2]netip.Addr) error        { return errNone }
+func (n *Net) Drop([]Rule) error                 { return errNone }
 func (n *Net) Close()                            {}

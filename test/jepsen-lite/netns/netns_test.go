@@ -99,11 +99,11 @@ func inside(t *testing.T) {
 	deliver(a, "there")
 	deliver(hub, "back")
 	for _, closed := range []*net.UDPConn{a, hub} {
-		open, pair := hub, [2]netip.Addr{hostA, proxyB}
+		open, rule := hub, Rule{From: hostA, To: proxyB}
 		if closed == hub {
-			open, pair = a, [2]netip.Addr{proxyB, hostA}
+			open, rule = a, Rule{From: proxyB, To: hostA}
 		}
-		if err := n.Drop([][2]netip.Addr{pair}); err != nil {
+		if err := n.Drop([]Rule{rule}); err != nil {
 			t.Fatal(err)
 		}
 		for range 10 {
@@ -115,6 +115,7 @@ func inside(t *testing.T) {
 		}
 		deliver(closed, "open again")
 	}
+	checkClosedPort(t, n)
 	if err := n.SetLink("a", false); err != nil {
 		t.Fatal(err)
 	}
@@ -136,4 +137,50 @@ func inside(t *testing.T) {
 	if n.SetLink("x", true) == nil || n.Do("x", nil) == nil {
 		t.Error("there is a host x")
 	}
+}
+
+// checkClosedPort checks the rules that have a port, with connections from host a.
+func checkClosedPort(t *testing.T, n *Net) {
+	// A wait that is too short can only miss a fault.
+	const near, far = 50 * time.Millisecond, time.Minute
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dial := func(l net.Listener, wait time.Duration) (c net.Conn, err error) {
+		err = n.Do("a", func() error {
+			c, err = net.DialTimeout("tcp4", l.Addr().String(), wait)
+			return err
+		})
+		return c, err
+	}
+	closed, err := net.Listen("tcp4", netip.AddrPortFrom(proxyB, 7002).String())
+	must(err)
+	open, err := net.Listen("tcp4", netip.AddrPortFrom(proxyB, 7003).String())
+	must(err)
+	dialler, err := dial(closed, far)
+	must(err)
+	acceptor, err := closed.Accept()
+	must(err)
+	passes := func(wait time.Duration) bool {
+		_, err := dialler.Write([]byte{1})
+		must(err)
+		must(acceptor.SetReadDeadline(time.Now().Add(wait)))
+		_, err = acceptor.Read(make([]byte, 1))
+		return err == nil
+	}
+	for _, newOnly := range []bool{true, false} {
+		must(n.Drop([]Rule{{From: hostA, To: proxyB, Port: 7002, NewOnly: newOnly}}))
+		if _, err := dial(closed, near); err == nil {
+			t.Errorf("new only %v: the closed port was dialled", newOnly)
+		}
+		_, err = dial(open, far)
+		must(err)
+		if newOnly && !passes(far) || !newOnly && passes(near) {
+			t.Errorf("new only %v: the former connection does the opposite", newOnly)
+		}
+	}
+	must(n.Drop(nil))
 }
