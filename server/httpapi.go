@@ -16,7 +16,7 @@ func (n *Node) openGateways(context.Context) error {
 	n.web.views = httpapi.NewViews(httpapi.Replica{
 		View: n.cluster.FSM().View, WatchSession: n.cluster.FSM().WatchSession, CatchUp: n.worker.Router().CatchUp,
 		CatchUpPassively: n.worker.Router().CatchUpPassively, Locate: n.worker.Router().Locate,
-		HasLeader: n.stale.followsLeader, Confirm: n.stale.confirm,
+		HasLeader: n.stale.followsLeader, KeepsIdleClients: n.worker.KeepsIdleClients, Confirm: n.stale.confirm,
 	}, n.cells, n.cluster.FSM().Subscribe)
 	n.web.views.RegisterPeerCalls(n.services)
 	return nil

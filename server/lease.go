@@ -26,6 +26,15 @@ func (n *Node) readLease(incarnation uint64) (time.Duration, bool) {
 	return n.keeper.LeaseLeft(incarnation)
 }
 
+// hasLease reports whether the worker holds its lease, with ConfirmedReads too.
+func (n *Node) hasLease(incarnation uint64) bool {
+	if n.keeper == nil { // the worker is constructed before the keeper
+		return false
+	}
+	_, holds := n.keeper.LeaseLeft(incarnation)
+	return holds
+}
+
 // onIsolated ends the worker's incarnation when this node's disk hangs or is full.
 // Otherwise its sessions would keep a valid owner whose writes may not complete
 // until the disk recovers. The leader learns from this node that the

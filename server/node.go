@@ -422,7 +422,7 @@ func (n *Node) openWorker(context.Context) error {
 		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, SleepAfter: n.cfg.SleepAfter, Meter: n.meter, Tracer: n.cfg.tracer(),
 		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
 		Cells: n.cells, Logins: loginCalls{n.peers, n.cells}, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
-		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, Alive: n.liveness.alive,
+		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, HasLease: n.hasLease, Alive: n.liveness.alive,
 		CatchUp: n.catchUpBriefly, Leader: n.cluster, Unused: n.callers.FindUnused, ChargeWrites: n.callers.ChargeWrites, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
 		Signals: signalHandlers{n.cfg.Mux, n.apps, n.cfg.Log}, SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
 	})

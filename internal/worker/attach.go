@@ -46,7 +46,7 @@ func (w *Worker) refuseIfUnavailable(link Link) bool {
 	case w.closed.Load():
 		link.Bye(wire.Code_SHUTTING_DOWN, shutdownMessage)
 	case w.Stalled():
-		link.Bye(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
+		endWithError(link, errStalled)
 	case w.Incarnation() == 0:
 		link.Bye(wire.Code_UNAVAILABLE, "this node is not registered yet: try another node")
 	default:
@@ -232,7 +232,7 @@ const attachQueueTimeout = 10 * time.Second
 // awaitAttached waits for the result of att's operation on attached, and
 // reports whether the session serves att.
 func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool) bool {
-	late := make(chan struct{})
+	late, stallBegan := make(chan struct{}), w.stallBegan.nextWake()
 	defer w.cfg.Clock.AfterFunc(attachQueueTimeout, func() { close(late) }).Stop()
 	for {
 		select {
@@ -241,6 +241,10 @@ func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool)
 		case <-w.ctx.Done():
 			att.link.Bye(wire.Code_SHUTTING_DOWN, shutdownMessage)
 			return false
+		case <-stallBegan: // the operation may still succeed, and the caller must then clean up
+			stallBegan = nil
+			endWithError(att.link, errStalled)
+			continue
 		case <-late:
 			late = nil
 		}
@@ -261,8 +265,8 @@ func (s *session) withdrawAttach(att *attachment) bool {
 	return len(s.ops) < n
 }
 
-// attachOp returns the operation that commits an Attach, or resumes an inherited
-// attachment. attached receives whether it succeeded.
+// attachOp returns the operation that commits an Attach, or resumes an attachment
+// that the client still has. attached receives whether it succeeded.
 func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached chan<- bool) op {
 	no := func(code wire.Code, msg string) {
 		att.link.Bye(code, msg)
@@ -273,7 +277,11 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 		refuse: func() { no(wire.Code_FROZEN, "the session is moving: retry") },
 		build: func(s *session) []*wire.Command {
 			if s.w.Stalled() {
-				no(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
+				no(errStalled.Code, errStalled.Message)
+				return nil
+			}
+			if s.takeOverAttachment(att, f, loc) {
+				attached <- s.completeAttach(att, nil, false)
 				return nil
 			}
 			att.setNumber(loc.GetEpoch(), s.w.numbers.Add(1))
@@ -345,7 +353,8 @@ func (s *session) handleAttachRefusal(no func(wire.Code, string), code wire.Code
 
 // completeAttach makes att the client's current attachment, notifies the
 // client, and sends it the pending replies and pushes. It reports false if the
-// client's access was revoked since the Attach was applied. s.mu is held.
+// client's access was revoked since the Attach was applied. res is the result of
+// the Attach, or nil if att has taken over an attachment. s.mu is held.
 func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bool {
 	old := s.queues[att.name]
 	if old != nil {
@@ -353,7 +362,9 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 		s.w.streams.DisconnectLinks(s.id, string(att.client), wire.Code_RETRY, "the client attached again")
 	}
 	s.addClient(att)
-	s.rebuildActivation(res)
+	if res != nil {
+		s.rebuildActivation(res)
+	}
 	valid := s.w.access.isGrantValid(s.id, att.grant)
 	if valid {
 		s.sendAttached(att, false, gap)
@@ -392,7 +403,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	}}})
 }
 
-// detachClient detaches a client whose stream has ended.
+// detachClient detaches a client whose stream has ended, unless a stall is the probable cause.
 func (w *Worker) detachClient(att *attachment, id string) {
 	s := w.findSession(id)
 	if s == nil {
@@ -408,7 +419,9 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens && !q.leaving && s.act != nil {
 		s.act.awaitReturn(handler.MemberOfTab(att.authenticatedTab()), w.cfg.Clock.Now()+ReconnectGrace)
 	}
-	s.enqueueOp(detachOp(att, false))
+	if !s.keepAttachment(att) {
+		s.enqueueOp(detachOp(att, false))
+	}
 }
 
 // expelClient ends a client's stream and its byte streams with an error. s.mu is held.

@@ -54,3 +54,15 @@ func (s *session) members() iter.Seq2[string, *queue] {
 		}
 	}
 }
+
+// connectedMembers returns the members without those that are awaited after a stall. A move does not wait for these, and
+// delays the TTL instead. s.mu is held.
+func (s *session) connectedMembers() iter.Seq2[string, *queue] {
+	return func(yield func(string, *queue) bool) {
+		for client, q := range s.members() {
+			if !q.att.awaited && !yield(client, q) {
+				return
+			}
+		}
+	}
+}

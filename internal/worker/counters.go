@@ -23,6 +23,7 @@ const (
 	KeyReplayed // a call was answered from an idempotency record
 	KeyReused
 	KeyShareFull
+	ClientSentAway // to another node, because the log does not answer
 	outcomeCount
 )
 

@@ -2,15 +2,11 @@ package worker
 
 import (
 	"slices"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/store"
 	"github.com/baton-cluster/baton/store/state"
 )
@@ -54,10 +50,11 @@ func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Re
 			res, number = store.ResumeInherited(st, c)
 		}
 	})
-	if res == nil || w.cfg.Lease == nil {
+	if res == nil {
 		return nil
 	}
-	if _, holds := w.cfg.Lease(c.GetOwner().GetIncarnation()); !holds {
+	w.absentees.noteReturn()
+	if !w.hasLease(c.GetOwner().GetIncarnation()) {
 		return nil
 	}
 	att.setNumber(c.GetEpoch(), number)
@@ -76,92 +73,6 @@ func (s *session) omitAbsentClients() {
 	}
 }
 
-const (
-	// absenteesPage is the number of sessions whose absent clients are detached at once, and absenteesPause the time
-	// between two pages that have some.
-	absenteesPage  = 256
-	absenteesPause = 50 * time.Millisecond
-)
-
-// absentees detaches the clients of inherited sessions that have not returned (F3).
-type absentees struct {
-	w *Worker
-	// givenUp is the last epoch whose clients have had their time to return.
-	givenUp atomic.Uint64
-
-	mu      sync.Mutex
-	waiting bool // a goroutine runs await
-	again   bool // more sessions were inherited since it began its wait
-}
-
-// areAwaited reports whether the clients that an epoch has inherited may still return.
-func (a *absentees) areAwaited(epoch uint64) bool { return epoch > a.givenUp.Load() }
-
-// expect begins the wait for the clients of the sessions that the local replica shows as inherited. It does not block.
-func (a *absentees) expect() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.again = true
-	if !a.waiting {
-		a.waiting = true
-		a.w.spawn(a.await)
-	}
-}
-
-func (a *absentees) await() {
-	for a.beginWait() {
-		var epoch uint64
-		var wait time.Duration
-		a.w.cfg.View(func(st *store.Reader) {
-			counts := st.Counts()
-			epoch, wait = st.Epochs(), migrate.ReconnectTime(counts.Sessions-counts.Asleep, migrate.Candidates(st.Workers()))
-		})
-		if env.Sleep(a.w.ctx, a.w.cfg.Clock, wait) != nil {
-			return
-		}
-		a.givenUp.Store(epoch)
-		a.detachAll()
-	}
-}
-
-// beginWait reports whether await must wait once more.
-func (a *absentees) beginWait() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.waiting, a.again = a.again, false
-	return a.waiting
-}
-
-// detachAll detaches the absent clients that are no longer awaited.
-func (a *absentees) detachAll() {
-	w, self := a.w, a.w.selfAsOwner()
-	sessions := 0
-	defer func() {
-		if sessions > 0 {
-			w.cfg.Logger.Info("clients have not returned after a failover, and are detached", "sessions", sessions)
-		}
-	}()
-	for page := (store.Page{Limit: absenteesPage}); ; {
-		var inherited []state.Inheritance
-		w.cfg.View(func(st *store.Reader) { inherited, page.After = st.Inheritances(self, page) })
-		before := sessions
-		for _, in := range inherited {
-			if a.areAwaited(in.Epoch) {
-				continue
-			}
-			w.withSession(in.Session, func(s *session) {
-				if len(s.absentOf(in)) > 0 {
-					sessions++
-					s.enqueueOp(detachAbsentOp())
-				}
-			})
-		}
-		if page.After == "" || sessions > before && env.Sleep(w.ctx, w.cfg.Clock, absenteesPause) != nil {
-			return
-		}
-	}
-}
-
 // absentOf returns the inherited attachments whose clients have no stream. s.mu is held.
 func (s *session) absentOf(in state.Inheritance) []state.Attachment {
 	return slices.DeleteFunc(slices.Clone(in.Attachments), func(a state.Attachment) bool { return s.queues[a.Client] != nil })
@@ -176,6 +87,7 @@ func (s *session) inheritance(self *wire.Owner) (in state.Inheritance) {
 // makeRoomFor detaches the absent clients before a new client attaches. The log would take them for present ones, and
 // refuse the new client or evict a present one. s.mu is held.
 func (s *session) makeRoomFor(att *attachment) {
+	s.detachAwaitedIfFull()
 	if len(s.absentOf(s.inheritance(s.w.selfAsOwner()))) > 0 {
 		o := detachAbsentOp()
 		o.att = att

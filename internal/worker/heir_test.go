@@ -129,11 +129,11 @@ func TestAbsentClientIsDetachedInTime(t *testing.T) {
 			}
 			w.failOver()
 			use(w, c)
-			w.clock.advance(migrate.ReconnectMin - time.Second)
+			w.clock.run(migrate.ReconnectMin - time.Second)
 			if !isAttached(absent) {
 				t.Fatal("the client had no time to return")
 			}
-			w.clock.advance(2 * time.Second)
+			w.clock.run(2 * time.Second)
 			if isAttached(absent) {
 				t.Error("the absent client is still attached")
 			}
@@ -184,7 +184,7 @@ func TestClientReturnsBehindItsDetach(t *testing.T) {
 		c := w.open("a", "s", false)
 		w.failOver()
 		gate := w.log.Hold(memlog.Any)
-		w.clock.advance(migrate.ReconnectMin + time.Second)
+		w.clock.run(migrate.ReconnectMin + time.Second)
 		detach := gate.Next(t)
 		gate.Lift()
 		c = c.returnTo("b")

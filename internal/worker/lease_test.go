@@ -196,7 +196,7 @@ func TestLeaseOutlivesAnElection(t *testing.T) {
 		delete(w.leases.left, "a")
 		w.leases.mu.Unlock()
 		w.clock.waitFor(t, StallAfterDefault/stallChecks, w.workers["a"].Stalled)
-		other.bye(wire.Code_UNAVAILABLE)
+		c.bye(wire.Code_UNAVAILABLE)
 		g.Lift()
 		p.Apply().Answer()
 	})

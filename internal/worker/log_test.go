@@ -153,6 +153,16 @@ func (c *fakeClock) advance(d time.Duration) {
 	}
 }
 
+// run lets time pass in steps, so that a worker does not take it for a pause of its process. It wants a bubble of
+// testing/synctest.
+func (c *fakeClock) run(d time.Duration) {
+	for ; d > 0; d -= 100 * time.Millisecond {
+		synctest.Wait()
+		c.advance(min(d, 100*time.Millisecond))
+	}
+	synctest.Wait()
+}
+
 // stepsMax bounds the steps of a test before it fails.
 const stepsMax = 20_000
 

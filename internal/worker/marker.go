@@ -77,11 +77,3 @@ func (rd *read) handleMarkerResult(confirmed bool, res []*wire.Result) {
 	s.act.last = max(s.act.last, res[0].GetPosition())
 	rd.sendResponse()
 }
-
-// dropPendingQueries drops the queries that wait for a marker. Their streams are being
-// ended, and their clients retry at another node.
-func (m *markers) dropPendingQueries() {
-	m.mu.Lock()
-	m.pending = nil
-	m.mu.Unlock()
-}

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -499,6 +500,7 @@ func TestOwnAttachUnderAFreezeDisplacesNobody(t *testing.T) {
 func TestAttachBehindTheClaimIsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c, mv, p := attachesInAMove(t)
+		w.leases.grant("a", time.Second) // otherwise the wait for the abort is a stall
 		abort := w.log.Hold(isAbort)
 		ch := mv.sendSession()
 		var a *memlog.Proposal
@@ -516,6 +518,7 @@ func TestAttachBehindTheClaimIsClosed(t *testing.T) {
 		abort.Next(t).Apply().Answer()
 		mv.failed(ch, wire.Code_OVERLOADED)
 		rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })
+		w.clock.run(aftermath + sweepEvery)
 		w.forgotten("a")
 	})
 }

@@ -43,6 +43,9 @@ func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 		return true
 	}
 	rd := s.dispatchFrame(q, f)
+	if !att.awaited && s.owesResponse(q) && s.w.Stalled() {
+		s.sendAway(att)
+	}
 	s.mu.Unlock()
 	switch {
 	case rd == nil:

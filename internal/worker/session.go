@@ -114,6 +114,7 @@ type attachment struct {
 	// awaitsAck is set while a listener gets no pushes, because it has yet to report its last push.
 	awaitsAck  bool
 	hadRequest bool // a request has arrived on this stream
+	awaited    bool // the stream has ended because of a stall, and the client is expected back; see return.go
 }
 
 // queue holds the unanswered requests of one client instance.

@@ -69,7 +69,7 @@ func (src *Source) inviteClients(m *wire.Migration, target *wire.NodeInfo, token
 	if s.act.epoch != m.GetSourceEpoch() {
 		return nil, wire.Errorf(wire.Code_STALE_EPOCH, "the session is at epoch %d here", s.act.epoch)
 	}
-	for client, q := range s.members() {
+	for client, q := range s.connectedMembers() {
 		_ = q.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Pivot{Pivot: &wire.Pivot{
 			Migration: m.GetId(), Target: target, Token: token, Epoch: m.GetSourceEpoch(),
 		}}})
@@ -240,7 +240,7 @@ func (s *session) checkCanFreeze(req *wire.SendSessionReq) error {
 		return wire.Errorf(wire.Code_STALE_EPOCH, "the session is at epoch %d here", s.act.epoch)
 	}
 	var err error
-	for client := range s.members() {
+	for client := range s.connectedMembers() {
 		if req.GetDisconnect() || isWarm(req.GetWarm(), client) {
 			return nil
 		}
@@ -339,7 +339,7 @@ func (src *Source) captureConnectionState(s *session, f *freeze, m *wire.Migrati
 // connections returns the members' connections, sorted by client. s.mu is held.
 func (s *session) connections() []*wire.Connection {
 	list := make([]*wire.Connection, 0, len(s.queues))
-	for client, q := range s.members() {
+	for client, q := range s.connectedMembers() {
 		c := q.att.link.ConnectionInfo()
 		c.Client = []byte(client)
 		list = append(list, c)

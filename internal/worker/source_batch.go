@@ -196,7 +196,7 @@ func (s *session) freezeInBatch(m *wire.Migration, warm [][]byte) *freeze {
 	if !s.mayFreezeInBatch(m.GetSourceEpoch()) {
 		return nil
 	}
-	for client := range s.members() {
+	for client := range s.connectedMembers() {
 		if !isWarm(warm, client) {
 			return nil
 		}

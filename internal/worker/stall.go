@@ -1,133 +1,113 @@
 package worker
 
 import (
-	"sync"
+	"slices"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// progress detects a stalled log. It tracks all proposals of the worker
-// together, because without a quorum none of them completes.
-type progress struct {
-	mu          sync.Mutex
-	outstanding int
-	since       time.Duration // time of the last result, or of the first proposal after an idle period
-	stalled     bool
-}
+// A worker whose log does not answer cannot tell whether it is cut off, or whether the whole cluster stalls. In the first
+// case its clients must go to other nodes. In the second, no node can serve them, and their return is work at the worst
+// moment. So the worker sends a client away only when staying has a cost for that client:
+//
+//   - While the lease holds, no other node could serve the sessions, and all clients stay.
+//   - In a stall, the clients that wait for a response are sent away. Their requests stay in flight.
+//   - Idle clients would miss the pushes of a new owner, so they follow when the worker counts as cut off.
+//
+// A client that is sent away keeps its attachment, and returns to it without a command; see return.go.
 
-func (p *progress) beginProposal(now time.Duration) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.outstanding == 0 {
-		p.since = now
-	}
-	p.outstanding++
-}
+var errStalled = wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 
-func (p *progress) endProposal(now time.Duration, answered bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.outstanding--
-	if answered {
-		p.since = now
-	}
-	// With no proposal in flight there is no evidence of a stall: admit clients
-	// again.
-	if answered || p.outstanding == 0 {
-		p.stalled = false
-	}
-}
-
-// detectNewStall marks the log as stalled if proposals have had no result for
-// limit. It reports true once for each stall.
-func (p *progress) detectNewStall(now, limit time.Duration) (began bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.stalled || p.outstanding == 0 || now-p.since < limit {
-		return false
-	}
-	p.stalled = true
-	return true
-}
-
-// timeUntilStall returns the shortest time after which detectNewStall can
-// report a stall.
-func (p *progress) timeUntilStall(now, limit time.Duration) time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.stalled || p.outstanding == 0 {
-		return limit
-	}
-	return p.since + limit - now
-}
-
-func (p *progress) isStalled() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.stalled
-}
-
-// stallChecks is the number of checks per StallAfter once a stall is possible:
-// a valid lease postpones its detection.
-const stallChecks = 8
-
-// watchProgress sends the clients to other nodes when the log does not answer. Requests
-// in flight stay in flight: the log decides their outcome later. While the lease holds,
-// no other node could serve them, and queries are answered: clients do not notice an
-// election that is shorter than the lease.
+// watchProgress sends clients to other nodes when the log does not answer. It runs until the worker is closed.
 func (w *Worker) watchProgress() {
-	limit := w.cfg.StallAfter
-	for env.Sleep(w.ctx, w.cfg.Clock, max(w.progress.timeUntilStall(w.cfg.Clock.Now(), limit), limit/stallChecks)) == nil {
-		if _, held := w.leaseLeft(w.Incarnation()); held {
-			continue
+	wasCutOff, hasIdleClients := false, false
+	for env.Sleep(w.ctx, w.cfg.Clock, w.progress.checkEvery()) == nil {
+		if w.progress.check(w.cfg.Clock.Now(), w.hasLease(w.Incarnation())) {
+			w.stallBegan.wakeAll()
+			sent, _ := w.sendClientsAway((*session).owesResponse)
+			w.cfg.Logger.Warn("the log does not answer: sending the clients that wait to other nodes", "limit", w.cfg.StallAfter, "clients", sent)
 		}
-		if w.progress.detectNewStall(w.cfg.Clock.Now(), limit) {
-			w.cfg.Logger.Warn("the log does not answer: sending clients to other nodes", "limit", limit)
-			w.markers.dropPendingQueries()
-			w.disconnectAllClients(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
+		if w.progress.needsProbe() {
+			w.probeLog()
+		}
+		elapsed, isCutOff := w.progress.cutOffFor()
+		if isCutOff && !wasCutOff {
+			w.cfg.Logger.Warn("this node seems cut off: sending its idle clients to other nodes", "limit", cutOffAfter)
+			hasIdleClients = true
+		}
+		wasCutOff = isCutOff
+		if isCutOff && hasIdleClients {
+			_, kept := w.sendClientsAway(func(_ *session, q *queue) bool { return q.att.slotInSpread() <= elapsed })
+			hasIdleClients = kept > 0
 		}
 	}
 }
 
-// disconnectAllClients ends all streams but keeps the activations: their state was
-// committed, and the log refuses their commands if it is out of date.
-func (w *Worker) disconnectAllClients(code wire.Code, message string) {
-	w.mu.RLock()
-	all := make([]*session, 0, len(w.sessions))
-	for _, s := range w.sessions {
-		all = append(all, s)
+// hasLease reports whether an incarnation holds its lease, also if queries do not use it.
+func (w *Worker) hasLease(incarnation uint64) bool {
+	if w.cfg.HasLease == nil {
+		_, holds := w.leaseLeft(incarnation)
+		return holds
 	}
-	w.mu.RUnlock()
-	for _, s := range all {
+	return incarnation != 0 && incarnation == w.Incarnation() && w.cfg.HasLease(incarnation)
+}
+
+// probeLog proposes a marker, so that a worker with only idle clients notices a stall too.
+func (w *Worker) probeLog() {
+	self := w.selfAsOwner()
+	if self.GetIncarnation() == 0 {
+		return
+	}
+	w.propose([]*wire.Command{{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: self}}}}, func([]*wire.Result, error) {})
+}
+
+// sendClientsAway sends away the clients for which isDue returns true, and counts them and the others. It calls isDue
+// with the session's mutex held.
+func (w *Worker) sendClientsAway(isDue func(*session, *queue) bool) (sent, kept int) {
+	for _, s := range w.allSessions() {
 		s.mu.Lock()
-		s.disconnectAllClients(code, message)
+		for q := range s.clients() {
+			switch {
+			case q.att.awaited:
+			case isDue(s, q):
+				s.sendAway(q.att)
+				sent++
+			default:
+				kept++
+			}
+		}
 		s.mu.Unlock()
 	}
+	return sent, kept
+}
+
+// owesResponse reports whether a client waits for a response. s.mu is held.
+func (s *session) owesResponse(q *queue) bool {
+	return len(q.bySeq) > 0 || q.att.pendingQueries > 0 || q.leaving || slices.ContainsFunc(s.held, func(h held) bool { return h.att == q.att })
+}
+
+// sendAway ends a client's stream because of a stall, and keeps its attachment. s.mu is held.
+func (s *session) sendAway(att *attachment) {
+	att.awaited = true
+	s.w.counters.add(ClientSentAway)
+	s.disconnectClient(att, errStalled)
+}
+
+// slotInSpread returns the client's own time within its reconnect window.
+func (a *attachment) slotInSpread() time.Duration {
+	return time.Duration(xxhash.Sum64(a.client) % uint64(a.spread+1))
 }
 
 // Stalled reports whether the log does not answer this node's proposals.
 func (w *Worker) Stalled() bool { return w.progress.isStalled() }
 
-// broadcast wakes all waiting goroutines.
-type broadcast struct {
-	mu sync.Mutex
-	ch chan struct{}
-}
-
-func newBroadcast() *broadcast { return &broadcast{ch: make(chan struct{})} }
-
-// nextWake returns a channel that is closed at the next call of wakeAll.
-func (b *broadcast) nextWake() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.ch
-}
-
-func (b *broadcast) wakeAll() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	close(b.ch)
-	b.ch = make(chan struct{})
+// KeepsIdleClients reports whether clients that only wait for pushes should stay at this node. It is true during a short
+// stall, and false if the node is fenced or has been without a majority for ten seconds.
+func (w *Worker) KeepsIdleClients() bool {
+	_, isCutOff := w.progress.cutOffFor()
+	return !isCutOff && w.Incarnation() != 0
 }

@@ -174,7 +174,7 @@ func (s *session) isActive() bool {
 func (s *session) keepActive() { s.activeUntil = s.w.cfg.Clock.Now() + activeLinger }
 
 // deactivateIfIdle drops the activation if no member is attached, unless the session has a listener,
-// has work, or had work recently. s.mu is held.
+// has work, or had work recently. After a stall it keeps the activation for the listeners that return. s.mu is held.
 func (s *session) deactivateIfIdle() {
 	if s.act == nil || len(s.act.numbers) > 0 {
 		return
@@ -187,7 +187,7 @@ func (s *session) deactivateIfIdle() {
 		s.removeClient(name)
 	}
 	working := len(s.calls) > 0 || len(s.act.members) > 0 || s.act.closing || s.inbox.pending || s.isHosted() || s.w.cfg.Clock.Now() < s.activeUntil
-	if listeners := len(s.queues); listeners == 0 && !working && !s.hasAlarmDueSoon() {
+	if listeners := len(s.queues); listeners == 0 && !working && !s.hasAlarmDueSoon() && !s.w.isAfterDelay() {
 		s.deactivate(wire.Code_NOT_ATTACHED, why)
 		return
 	}

@@ -82,7 +82,7 @@ type Seals interface {
 	SealKeyOf(generation uint64) (migrate.SealKey, bool)
 }
 
-// Config of a Worker. All fields are required but Logger, StallAfter, Lease, CatchUp,
+// Config of a Worker. All fields are required but Logger, StallAfter, Lease, HasLease, CatchUp,
 // Spread, LogTime, SignPass, Wall and Alive.
 type Config struct {
 	ID string // the node's id
@@ -99,7 +99,7 @@ type Config struct {
 	Seals     Seals
 	Logger    *slog.Logger
 	// StallAfter is how long proposals may wait without any progress before
-	// clients get UNAVAILABLE and try another node.
+	// the clients that wait get UNAVAILABLE and try another node.
 	StallAfter time.Duration
 	// HandlerTimeout bounds each run of a handler, except those of byte streams; 0: no limit.
 	HandlerTimeout time.Duration
@@ -125,6 +125,9 @@ type Config struct {
 	// and do not keep the result. It is quick, and is called with sessions locked. nil:
 	// there are no leases, and every read is confirmed.
 	Lease func(incarnation uint64) (left time.Duration, ok bool)
+	// HasLease reports whether the worker holds its lease for incarnation, also if reads
+	// must not use it. It is quick, and is called with sessions locked. nil: Lease decides.
+	HasLease func(incarnation uint64) bool
 	// OnFenced is called at once when the incarnation is over: register again. It must
 	// not block.
 	OnFenced func()
@@ -208,6 +211,7 @@ type Worker struct {
 	wakeups     wakeups
 	counters    counters
 	changed     *broadcast // wakes goroutines that wait for the local state machine
+	stallBegan  *broadcast // wakes goroutines that wait for an Attach
 	closed      atomic.Bool
 }
 
@@ -234,6 +238,9 @@ func New(cfg Config) *Worker {
 		sessions: make(map[string]*session),
 		changed:  newBroadcast(),
 		sources:  takingTurns(),
+
+		progress:   progress{limit: cfg.StallAfter, checkedAt: cfg.Clock.Now()},
+		stallBegan: newBroadcast(),
 	}
 	w.ctx, w.cancel = context.WithCancel(context.Background())
 	w.stateVersion = cfg.App.Hooks().StateVersion

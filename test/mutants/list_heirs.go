@@ -30,11 +30,11 @@ var heirRules = []Mutant{
 	},
 	{
 		Name: "resume-without-lease", Fault: "an heir that may be fenced attaches clients", Package: "internal/worker", Tests: "TestHeirWithoutLeaseAsksTheLog",
-		Edits: []Edit{{"internal/worker/heir.go", "GetIncarnation()); !holds {", "GetIncarnation()); !holds && false {"}},
+		Edits: []Edit{{"internal/worker/heir.go", "if !w.hasLease(c.GetOwner().GetIncarnation()) {", "if false {"}},
 	},
 	{
 		Name: "absent-clients-stay", Fault: "a session whose client never returns never expires", Package: "internal/worker", Tests: "TestAbsentClientIsDetachedInTime",
-		Edits: []Edit{{"internal/worker/heir.go", "\t\ta.detachAll()\n", ""}},
+		Edits: []Edit{{"internal/worker/absentees.go", "\t\t\ta.detachAll()\n", ""}},
 	},
 	{
 		Name: "absent-clients-leave-early", Fault: "a session expires before its client can return", Package: "internal/worker", Tests: "TestAbsentClientIsDetachedInTime",

@@ -104,7 +104,7 @@ func (a *API) Observe(events []store.Event) { a.streams.observe(events) }
 
 // Run ends the streams whenever the node has lost contact with its cluster. It returns when ctx ends.
 func (a *API) Run(ctx context.Context) {
-	a.streams.watchLeader(ctx, a.cfg.Views.local.HasLeader)
+	a.streams.watchLeader(ctx, a.cfg.Views.local.HasLeader, a.cfg.Views.local.KeepsIdleClients)
 }
 
 // EndStreams ends all streams and refuses new streams, so that their clients connect to other nodes.

@@ -45,7 +45,7 @@ func (x *exchange) servePushes() error {
 	defer streams.remove(&p.stream)
 	changed, stop := x.api.cfg.Views.local.WatchSession(x.session)
 	defer stop()
-	if err := streams.checkServing(); err != nil {
+	if err := streams.checkServing(false); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(x.ctx, connectTime)
@@ -128,7 +128,7 @@ func (p *pushStream) run(changed <-chan struct{}) error {
 // sendBatch checks the client's access, and writes the next pushes. more reports whether the history
 // has further pushes.
 func (p *pushStream) sendBatch() (more bool, err error) {
-	if err := p.x.api.streams.checkServing(); err != nil {
+	if err := p.x.api.streams.checkServing(p.follower == nil); err != nil {
 		return false, err
 	}
 	if p.who.grant != nil && p.who.lockOut != p.x.api.cfg.Signer.Succession() { // its token may be forged

@@ -14,8 +14,8 @@ import (
 const (
 	// leaderPoll is the interval at which the node checks that it has a leader.
 	leaderPoll = 500 * time.Millisecond
-	// leaderMissesMax is the number of failed checks in a row after which streams end. It lets
-	// streams outlast an election.
+	// leaderMissesMax is the number of failed checks in a row after which new streams are refused.
+	// It is longer than an election.
 	leaderMissesMax = 4
 )
 
@@ -30,8 +30,11 @@ type stream struct {
 
 // streams holds the open event streams of a node, and wakes them.
 type streams struct {
-	budget          admission.Budget
-	stopped, cutOff atomic.Bool
+	budget  admission.Budget
+	stopped atomic.Bool
+	// leaderless is set while the node has had no leader for leaderMissesMax checks. cutOff is set if, in addition, it lets go
+	// of its idle clients.
+	leaderless, cutOff atomic.Bool
 
 	mu         sync.Mutex
 	bySession  map[string]map[*stream]struct{}
@@ -120,8 +123,9 @@ func (ss *streams) stop() {
 }
 
 // watchLeader ends the streams of a node that has no leader, because its history no longer grows
-// and it learns of no revocation.
-func (ss *streams) watchLeader(ctx context.Context, hasLeader func() bool) {
+// and it learns of no revocation. Streams that read that history have nothing to send meanwhile, so they stay
+// while keepsIdleClients is true: in a stall of the whole cluster, no other node could serve them.
+func (ss *streams) watchLeader(ctx context.Context, hasLeader, keepsIdleClients func() bool) {
 	tick := time.NewTicker(leaderPoll)
 	defer tick.Stop()
 	for misses := 0; ; {
@@ -135,19 +139,22 @@ func (ss *streams) watchLeader(ctx context.Context, hasLeader func() bool) {
 		if hasLeader() {
 			misses = 0
 		}
-		ss.cutOff.Store(misses >= leaderMissesMax)
-		if misses == leaderMissesMax {
+		leaderless := misses >= leaderMissesMax
+		cutOff := leaderless && !keepsIdleClients()
+		ss.leaderless.Store(leaderless)
+		if wasCutOff := ss.cutOff.Swap(cutOff); misses == leaderMissesMax || cutOff && !wasCutOff {
 			ss.wakeAll()
 		}
 	}
 }
 
-// checkServing returns an error if the node cannot serve streams at present.
-func (ss *streams) checkServing() error {
+// checkServing returns an error if the node cannot serve a stream at present. readsLocally is set for an open stream
+// whose pushes come from this node's own history.
+func (ss *streams) checkServing(readsLocally bool) error {
 	switch {
 	case ss.stopped.Load():
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node stops: connect to another node")
-	case ss.cutOff.Load():
+	case ss.cutOff.Load(), ss.leaderless.Load() && !readsLocally:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "this node has lost contact with its cluster: connect to another node")
 	}
 	return nil

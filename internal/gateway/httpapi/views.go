@@ -79,6 +79,8 @@ type Replica struct {
 	Locate           func(context.Context, *wire.LocateReq) (*wire.LocateResp, error)
 	// HasLeader reports whether the node is in contact with a leader, and applies its entries.
 	HasLeader func() bool
+	// KeepsIdleClients reports whether open event streams should stay at this node although it has no leader.
+	KeepsIdleClients func() bool
 	// Confirm fails if revocations may have passed this node by.
 	Confirm func(context.Context) error
 }

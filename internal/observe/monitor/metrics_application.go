@@ -16,6 +16,7 @@ var (
 	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.")
 	metricSignals        = newMetricDesc("signals_total", "Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.", "outcome")
 	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
+	metricSentAway       = newMetricDesc("clients_sent_away_total", "Clients that this node has sent to other nodes, because the log did not answer.")
 
 	metricRecords      = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
 	metricRecordBytes  = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the byte budget.")
@@ -62,6 +63,7 @@ func (src *Sources) collectRecords(to sink) {
 		to.gauge(metricRecordBytes, float64(bytes))
 		to.gauge(metricHistoryBytes, float64(s.PushHistoryBytes()))
 	})
+	to.counter(metricSentAway, src.Worker.Count(worker.ClientSentAway))
 	to.counter(metricReplays, src.Worker.Count(worker.KeyReplayed))
 	to.counter(metricKeyRefusals, src.Worker.Count(worker.KeyReused), "reused")
 	to.counter(metricKeyRefusals, src.Worker.Count(worker.KeyShareFull), "share_full")

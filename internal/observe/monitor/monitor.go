@@ -127,7 +127,7 @@ func (m *Monitor) Faults() []admin.Fault {
 		}
 	})
 	if src.Worker.Stalled() {
-		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: its clients are sent to other nodes"})
+		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: clients that wait for a response are sent to other nodes"})
 	}
 	src.View(func(s *store.Reader) {
 		if all := s.Cells(); all.List().HasRemoved(all.ID()) {

@@ -25,6 +25,10 @@ var (
 	busyCount  = flag.Int("busy", 2, "rough: processes that keep a processor busy")
 	stallTime  = flag.Duration("stall", 800*time.Millisecond, "rough: how long a node's process is stopped")
 	stallEvery = flag.Duration("stall-every", 10*time.Second, "rough: the time between two stalls")
+
+	majorityStall = flag.Duration("majority-stall", 3*time.Second, "rough: how long two of the three nodes are stopped, in each fourth stall; 0: never")
+	idleCount     = flag.Int("idle-clients", 3000, "rough: clients that make no call, each with a session whose TTL is a minute")
+	idleConns     = flag.Int("idle-sockets", 0, "rough: the sockets that the idle clients share; 0: each has its own")
 )
 
 func main() {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -36,6 +37,13 @@ func slowSyncs(delay time.Duration) []string {
 // compareInRoughConditions counts the fences and elections of clusters in which no machine is lost. They run at the same
 // time, so that they have the same conditions.
 func compareInRoughConditions(ctx context.Context, r *harness.Run, sides []*side, dir string) error {
+	idle := make([]idleClients, len(sides))
+	for i, s := range sides {
+		defer idle[i].close()
+		if err := idle[i].open(ctx, s.cluster); err != nil {
+			return fmt.Errorf("opening the idle clients of %s: %w", s.program, err)
+		}
+	}
 	err := losePackets("tc", bridge, *lossShare)
 	for _, s := range sides {
 		for _, m := range s.machines {
@@ -56,7 +64,7 @@ func compareInRoughConditions(ctx context.Context, r *harness.Run, sides []*side
 	group, running := errgroup.WithContext(ctx)
 	for i, s := range sides {
 		group.Go(func() error {
-			figures, err := s.endure(running, r.Duration)
+			figures, err := s.endure(running, r.Duration, &idle[i])
 			results[i] = harness.Side{Name: s.name, Turn: func(context.Context) (harness.Figures, error) { return figures, nil }}
 			return err
 		})
@@ -68,7 +76,7 @@ func compareInRoughConditions(ctx context.Context, r *harness.Run, sides []*side
 }
 
 // endure writes for a time, while the nodes stall in turn.
-func (s *side) endure(ctx context.Context, duration time.Duration) (harness.Figures, error) {
+func (s *side) endure(ctx context.Context, duration time.Duration, idle *idleClients) (harness.Figures, error) {
 	sessions, err := s.cluster.Open(ctx, nodes.Placement{Sessions: roughSessions, Conns: len(nodes.Everywhere), Roles: nodes.Everywhere})
 	if err != nil {
 		return nil, err
@@ -78,6 +86,7 @@ func (s *side) endure(ctx context.Context, duration time.Duration) (harness.Figu
 	if err != nil {
 		return nil, err
 	}
+	idle.resetCounts()
 	var failures atomic.Int64
 	var stalls int
 	writers := harness.Load{Clients: roughSessions, Rate: roughRate, Do: func(ctx context.Context, i int) error {
@@ -88,7 +97,7 @@ func (s *side) endure(ctx context.Context, duration time.Duration) (harness.Figu
 	}}
 	writes, err := writers.Run(ctx, func(ctx context.Context) error {
 		for end := time.Now().Add(duration); time.Now().Before(end); stalls++ {
-			if err := s.stall(ctx, nodes.Everywhere[stalls%len(nodes.Everywhere)]); err != nil {
+			if err := s.stall(ctx, stalls); err != nil {
 				return err
 			}
 		}
@@ -98,7 +107,7 @@ func (s *side) endure(ctx context.Context, duration time.Duration) (harness.Figu
 		return nil, err
 	}
 	after, err := s.awaitStatus(ctx)
-	return append(harness.Figures{
+	return slices.Concat(harness.Figures{
 		{Name: "fences", Value: float64(after.Detection.Fences - before.Detection.Fences)},
 		{Name: "fences_on_silence", Value: s.countLogLines("fencing a worker", "silent")},
 		{Name: "elections", Value: float64(after.Term - before.Term)},
@@ -106,11 +115,23 @@ func (s *side) endure(ctx context.Context, duration time.Duration) (harness.Figu
 		{Name: "false_alarms", Value: float64(after.Detection.FalseAlarms - before.Detection.FalseAlarms)},
 		{Name: "stalls", Value: float64(stalls)},
 		{Name: "failed_writes", Value: float64(failures.Load())},
-	}, writes.Latency.Figures("write_")...), err
+		{Name: "majority_stalls", Value: float64(countMajorityStalls(stalls))},
+	}, idle.figures(ctx), writes.Latency.Figures("write_")), err
 }
 
-// stall stops the process of the node with a role for -stall, and then waits until the next stall is due.
-func (s *side) stall(ctx context.Context, role nodes.Role) error {
+// majorityEvery is the number of stalls of which one stops a majority. It is no multiple of three, so all roles take turns.
+const majorityEvery = 4
+
+// countMajorityStalls returns how many of the first stalls stop a majority.
+func countMajorityStalls(stalls int) int {
+	if *majorityStall == 0 {
+		return 0
+	}
+	return stalls / majorityEvery
+}
+
+// stall stops one node or a majority, by the number of earlier stalls, and then waits until the next stall is due.
+func (s *side) stall(ctx context.Context, earlier int) error {
 	var roles []*localcluster.Node
 	if err := harness.Retry(ctx, 100*time.Millisecond, func(ctx context.Context) (err error) {
 		roles, err = s.cluster.Roles(ctx)
@@ -118,10 +139,20 @@ func (s *side) stall(ctx context.Context, role nodes.Role) error {
 	}); err != nil {
 		return err
 	}
-	process := roles[role].Process
+	stopped, length := []*localcluster.Node{roles[earlier%len(roles)]}, *stallTime
+	if countMajorityStalls(earlier+1) > countMajorityStalls(earlier) {
+		stopped = append(stopped, roles[(earlier+1)%len(roles)])
+		length = *majorityStall
+	}
+	signal := func(sig syscall.Signal) (err error) {
+		for _, n := range stopped {
+			err = errors.Join(err, n.Process.Signal(sig))
+		}
+		return err
+	}
 	return errors.Join(
-		process.Signal(syscall.SIGSTOP), harness.Sleep(ctx, *stallTime),
-		process.Signal(syscall.SIGCONT), harness.Sleep(ctx, *stallEvery-*stallTime),
+		signal(syscall.SIGSTOP), harness.Sleep(ctx, length),
+		signal(syscall.SIGCONT), harness.Sleep(ctx, *stallEvery-length),
 	)
 }
 
