@@ -164,7 +164,7 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		}
 	case *wire.ServerFrame_Successor:
 		if r == m.serving {
-			m.setSuccessor(now, k.Successor.GetNode(), k.Successor.GetSpreadUs())
+			m.setSuccessor(now, k.Successor)
 		}
 	case *wire.ServerFrame_Bye:
 		m.handleBye(now, r, k.Bye)
@@ -216,7 +216,7 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	m.state.apply(eventAttached)
 	m.serving, m.lookup = r, lookup{}
 	m.lastActivity = now
-	m.setSuccessor(now, a.GetSuccessor(), a.GetSpreadUs())
+	m.setSuccessor(now, &wire.Successor{Node: a.GetSuccessor(), SpreadUs: a.GetSpreadUs(), StandBySoon: a.GetStandBySoon()})
 	if a.GetPivoted() {
 		m.out.send(r, &wire.ClientFrame{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: m.epoch}}})
 	}

@@ -57,6 +57,7 @@ type sessionMachine struct {
 	standby   standby
 	lookup    lookup // zero unless state.searching
 	storm     storm
+	silence   silenceWatch
 
 	frozenAt     time.Duration // when the owner froze, if state.frozen
 	lastActivity time.Duration // when the owner or a move's target last sent a frame
@@ -104,6 +105,9 @@ type machineConfig struct {
 	// actCountPackets, or since its stream began. If it is nil, the owner is not
 	// probed, and a silent node counts as lost.
 	gotPackets func(route int) bool
+	// packetsReceived returns the number of packets that a route's connection has
+	// received. If it is nil, a silent owner brings no standby stream forward.
+	packetsReceived func(route int) uint64
 	// rtt returns the recent round-trip time to a route's node, 0 if unknown.
 	rtt func(route int) time.Duration
 	// hedgeDelay returns how long an attempt waits for a connection to addr
@@ -171,6 +175,7 @@ func (m *sessionMachine) tick(now time.Duration) {
 	m.tickCalls(now)
 	m.tickAttempt(now)
 	m.tickStandby(now)
+	m.tickSilence(now)
 	m.stepLookup(now)
 	m.tickOwner(now)
 	m.flushSignals(now)

@@ -228,6 +228,7 @@ func (m *sessionMachine) send(now time.Duration, r *route, p *call) {
 		m.out.send(r, &f.frame)
 	}
 	m.out.wakeAt(now + m.cfg.responseTimeout<<m.timeouts/probePart) // for tickOwner
+	m.expectPacket(now)
 }
 
 // ack is the lowest seq without an answer.

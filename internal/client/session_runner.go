@@ -108,6 +108,12 @@ func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, 
 			cs := s.streams[route]
 			return cs != nil && cs.gotPackets()
 		},
+		packetsReceived: func(route int) uint64 {
+			if cs := s.streams[route]; cs != nil && cs.pc != nil {
+				return cs.pc.Stats().PacketsReceived
+			}
+			return 0
+		},
 		rtt: func(route int) time.Duration {
 			if cs := s.streams[route]; cs != nil && cs.pc != nil {
 				return cs.pc.Stats().SmoothedRTT

@@ -9,9 +9,12 @@ import (
 const (
 	// standbyWithin spreads the first streams of sessions to their successors over time.
 	standbyWithin = 500 * time.Millisecond
-	// A later successor is new for all sessions of a node, usually because that node has just crashed or is being drained.
-	// Calls wait for the nodes then, and no call waits for these streams. So they are opened after standbyAgainAfter, within
-	// standbyAgainWithin.
+	// If the owner reports that few sessions get a new successor, the stream is opened after standbySoon, and within as long
+	// again. The calls that have waited for the move or failover go first.
+	standbySoon = 50 * time.Millisecond
+	// Otherwise a later successor is new for many sessions, because a node has just crashed or is being drained. Calls wait for
+	// the nodes then, and no call waits for these streams. So they are opened after standbyAgainAfter, within
+	// standbyAgainWithin, unless the owner falls silent; see silence.go.
 	standbyAgainAfter  = time.Second
 	standbyAgainWithin = 2 * time.Second
 	// standbyRetryMin and standbyRetryMax bound the wait before a refused or
@@ -37,6 +40,7 @@ type standby struct {
 	openAt    time.Duration // when to open a permanent stream; 0: it is open, or not wanted
 	failures  int
 	hasStood  bool // a successor has accepted a stream before
+	isSoon    bool // see wire.Successor.StandBySoon
 }
 
 // standing reports whether the successor has accepted the stream.
@@ -53,9 +57,12 @@ func (s *standby) plan(now time.Duration) {
 	if !s.cfg.standby || s.successor == nil || s.route != nil {
 		return
 	}
-	if s.hasStood {
+	switch {
+	case s.isSoon:
+		s.openAt = now + standbySoon + s.cfg.jitter(standbySoon)
+	case s.hasStood:
 		s.openAt = now + standbyAgainAfter + s.cfg.jitter(standbyAgainWithin)
-	} else {
+	default:
 		s.openAt = now + 1 + s.cfg.jitter(standbyWithin)
 	}
 	s.out.wakeAt(s.openAt)
@@ -110,10 +117,11 @@ func (m *sessionMachine) awaitsSuccessor(now time.Duration) bool {
 
 // setSuccessor records the successor and reconnect window that the owner
 // announced.
-func (m *sessionMachine) setSuccessor(now time.Duration, successor *wire.NodeInfo, spreadUS uint64) {
-	m.storm.spread = microseconds(spreadUS, spreadMax)
-	s := &m.standby
-	s.successor, s.failures = nil, 0
+func (m *sessionMachine) setSuccessor(now time.Duration, hint *wire.Successor) {
+	m.storm.spread = microseconds(hint.GetSpreadUs(), spreadMax)
+	m.silence = silenceWatch{}
+	s, successor := &m.standby, hint.GetNode()
+	s.successor, s.failures, s.isSoon = nil, 0, hint.GetStandBySoon()
 	if nodeAddr(successor) != "" && !m.cfg.relay {
 		s.successor = successor
 		m.book.learn(successor)

@@ -1881,7 +1881,8 @@ type Attached struct {
 	Recovery   uint32     `protobuf:"varint,24,opt,name=recovery,proto3" json:"recovery,omitempty"`                                   // changes when the session goes back to an older state; never 0
 	// last_push is the position before push_next, as the HTTP API writes it: the seq, a hyphen and the session's life.
 	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
-	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"` // the client's TabID
+	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                       // the client's TabID
+	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"` // see Successor
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2049,6 +2050,13 @@ func (x *Attached) GetTab() string {
 		return x.Tab
 	}
 	return ""
+}
+
+func (x *Attached) GetStandBySoon() bool {
+	if x != nil {
+		return x.StandBySoon
+	}
+	return false
 }
 
 type Redirect struct {
@@ -3063,9 +3071,11 @@ func (x *Standing) GetEpoch() uint64 {
 
 // Successor updates the successor and spread_us that Attached announced.
 type Successor struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Node          *NodeInfo              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // no id: there is no successor
-	SpreadUs      uint64                 `protobuf:"varint,2,opt,name=spread_us,json=spreadUs,proto3" json:"spread_us,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Node     *NodeInfo              `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // no id: there is no successor
+	SpreadUs uint64                 `protobuf:"varint,2,opt,name=spread_us,json=spreadUs,proto3" json:"spread_us,omitempty"`
+	// stand_by_soon is set if few clients get a new successor at present, so that this client need not delay its standby stream.
+	StandBySoon   bool `protobuf:"varint,3,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3107,6 +3117,13 @@ func (x *Successor) GetSpreadUs() uint64 {
 		return x.SpreadUs
 	}
 	return 0
+}
+
+func (x *Successor) GetStandBySoon() bool {
+	if x != nil {
+		return x.StandBySoon
+	}
+	return false
 }
 
 // Signal is a value that skips the log, and may be dropped; or, without a name, the presence of a tab.
@@ -3456,7 +3473,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xe3\x04\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x87\x05\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3483,7 +3500,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"permission\x12\x1a\n" +
 	"\brecovery\x18\x18 \x01(\rR\brecovery\x12\x1b\n" +
 	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
-	"\x03tab\x18) \x01(\tR\x03tab\"O\n" +
+	"\x03tab\x18) \x01(\tR\x03tab\x12\"\n" +
+	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9c\x02\n" +
@@ -3564,10 +3582,11 @@ const file_wire_client_proto_rawDesc = "" +
 	"\fStreamCancel\"O\n" +
 	"\bStanding\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"U\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"y\n" +
 	"\tSuccessor\x12+\n" +
 	"\x04node\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04node\x12\x1b\n" +
-	"\tspread_us\x18\x02 \x01(\x04R\bspreadUs\"\xa7\x01\n" +
+	"\tspread_us\x18\x02 \x01(\x04R\bspreadUs\x12\"\n" +
+	"\rstand_by_soon\x18\x03 \x01(\bR\vstandBySoon\"\xa7\x01\n" +
 	"\x06Signal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\apayload\x18\x02 \x01(\fR\apayload\x12\x10\n" +

@@ -399,7 +399,8 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 		Last: win.last, PushNext: s.act.outbox.next, PushFirst: pastPushes{s}.firstSeqFor(att), TtlUs: s.act.ttlUS, Pivoted: pivoted,
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
 		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission, Tab: att.tab,
-		Recovery: s.act.life.Recovery, LastPush: wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
+		StandBySoon: s.w.successors.mayStandBySoon(att),
+		Recovery:    s.act.life.Recovery, LastPush: wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
 	}}})
 }
 

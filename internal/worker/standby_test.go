@@ -349,3 +349,21 @@ func TestStandbysOfOneUser(t *testing.T) {
 		c.bye(wire.Code_RETRY)
 	}
 }
+
+// In a large failover, only the first clients may open their next standby stream without a delay.
+func TestFewClientsMayStandBySoon(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, "a", "b")
+		c := w.open("a", "s", false)
+		for i := range 2 * soonStandbysPerSecond {
+			c = c.returnTo("a")
+			if got := c.attached().GetStandBySoon(); got != (i+1 < soonStandbysPerSecond) {
+				t.Fatalf("client %d may stand by soon: %v", i, got)
+			}
+		}
+		w.clock.run(time.Second)
+		if !c.returnTo("a").attached().GetStandBySoon() {
+			t.Error("the quota is still used up")
+		}
+	})
+}

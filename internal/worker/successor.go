@@ -24,6 +24,36 @@ type successors struct {
 	reviews    bool   // a timer is set to check whether the spread has shrunk
 	announcing bool   // a goroutine is sending the hints to all clients
 	again      bool   // the hints changed meanwhile, so the goroutine must send them again
+
+	standbyQuota standbyQuota
+}
+
+// soonStandbysPerSecond is how many clients in a second may open their standby stream without a delay. It is also the most
+// that may do so at once.
+const soonStandbysPerSecond = 128
+
+// standbyQuota tells a few changes of the successor from the many of a large failover or drain. A client needs its standby
+// stream to notice a crash quickly, but thousands of new streams would delay the calls that wait for the same nodes.
+type standbyQuota struct {
+	mu       sync.Mutex
+	refilled time.Duration // when the whole quota is available again
+}
+
+// take reports whether one more client may open its standby stream soon.
+func (q *standbyQuota) take(now time.Duration) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	refilled := max(q.refilled, now) + time.Second/soonStandbysPerSecond
+	if refilled > now+time.Second {
+		return false
+	}
+	q.refilled = refilled
+	return true
+}
+
+// mayStandBySoon returns wire.Successor.StandBySoon for a client that gets a new successor.
+func (u *successors) mayStandBySoon(att *attachment) bool {
+	return !att.guest && att.successor != endpoint{} && u.standbyQuota.take(u.w.cfg.Clock.Now())
 }
 
 // Spread is the window over which a node's clients spread their reconnects if
@@ -178,9 +208,10 @@ func (s *session) announceSuccessor() {
 		if att.successor == endpointOf(to) && !hasDoubledOrHalved(spread.windowFor(att), att.spread) {
 			continue
 		}
+		isNew := att.successor != endpointOf(to)
 		att.successor, att.spread = endpointOf(to), spread.windowFor(att)
 		_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Successor{Successor: &wire.Successor{
-			Node: to, SpreadUs: uint64(att.spread / time.Microsecond),
+			Node: to, SpreadUs: uint64(att.spread / time.Microsecond), StandBySoon: isNew && s.w.successors.mayStandBySoon(att),
 		}}})
 	}
 }
