@@ -2,6 +2,7 @@ package admin
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -24,9 +25,13 @@ func (st *Status) WhyUnhealthy(nodes int) string {
 	if len(st.Nodes) < nodes {
 		why = append(why, fmt.Sprintf("%d of %d nodes", len(st.Nodes), nodes))
 	}
+	for _, l := range st.BrokenLinks {
+		why = append(why, l.String())
+	}
 	for _, n := range st.Nodes { // first, because they cause faults on other nodes
 		switch {
 		case n.Reachable:
+		case slices.ContainsFunc(st.BrokenLinks, func(l BrokenLink) bool { return l.To == n.Name }): // it runs
 		case st.Leader == "":
 			why = append(why, n.Name+" is unreachable (start it, or repair the network to it)")
 		default:
@@ -80,7 +85,7 @@ func (st *Status) LeaderOf(n NodeStatus) string {
 }
 
 // Fault is one reason why a running node cannot do its work. Code is one of starting, stopped,
-// disk_stalled, disk_full, snapshot_failed, no_leader, not_committing, not_joined, no_lease, stalled,
+// disk_stalled, disk_full, snapshot_failed, no_leader, cut_off, not_committing, not_joined, no_lease, stalled,
 // certificate_expired, cell_removed, recovering and, only in a Status, behind, disk_low, no_app, no_handler,
 // state_too_new and upgrade_failed.
 type Fault struct {

@@ -30,7 +30,7 @@ type Status struct {
 	BuildFeatureLevel uint32 `json:"build_feature_level"`
 	Epoch             uint64 `json:"epoch"` // the highest so far
 	Healthy           bool   `json:"healthy"`
-	// NodesHealthy is Healthy without regard to apps, low disks and budgets. Wait for it before you start an app.
+	// NodesHealthy is Healthy without regard to apps, low disks, budgets and BrokenLinks. Wait for it before you start an app.
 	NodesHealthy     bool `json:"nodes_healthy"`
 	Quorum           int  `json:"quorum"`
 	FailureTolerance int  `json:"failure_tolerance"`
@@ -56,6 +56,8 @@ type Status struct {
 	TimeJump       TimeJump     `json:"time_jump"`
 	Backup         BackupStatus `json:"backup,omitzero"` // zero if the cluster writes no backups
 	Nodes          []NodeStatus `json:"nodes"`
+	// BrokenLinks lists the connections between running nodes that cannot be made. The cluster is healthy only without any.
+	BrokenLinks []BrokenLink `json:"broken_links,omitempty"`
 	// Detection sums the counts of all nodes since their start. A node counts only while it leads.
 	Detection DetectionCounts `json:"detection"`
 	// Cells and HandoffsPaused are as in CellsStatus. They are zero if the status covers one cell.

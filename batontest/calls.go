@@ -93,8 +93,11 @@ func (fencing) Electorate() lease.Electorate {
 func (fencing) Ask(context.Context, lease.Request) (lease.Promise, error) {
 	return lease.Promise{}, nil
 }
-func (fencing) Own(uint64) lease.Promise                      { return lease.Promise{Quiet: true} }
-func (fencing) Refused(context.Context, *wire.WorkerRow) bool { return false }
+func (fencing) Own(uint64) lease.Promise { return lease.Promise{Quiet: true} }
+func (fencing) CheckPort(context.Context, *wire.WorkerRow) director.PortFinding {
+	return director.PortInconclusive
+}
+
 func (f fencing) Ended(name string, incarnation uint64) bool {
 	n := f.w.node(nodeIndex(name))
 	return n != nil && n.incarnation == incarnation && n.crashed.Load()

@@ -95,7 +95,8 @@ type Config struct {
 	// keyspace reads with a majority, instead of answering under a lease.
 	ConfirmedReads bool
 	// OnIsolated, if set, is called when this node cuts its connections because
-	// its disk hangs. Local proposals may get no result until the disk recovers.
+	// its disk hangs, and while it is cut off from a working majority. Local
+	// proposals may get no result until the fault ends.
 	// It must not block.
 	OnIsolated func()
 	// Log may be nil. OnFatal is called at most once, on its own goroutine, when

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/internal/raft/contact"
 )
 
 // Types of package group that appear in the methods and the Config of Cluster.
@@ -63,6 +64,18 @@ func (c *Cluster) Stats() Stats { return c.group.Stats() }
 
 // CannotAppend calls [group.Group.CannotAppend].
 func (c *Cluster) CannotAppend() bool { return c.group.CannotAppend() }
+
+// Contact returns whether this node takes part in the log in both directions.
+func (c *Cluster) Contact() contact.Status { return c.group.Contact().Status() }
+
+// HeardServers returns the ids of servers whose messages have arrived lately: the leader, and those that ping this node.
+func (c *Cluster) HeardServers() []string {
+	ids := c.group.Contact().Callers()
+	if leader, _ := c.Leader(); leader != "" {
+		ids = append(ids, leader)
+	}
+	return ids
+}
 
 // AwaitSnapshot is TakeSnapshot, but also returns when ctx ends.
 func (c *Cluster) AwaitSnapshot(ctx context.Context) error {

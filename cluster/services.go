@@ -51,7 +51,7 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
 		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
 		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.Level(),
-		Stopping: c.declines.Load(), DiskState: uint32(c.group.DiskState()),
+		Stopping: c.declines.Load(), DiskState: uint32(c.group.DiskState()), OutOfContact: c.group.IsOutOfContact(),
 	}
 	c.cell.describe(req, resp)
 	return resp, nil

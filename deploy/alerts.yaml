@@ -119,6 +119,10 @@ groups:
         expr: baton_replication_lag_entries > 5000
         for: 5m
         annotations: { summary: "{{ $labels.follower }} lacks {{ $value }} entries of the log: look at its disk and its network." }
+      - alert: BatonLinkBroken
+        expr: baton_broken_links > 0
+        for: 5m
+        annotations: { summary: "{{ $labels.instance }} cannot connect to the {{ $labels.port }} port of another node: baton status names the link." }
       - alert: BatonVersionsDiffer
         expr: count by (job) (count by (job, version) (baton_build_info)) > 1
         for: 1h

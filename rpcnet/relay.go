@@ -3,7 +3,6 @@ package rpcnet
 import (
 	"bufio"
 	"context"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -17,10 +16,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Relay forwards the stream st, which began with first, to the user port of
-// another node until either side ends. All relayed sessions to that node share
-// a connection. It tries that node's addresses in to (host:port) in turn. conf
-// must offer ALPNRelay and this node's certificate. Frames are forwarded
+// Relay forwards the stream st, which began with first, to another node until
+// either side ends. All relayed sessions to that node share a connection to its
+// user port; while that port is blocked, each has a tunnel. Frames are forwarded
 // unchanged and in order. While the owner does not read, Relay does not read
 // from the client.
 //
@@ -32,27 +30,22 @@ import (
 // The client gets RETRY instead if first attaches to a move's target and the
 // connection was lost before any response: it may have been a stale connection
 // to a former process. Other first frames are not retried, because they may
-// have had an effect.
-func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame, to []string, conf *tls.Config) error {
+// have had an effect. The client also gets RETRY if the connection turns out to
+// be silent, because its next attempt may then take a tunnel.
+func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame, to RelayTarget) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(st.Context(), cancel)()
-	var qs MuxStream
-	var pc *PooledConn
-	err := error(errNoAddress)
-	for _, addr := range to {
-		if qs, pc, err = s.relays.Open(ctx, addr, conf); err == nil || ctx.Err() != nil {
-			break
-		}
-	}
+	owner, err := s.relays.open(ctx, to)
 	if err != nil {
-		err = wire.Errorf(wire.Code_UNAVAILABLE, "cannot reach the owner at %s: %v", strings.Join(to, ", "), err)
+		err = wire.Errorf(wire.Code_UNAVAILABLE, "cannot reach the owner at %s: %v", strings.Join(to.Addrs, ", "), err)
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
 		return err
 	}
-	defer s.relays.Release(pc)
+	defer s.relays.release(owner)
+	defer s.relays.watchForSilence(owner, to, func() { st.Bye(wire.Code_RETRY, "the connection to the owner is silent: retry") })()
 
-	up := pc.NewSendQueue(qs, s.cfg.QueueBytesMax)
+	qs, up := owner.stream, owner.queue
 	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once the stream was read to its end
 	if err := up.Send(forwardedFrame(first), false); err != nil {
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
@@ -84,8 +77,6 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	wg.Wait()
 	return err
 }
-
-var errNoAddress = wire.Errorf(wire.Code_UNAVAILABLE, "its address is not known")
 
 // forwardedFrame returns a relayed stream's first frame for the owner. The
 // owner needs no credentials: this node has authorized the client.

@@ -20,7 +20,7 @@ func TestRelayedClientThatDoesNotReadHoldsUpNobody(t *testing.T) {
 			switch {
 			case a.GetRelay():
 				cl := nodes.Load()
-				_ = cl.nodes[0].srv.Relay(context.Background(), st, first, []string{cl.nodes[1].addr()}, cl.nodes[0].relay)
+				_ = cl.nodes[0].srv.Relay(context.Background(), st, first, RelayTarget{Addrs: []string{cl.nodes[1].addr()}, TLS: cl.nodes[0].relay})
 				return
 			case a.GetSession() == "reads":
 				pushes = 16

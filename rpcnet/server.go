@@ -27,7 +27,7 @@ type Server struct {
 	log      *slog.Logger
 	tr       Muxer
 	listener MuxListener
-	relays   *ConnPool
+	relays   *relayPaths
 
 	// ctx ends when the server stops waiting for its streams.
 	ctx     context.Context
@@ -80,10 +80,14 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		s.cancel()
 		return nil, fmt.Errorf("rpcnet: cannot listen on %s: %w", cfg.Packet.LocalAddr(), err)
 	}
-	s.relays = NewConnPool(PoolConfig{
+	pool := NewConnPool(PoolConfig{
 		Transport: s.tr, Clock: cfg.Clock, DialTimeout: cfg.RelayDialTimeout,
 		QUIC: QUICClientConfig(cfg.IdleTimeout), Workers: &s.workers,
 	})
+	s.relays = &relayPaths{
+		pool: pool, patience: cfg.RelayDialTimeout, queueBytesMax: cfg.QueueBytesMax, workers: &s.workers, clock: cfg.Clock, log: cfg.Log,
+		blocked: map[string]bool{},
+	}
 	return s, nil
 }
 
@@ -217,7 +221,7 @@ func (s *Server) authorizeRelayOrClose(qc MuxConn, cs tls.ConnectionState) bool 
 	select {
 	case <-qc.HandshakeComplete(): // before that the certificate is not verified
 		role, name := s.cfg.Identify(cs)
-		if role == relayRole {
+		if role == RelayRole {
 			return true
 		}
 		s.log.Warn("a connection that may not relay was refused", "remote", qc.RemoteAddr().String(), "role", role, "name", name)
@@ -342,7 +346,7 @@ func (s *Server) close(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	s.cancel() // every serveConn closes its connection
-	s.relays.Close()
+	s.relays.pool.Close()
 	s.workers.Wait()
 	_ = s.listener.Close()
 	return errors.Join(s.tr.Close(), s.cfg.Packet.Close())

@@ -61,8 +61,8 @@ const (
 	connWindowBytesMax       = 8 << 20
 )
 
-// relayRole is the certificate role that may relay for clients.
-const relayRole = "node"
+// RelayRole is the certificate role that may relay for clients.
+const RelayRole = "node"
 
 // ServerConfig configures a Server. Packet, TLS, Hello and Serve are required;
 // every other field has a default.

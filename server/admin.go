@@ -72,6 +72,7 @@ func (n *Node) localStatus() operator.LocalStatus {
 	l.CertEnd, _ = n.identity.NotAfter()
 	l.CallRate, l.Expected = n.journal.CallsPerSecond(), n.cfg.ExpectedNodes
 	l.FailedUpgrades = n.worker.FailedUpgrades()
+	l.Links = n.localLinks()
 	if n.apps != nil {
 		l.Apps = n.apps.Stats().Connected
 		l.MissingHandlers = n.apps.MissingHandlers()

@@ -24,7 +24,7 @@ func newDashboard(o *operator.Operator, findToken func(hash []byte) (*wire.APITo
 // local state only, so that a stranger causes no log entry. A node without a leader may have missed
 // a token: before it denies one it waits for a quorum, and returns UNAVAILABLE if there is none.
 func (n *Node) findAPIToken(hash []byte) (t *wire.APIToken, err error) {
-	if err := n.stale.confirm(n.ctx); err != nil {
+	if err := n.stale.confirmForOperator(n.ctx); err != nil {
 		return nil, err
 	}
 	find := func(st *store.Reader) { t, err = st.APITokenByHash(hash), st.Cells().CheckServing() }

@@ -73,6 +73,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 		Detection: n.director.DetectionStatus, UserPort: n.server, Callers: n.gate.Stats, Meter: n.meter, Journal: n.journal.Stats,
 	}
 	src.Database = n.cluster.DatabaseStats
+	src.BrokenLinks = n.links.Broken
 	src.DiskState = n.volume.State
 	src.Shortfall = n.spreader.Shortfall
 	src.Backups = n.backupStatus

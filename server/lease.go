@@ -9,6 +9,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/probe"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/roster"
@@ -35,10 +36,10 @@ func (n *Node) hasLease(incarnation uint64) bool {
 	return holds
 }
 
-// onIsolated ends the worker's incarnation when this node's disk hangs or is full.
-// Otherwise its sessions would keep a valid owner whose writes may not complete
-// until the disk recovers. The leader learns from this node that the
-// incarnation has ended, and fences it when its lease expires.
+// onIsolated ends the worker's incarnation when this node's disk hangs or is full,
+// or when the node is cut off. Otherwise its sessions would keep a valid owner whose
+// writes may not complete until the fault ends. The leader fences the incarnation when
+// its lease expires.
 func (n *Node) onIsolated() {
 	if n.serves.Load() {
 		n.keeper.EndIncarnation()
@@ -109,20 +110,27 @@ func (f fencing) Own(incarnation uint64) lease.Promise {
 	return f.cluster.OwnPromise(incarnation)
 }
 
-// Refused reports whether the worker's process seems to have ended: its
-// management port refuses connections, or the process at that port reports
-// another incarnation.
-func (f fencing) Refused(ctx context.Context, w *wire.WorkerRow) bool {
+// CheckPort implements director.Fencing.
+func (f fencing) CheckPort(ctx context.Context, w *wire.WorkerRow) director.PortFinding {
 	if w.GetId() == f.self {
-		return false
+		return director.PortInconclusive
 	}
 	c, err := f.network.Dial(ctx, w.GetEndpoint().MgmtAddr())
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		return director.PortRefuses
+	}
 	if err != nil {
-		return errors.Is(err, syscall.ECONNREFUSED)
+		return director.PortInconclusive
 	}
 	_ = c.Close()
 	there, err := f.locator.Locate(ctx, w.GetEndpoint().MgmtAddr(), w.GetId(), roster.CallTimeout)
-	return err == nil && there.GetSelf() && there.GetIncarnation() != w.GetIncarnation()
+	switch {
+	case err != nil || !there.GetSelf() || there.GetIncarnation() == w.GetIncarnation():
+		return director.PortInconclusive
+	case there.GetGivenUp() == w.GetIncarnation():
+		return director.PortGivenUp
+	}
+	return director.PortRefuses
 }
 
 // Ended implements director.Fencing.

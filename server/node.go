@@ -23,11 +23,13 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/meter"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/net/tunnel"
 	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/node/departure"
 	"github.com/baton-cluster/baton/internal/node/incarnation"
 	"github.com/baton-cluster/baton/internal/node/keyring"
+	"github.com/baton-cluster/baton/internal/node/links"
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/node/trust"
@@ -78,6 +80,7 @@ type Node struct {
 	members    *membership.Members
 	cluster    *cluster.Cluster
 	roster     *roster.Roster
+	links      *links.Keeper
 	cells      *cells.Client
 	trust      *trust.Registry
 	keys       *keyring.Keyring
@@ -211,6 +214,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.openUserPort,    // bind early, so that a port in use fails at once
 		n.watchDisk,       // it ends the worker's incarnation, and drains it
 		n.joinCluster,     // find or form the cluster
+		n.keepLinks,       // to the servers of that cluster
 		n.serveUserPort,   // needs the cluster's keys; clients dial it as soon as the worker registers
 		n.applyLimits,     // a conflicting limit ends the start before the worker registers
 		n.startBackups,    // needs the cluster's id
@@ -376,6 +380,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 	}
 	n.onClose.add(func() { _ = n.cluster.Stop() }) // ends the director, and fails pending proposals
 	n.roster = &roster.Roster{Self: n.id, View: n.cluster.FSM().View, Servers: n.cluster.Servers, Peers: n.peers}
+	n.links = n.newLinkKeeper()
 	n.joining.Store(n.cluster)
 	return nil
 }
@@ -478,7 +483,7 @@ func (n *Node) openKeeper(context.Context) error {
 		AwaitTasks: func(ctx context.Context) { awaitTasks(ctx, n.tasks, n.cfg.TaskGrace, n.cfg.Clock, n.cfg.Log) },
 	})
 	n.keeper.RegisterPeerCalls(n.services)
-	n.locator.RegisterPeerCalls(n.services, n.worker, n.members)
+	n.locator.RegisterPeerCalls(n.services, n.keeper, n.members)
 	return nil
 }
 
@@ -565,6 +570,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 		defer cancel()
 		_ = n.server.Close(ctx)
 	})
+	tunnel.NewServer(n.ctx, n.server.ServeTunnel, n.cfg.Clock).RegisterPeerCalls(n.services)
 	n.keys.OnLockOut(func() { n.server.CloseConns("the cluster's keys were replaced") }) // any client may have had a forged token
 	if err := n.web.serve(n.server); err != nil {
 		return err

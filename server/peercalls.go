@@ -9,6 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/net/tunnel"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -96,18 +97,20 @@ func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.N
 	if !ok {
 		return wire.Errorf(wire.Code_INTERNAL, "only streams can be relayed")
 	}
-	return c.server().Relay(st.Context(), st, first, c.relayAddrs(to), c.identity.RelayClient())
+	return c.server().Relay(st.Context(), st, first, c.relayTarget(to))
 }
 
-// relayAddrs returns the addresses at which this node reaches the user port of another node.
-func (c workerCalls) relayAddrs(to *wire.NodeInfo) []string {
-	at := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
+// relayTarget returns the ways in which this node reaches the clients' side of another node.
+func (c workerCalls) relayTarget(to *wire.NodeInfo) rpcnet.RelayTarget {
+	given := &wire.Endpoint{Host: to.GetHost(), UserPort: to.GetUserPort()}
+	target := rpcnet.RelayTarget{Node: to.GetId(), Addrs: given.RelayAddrs(), TLS: c.identity.RelayClient()}
 	c.cluster.FSM().View(func(st *store.Reader) {
-		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == at.UserAddr() {
-			at = e
+		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == given.UserAddr() {
+			target.Addrs = e.RelayAddrs()
+			target.Tunnel = func(ctx context.Context) (rpcnet.MuxStream, error) { return tunnel.Open(ctx, c.peers, e.MgmtAddr()) }
 		}
 	})
-	return at.RelayAddrs()
+	return target
 }
 
 // orderMax bounds the sessions in one OrderResp.

@@ -27,7 +27,7 @@ func (n *Node) openRedis(context.Context) error {
 	if n.cfg.RedisTLS != nil {
 		l = tls.NewListener(l, n.cfg.RedisTLS)
 	}
-	keys := redis.NewKeySpace(redis.KeySpaceConfig{Cluster: n.cluster, Clock: n.cfg.Clock, CheckDisk: n.stale.checkDisk})
+	keys := redis.NewKeySpace(redis.KeySpaceConfig{Cluster: n.cluster, Clock: n.cfg.Clock, CheckNode: n.stale.checkLog})
 	config := redis.Config{
 		Backend: keys, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
 		Contended: keys.Contended, Applied: n.appliedIndex, Subscribers: n.redis.Subscribers, Channels: n.redis.AllChannels,
@@ -49,17 +49,18 @@ func (n *Node) openRedis(context.Context) error {
 	} else {
 		n.cluster.FSM().SubscribeKeys(server.PublishEvents)
 		server.PublishEvents(n.appliedIndex(), []store.KeyEvent{{Kind: store.KeysMissed}})
-		n.spawn(func() { n.closeRedisClientsWhileFull(server) })
+		n.spawn(func() { n.closeRedisClientsWhileStale(server) })
 	}
 	n.redis.SetServer(server, addr)
 	n.spawn(func() { _ = server.Serve(l) })
 	return nil
 }
 
-// closeRedisClientsWhileFull makes subscribers go to another node, because a node with a full disk gets no messages.
-func (n *Node) closeRedisClientsWhileFull(server *redis.Server) {
+// closeRedisClientsWhileStale makes subscribers go to another node, because a node that does not follow the log gets no
+// messages.
+func (n *Node) closeRedisClientsWhileStale(server *redis.Server) {
 	for env.Sleep(n.ctx, n.cfg.Clock, 2*time.Second) == nil {
-		if n.stale.checkDisk() != nil {
+		if n.stale.checkLog() != nil {
 			server.CloseClients()
 		}
 	}

@@ -3,24 +3,30 @@ package server
 import (
 	"context"
 
+	"github.com/baton-cluster/baton/internal/raft/contact"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-var errDiskFull = wire.Errorf(wire.Code_UNAVAILABLE, "the disk of this node is full: try another node")
+var (
+	errDiskFull = wire.Errorf(wire.Code_UNAVAILABLE, "the disk of this node is full: try another node")
+	errCutOff   = wire.Errorf(wire.Code_UNAVAILABLE, "this node is cut off from the other nodes: try another node")
+)
 
-// staleness tells whether a node reaches its cluster, but may not apply the log: its disk is full or hangs, or it is
-// fenced. Revocations do not wait for such a node. Unlike a node that is cut off, it could still commit and read for a
-// caller whose access has ended (P7).
+// staleness tells whether a node may have missed entries of the log: its disk is full or hangs, it is fenced, or it has lost
+// a direction of its link with the leader. Revocations do not wait for such a node. But it may still reach other nodes,
+// and so could commit and read for a caller whose access has ended (P7).
 type staleness struct {
 	hasLeader func() bool
+	contact   func() contact.Status
 	disk      func() wire.DiskState
 	// checkServing and catchUp are CheckServing and CatchUpPassively of the worker's router.
 	checkServing func() error
 	catchUp      func(context.Context) error
 }
 
+// isStale reports whether the node is stale although it has a leader. Without a leader, operators must still get in.
 func (s *staleness) isStale() bool {
-	return (s.checkDisk() != nil || s.checkServing() != nil) && s.hasLeader()
+	return (s.checkDisk() != nil || s.checkServing() != nil || s.contact().Loss != 0) && s.hasLeader()
 }
 
 // followsLeader reports whether the node has a leader, and applies its entries.
@@ -33,20 +39,36 @@ func (s *staleness) checkDisk() error {
 	return nil
 }
 
-// confirm returns UNAVAILABLE if the node must not judge a credential by its own state.
+// checkLog returns UNAVAILABLE if it is certain that the node does not follow the log, while other nodes do.
+func (s *staleness) checkLog() error {
+	if s.contact().CutOff {
+		return errCutOff
+	}
+	return s.checkDisk()
+}
+
+// confirm returns UNAVAILABLE if the node must not judge a client's credential by its own state.
 func (s *staleness) confirm(ctx context.Context) error {
-	if !s.isStale() {
+	if s.contact().Loss == 0 && !s.isStale() {
 		return nil
 	}
-	if err := s.checkDisk(); err != nil {
+	if err := s.checkLog(); err != nil {
 		return err
 	}
 	return s.catchUp(ctx)
 }
 
+// confirmForOperator is confirm for the dashboard, which must also work in an outage of the whole cell.
+func (s *staleness) confirmForOperator(ctx context.Context) error {
+	if !s.hasLeader() && !s.contact().CutOff {
+		return nil
+	}
+	return s.confirm(ctx)
+}
+
 func (n *Node) newStaleness() *staleness {
 	return &staleness{
-		hasLeader: n.hasLeader, disk: n.volume.State,
+		hasLeader: n.hasLeader, contact: n.cluster.Contact, disk: n.volume.State,
 		// The worker is constructed later, and before a port serves.
 		checkServing: func() error { return n.worker.Router().CheckServing() },
 		catchUp:      func(ctx context.Context) error { return n.worker.Router().CatchUpPassively(ctx) },

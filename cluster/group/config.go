@@ -72,8 +72,8 @@ type Config struct {
 	// OnElected, if set, is called when a new leader has applied all earlier entries, and
 	// before it accepts proposals. It may commit entries. It is retried until it succeeds.
 	OnElected func(r *Term, commit func([]*wire.Command) ([]*wire.Result, error)) error
-	// OnIsolated, if set, is called when this server cuts its connections because its disk
-	// hangs. It must not block.
+	// OnIsolated, if set, is called when this server takes no part in the log although others do: it has cut its
+	// connections because its disk hangs, or it is cut off (see package contact). It must not block.
 	OnIsolated func()
 	// OnFatal is called at most once, on its own goroutine, when this server must stop.
 	OnFatal func(error)
@@ -106,6 +106,9 @@ func (cfg Config) withDefaults() Config {
 	}
 	if cfg.OnDiskOpen == nil {
 		cfg.OnDiskOpen = func(*raftlog.Log, raft.StableStore, bool) error { return nil }
+	}
+	if cfg.OnIsolated == nil {
+		cfg.OnIsolated = func() {}
 	}
 	if cfg.OnElected == nil {
 		cfg.OnElected = func(*Term, func([]*wire.Command) ([]*wire.Result, error)) error { return nil }

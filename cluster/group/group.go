@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/env/gopool"
+	"github.com/baton-cluster/baton/internal/raft/contact"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/raft/transport"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -41,6 +42,7 @@ type Group struct {
 	voters  *Voters
 	health  health
 	watch   leaderWatch
+	contact *contact.Watch
 	// awaitedEntries counts the entries that this server has given to Raft, and whose results it waits for.
 	awaitedEntries atomic.Int64
 	// otherLeader is the id of the latest leader other than this server.
@@ -67,6 +69,7 @@ func New(cfg Config, sm StateMachine) *Group {
 	g.prop.expedite = func() { g.trans.Expedite() }
 	g.compactor.init(g.cfg.ID)
 	g.watch.g = g
+	g.contact = g.newContactWatch()
 	g.voters = &Voters{g: g, pilotWake: make(chan struct{}, 1)}
 	g.lead.fns = append(g.lead.fns, g.voters.runAutopilot)
 	return g
@@ -88,6 +91,8 @@ func (g *Group) Open() error {
 	methodTerm.Register(g.cfg.Services, g.serveTerm)
 	methodSecureQuorum.Register(g.cfg.Services, g.voters.serveSecureQuorum)
 	methodLeaderLost.Register(g.cfg.Services, g.watch.serveLeaderLost)
+	methodPing.Register(g.cfg.Services, g.contact.ServePing)
+	g.wg.Go(func() { g.contact.Run(g.ctx) })
 	if g.cfg.Probe != nil {
 		g.wg.Go(func() { g.watch.run(g.ctx) })
 	}
@@ -280,7 +285,7 @@ func (g *Group) setIsolated(on bool) {
 		g.cfg.Log.Warn("a write to the disk hangs: this node is silent until it ends, so that the others can elect", "after", g.cfg.Timings.IsolateAfter)
 	}
 	g.trans.SetIsolated(on)
-	if on && g.cfg.OnIsolated != nil {
+	if on {
 		g.cfg.OnIsolated()
 	}
 }

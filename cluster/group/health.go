@@ -16,7 +16,7 @@ import (
 // Fault is one reason why a running node cannot do its work.
 type Fault struct {
 	// Code names the kind: stopped, disk_stalled, disk_full, snapshot_failed, no_leader,
-	// not_committing, not_joined, votes_pending, loading_snapshot.
+	// cut_off, not_committing, not_joined, votes_pending, loading_snapshot.
 	Code    string `json:"code"`
 	Message string `json:"message"`
 }
@@ -28,6 +28,7 @@ const (
 	FaultFull     = "disk_full"
 	FaultSnapshot = "snapshot_failed"
 	FaultLeader   = "no_leader"
+	FaultCutOff   = "cut_off"
 	FaultCommit   = "not_committing"
 )
 
@@ -94,12 +95,15 @@ func (g *Group) LocalFaults() (out []Fault) {
 	return out
 }
 
-// LeaderFaults reports a leader that does not commit, or a node without a
+// LeaderFaults reports a leader that does not commit, a node that is cut off, or a node without a
 // leader, in which case it appends whyAlone to the message. A leader without a
 // majority steps down by itself.
 func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	add := func(code, format string, args ...any) {
 		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
+	}
+	if faults := g.contactFaults(); faults != nil {
+		return faults
 	}
 	now, t := g.cfg.Clock.Now(), g.cfg.Timings
 	switch g.raft.State() {

@@ -13,6 +13,7 @@ import (
 
 // serverStatus is the status of a server that is a candidate for a vote or for leadership.
 type serverStatus struct {
+	id       string
 	willing  bool
 	stopping bool    // it is shutting down or leaving
 	fresh    bool    // it started without data, and the cluster has not had all its voters since
@@ -20,6 +21,8 @@ type serverStatus struct {
 	last     uint64  // the last index of its log
 	slow     float64 // see raftlog.Guard.SlowWriteFraction
 	disk     wire.DiskState
+	// outOfContact is its Group.IsOutOfContact.
+	outOfContact bool
 }
 
 // caughtUp reports whether the server's log is recent enough: a lagging voter delays every
@@ -41,7 +44,7 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 	}
 	return serverStatus{
 		willing: resp.GetVotes(), stopping: resp.GetStopping(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(),
-		slow: float64(resp.GetDiskSlowness()), disk: wire.DiskState(resp.GetDiskState()),
+		slow: float64(resp.GetDiskSlowness()), disk: wire.DiskState(resp.GetDiskState()), id: s.ID, outOfContact: resp.GetOutOfContact(),
 	}, nil
 }
 

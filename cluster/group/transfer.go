@@ -94,6 +94,8 @@ func (g *Group) chooseSuccessor(ctx context.Context, r *Term, check func(serverS
 			case err != nil:
 			case !w.caughtUp() || w.last < r.lastFailedTransfer(s.ID):
 				err = errors.New("it does not have the whole log yet")
+			case w.outOfContact:
+				err = errors.New("it cannot connect to the other voters")
 			case w.disk == wire.DiskFull:
 				err = errors.New("its disk is full")
 			case g.trans.LastHeartbeatFailed(raft.ServerID(s.ID), g.raft.CurrentTerm()):

@@ -210,7 +210,7 @@ func (n *fakeNode) relayTo(st *rpcnet.Stream, a *wire.AttachReq) {
 		}
 	}
 	n.cl.mu.Unlock()
-	_ = n.srv.Relay(context.Background(), st, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}, []string{owner.addr()}, n.relay)
+	_ = n.srv.Relay(context.Background(), st, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}, rpcnet.RelayTarget{Addrs: []string{owner.addr()}, TLS: n.relay})
 }
 
 func (n *fakeNode) open(st *rpcnet.Stream, o *wire.OpenReq) bool {

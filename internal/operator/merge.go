@@ -173,5 +173,6 @@ func addCellStatus(sum *admin.Status, st admin.Status) {
 	sum.Detection.FalseAlarms += st.Detection.FalseAlarms
 	sum.Detection.Fences += st.Detection.Fences
 	sum.Nodes = append(sum.Nodes, st.Nodes...)
+	sum.BrokenLinks = append(sum.BrokenLinks, st.BrokenLinks...)
 	sum.Backup = addBackupStatus(sum.Backup, st.Backup)
 }

@@ -30,6 +30,7 @@ type LocalStatus struct {
 	Backup   admin.BackupStatus `json:"backup,omitzero"`
 	CallRate float64            `json:"calls_per_s,omitempty"`
 	Expected int                `json:"expected_nodes,omitempty"`
+	Links    LocalLinks         `json:"links,omitzero"`
 	// MissingHandlers describes the handlers for which work waits, and which no connected app has.
 	MissingHandlers []string `json:"missing_handlers,omitempty"`
 	// AwaitedApps has the prefixes of the sessions that wait for the first app of their type.
@@ -141,6 +142,8 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	addAppFaults(&out, missingApps)
 	addDeployFaults(&out, reports)
 	addDiskFaults(&out)
+	o.cfg.State.View(func(st *store.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
+	out.Healthy = out.Healthy && len(out.BrokenLinks) == 0
 	return out
 }
 

@@ -625,21 +625,22 @@ type FindResp struct {
 	Empty        bool                   `protobuf:"varint,5,opt,name=empty,proto3" json:"empty,omitempty"`
 	Expect       uint32                 `protobuf:"varint,6,opt,name=expect,proto3" json:"expect,omitempty"`
 	LeaderAddr   string                 `protobuf:"bytes,7,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
-	Pledged      string                 `protobuf:"bytes,8,opt,name=pledged,proto3" json:"pledged,omitempty"`                                  // id of the node that this empty node allows to bootstrap
-	Votes        bool                   `protobuf:"varint,45,opt,name=votes,proto3" json:"votes,omitempty"`                                    // the node is willing to be a voter
-	Last         uint64                 `protobuf:"varint,46,opt,name=last,proto3" json:"last,omitempty"`                                      // index of the newest entry in its log
-	Fresh        bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                    // the node started without data and has not yet been part of a complete cluster
-	Removed      bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                // the node is the leader, and the requester is not a server of its cluster
-	DiskSlowness float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"` // fraction of recent time spent in slow writes, 0 to 1
-	Stopping     bool                   `protobuf:"varint,270,opt,name=stopping,proto3" json:"stopping,omitempty"`                             // the node is shutting down or leaving
-	Level        uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                   // the feature level that the node's log may hold
-	Cell         string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                                      // as in PeerHello
-	LogId        []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                       // as in PeerHello
-	CellRemoved  bool                   `protobuf:"varint,512,opt,name=cell_removed,json=cellRemoved,proto3" json:"cell_removed,omitempty"`    // the node's cell has been removed from the cluster
-	Leads        bool                   `protobuf:"varint,513,opt,name=leads,proto3" json:"leads,omitempty"`                                   // the node is its cell's leader, and has applied all earlier entries
-	Damaged      bool                   `protobuf:"varint,700,opt,name=damaged,proto3" json:"damaged,omitempty"`                               // the node's files are damaged, so it runs no Raft; its id is random
-	HasCells     bool                   `protobuf:"varint,701,opt,name=has_cells,json=hasCells,proto3" json:"has_cells,omitempty"`             // its cluster has had a second cell; only from a leader
-	DiskState    uint32                 `protobuf:"varint,702,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"`          // a DiskState
+	Pledged      string                 `protobuf:"bytes,8,opt,name=pledged,proto3" json:"pledged,omitempty"`                                    // id of the node that this empty node allows to bootstrap
+	Votes        bool                   `protobuf:"varint,45,opt,name=votes,proto3" json:"votes,omitempty"`                                      // the node is willing to be a voter
+	Last         uint64                 `protobuf:"varint,46,opt,name=last,proto3" json:"last,omitempty"`                                        // index of the newest entry in its log
+	Fresh        bool                   `protobuf:"varint,47,opt,name=fresh,proto3" json:"fresh,omitempty"`                                      // the node started without data and has not yet been part of a complete cluster
+	Removed      bool                   `protobuf:"varint,48,opt,name=removed,proto3" json:"removed,omitempty"`                                  // the node is the leader, and the requester is not a server of its cluster
+	DiskSlowness float32                `protobuf:"fixed32,49,opt,name=disk_slowness,json=diskSlowness,proto3" json:"disk_slowness,omitempty"`   // fraction of recent time spent in slow writes, 0 to 1
+	Stopping     bool                   `protobuf:"varint,270,opt,name=stopping,proto3" json:"stopping,omitempty"`                               // the node is shutting down or leaving
+	Level        uint32                 `protobuf:"varint,300,opt,name=level,proto3" json:"level,omitempty"`                                     // the feature level that the node's log may hold
+	Cell         string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                                        // as in PeerHello
+	LogId        []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"`                         // as in PeerHello
+	CellRemoved  bool                   `protobuf:"varint,512,opt,name=cell_removed,json=cellRemoved,proto3" json:"cell_removed,omitempty"`      // the node's cell has been removed from the cluster
+	Leads        bool                   `protobuf:"varint,513,opt,name=leads,proto3" json:"leads,omitempty"`                                     // the node is its cell's leader, and has applied all earlier entries
+	Damaged      bool                   `protobuf:"varint,700,opt,name=damaged,proto3" json:"damaged,omitempty"`                                 // the node's files are damaged, so it runs no Raft; its id is random
+	HasCells     bool                   `protobuf:"varint,701,opt,name=has_cells,json=hasCells,proto3" json:"has_cells,omitempty"`               // its cluster has had a second cell; only from a leader
+	DiskState    uint32                 `protobuf:"varint,702,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"`            // a DiskState
+	OutOfContact bool                   `protobuf:"varint,800,opt,name=out_of_contact,json=outOfContact,proto3" json:"out_of_contact,omitempty"` // the node has lost its link with the leader, and has none with a majority of the voters
 	// Only for a requester of another cell:
 	CellListed    bool     `protobuf:"varint,514,opt,name=cell_listed,json=cellListed,proto3" json:"cell_listed,omitempty"` // the cluster has a cell of the requester's name
 	Referrals     []string `protobuf:"bytes,515,rep,name=referrals,proto3" json:"referrals,omitempty"`                      // addresses of that cell's nodes or, if none is known, of the first cell's
@@ -825,6 +826,13 @@ func (x *FindResp) GetDiskState() uint32 {
 		return x.DiskState
 	}
 	return 0
+}
+
+func (x *FindResp) GetOutOfContact() bool {
+	if x != nil {
+		return x.OutOfContact
+	}
+	return false
 }
 
 func (x *FindResp) GetCellListed() bool {
@@ -3598,7 +3606,8 @@ type WhereResp struct {
 	Incarnation   uint64                 `protobuf:"varint,2,opt,name=incarnation,proto3" json:"incarnation,omitempty"` // with self: the worker's incarnation, 0 before it registered
 	Alive         bool                   `protobuf:"varint,3,opt,name=alive,proto3" json:"alive,omitempty"`             // from gossip, like the next two fields
 	Known         bool                   `protobuf:"varint,4,opt,name=known,proto3" json:"known,omitempty"`
-	Addr          string                 `protobuf:"bytes,5,opt,name=addr,proto3" json:"addr,omitempty"` // management address
+	Addr          string                 `protobuf:"bytes,5,opt,name=addr,proto3" json:"addr,omitempty"`                       // management address
+	GivenUp       uint64                 `protobuf:"varint,6,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"` // with self: the last incarnation that this process has ended itself, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3661,6 +3670,13 @@ func (x *WhereResp) GetAddr() string {
 		return x.Addr
 	}
 	return ""
+}
+
+func (x *WhereResp) GetGivenUp() uint64 {
+	if x != nil {
+		return x.GivenUp
+	}
+	return 0
 }
 
 // SucceedReq requests that the leader fence a worker's former incarnation. A restarted
@@ -4846,7 +4862,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x04addr\x18\x03 \x01(\tR\x04addr\x12\x16\n" +
 	"\x06expect\x18\x04 \x01(\rR\x06expect\x12\x14\n" +
 	"\x05empty\x18\x05 \x01(\bR\x05empty\x12\x13\n" +
-	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xa3\x05\n" +
+	"\x04cell\x18\xfe\x03 \x01(\tR\x04cell\"\xca\x05\n" +
 	"\bFindResp\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -4872,7 +4888,8 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\adamaged\x18\xbc\x05 \x01(\bR\adamaged\x12\x1c\n" +
 	"\thas_cells\x18\xbd\x05 \x01(\bR\bhasCells\x12\x1e\n" +
 	"\n" +
-	"disk_state\x18\xbe\x05 \x01(\rR\tdiskState\x12 \n" +
+	"disk_state\x18\xbe\x05 \x01(\rR\tdiskState\x12%\n" +
+	"\x0eout_of_contact\x18\xa0\x06 \x01(\bR\foutOfContact\x12 \n" +
 	"\vcell_listed\x18\x82\x04 \x01(\bR\n" +
 	"cellListed\x12\x1d\n" +
 	"\treferrals\x18\x83\x04 \x03(\tR\treferrals\x12\x1e\n" +
@@ -5109,13 +5126,14 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\x05quiet\x18\x03 \x01(\bR\x05quiet\"4\n" +
 	"\bWhereReq\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
-	"\x05asker\x18\x02 \x01(\fR\x05asker\"\x81\x01\n" +
+	"\x05asker\x18\x02 \x01(\fR\x05asker\"\x9c\x01\n" +
 	"\tWhereResp\x12\x12\n" +
 	"\x04self\x18\x01 \x01(\bR\x04self\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\x04R\vincarnation\x12\x14\n" +
 	"\x05alive\x18\x03 \x01(\bR\x05alive\x12\x14\n" +
 	"\x05known\x18\x04 \x01(\bR\x05known\x12\x12\n" +
-	"\x04addr\x18\x05 \x01(\tR\x04addr\"Z\n" +
+	"\x04addr\x18\x05 \x01(\tR\x04addr\x12\x19\n" +
+	"\bgiven_up\x18\x06 \x01(\x04R\agivenUp\"Z\n" +
 	"\n" +
 	"SucceedReq\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12 \n" +

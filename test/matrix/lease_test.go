@@ -131,9 +131,13 @@ func (f fencing) Own(incarnation uint64) lease.Promise {
 	return f.p.promise(lease.Request{Incarnation: incarnation})
 }
 
-func (f fencing) Refused(_ context.Context, w *wire.WorkerRow) bool {
-	return f.p.w.is(func() bool {
+func (f fencing) CheckPort(_ context.Context, w *wire.WorkerRow) director.PortFinding {
+	refuses := f.p.w.is(func() bool {
 		id := w.GetId()
 		return f.p.w.nodes[id].proc == nil && f.p.w.open(f.p.id, id) && f.p.w.open(id, f.p.id)
 	})
+	if refuses {
+		return director.PortRefuses
+	}
+	return director.PortInconclusive
 }

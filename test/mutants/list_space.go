@@ -136,7 +136,7 @@ var space = []Mutant{
 	},
 	{
 		Name: "full-node-keeps-subscribers", Fault: "Redis subscribers stay at a node whose disk is full", Package: "test/sim", Tests: "TestFullVoterCountsAsDown",
-		Edits: []Edit{{"server/redis.go", `if n.stale.checkDisk() != nil {`, `if false {`}},
+		Edits: []Edit{{"server/redis.go", `if n.stale.checkLog() != nil {`, `if false {`}},
 	},
 	{
 		Name: "handoff-fills-disks", Fault: "a handoff begins although it does not fit the target's disks", Package: "internal/leader/cells", Tests: "TestHandoffWaitsForDisks",

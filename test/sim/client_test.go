@@ -82,6 +82,10 @@ func (w *world) application() *server.Mux {
 	m.Handle("tomorrow", func(tx *server.Tx, _ []byte) ([]byte, error) { // for jumps of log time, so ring accepts it at any time
 		return nil, errors.Join(tx.Put(alarmPrefix+"tomorrow", nil), tx.SetAlarm("tomorrow", time.Now().Add(24*time.Hour), []byte("0 0")))
 	})
+	m.Handle("count up", func(tx *server.Tx, _ []byte) ([]byte, error) { // without a push, for which reads would wait
+		n, err := tx.Incr(counterKey, 1)
+		return strconv.AppendInt(nil, n, 10), err
+	})
 	m.HandleRead("count with items", w.readCount)
 	m.Handle("tally", handleTally)
 	m.Handle("whisper", handleWhisper)

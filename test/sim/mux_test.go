@@ -116,7 +116,7 @@ func (m *muxer) Dial(ctx context.Context, to net.Addr, conf *tls.Config, q *quic
 	}
 	for wait := repeatMin; ; wait = min(2*wait, repeatMax) {
 		there, back := m.h.n.transit(m.h.ip, remote), m.h.n.transit(remote, m.h.ip)
-		answered := len(there) > 0 && len(back) > 0
+		answered := len(there) > 0 && len(back) > 0 && !m.h.n.blocksDial(m.h.ip, to.String())
 		pause := wait
 		if answered {
 			pause = there[0] + back[0]
@@ -260,6 +260,14 @@ func (c *muxConn) ConnectionStats() (s quic.ConnectionStats) {
 	s.PacketsReceived = c.packets
 	s.MinRTT, s.SmoothedRTT, s.LatestRTT = 2*latency, 2*latency, 2*latency
 	return s
+}
+
+// dial returns the dial that made the connection.
+func (c *muxConn) dial() dial {
+	if !c.client {
+		c = c.peer
+	}
+	return dial{c.m.h.ip, c.far.String()}
 }
 
 // begin makes the connection known to its process, and watches over it.
@@ -446,7 +454,7 @@ func (l *lane) arrive() {
 		return // what a process that is no more had not sent is lost
 	}
 	l.mu.Lock()
-	if n.isCut(from.m.h.ip, from.remote) {
+	if n.isCut(from.m.h.ip, from.remote) || n.blocksConn(from.dial()) {
 		l.wait = min(2*l.wait, repeatMax)
 		afterFunc(l.wait, l.arrive)
 		l.mu.Unlock()

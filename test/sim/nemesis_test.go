@@ -29,6 +29,9 @@ type nemesis struct {
 	faults []fault // that it draws from
 	// suspect, if set, is the machine that most faults strike.
 	suspect *machine
+	// struck has the machines that faults have drawn since judgedRound emptied it.
+	struck []*machine
+	jury   *jury // nil: no round demands service
 }
 
 // envFaults names the faults that are drawn from, by commas; all if empty. Where
@@ -52,16 +55,19 @@ func newNemesis(w *world, rng *rand.Rand) *nemesis {
 }
 
 func (n *nemesis) machine() *machine {
-	if n.suspect != nil && n.rng.IntN(16) > 0 {
-		return n.suspect
+	m := n.suspect
+	if m == nil || n.rng.IntN(16) == 0 {
+		m = n.w.machines[n.rng.IntN(len(n.w.machines))]
 	}
-	return n.w.machines[n.rng.IntN(len(n.w.machines))]
+	n.struck = append(n.struck, m)
+	return m
 }
 
 // two distinct machines.
 func (n *nemesis) pair() (a, b *machine) {
 	i := n.rng.IntN(len(n.w.machines))
 	j := (i + 1 + n.rng.IntN(len(n.w.machines)-1)) % len(n.w.machines)
+	n.struck = append(n.struck, n.w.machines[i], n.w.machines[j])
 	return n.w.machines[i], n.w.machines[j]
 }
 
@@ -103,6 +109,7 @@ func (n *nemesis) isolate(in, out bool) func() {
 }
 
 var faults = []fault{
+	{"closed-port", func(n *nemesis) func() { return n.closePort() }},
 	{"cut-node", func(n *nemesis) func() { return n.isolate(true, true) }},
 	{"cut-inbound", func(n *nemesis) func() { return n.isolate(true, false) }},
 	{"cut-outbound", func(n *nemesis) func() { return n.isolate(false, true) }},
@@ -352,6 +359,10 @@ func (n *nemesis) run(d time.Duration) {
 	relayer := n.relayer()
 	for time.Now().Before(end) && !n.w.violated() {
 		n.w.setStorm(true)
+		// This fault has many kinds, of which few matter. It would be too rare if it were only drawn.
+		if i := slices.IndexFunc(n.faults, func(f fault) bool { return f.name == "closed-port" }); i >= 0 {
+			n.judgedRound(n.faults[i])
+		}
 		drawn := n.faultsOfStorm()
 		for range 1 + n.rng.IntN(stormRounds) {
 			n.round(drawn)
@@ -387,8 +398,12 @@ func (n *nemesis) faultsOfStorm() []fault {
 func (n *nemesis) round(faults []fault) {
 	time.Sleep(time.Duration(n.rng.Int64N(int64(20 * time.Second))))
 	var ends []func()
-	for range 1 + n.rng.IntN(2) {
+	count := 1 + n.rng.IntN(2)
+	for range count {
 		f := faults[n.rng.IntN(len(faults))]
+		if count == 1 && slices.Contains(minorityFaults, f.name) && n.judgedRound(f) {
+			return
+		}
 		n.w.count(f.name)
 		ends = append(ends, f.start(n))
 		time.Sleep(time.Duration(n.rng.Int64N(int64(2 * time.Second))))

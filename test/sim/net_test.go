@@ -34,6 +34,7 @@ type network struct {
 	muxers  map[string]*muxer // by address
 	links   map[[2]string]*link
 	down    map[string]bool
+	wall    firewall
 	port    int
 	sent    map[[2]string]sentCount // by sender and receiver; nil until takeSent
 }
@@ -67,6 +68,8 @@ type link struct {
 	late      float64 // the part of the large writes to streams that is diverted; see lateCopies
 	loss, dup float64 // packets only: streams repeat what is lost by themselves
 	dials     dialFate
+	// segmentBytesMax, if set, stops a stream at its first larger write, as a path that drops large packets does.
+	segmentBytesMax int
 }
 
 func newNetwork(seed uint64) *network {
@@ -93,6 +96,7 @@ func (n *network) shape(from, to string, change func(*link)) {
 func (n *network) heal() {
 	n.mu.Lock()
 	n.links = map[[2]string]*link{}
+	n.wall.rules = nil
 	n.mu.Unlock()
 	n.flush()
 }
@@ -166,6 +170,17 @@ func (n *network) isCut(from, to string) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.cutLocked(from, to)
+}
+
+// fits returns a function that reports whether a write to a stream can pass a link.
+func (n *network) fits(from, to string) func(segment) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	limit := 0
+	if l := n.links[[2]string{from, to}]; l != nil {
+		limit = l.segmentBytesMax
+	}
+	return func(s segment) bool { return limit == 0 || len(s.data) <= limit }
 }
 
 // transit draws what becomes of one packet: its delays, one for each copy.
@@ -297,11 +312,11 @@ func (h host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	for {
 		wait := synRetry
 		there, back := h.n.transitStream(h.ip, to), h.n.transitStream(to, h.ip)
-		switch h.n.dialFate(h.ip, to) {
-		case dialsAccepted:
-			return h.connect(addr, to)
-		case dialsDropped:
+		switch fate := h.n.dialFate(h.ip, to); {
+		case fate == dialsDropped || h.n.blocksDial(h.ip, addr):
 			there = -1
+		case fate == dialsAccepted:
+			return h.connect(addr, to)
 		}
 		if there >= 0 && back >= 0 {
 			wait = there + back
@@ -341,6 +356,8 @@ func (h host) connect(addr, to string) (net.Conn, error) {
 	near := newStream(h.n, h.ip, to, local, l.addr)
 	far := newStream(h.n, to, h.ip, l.addr, local)
 	near.peer, far.peer = far, near
+	near.dial = dial{h.ip, addr}
+	far.dial = near.dial
 	select {
 	case l.conns <- far:
 	default:

@@ -61,6 +61,7 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 	var movers sync.WaitGroup
 	w.move(ctx, ids, rand.New(rand.NewPCG(w.seed, 4)), &movers)
 	n := newNemesis(w, rand.New(rand.NewPCG(w.seed, 5)))
+	n.jury = w.newJury(w.newClient(len(w.clients)))
 	for _, m := range w.machines {
 		m.disk.setLucky(false)
 	}

@@ -59,6 +59,9 @@ func (p *packetConn) WriteTo(b []byte, to net.Addr) (int, error) {
 	}
 	dst, _, _ := net.SplitHostPort(to.String())
 	p.h.n.countSent(p.h.ip, dst, len(b))
+	if p.h.n.blocksPacket(p.h.ip, p.addr.String(), to.String()) {
+		return len(b), nil
+	}
 	for _, d := range p.h.n.transit(p.h.ip, dst) {
 		got := packet{slices.Clone(b), p.addr}
 		afterFunc(d, func() { p.h.n.deliver(to.String(), p.h.ip, dst, got) })
@@ -181,6 +184,7 @@ type stream struct {
 	host, remote  string
 	local, remAdr *net.TCPAddr
 	peer          *stream
+	dial          dial // that made the connection
 	// greeted is set by the first write, and forCalls if that began a connection for calls between nodes.
 	greeted, forCalls atomic.Bool
 
@@ -301,12 +305,13 @@ func (s *stream) sendToNobody() error {
 
 // arrive makes readable what has had its time, unless the link is cut.
 func (s *stream) arrive() {
-	if s.n.isCut(s.remote, s.host) {
+	if s.n.isCut(s.remote, s.host) || s.n.blocksConn(s.dial) {
 		return
 	}
+	fits := s.n.fits(s.remote, s.host)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for !s.severed && len(s.way) > 0 && !s.way[0].at.After(time.Now()) {
+	for !s.severed && len(s.way) > 0 && fits(s.way[0]) && !s.way[0].at.After(time.Now()) {
 		s.ready = append(s.ready, s.way[0].data...)
 		s.fin = s.fin || s.way[0].fin
 		s.way = s.way[1:]

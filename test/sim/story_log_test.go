@@ -6,8 +6,8 @@ import (
 	"regexp"
 )
 
-// explanatory matches the errors that say why a node has replaced files, or has given up a handler.
-var explanatory = regexp.MustCompile(`damaged|does not run again`)
+// explanatory matches the log lines that say why a node has replaced files, or has given up a handler, its sessions or its office.
+var explanatory = regexp.MustCompile(`damaged|does not run again|is cut off|hands? over|fencing a worker`)
 
 // storyLog adds such lines of a node's log to the story of a run.
 type storyLog struct{ m *machine }
@@ -20,5 +20,5 @@ func (l storyLog) Write(line []byte) (int, error) {
 }
 
 func newStoryLog(m *machine) *slog.Logger {
-	return slog.New(slog.NewTextHandler(storyLog{m}, &slog.HandlerOptions{Level: slog.LevelError}))
+	return slog.New(slog.NewTextHandler(storyLog{m}, &slog.HandlerOptions{Level: slog.LevelWarn}))
 }

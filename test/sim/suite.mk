@@ -1,5 +1,5 @@
 CHECK += check-sim
-SOAK += sim sim-cells sim-archive test-zones
+SOAK += sim test-blockages sim-cells sim-archive test-zones
 BENCHMARKS += sim-scale
 
 # New seeds each time, unless they are given; each runs for HOURS. Both grades run
@@ -19,6 +19,10 @@ sim: ## clusters in virtual time under faults drawn from SEEDS="1,5-9", HOURS=â€
 	  BATON_SIM_GRADE=$$g BATON_SIM_SEEDS=$(SEEDS) BATON_SIM_HOURS=$$h $(GO) test -count=1 -v -timeout 3h -run TestSim ./test/sim 2>&1 | \
 	    awk '/^FAIL/ || /^ *--- FAIL/ { bad = 1 } !/^ *=== / && !/--- PASS/ { print; fflush() } END { exit bad }'; \
 	done
+
+.PHONY: test-blockages
+test-blockages: ## each node and each link is blocked, in each direction and on each port, and all sessions must be served; simulated
+	BATON_BLOCKAGES=all $(GOTEST) -count=1 -v -timeout 1h -run TestServiceDuringEachBlockage ./test/sim
 
 .PHONY: sim-cells
 sim-cells: ## one cell grows to three and shrinks back in virtual time, with a fault after each step, and a cell is restored; SEEDS=â€¦

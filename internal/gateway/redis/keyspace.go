@@ -14,8 +14,8 @@ import (
 type KeySpaceConfig struct {
 	Cluster *cluster.Cluster
 	Clock   env.Clock
-	// CheckDisk fails on a node whose disk is full. Its clients must go to another node, because it gets no messages.
-	CheckDisk func() error
+	// CheckNode fails on a node that does not follow the log. Its clients must go to another node, because it gets no messages.
+	CheckNode func() error
 }
 
 // KeySpace is the Backend of a node in the first cell. It reads and writes the replicated keys.
@@ -47,7 +47,7 @@ func (k *KeySpace) Get(key []byte) (value string, ok bool) {
 
 // Query answers from the leader's state.
 func (k *KeySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
-	if err := k.cfg.CheckDisk(); err != nil {
+	if err := k.cfg.CheckNode(); err != nil {
 		go done(nil, err)
 		return
 	}
@@ -60,7 +60,7 @@ func (k *KeySpace) Query(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 // may lag, it is first sent to the leader as a query, and the leader's state
 // decides.
 func (k *KeySpace) Write(w *wire.KeyWrite, done func(*wire.KeyAnswer, error)) {
-	if err := k.cfg.CheckDisk(); err != nil {
+	if err := k.cfg.CheckNode(); err != nil {
 		go done(nil, err)
 		return
 	}

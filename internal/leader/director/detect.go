@@ -24,7 +24,7 @@ const (
 )
 
 // Fencing provides the voters' promises and the liveness signals that a director needs
-// to fence a worker. Only Ask and Refused may block.
+// to fence a worker. Only Ask and CheckPort may block.
 type Fencing interface {
 	// Electorate returns the servers that must agree to a fence (lease rule L4).
 	Electorate() lease.Electorate
@@ -35,9 +35,21 @@ type Fencing interface {
 	// Ended reports whether the process of an incarnation is proven to have ended
 	// (lease rule L7).
 	Ended(worker string, incarnation uint64) bool
-	// Refused reports whether the worker's management port refuses connections.
-	Refused(ctx context.Context, worker *wire.WorkerRow) bool
+	// CheckPort connects to the worker's management port, and asks for its incarnation.
+	CheckPort(ctx context.Context, worker *wire.WorkerRow) PortFinding
 }
+
+// PortFinding is what a worker's management port shows about its incarnation.
+type PortFinding uint8
+
+const (
+	// PortInconclusive means that the incarnation runs, or that the port does not respond.
+	PortInconclusive PortFinding = iota
+	// PortRefuses means that the port refuses connections, or that another process has it.
+	PortRefuses
+	// PortGivenUp means that the process runs, and has ended the incarnation itself. That is no crash.
+	PortGivenUp
+)
 
 // claim is a restarted worker's report that its former incarnation has ended.
 type claim struct {
@@ -58,10 +70,11 @@ type suspect struct {
 	row   *wire.WorkerRow
 	why   string
 	since time.Duration
-	// gone and refused are evidence of death besides missed renewals (lease.Conditions.Dead).
+	// gone and port are evidence of death besides missed renewals (lease.Conditions.Dead).
 	// gone means that gossip, the restarted worker or an operator reported the death, or that the
-	// worker's machine is silent. refused means that the worker's port refuses connections.
-	gone, refused bool
+	// worker's machine is silent.
+	gone bool
+	port PortFinding
 	// ended is true if the process is proven to have ended, so that promises do not
 	// matter.
 	ended   bool
@@ -239,7 +252,7 @@ func (r *run) stepPoll(sus *suspect, now time.Duration) {
 	if sus.poll == nil || sus.poll.VoterConfig() != all.Config {
 		sus.poll = lease.NewPoll(now, sus.row.GetIncarnation(), all.Config, all.Voters)
 	}
-	cond := lease.Conditions{Dead: sus.gone || sus.refused, T: r.maint.lease, MayFence: all.MayFence, Earlier: all.Earlier}
+	cond := lease.Conditions{Dead: sus.gone || sus.port != PortInconclusive, T: r.maint.lease, MayFence: all.MayFence, Earlier: all.Earlier}
 	reqs, wake := sus.poll.Step(now, cond)
 	sus.wake = wake
 	for _, req := range reqs {
@@ -282,10 +295,10 @@ func (r *run) sendPollRequest(sus *suspect, poll *lease.Poll, req lease.Request)
 	})
 }
 
-// probePort checks in the background whether the suspect's port refuses connections, which is
-// evidence of death besides missed renewals.
+// probePort checks in the background whether the suspect's port has evidence besides missed
+// renewals that the incarnation is over.
 func (r *run) probePort(sus *suspect, now time.Duration) {
-	if sus.probing || now < sus.probeAt || sus.gone || sus.refused {
+	if sus.probing || now < sus.probeAt || sus.gone || sus.port != PortInconclusive {
 		return
 	}
 	sus.probing = true
@@ -294,9 +307,10 @@ func (r *run) probePort(sus *suspect, now time.Duration) {
 	again := lease.Patience(r.maint.lease) / probesPerLease
 	r.wg.Go(func() {
 		defer cancel()
-		refused := r.cfg.Fencing.Refused(ctx, row)
+		finding := r.cfg.Fencing.CheckPort(ctx, row)
 		r.postToLoop(func() {
-			sus.probing, sus.refused = false, refused
+			sus.probing = false
+			sus.port = finding
 			sus.probeAt = r.cfg.Clock.Now() + again
 			sus.wake = min(sus.wake, r.cfg.Clock.Now())
 		})
@@ -311,8 +325,12 @@ const reasonProcessEnded = "its process has ended"
 func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 	id, incarnation := sus.row.GetId(), sus.row.GetIncarnation()
 	why := sus.why
-	if sus.refused && !sus.ended {
+	switch {
+	case sus.ended:
+	case sus.port == PortRefuses:
 		why += ", its port refuses connections: " + reasonProcessEnded
+	case sus.port == PortGivenUp:
+		why += ": it has given up its sessions, because it takes no part in the log"
 	}
 	if !sus.logged { // log only the first attempt
 		level := slog.LevelWarn
@@ -326,7 +344,7 @@ func (r *run) proposeFence(sus *suspect, config uint64, now time.Duration) {
 	r.cfg.times.recordPromisesOut(id, incarnation)
 	sus.fencing = true
 	cmd := &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{
-		Id: id, Incarnation: incarnation, Reason: why, VoterConfig: config, ProcessEnded: sus.ended || sus.refused,
+		Id: id, Incarnation: incarnation, Reason: why, VoterConfig: config, ProcessEnded: sus.ended || sus.port == PortRefuses,
 	}}}
 	r.proposeAll([]proposal{{cmd, func(res *wire.Result, err error) {
 		sus.fencing = false

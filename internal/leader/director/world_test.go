@@ -187,10 +187,13 @@ func (p promises) Ask(_ context.Context, a lease.Request) (lease.Promise, error)
 	return got, nil
 }
 
-func (p promises) Refused(_ context.Context, row *wire.WorkerRow) bool {
+func (p promises) CheckPort(_ context.Context, row *wire.WorkerRow) PortFinding {
 	p.w.gossipMu.Lock()
 	defer p.w.gossipMu.Unlock()
-	return p.w.refuses[row.GetId()]
+	if p.w.refuses[row.GetId()] {
+		return PortRefuses
+	}
+	return PortInconclusive
 }
 
 func (w *world) alive(id string) (alive, known bool) {

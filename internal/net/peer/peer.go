@@ -182,6 +182,17 @@ func (p *Peers) call(ctx context.Context, to route, method string, body []byte) 
 	}
 }
 
+// Connect opens the connections that calls within a cell need to the node at addr, unless they are open. The errors are
+// those of Method.Call.
+func (p *Peers) Connect(ctx context.Context, addr string) error {
+	for _, lane := range []Lane{ControlLane, SessionLane, TunnelLane} {
+		if _, err := p.getConn(ctx, route{addr, lane}, "connect"); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // unsentError wraps the error of a call that was never sent.
 type unsentError struct{ error }
 

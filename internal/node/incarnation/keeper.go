@@ -18,6 +18,7 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/node/supervise"
+	"github.com/baton-cluster/baton/internal/raft/contact"
 	"github.com/baton-cluster/baton/internal/raft/lease"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -34,6 +35,10 @@ type Group interface {
 	Stats() cluster.Stats
 	// CannotAppend reports whether this node's disk is full, or hangs.
 	CannotAppend() bool
+	// Contact reports whether this node takes part in the log in both directions.
+	Contact() contact.Status
+	// Barrier commits an entry, and returns when this node has applied it.
+	Barrier(ctx context.Context) error
 	SendRenewal(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error)
 }
 
@@ -123,16 +128,26 @@ func (k *Keeper) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		for k.cfg.Group.CannotAppend() { // wait: the node could register, but not serve
-			if env.Sleep(ctx, k.cfg.Clock, claimInterval) != nil {
-				return nil
-			}
+		if k.awaitWorkingLog(ctx) != nil {
+			return nil
 		}
 		var err error
 		if k.last, err = k.registerAsSuccessor(ctx, k.last, false); err != nil && ctx.Err() == nil {
 			return err
 		}
 	}
+}
+
+// awaitWorkingLog returns nil once this node can propose entries and has caught up with the log, or the error of ctx. A
+// registration needs only the former, so the node would otherwise get sessions that it cannot serve.
+func (k *Keeper) awaitWorkingLog(ctx context.Context) error {
+	group := k.cfg.Group
+	for group.CannotAppend() || group.Contact().CutOff || group.Barrier(ctx) != nil {
+		if err := env.Sleep(ctx, k.cfg.Clock, claimInterval); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // NotifyFenced makes Run register a new incarnation, unless the node is departing.

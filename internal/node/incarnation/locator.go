@@ -54,9 +54,9 @@ type Gossip interface {
 var callWhere = peer.Method[*wire.WhereReq, *wire.WhereResp]{Name: "node.Locate", ServedBy: peer.NodeOfOwnCell}
 
 // RegisterPeerCalls adds the handler for the Locators of other nodes to s.
-func (l *Locator) RegisterPeerCalls(s *peer.Services, w Worker, gossip Gossip) {
+func (l *Locator) RegisterPeerCalls(s *peer.Services, k *Keeper, gossip Gossip) {
 	callWhere.Register(s, func(_ context.Context, req *wire.WhereReq) (*wire.WhereResp, error) {
-		return l.serveWhere(req, w.Incarnation(), gossip), nil
+		return l.serveWhere(req, k, gossip), nil
 	})
 }
 
@@ -175,12 +175,12 @@ func (l *Locator) Locate(ctx context.Context, addr, id string, within time.Durat
 	return callWhere.Call(ctx, l.cfg.Peers, addr, &wire.WhereReq{Node: id, Asker: l.requester})
 }
 
-func (l *Locator) serveWhere(req *wire.WhereReq, incarnation uint64, gossip Gossip) *wire.WhereResp {
+func (l *Locator) serveWhere(req *wire.WhereReq, k *Keeper, gossip Gossip) *wire.WhereResp {
 	if bytes.Equal(req.GetAsker(), l.requester) {
 		return &wire.WhereResp{} // this process reached itself under another address
 	}
 	if req.GetNode() == l.cfg.ID {
-		return &wire.WhereResp{Self: true, Incarnation: incarnation, Addr: l.cfg.Addr}
+		return &wire.WhereResp{Self: true, Incarnation: k.cfg.Worker.Incarnation(), GivenUp: k.renewer.givenUp.Load(), Addr: l.cfg.Addr}
 	}
 	resp := &wire.WhereResp{}
 	for _, m := range gossip.List() {

@@ -30,7 +30,9 @@ type renewer struct {
 	holder lease.Holder
 
 	// held is the holder's current lease, published so that reads need no lock.
-	held    atomic.Pointer[heldLease]
+	held atomic.Pointer[heldLease]
+	// givenUp is the last incarnation that fenceSelf was called for.
+	givenUp atomic.Uint64
 	wakeup  chan struct{}
 	pending sync.WaitGroup
 }
@@ -164,7 +166,11 @@ func (r *renewer) publishLease(slept time.Duration) {
 // fence, or it may have slept through one. The worker drops its sessions and registers
 // again.
 func (r *renewer) fenceSelf(incarnation uint64) {
-	if incarnation != 0 && r.worker.Fenced(incarnation) {
+	if incarnation == 0 {
+		return
+	}
+	r.givenUp.Store(incarnation)
+	if r.worker.Fenced(incarnation) {
 		r.held.Store(nil)
 		r.onEnded()
 	}

@@ -124,6 +124,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	to.gauge(metricToSpread, float64(src.Shortfall()))
 	src.collectMethods(to)
 	src.collectReplication(to)
+	src.collectLinks(to)
 	src.collectGateways(to)
 	src.collectBackups(to)
 	src.collectCells(to)

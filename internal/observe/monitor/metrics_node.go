@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/store"
@@ -15,6 +16,7 @@ var (
 	metricBuild         = newMetricDesc("build_info", "Always 1. The labels name this node and its build, with the highest feature level that the build supports.", "node", "version", "commit", "feature_level")
 	metricFeatureLevel  = newMetricDesc("feature_level", "The cluster's feature level, as this node has applied it.")
 	metricLag           = newMetricDesc("replication_lag_entries", "Entries of the leader's log that a follower lacks. Only the leader has it.", "follower")
+	metricBrokenLinks   = newMetricDesc("broken_links", "Nodes to whose port (management or user) this node cannot connect. That includes nodes that are down.", "port")
 	metricGatewayConns  = newMetricDesc("gateway_connections", "Connections of clients now, by protocol: quic, relay, websocket or redis.", "gateway")
 	metricRedisCommands = newMetricDesc("redis_commands_total", "Commands of Redis clients.")
 	metricRedisFailed   = newMetricDesc("redis_failures_total", "Commands of Redis clients that the node or the cluster refused, or whose outcome is unknown.")
@@ -49,6 +51,11 @@ func (src *Sources) collectReplication(to sink) {
 	for name, lag := range byName {
 		to.gauge(metricLag, float64(lag), name)
 	}
+}
+
+func (src *Sources) collectLinks(to sink) {
+	to.gauge(metricBrokenLinks, float64(len(src.BrokenLinks())), admin.PortManagement)
+	to.gauge(metricBrokenLinks, float64(len(src.UserPort.BlockedNodes())), admin.PortUser)
 }
 
 // gatewayProtocols maps the values of the label "gateway" to the protocols of the user port.

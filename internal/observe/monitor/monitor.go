@@ -74,8 +74,11 @@ type Sources struct {
 		Stats() rpcnet.ServerStats
 		ConnCountsByProtocol() map[string]int
 		AccessDenialCounts() map[wire.Code]uint64
+		BlockedNodes() []string
 	}
-	Callers func() admission.Stats
+	// BrokenLinks returns the nodes to whose management ports this node cannot connect.
+	BrokenLinks func() []string
+	Callers     func() admission.Stats
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
 	// CellStats describes the work with other cells.

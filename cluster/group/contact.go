@@ -1,0 +1,75 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/net/peer"
+	"github.com/baton-cluster/baton/internal/raft/contact"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// methodPing carries the pings of package contact. It shares its connection with a follower's proposals.
+var methodPing = peer.Method[contact.Ping, contact.Pong]{Name: "contact.ping", ServedBy: peer.NodeOfOwnCell}
+
+func (g *Group) newContactWatch() *contact.Watch {
+	return contact.NewWatch(contact.Config{
+		Self: g.cfg.ID, Round: g.cfg.Timings.Heartbeat / 2, Facts: g.contactFacts, Ping: g.sendPing,
+		OnCutOff: g.cfg.OnIsolated, HandOver: g.handOver, Clock: g.cfg.Clock, Log: g.cfg.Log,
+	})
+}
+
+// Contact returns the part that knows whether this server takes part in the log.
+func (g *Group) Contact() *contact.Watch { return g.contact }
+
+func (g *Group) contactFacts() contact.Facts {
+	leader, _ := g.Leader()
+	return contact.Facts{
+		Leader: leader, Term: g.raft.CurrentTerm(), Voters: g.latestVoters(), LastContact: g.raft.LastContact(),
+		LastIndex: g.raft.LastIndex(), Commit: g.raft.CommitIndex(), DiskBusy: g.guard.OldestPendingWriteAge() > 0 || g.CannotAppend(),
+	}
+}
+
+func (g *Group) sendPing(ctx context.Context, to string, ping contact.Ping) (pong contact.Pong, err error) {
+	if leader, addr := g.Leader(); to == leader { // the address of proposals, which may be newer than the configuration
+		pong, err = methodPing.Call(ctx, g.cfg.Peers, addr, ping)
+	} else {
+		pong, err = CallServer(ctx, g, to, methodPing, ping)
+	}
+	if wire.CodeOf(err) == wire.Code_UNKNOWN_METHOD { // release 0.3
+		return contact.Pong{}, nil
+	}
+	return pong, err
+}
+
+// handOver transfers the leadership to one of successors. The next leader most likely cannot connect to this server
+// either, so its worker gives up its sessions at once.
+func (g *Group) handOver(ctx context.Context, successors []string) error {
+	err := g.transferIf(ctx, func(s serverStatus) error {
+		if !slices.Contains(successors, s.id) {
+			return errors.New("it has no links with a majority of the voters")
+		}
+		return nil
+	})
+	if err == nil {
+		g.cfg.OnIsolated()
+	}
+	return err
+}
+
+// contactFaults reports a server that has lost a direction of its link with the leader. If the whole group has no
+// leader, LeaderFaults reports that.
+func (g *Group) contactFaults() []Fault {
+	status := g.contact.Status()
+	if !status.CutOff && status.Loss != contact.LostOutbound {
+		return nil
+	}
+	return []Fault{{FaultCutOff, status.Loss.String() + ", so this node serves no clients: check the firewalls between the nodes"}}
+}
+
+// IsOutOfContact reports whether this server has lost its link with the leader, and could not lead a majority either.
+func (g *Group) IsOutOfContact() bool {
+	status := g.contact.Status()
+	return status.Loss != 0 && !status.HasMajority
+}

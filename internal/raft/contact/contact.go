@@ -1,0 +1,316 @@
+// Package contact finds out whether a server takes part in the log in both directions (P11).
+//
+// Raft only needs the leader's connections to its followers. A worker also needs its own connection to the leader, for
+// its proposals. A firewall can block either without the other, and neither Raft nor a lease notices: heartbeats show
+// that the leader can dial out, and renewals that the worker can.
+//
+// So time is divided into rounds. In each round a follower pings its leader, and says whether it hears the leader. Three
+// rules follow from the pings:
+//
+//  1. A leader is sound while it forms a majority with the voters that hear it and ping it.
+//  2. A follower is cut off if it has lost one of the two directions while a leader is sound. It then gives up its
+//     sessions, because the others can serve them. A follower without a sound leader pings all voters, and learns from
+//     them whether there is one. In an election or an outage no leader is sound, so nobody is cut off. A follower that
+//     hears a leader but can dial no majority cannot ask, and is cut off too.
+//  3. A leader that is not sound hands its office to a voter that exchanges pings with a majority. If there is no such
+//     voter, no other leader would do better, and the leader stays. So the office never goes round in a circle.
+//
+// All waits count rounds and not time, so a process that was paused does not blame the network. The findings are hints:
+// a wrong one costs a fence or an election, which are safe at any time.
+//
+// A server of release 0.3 sends no pings. A leader that needs such a voter for its majority is not sound, so nobody is
+// cut off until enough voters are upgraded.
+package contact
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// recentRounds is for how many rounds a message counts as recent. Messages come at least once in a round, so one of
+	// them may be late.
+	recentRounds = 2
+	// strikesMax is for how many further rounds a fault must last before a server acts on it.
+	strikesMax = 4
+	// PatienceRounds is how many rounds a direction may be silent.
+	PatienceRounds = recentRounds + strikesMax
+	// starvedRoundsMax is for how many rounds a follower may lack committed entries without receiving any. It is as long
+	// as Raft's timeout for one request.
+	starvedRoundsMax = 2 * PatienceRounds
+)
+
+// Ping is the request that servers send to each other.
+type Ping struct {
+	From string `json:"from"`
+	// Hears is the id of the leader whose messages reach the sender, or empty.
+	Hears string `json:"hears,omitempty"`
+}
+
+// Pong is the response to a Ping. The zero value stands for the response of a server that does not know pings.
+type Pong struct {
+	// SoundTerm is the term of a sound leader, or 0. That leader is the responder, or has just told it so.
+	SoundTerm uint64 `json:"sound_term,omitempty"`
+	// Leads is true if the responder is the leader.
+	Leads bool `json:"leads,omitempty"`
+	// Commit is the responder's commit index.
+	Commit uint64 `json:"commit,omitempty"`
+	// HasMajority is true if the responder exchanges pings with a majority of the voters, itself included.
+	HasMajority bool `json:"has_majority,omitempty"`
+}
+
+// Facts is the state of this server's Raft at the start of a round.
+type Facts struct {
+	Leader string // the id of the leader that Raft knows, or empty
+	Term   uint64
+	Voters []string
+	// LastContact is when a leader was last heard. Only its changes matter.
+	LastContact time.Time
+	// LastIndex is the end of this server's log, and Commit its commit index.
+	LastIndex, Commit uint64
+	// DiskBusy is true if this server's disk keeps it from storing more entries at present.
+	DiskBusy bool
+}
+
+// Loss says what a follower has lost. The zero value is no loss.
+type Loss uint8
+
+const (
+	// LostInbound means that no message of a leader arrives.
+	LostInbound Loss = iota + 1
+	// LostOutbound means that the leader's messages arrive, but the leader responds to no ping.
+	LostOutbound
+	// LostEntries means that the leader's heartbeats arrive, but not its entries.
+	LostEntries
+)
+
+// String describes the loss for an operator.
+func (l Loss) String() string {
+	switch l {
+	case LostInbound:
+		return "no leader connects to this node's management port"
+	case LostOutbound:
+		return "this node cannot connect to the leader's management port"
+	case LostEntries:
+		return "the leader's heartbeats reach this node, but its entries do not"
+	}
+	return "this node takes part in the log"
+}
+
+// Status is the result of a round.
+type Status struct {
+	// Loss is set once it has lasted for PatienceRounds, also in an outage of the whole cell. The server's replica may
+	// then be out of date.
+	Loss Loss
+	// CutOff is true if the Loss is this server's own fault, by rule 2.
+	CutOff bool
+	// HasMajority is as in Pong. Voters ping each other only while they have no sound leader.
+	HasMajority bool
+	// Successors is set on a leader that must hand over its office. It lists the voters that can take it.
+	Successors []string
+}
+
+// received is a message, and the round in which it arrived.
+type received[T any] struct {
+	message T
+	round   int
+}
+
+// Tracker applies the rules of this package to one server. It does no IO and reads no clock. It is not safe for
+// concurrent use.
+type Tracker struct {
+	self  string
+	round int
+	facts Facts // of the current round
+	pings map[string]received[Ping]
+	pongs map[string]received[Pong]
+
+	heardRound int // the last round before which a leader was heard
+	// lostRounds counts the consecutive rounds in which a direction was silent, and starvedRounds those in which
+	// committed entries were missing and none arrived.
+	lostRounds, starvedRounds int
+	// strikes counts the rounds of the term strikesTerm in which this server was at fault.
+	strikes     int
+	strikesTerm uint64
+}
+
+// NewTracker returns the Tracker of the server with the id self.
+func NewTracker(self string) *Tracker {
+	return &Tracker{self: self, pings: map[string]received[Ping]{}, pongs: map[string]received[Pong]{}}
+}
+
+// ReceivePing records another server's ping, and returns the response.
+func (t *Tracker) ReceivePing(p Ping) Pong {
+	t.pings[p.From] = received[Ping]{p, t.round}
+	return Pong{SoundTerm: t.soundTerm(), Leads: t.facts.Leader == t.self, Commit: t.facts.Commit, HasMajority: t.hasMajority()}
+}
+
+// ReceivePong records a voter's response to a ping.
+func (t *Tracker) ReceivePong(from string, p Pong) { t.pongs[from] = received[Pong]{p, t.round} }
+
+// Callers returns the ids of the servers whose pings have arrived lately.
+func (t *Tracker) Callers() (ids []string) {
+	for id := range t.pings {
+		ids = append(ids, id)
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// BeginRound judges the last round, and begins the next one. The caller then sends NextPing.
+func (t *Tracker) BeginRound(f Facts) Status {
+	if !f.LastContact.Equal(t.facts.LastContact) {
+		t.heardRound = t.round
+	}
+	hasStored := f.LastIndex != t.facts.LastIndex
+	t.facts = f
+	t.round++
+	dropOld(t.pings, t.round-recentRounds)
+	dropOld(t.pongs, t.round-recentRounds)
+	if f.Leader == t.self {
+		return t.judgeLeader()
+	}
+	return t.judgeFollower(hasStored)
+}
+
+// dropOld deletes the messages that arrived before the round oldest.
+func dropOld[T any](messages map[string]received[T], oldest int) {
+	for id, m := range messages {
+		if m.round < oldest {
+			delete(messages, id)
+		}
+	}
+}
+
+// NextPing returns the ping of this round, and the ids of its recipients.
+func (t *Tracker) NextPing() (ping Ping, to []string) {
+	ping = Ping{From: t.self}
+	if t.hearsLeader() {
+		ping.Hears = t.facts.Leader
+	}
+	to = []string{t.facts.Leader}
+	if t.soundTerm() == 0 || t.lostRounds > 0 {
+		to = append(to, t.facts.Voters...)
+	}
+	slices.Sort(to)
+	return ping, slices.DeleteFunc(slices.Compact(to), func(id string) bool { return id == "" || id == t.self })
+}
+
+func (t *Tracker) judgeLeader() Status {
+	t.lostRounds = 0
+	t.starvedRounds = 0
+	if t.soundTerm() != 0 {
+		t.strikes = 0
+		return Status{HasMajority: true}
+	}
+	var status Status
+	if t.addStrike(t.facts.Term) >= strikesMax {
+		for _, id := range t.facts.Voters {
+			if t.pongs[id].message.HasMajority {
+				status.Successors = append(status.Successors, id)
+			}
+		}
+	}
+	return status
+}
+
+// judgeFollower judges a server that does not lead. hasStored is true if its log has changed in the last round.
+func (t *Tracker) judgeFollower(hasStored bool) Status {
+	status := Status{HasMajority: t.hasMajority()}
+	fromLeader, responds := t.pongs[t.facts.Leader]
+	if t.hearsLeader() && responds {
+		t.lostRounds = 0
+		t.strikes = 0
+		switch {
+		case hasStored || t.facts.LastIndex >= fromLeader.message.Commit:
+			t.starvedRounds = 0
+		case !t.facts.DiskBusy:
+			t.starvedRounds++
+		}
+		if t.starvedRounds >= starvedRoundsMax {
+			status.Loss = LostEntries
+			status.CutOff = true
+		}
+		return status
+	}
+	t.lostRounds++
+	if term := t.reportedSoundTerm(); term != 0 {
+		t.addStrike(term)
+	} else if t.hearsLeader() && !t.formsMajority(t.responds) {
+		t.addStrike(t.facts.Term)
+	}
+	if t.lostRounds < strikesMax {
+		return status
+	}
+	status.Loss = LostInbound
+	if t.hearsLeader() {
+		status.Loss = LostOutbound
+	}
+	status.CutOff = t.strikes >= strikesMax
+	return status
+}
+
+// addStrike counts a round in which this server was at fault, and returns the count. Each term begins a new count,
+// because a new leader needs some rounds to reach all servers.
+func (t *Tracker) addStrike(term uint64) int {
+	if term != t.strikesTerm {
+		t.strikesTerm = term
+		t.strikes = 0
+	}
+	t.strikes++
+	return t.strikes
+}
+
+func (t *Tracker) hearsLeader() bool {
+	return t.facts.Leader != "" && t.facts.Leader != t.self && t.heardRound >= t.round-recentRounds
+}
+
+// soundTerm returns the current term if this server is a sound leader, or if its leader has said that it is. Otherwise
+// it returns 0.
+func (t *Tracker) soundTerm() uint64 {
+	if t.facts.Leader != t.self {
+		// A former leader repeats what it was told. Passing that on could keep a report alive in a circle.
+		if fromLeader := t.pongs[t.facts.Leader].message; fromLeader.Leads {
+			return fromLeader.SoundTerm
+		}
+		return 0
+	}
+	if t.formsMajority(func(id string) bool { return t.pings[id].message.Hears == t.self }) {
+		return t.facts.Term
+	}
+	return 0
+}
+
+// reportedSoundTerm returns the highest SoundTerm among the responses of the last round. Older responses do not count,
+// so that the reports of a leader that has just stopped add up to fewer than strikesMax rounds.
+func (t *Tracker) reportedSoundTerm() (term uint64) {
+	for _, pong := range t.pongs {
+		if pong.round == t.round-1 {
+			term = max(term, pong.message.SoundTerm)
+		}
+	}
+	return term
+}
+
+func (t *Tracker) hasMajority() bool {
+	return t.formsMajority(func(id string) bool {
+		_, calls := t.pings[id]
+		return calls && t.responds(id)
+	})
+}
+
+func (t *Tracker) responds(id string) bool {
+	_, responds := t.pongs[id]
+	return responds
+}
+
+// formsMajority reports whether this server and the voters that match are a majority of the voters.
+func (t *Tracker) formsMajority(match func(id string) bool) bool {
+	count := 0
+	for _, id := range t.facts.Voters {
+		if id == t.self || match(id) {
+			count++
+		}
+	}
+	return count > len(t.facts.Voters)/2
+}

@@ -1,0 +1,164 @@
+package contact
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+)
+
+// cell plays rounds among trackers. Server a leads, and keeps the office.
+type cell struct {
+	ids      []string
+	trackers map[string]*Tracker
+	facts    map[string]*Facts
+	statuses map[string]Status
+	// blocked has the dials that fail, as "a>b". A server that is down neither plays nor responds.
+	blocked, down []string
+}
+
+func newCell(voters string, spares ...string) *cell {
+	c := &cell{trackers: map[string]*Tracker{}, facts: map[string]*Facts{}, statuses: map[string]Status{}}
+	var voterIDs []string
+	for _, id := range voters {
+		voterIDs = append(voterIDs, string(id))
+	}
+	c.ids = slices.Concat(voterIDs, spares)
+	for _, id := range c.ids {
+		c.trackers[id] = NewTracker(id)
+		c.facts[id] = &Facts{Leader: "a", Term: 1, Voters: voterIDs}
+	}
+	c.play(PatienceRounds)
+	return c
+}
+
+func (c *cell) reaches(from, to string) bool {
+	return !slices.Contains(c.blocked, from+">"+to) && !slices.Contains(c.down, from) && !slices.Contains(c.down, to)
+}
+
+func (c *cell) play(rounds int) {
+	for range rounds {
+		for _, id := range c.ids {
+			if !slices.Contains(c.down, id) {
+				c.playRound(id)
+			}
+		}
+	}
+}
+
+func (c *cell) playRound(id string) {
+	facts, tracker := c.facts[id], c.trackers[id]
+	if id != "a" && c.reaches("a", id) {
+		facts.LastContact = facts.LastContact.Add(time.Second)
+	}
+	c.statuses[id] = tracker.BeginRound(*facts)
+	ping, recipients := tracker.NextPing()
+	for _, to := range recipients {
+		if c.reaches(id, to) {
+			tracker.ReceivePong(to, c.trackers[to].ReceivePing(ping))
+		}
+	}
+}
+
+// verdict lists the servers that are cut off, and those to which the leader hands over.
+func (c *cell) verdict() string {
+	var cutOff []string
+	for _, id := range c.ids {
+		if c.statuses[id].CutOff {
+			cutOff = append(cutOff, id)
+		}
+	}
+	return fmt.Sprintf("cut off %v, successors %v", cutOff, c.statuses["a"].Successors)
+}
+
+const noVerdict = "cut off [], successors []"
+
+func TestVerdicts(t *testing.T) {
+	for _, tc := range []struct {
+		name, voters  string
+		blocked, down []string
+		want          string
+	}{
+		{"nothing is blocked", "abc", nil, nil, noVerdict},
+		{"the leader cannot dial a follower", "abc", []string{"a>b"}, nil, "cut off [b], successors []"},
+		{"a follower cannot dial the leader", "abc", []string{"b>a"}, nil, "cut off [b], successors []"},
+		{"neither can dial the other", "abc", []string{"a>b", "b>a"}, nil, "cut off [b], successors []"},
+		{"a follower can dial nobody", "abc", []string{"b>a", "b>c"}, nil, "cut off [b], successors []"},
+		{"the leader cannot dial a node without a vote", "abc", []string{"a>z"}, nil, "cut off [z], successors []"},
+		{"the only voter", "a", []string{"a>z"}, nil, "cut off [z], successors []"},
+		{"two followers cannot dial each other", "abc", []string{"b>c", "c>b"}, nil, noVerdict},
+		{"nobody can dial the leader", "abc", []string{"b>a", "c>a", "z>a"}, nil, "cut off [], successors [b c]"},
+		{"the leader is down", "abc", nil, []string{"a"}, noVerdict},
+		{"both followers are down", "abc", nil, []string{"b", "c"}, noVerdict},
+		{"two of five cannot dial the leader", "abcde", []string{"b>a", "c>a"}, nil, "cut off [b c], successors []"},
+		{"and a third is down", "abcde", []string{"b>a", "c>a"}, []string{"e"}, "cut off [], successors [b c d]"},
+		{"two hear the leader, and two others can dial it", "abcde", []string{"b>a", "c>a", "a>d", "a>e"}, nil, "cut off [], successors [b c]"},
+		{"no voter would be a better leader", "abc", []string{"b>a", "c>a", "c>b"}, nil, "cut off [c], successors []"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			c := newCell(tc.voters, "z")
+			c.blocked, c.down = tc.blocked, tc.down
+			c.play(strikesMax)
+			if got := c.verdict(); got != noVerdict {
+				t.Errorf("too early: %s", got)
+			}
+			c.play(recentRounds + 1)
+			for range 3 * PatienceRounds {
+				if got := c.verdict(); got != tc.want {
+					t.Fatalf("%s, want %s", got, tc.want)
+				}
+				c.play(1)
+			}
+			c.blocked, c.down = nil, nil
+			c.play(PatienceRounds / 2)
+			if got := c.verdict(); got != noVerdict {
+				t.Errorf("after the repair: %s", got)
+			}
+		})
+	}
+}
+
+func TestMissingEntries(t *testing.T) {
+	c := newCell("abc")
+	c.facts["a"].Commit = 100
+	c.facts["c"].LastIndex = 100
+	lagging := c.facts["b"]
+	for range 3 * starvedRoundsMax { // it catches up slowly
+		lagging.LastIndex++
+		c.play(1)
+	}
+	lagging.DiskBusy = true
+	c.play(3 * starvedRoundsMax)
+	if got := c.verdict(); got != noVerdict {
+		t.Errorf("with a slow disk: %s", got)
+	}
+	lagging.DiskBusy = false
+	c.play(starvedRoundsMax)
+	if got := c.statuses["b"]; !got.CutOff || got.Loss != LostEntries {
+		t.Errorf("without entries: %+v", got)
+	}
+}
+
+// Without a leader nobody is cut off, but all know that their replicas may be old.
+func TestOutageIsALoss(t *testing.T) {
+	c := newCell("abc")
+	c.down = []string{"a"}
+	c.play(PatienceRounds)
+	if got := c.statuses["b"]; got.Loss != LostInbound || !got.HasMajority {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestEachTermHasItsOwnPatience(t *testing.T) {
+	c := newCell("abc")
+	c.blocked = []string{"a>b"}
+	for range 3 {
+		c.play(strikesMax - 1)
+		for _, facts := range c.facts {
+			facts.Term++
+		}
+		if got := c.verdict(); got != noVerdict {
+			t.Fatal(got)
+		}
+	}
+}

@@ -1,0 +1,182 @@
+package rpcnet
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+// blockedCheckEvery is how often a node tries a user port again that it could not reach.
+const blockedCheckEvery = time.Second
+
+// RelayTarget says how a relay reaches another node.
+type RelayTarget struct {
+	Node string // its id
+	// Addrs are the addresses (host:port) of its user port, which are tried in turn.
+	Addrs []string
+	// TLS must offer ALPNRelay and this node's certificate.
+	TLS *tls.Config
+	// Tunnel, if set, opens a stream to the node that does not need its user port. The stream ends with ctx.
+	Tunnel func(ctx context.Context) (MuxStream, error)
+}
+
+// upstream is the owner's side of one relayed stream.
+type upstream struct {
+	stream MuxStream
+	queue  *SendQueue
+	conn   *PooledConn // nil for a tunnel
+}
+
+// relayPaths opens the streams of relays. It uses a node's user port, and a tunnel while that port is blocked.
+type relayPaths struct {
+	pool *ConnPool
+	// patience is how long a relay waits for a sign of life from a user port.
+	patience      time.Duration
+	queueBytesMax int // for each stream
+	workers       *sync.WaitGroup
+	clock         env.Clock
+	log           *slog.Logger
+
+	mu sync.Mutex
+	// blocked has the ids of the nodes that respond through a tunnel, but not at their user port.
+	blocked map[string]bool
+}
+
+// open returns a stream to a node. The caller must call release.
+func (p *relayPaths) open(ctx context.Context, to RelayTarget) (upstream, error) {
+	p.mu.Lock()
+	isBlocked := p.blocked[to.Node] && to.Tunnel != nil
+	p.mu.Unlock()
+	var portErr error
+	if !isBlocked {
+		up, err := p.openAtUserPort(ctx, to)
+		if to.Tunnel == nil || ctx.Err() != nil || wire.CodeOf(err) != wire.Code_UNAVAILABLE {
+			return up, err
+		}
+		portErr = err
+	}
+	stream, err := to.Tunnel(ctx)
+	switch {
+	case err != nil && portErr != nil:
+		return upstream{}, portErr
+	case err != nil:
+		return upstream{}, err
+	case portErr != nil:
+		p.markBlocked(to, portErr)
+	}
+	queue := &SendQueue{qs: stream, writer: &connWriter{workers: p.workers}, limit: p.queueBytesMax, workers: p.workers}
+	return upstream{stream: stream, queue: queue}, nil
+}
+
+// openAtUserPort waits for each address for patience. A slower dial goes on, and serves a later stream.
+func (p *relayPaths) openAtUserPort(ctx context.Context, to RelayTarget) (up upstream, err error) {
+	err = wire.Errorf(wire.Code_UNAVAILABLE, "its address is not known")
+	for _, addr := range to.Addrs {
+		dialing, cancel := context.WithTimeout(ctx, p.patience)
+		up.stream, up.conn, err = p.pool.Open(dialing, addr, to.TLS)
+		cancel()
+		if err == nil {
+			up.queue = up.conn.NewSendQueue(up.stream, p.queueBytesMax)
+			break
+		}
+	}
+	return up, err
+}
+
+func (p *relayPaths) release(up upstream) {
+	if up.conn != nil {
+		p.pool.Release(up.conn)
+	}
+}
+
+// watchForSilence calls onSilence if no packet arrives on the connection of up within patience, and takes the connection
+// out of use. Call it when a frame is sent, which the other node's QUIC must acknowledge. Without this, new streams would
+// join a blocked connection until its idle timeout.
+func (p *relayPaths) watchForSilence(up upstream, to RelayTarget, onSilence func()) (stop func()) {
+	if up.conn == nil {
+		return func() {}
+	}
+	before := up.conn.Stats()
+	timer := p.clock.AfterFunc(max(p.patience, dialRTTs*before.SmoothedRTT), func() {
+		if up.conn.Stats().PacketsReceived != before.PacketsReceived {
+			return
+		}
+		p.pool.Retire(up.conn)
+		if respondsInTunnel(p.pool.Context(), to) {
+			p.markBlocked(to, errors.New("an open connection has fallen silent"))
+		}
+		onSilence()
+	})
+	return func() { timer.Stop() }
+}
+
+// markBlocked sends the further streams to a node through tunnels, for as long as isStillBlocked reports true.
+func (p *relayPaths) markBlocked(to RelayTarget, why error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.blocked[to.Node] || p.pool.Context().Err() != nil {
+		return
+	}
+	p.blocked[to.Node] = true
+	p.log.Warn("another node's user port does not respond: relays go through its management port", "node", to.Node, "err", why)
+	p.workers.Go(func() {
+		ctx := p.pool.Context()
+		for env.Sleep(ctx, p.clock, blockedCheckEvery) == nil {
+			if !p.isStillBlocked(ctx, to) {
+				break
+			}
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		delete(p.blocked, to.Node)
+	})
+}
+
+// isStillBlocked reports whether a node's user port does not respond, although the node runs.
+func (p *relayPaths) isStillBlocked(ctx context.Context, to RelayTarget) bool {
+	if up, err := p.openAtUserPort(ctx, to); err == nil {
+		cancelStream(up.stream)
+		p.release(up)
+		return false
+	}
+	return respondsInTunnel(ctx, to)
+}
+
+func respondsInTunnel(ctx context.Context, to RelayTarget) bool {
+	if to.Tunnel == nil {
+		return false
+	}
+	stream, err := to.Tunnel(ctx)
+	if err != nil {
+		return false
+	}
+	cancelStream(stream)
+	return true
+}
+
+// BlockedNodes returns the ids of the nodes to which this node relays through tunnels, sorted.
+func (s *Server) BlockedNodes() []string {
+	s.relays.mu.Lock()
+	defer s.relays.mu.Unlock()
+	return slices.Sorted(maps.Keys(s.relays.blocked))
+}
+
+// ServeTunnel serves a stream that the node with the name from relays through a tunnel, and returns when the stream has
+// ended. The caller must have verified that node's certificate. mc stands for the tunnel, and has the protocol ALPNRelay.
+func (s *Server) ServeTunnel(mc MuxConn, stream MuxStream, from string) {
+	s.serveGateway(mc, 0, func(c *serverConn) {
+		c.secured.Store(&security{alpn: ALPNRelay, version: tls.VersionTLS13, identity: RelayRole + " " + from})
+		s.addConn(c)
+		defer s.removeConn(c)
+		defer context.AfterFunc(s.ctx, func() { closeConn(mc) })()
+		s.serveStream(s.addStream(c, stream, &s.shared))
+	})
+}

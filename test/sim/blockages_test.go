@@ -1,0 +1,236 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/test/rig"
+)
+
+// A row of the table names its machines by their places in stage.byRole, because a fault may change the leader.
+type blockageRow struct {
+	node, other int // other is -1 for a blockage of the whole node
+	dir         direction
+}
+
+// listBlockageRows returns each node and each link of a cluster, in each direction. The last machine does not vote.
+// With few, one follower stands for all, and links are blocked in one direction at a time.
+func listBlockageRows(machines int, few bool) (rows []blockageRow) {
+	isSkipped := func(node, other int) bool {
+		return few && (node > 1 && node < machines-1 || other > node+1 && other < machines-1)
+	}
+	for node := range machines {
+		for _, dir := range directions {
+			if !isSkipped(node, -1) {
+				rows = append(rows, blockageRow{node, -1, dir})
+			}
+			for other := node + 1; other < machines; other++ {
+				if !isSkipped(node, other) && (!few || dir != bothWays) {
+					rows = append(rows, blockageRow{node, other, dir})
+				}
+			}
+		}
+	}
+	return rows
+}
+
+// envBlockages selects the rows of the table for each number of voters and each kind of rule: "all" or "few". Without it,
+// the table has few rows, three voters, and one kind of rule.
+const envBlockages = "BATON_BLOCKAGES"
+
+// TestServiceDuringEachBlockage is the table for P11. make test-blockages runs all of it.
+func TestServiceDuringEachBlockage(t *testing.T) {
+	rowSet := setting(envBlockages, "")
+	isFull := rowSet != ""
+	for _, voters := range []int{3, 5} {
+		for _, ports := range portSets {
+			for _, newOnly := range []bool{false, true} {
+				t.Run(fmt.Sprintf("voters=%d/ports=%s/newOnly=%v", voters, ports, newOnly), func(t *testing.T) {
+					if !isFull && (voters != 3 || ports != bothPorts || newOnly) {
+						t.Skip("make test-blockages runs it")
+					}
+					sceneOfVoters(t, voters, func(s *stage) {
+						j := s.newJury(s.c)
+						var longest time.Duration
+						rows := listBlockageRows(len(s.machines), rowSet != "all")
+						for _, row := range rows {
+							machines := s.byRole()
+							b := blockage{node: machines[row.node], dir: row.dir, ports: ports, newOnly: newOnly}
+							if row.other >= 0 {
+								b.other = machines[row.other]
+							}
+							if longest = max(longest, s.checkBlockage(j, b)); t.Failed() || s.violated() {
+								return
+							}
+						}
+						t.Logf("%d blockages; the longest wait was %v", len(rows), longest.Round(time.Millisecond))
+					})
+				})
+			}
+		}
+	}
+}
+
+// sceneOfVoters is a scene with the given number of voters, and one node that never votes.
+func sceneOfVoters(t *testing.T, voters int, play func(s *stage)) {
+	g := lightLAN
+	if name := setting(envGrade, ""); name != "" {
+		g.light = grades[name].light
+	}
+	g.profiles = []string{setting("BATON_SIM_PROFILE", "lan")}
+	preparedScene(t, 1, g, func(w *world) {
+		for i := len(w.machines); i <= voters; i++ {
+			w.addMachine(&machine{w: w, name: fmt.Sprintf("n%d", i+1), ip: fmt.Sprintf("127.0.1.%d", i+1)})
+		}
+		w.configure = func(m *machine, cfg *server.Config) {
+			cfg.TargetVoters = voters
+			if cfg.NonVoter = m == w.machines[voters]; cfg.NonVoter {
+				cfg.Expect = 0
+			}
+		}
+	}, play)
+}
+
+// byRole returns the leader, then the followers, and then the machines that do not vote.
+func (s *stage) byRole() []*machine {
+	machines := append([]*machine{s.leader()}, s.followers()...)
+	for _, m := range s.machines {
+		if !slices.Contains(machines, m) {
+			machines = append(machines, m)
+		}
+	}
+	return machines
+}
+
+// checkBlockage demands service during a blockage, and then heals it. It returns the longest wait of a write.
+func (s *stage) checkBlockage(j *jury, b blockage) time.Duration {
+	rig.Must(s.t, j.seat(s.admin))
+	time.Sleep(2 * time.Second) // a new incarnation is fenced only when it has had time to renew its lease
+	via := s.machines[slices.IndexFunc(s.machines, func(m *machine) bool { return !b.involves(m) })]
+	observer := s.adminOf(via)
+	defer func() { _ = observer.Close() }()
+	before := s.statusAt(observer)
+	relayed, closeRelayed := s.pathOfNewClient("a client that "+via.name+" relays", 2, via, true)
+	defer closeRelayed()
+	for _, wit := range j.witnesses {
+		rig.Must(s.t, relayed.write(s.c.within(patience), wit))
+	}
+
+	s.block(b)
+	late, closeLate := s.pathOfNewClient("a new client", 3, via, false)
+	defer closeLate()
+	paths := append(pathsVia(via), relayed, late)
+	failures, longest := j.demandService(paths, s.serviceTime())
+	settled := s.statusAt(observer)
+	later, _ := j.demandService(paths, s.serviceTime())
+	after := s.statusAt(observer)
+	s.t.Logf("%v (%s leads): longest wait %v, %d elections, fenced %v", b, before.Leader, longest, after.Term-before.Term, listFenced(before, after))
+	for _, failure := range append(failures, later...) {
+		s.t.Errorf("%v: %s", b, failure)
+	}
+	if after.Term != settled.Term || !slices.EqualFunc(settled.Nodes, after.Nodes, isSameIncarnation) {
+		s.t.Errorf("%v: fences or elections go on: term %d after %d, nodes %+v", b, after.Term, settled.Term, after.Nodes)
+	}
+	s.checkVerdicts(b, before, after)
+	s.checkBrokenLinks(b, observer)
+	s.net.heal()
+	s.healthy()
+	return longest.took
+}
+
+func (s *stage) statusAt(a *admin.Client) admin.Status {
+	st, err := a.Status(s.c.within(patience))
+	rig.Must(s.t, err)
+	return st
+}
+
+// pathOfNewClient returns the path of a client on the host with the given number, which knows only the node via.
+func (s *stage) pathOfNewClient(name string, host int, via *machine, relayOnly bool) (path writePath, end func()) {
+	c, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
+		Addrs: []string{via.user()}, RelayOnly: relayOnly, PKI: s.pki(), Network: s.host(s.c.ip(host)), Clock: clock{start: s.start, rate: 1},
+	})
+	rig.Must(s.t, err)
+	sessions := make([]*baton.Session, len(s.machines))
+	write := func(ctx context.Context, wit witness) (err error) {
+		i := slices.Index(s.machines, wit.home)
+		if sessions[i] == nil {
+			if sessions[i], err = c.Resume(ctx, wit.id, wit.session.Secret()); err != nil {
+				return err
+			}
+		}
+		_, err = sessions[i].Put(ctx, "newcomer", nil)
+		return err
+	}
+	return writePath{name, write}, func() { _ = c.Close() }
+}
+
+func isSameIncarnation(a, b admin.NodeStatus) bool {
+	return a.Incarnation == b.Incarnation && (a.State == "fenced") == (b.State == "fenced")
+}
+
+// listFenced returns the names of the nodes that were fenced between two statuses.
+func listFenced(before, after admin.Status) (names []string) {
+	for i, n := range after.Nodes {
+		if !isSameIncarnation(before.Nodes[i], n) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// checkVerdicts checks whom the cluster has blamed for a blockage, and that exactly those nodes are not ready.
+func (s *stage) checkVerdicts(b blockage, before, after admin.Status) {
+	fenced := listFenced(before, after)
+	hitsLog := b.ports != userPort && (b.other == nil || b.involves(s.named(before.Leader)))
+	if len(fenced) > 1 || len(fenced) == 1 && (!hitsLog || !b.involves(s.named(fenced[0]))) {
+		s.t.Errorf("%v: %v fenced", b, fenced)
+	}
+	if after.Term != before.Term && (!hitsLog || b.node.name != before.Leader) {
+		s.t.Errorf("%v: %d elections", b, after.Term-before.Term)
+	}
+	for _, n := range after.Nodes {
+		if faults := s.named(n.Name).running().Faults(); (len(faults) > 0) != (n.State == "fenced") {
+			s.t.Errorf("%v: %s is %s, and has the faults %v", b, n.Name, n.State, faults)
+		}
+	}
+}
+
+// namedWithin is how soon a status names a broken link. An idle connection takes that long to time out.
+const namedWithin = 30 * time.Second
+
+// checkBrokenLinks checks that the status names links that b blocks, and no others.
+func (s *stage) checkBrokenLinks(b blockage, observer *admin.Client) {
+	// An open connection hides a blockage of new ones, and a node from which nothing arrives counts as down. A user port
+	// is tested only by relays, of which the table has some to each node.
+	mustBeNamed := !b.newOnly && (b.other != nil || b.dir != bothWays)
+	if b.ports == userPort {
+		mustBeNamed = !b.newOnly && b.other == nil && b.dir != outbound
+	}
+	st := s.statusAt(observer)
+	for end := time.Now().Add(namedWithin); mustBeNamed && len(st.BrokenLinks) == 0 && time.Now().Before(end); st = s.statusAt(observer) {
+		time.Sleep(time.Second)
+	}
+	if mustBeNamed && (st.Healthy || len(st.BrokenLinks) == 0) {
+		s.t.Errorf("%v: the status names no link", b)
+	}
+	for _, l := range st.BrokenLinks {
+		from, to := s.named(l.From), s.named(l.To)
+		// A relay sends from the user port, so a rule that drops all packets to that port also drops the responses.
+		if !b.blocks(from, to, portSet(l.Port)) && (l.Port != admin.PortUser || !b.blocks(to, from, userPort)) {
+			s.t.Errorf("%v: the status says that %v", b, l)
+		}
+	}
+}
+
+// blocks reports whether b drops the dials of one machine to a port of another.
+func (b blockage) blocks(from, to *machine, port portSet) bool {
+	isOther := func(m *machine) bool { return b.other == nil || m == b.other }
+	return (b.ports == port || b.ports == bothPorts) &&
+		(b.dir != outbound && to == b.node && isOther(from) || b.dir != inbound && from == b.node && isOther(to))
+}

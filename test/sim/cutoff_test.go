@@ -1,0 +1,212 @@
+package sim
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
+)
+
+// expectService fails the test unless all witnesses are served through via for twice the documented time.
+func (s *stage) expectService(j *jury, via *machine) {
+	s.t.Helper()
+	failures, longest := j.demandService(pathsVia(via), 2*s.serviceTime())
+	for _, failure := range failures {
+		s.t.Error(failure)
+	}
+	s.t.Logf("the longest wait was %v", longest)
+}
+
+func (s *stage) seatedJury() *jury {
+	j := s.newJury(s.c)
+	rig.Must(s.t, j.seat(s.admin))
+	return j
+}
+
+func hasFault(m *machine, code string) bool {
+	return slices.ContainsFunc(m.running().Faults(), func(f admin.Fault) bool { return f.Code == code })
+}
+
+// A path that drops large packets lets the leader's heartbeats through, but not its entries.
+func TestNodeThatGetsOnlyHeartbeats(t *testing.T) {
+	sceneOfVoters(t, 3, func(s *stage) {
+		j := s.seatedJury()
+		leader, victim := s.leader(), s.followers()[0]
+		s.net.shape(leader.ip, victim.ip, func(l *link) { l.segmentBytesMax = 2000 })
+		_, err := j.witnesses[0].session.Put(s.c.within(patience), "large", make([]byte, 10_000))
+		rig.Must(t, err)
+		s.expectService(j, leader)
+		if n := s.find(victim); n.State != "fenced" || !hasFault(victim, "cut_off") {
+			t.Errorf("the node is %s, with the faults %v", n.State, n.Faults)
+		}
+		s.net.heal()
+		s.healthy()
+	})
+}
+
+func TestSlowDiskCutsNobodyOff(t *testing.T) {
+	sceneOfVoters(t, 3, func(s *stage) {
+		j := s.seatedJury()
+		before := s.status()
+		for _, m := range s.byRole()[1:] {
+			m.disk.slowDown(900 * time.Millisecond) // an append may take two syncs
+			s.expectService(j, s.named(before.Leader))
+			m.disk.slowDown(0)
+		}
+		if fenced := listFenced(before, s.status()); len(fenced) > 0 {
+			t.Errorf("%v were fenced", fenced)
+		}
+	})
+}
+
+// The node that nobody can dial may win the first election, before any worker has registered.
+func TestClusterStartsWithAClosedPort(t *testing.T) {
+	sceneOfVoters(t, 3, func(s *stage) {
+		j := s.seatedJury()
+		voters := s.byRole()[:3]
+		closed := voters[0] // its log is the longest
+		for _, m := range s.machines {
+			m.stop(false)
+		}
+		s.block(blockage{node: closed, dir: inbound, ports: bothPorts})
+		s.net.shape(voters[1].ip, voters[2].ip, cutLink) // so that they elect nobody else
+		for _, m := range s.machines {
+			m.boot()
+		}
+		time.Sleep(10 * time.Second)
+		s.net.shape(voters[1].ip, voters[2].ip, mendLink)
+		s.startAll(voters[1:])
+		s.expectService(j, voters[1])
+	})
+}
+
+// In a ring, each voter can dial only the next. No leader would be better than the present one, so it stays.
+func TestLeaderStaysWithoutABetterOne(t *testing.T) {
+	sceneOfVoters(t, 3, func(s *stage) {
+		voters := s.byRole()[:3]
+		rules := map[dial]bool{}
+		for i, m := range voters {
+			rules[dial{voters[(i+1)%3].ip, m.mgmt()}] = true
+		}
+		s.net.setRules(rules)
+		observer := s.adminOf(voters[0])
+		defer func() { _ = observer.Close() }()
+		time.Sleep(15 * time.Second)
+		before := s.statusAt(observer)
+		time.Sleep(30 * time.Second)
+		if after := s.statusAt(observer); after.Term != before.Term {
+			t.Errorf("term %d after %d", after.Term, before.Term)
+		}
+	})
+}
+
+// Of five voters, one is down, and two of the others cannot dial the leader. They are no majority by themselves, and
+// neither is the leader with the third.
+func TestLeaderWithTooFewCallersHandsOver(t *testing.T) {
+	sceneOfVoters(t, 5, func(s *stage) {
+		j := s.seatedJury()
+		m := s.byRole()
+		m[4].stop(false)
+		time.Sleep(2 * time.Second)
+		before := s.status()
+		s.net.setRules(map[dial]bool{{m[1].ip, m[0].mgmt()}: true, {m[2].ip, m[0].mgmt()}: true})
+		s.expectService(j, m[1])
+		observer := s.adminOf(m[3])
+		defer func() { _ = observer.Close() }()
+		after := s.statusAt(observer)
+		if fenced := listFenced(before, after); after.Leader == m[0].name || slices.Contains(fenced, m[1].name) || slices.Contains(fenced, m[2].name) {
+			t.Errorf("%s leads, and %v were fenced", after.Leader, fenced)
+		}
+	})
+}
+
+// TestCutOffNodeServesNoRevokedClient: a revocation cannot reach the node, but the node's clients can.
+func TestCutOffNodeServesNoRevokedClient(t *testing.T) {
+	for _, dir := range directions {
+		t.Run(fmt.Sprint("direction=", dir), func(t *testing.T) {
+			sceneOfVoters(t, 3, func(s *stage) {
+				leader, victim := s.leader(), s.followers()[0]
+				revoker := s.adminOf(leader)
+				defer func() { _ = revoker.Close() }()
+				stays, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
+					Addrs: []string{victim.user()}, RelayOnly: true, PKI: s.pki(), Network: s.host(s.c.ip(2)), Clock: clock{start: s.start, rate: 1},
+				})
+				rig.Must(t, err)
+				defer func() { _ = stays.Close() }()
+				owned := s.openAt("owned", victim, time.Hour)
+				attached, err := stays.Resume(s.c.within(patience), "owned", owned.Secret())
+				rig.Must(t, err)
+
+				s.block(blockage{node: victim, dir: dir, ports: mgmtPort})
+				ends := time.After(s.serviceTime())
+				_, err = revoker.ReplaceSecret(s.c.within(patience), admin.ReplaceSecretRequest{Session: "owned"})
+				rig.Must(t, err)
+				<-ends
+				if v, err := attached.Get(s.c.within(callTime), counterKey); err == nil {
+					t.Errorf("an attached client reads %q", v.Value)
+				}
+				if _, err := stays.Resume(s.c.within(callTime), "owned", owned.Secret()); err == nil {
+					t.Error("a new client attaches with the former secret")
+				}
+			})
+		})
+	}
+}
+
+// TestTunnel: while the owner's user port is closed, a relay carries large values and byte streams through the
+// management port, also in a move. Afterwards relays use the user port again.
+func TestTunnel(t *testing.T) {
+	scene(t, func(s *stage) {
+		owner, other := s.followers()[0], s.leader()
+		session := s.openAt("tunnelled", owner, time.Hour)
+		s.block(blockage{node: owner, dir: inbound, ports: userPort})
+		value := bytes.Repeat([]byte("0123456789"), wire.ValueBytesMax/20)
+		checkValue := func() {
+			t.Helper()
+			_, err := session.Put(s.c.within(patience), "large", value)
+			rig.Must(t, err)
+			got, err := session.Get(s.c.within(patience), "large")
+			rig.Must(t, err)
+			if !bytes.Equal(got.Value, value) {
+				t.Errorf("%d bytes were stored, and %d others read", len(value), len(got.Value))
+			}
+		}
+		checkValue()
+		rig.Must(t, s.echo(session).Close())
+		if session.Owner().Name != owner.name {
+			t.Errorf("%s owns the session", session.Owner().Name)
+		}
+		for _, to := range []*machine{other, owner} {
+			rig.Must(t, s.moveTo(session, to))
+			checkValue()
+		}
+		s.net.heal()
+		s.healthy() // no link is listed as broken
+	})
+}
+
+// A node of one cell cannot dial a node of another cell, and the other way round.
+func TestBrokenLinkBetweenCellsFencesNobody(t *testing.T) {
+	sceneOf(t, lightLAN, func(s *stage) {
+		second := s.planCell("b")
+		s.startAll(second)
+		s.changeCells("balance", s.admin.BalanceCells)
+		j := s.newJury(s.c)
+		before := s.status()
+		leaders := []*machine{s.named(before.Cells[0].Leader), s.named(before.Cells[1].Leader)}
+		s.block(blockage{node: leaders[0], other: leaders[1], dir: bothWays, ports: bothPorts})
+		via := s.machines[slices.IndexFunc(s.machines, func(m *machine) bool { return !slices.Contains(leaders, m) })]
+		s.expectService(j, via)
+		s.net.heal()
+		s.healthy()
+		if fenced := listFenced(before, s.status()); len(fenced) > 0 {
+			t.Errorf("%v were fenced", fenced)
+		}
+	})
+}
