@@ -83,7 +83,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricFailovers, metricJournal,
-		metricBuild, metricFeatureLevel, metricLag, metricGatewayConns, metricRedisCommands, metricRedisFailed,
+		metricBuild, metricFeatureLevel, metricLag, metricBrokenLinks, metricGatewayConns, metricRedisCommands, metricRedisFailed,
 		metricBackupAge, metricBackupGaps, metricBackupUnreachable, metricBackupLast, metricBackupInterval, metricBackupFailures,
 	}, slices.Concat(cellMetrics, databaseMetrics)...) {
 		ch <- d
