@@ -84,6 +84,18 @@ type DialOptions struct {
 // Stats returns QUIC's counters and round-trip estimates for the connection.
 func (pc *PooledConn) Stats() quic.ConnectionStats { return pc.qc.ConnectionStats() }
 
+// AckMark is a value that changes when the other end of a connection acknowledges a packet. That shows that the connection
+// works in both directions. Received packets do not: a node behind a closed port still sends.
+//
+// quic-go does not count acknowledgements, but each gives it a new sample of the round trip, in nanoseconds.
+type AckMark struct{ latest, smoothed, deviation time.Duration }
+
+// AckMark returns the connection's present AckMark.
+func (pc *PooledConn) AckMark() AckMark {
+	s := pc.Stats()
+	return AckMark{s.LatestRTT, s.SmoothedRTT, s.MeanDeviation}
+}
+
 // NewSendQueue returns a queue that writes to qs, a stream of this connection.
 // The stream is reset if more than limit bytes wait for the peer to read.
 func (pc *PooledConn) NewSendQueue(qs MuxStream, limit int) *SendQueue {

@@ -97,16 +97,16 @@ func (p *relayPaths) release(up upstream) {
 	}
 }
 
-// watchForSilence calls onSilence if no packet arrives on the connection of up within patience, and takes the connection
+// watchForSilence calls onSilence if no acknowledgement arrives on the connection of up within patience, and takes the connection
 // out of use. Call it when a frame is sent, which the other node's QUIC must acknowledge. Without this, new streams would
 // join a blocked connection until its idle timeout.
 func (p *relayPaths) watchForSilence(up upstream, to RelayTarget, onSilence func()) (stop func()) {
 	if up.conn == nil {
 		return func() {}
 	}
-	before := up.conn.Stats()
-	timer := p.clock.AfterFunc(max(p.patience, dialRTTs*before.SmoothedRTT), func() {
-		if up.conn.Stats().PacketsReceived != before.PacketsReceived {
+	before := up.conn.AckMark()
+	timer := p.clock.AfterFunc(max(p.patience, dialRTTs*before.smoothed), func() {
+		if up.conn.AckMark() != before {
 			return
 		}
 		p.pool.Retire(up.conn)

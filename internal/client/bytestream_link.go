@@ -115,7 +115,7 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 		return false, wire.Errorf(wire.Code_UNAVAILABLE, "%v", err)
 	}
 	defer pool.Release(pc)
-	before := pc.Stats().PacketsReceived
+	before := pc.AckMark()
 	link := &byteLink{site: s, qs: qs}
 	frame, err := b.begin(link)
 	if err != nil {
@@ -130,7 +130,7 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 	})
 	err = b.read(link, func() { silent.Stop() })
 	silent.Stop()
-	if pc.Stats().PacketsReceived == before {
+	if pc.AckMark() == before {
 		pool.Retire(pc) // the node is lost or out of reach
 	}
 	b.mu.Lock()

@@ -101,7 +101,7 @@ type machineConfig struct {
 	adoptCluster func(cluster []byte)              // receives the id of a cluster that has replaced the client's
 	jitter       func(time.Duration) time.Duration // uniform in [0, d)
 	boot         func() time.Duration              // a clock that keeps running while the computer sleeps
-	// gotPackets reports whether a packet has arrived from a route's node since
+	// gotPackets reports whether a route's node has acknowledged a packet since
 	// actCountPackets, or since its stream began. If it is nil, the owner is not
 	// probed, and a silent node counts as lost.
 	gotPackets func(route int) bool

@@ -66,14 +66,14 @@ type clientStream struct {
 	cancel context.CancelFunc // ends the dialling
 	pc     *rpcnet.PooledConn
 	out    *rpcnet.SendQueue
-	before uint64        // packets received on the connection when the stream began, or at actCountPackets
-	done   chan struct{} // closed when the stream has ended, if depart waits for that
+	before rpcnet.AckMark // of the connection when the stream began, or at actCountPackets
+	done   chan struct{}  // closed when the stream has ended, if depart waits for that
 }
 
-// gotPackets reports whether the connection has received packets since
-// cs.before, and so is alive.
+// gotPackets reports whether the connection has received an acknowledgement since
+// cs.before, and so works in both directions.
 func (cs *clientStream) gotPackets() bool {
-	return cs.pc != nil && cs.pc.Stats().PacketsReceived > cs.before
+	return cs.pc != nil && cs.pc.AckMark() != cs.before
 }
 
 // newSession makes a session and waits until it is attached.
@@ -244,7 +244,7 @@ func (r *runner) runAction(a *action) {
 		}
 	case actCountPackets:
 		if cs := r.streams[a.route]; cs != nil && cs.pc != nil {
-			cs.before = cs.pc.Stats().PacketsReceived
+			cs.before = cs.pc.AckMark()
 		}
 	case actDrop:
 		r.dropStream(a.route, a.silent)
@@ -330,7 +330,7 @@ func (r *runner) dialStream(id int, addr string, first *wire.ClientFrame, storm 
 				return
 			}
 			dropped = false
-			cs.pc, cs.out, cs.before = pc, out, pc.Stats().PacketsReceived
+			cs.pc, cs.out, cs.before = pc, out, pc.AckMark()
 			if !sent {
 				if err := out.Send(first, false); err != nil {
 					r.client.log.Debug("a first frame was not sent", slog.Any("err", err))

@@ -13,7 +13,7 @@ import (
 // Both distinguish a slow node from a dead node. If clients left a busy node,
 // another node would get the same requests and more handshakes, and load would
 // create load. QUIC acknowledges packets however long the response takes, so a
-// node from which packets arrive gets more time. (A live node that cannot serve
+// node that acknowledges them gets more time. (A live node that cannot serve
 // sends an error.)
 const (
 	// The client probes the owner after 1/probePart of the response timeout, and

@@ -65,7 +65,8 @@ func TestServiceDuringEachBlockage(t *testing.T) {
 							if row.other >= 0 {
 								b.other = machines[row.other]
 							}
-							if longest = max(longest, s.checkBlockage(j, b)); t.Failed() || s.violated() {
+							longest = max(longest, s.checkBlockage(j, b))
+							if t.Failed() || s.violated() {
 								return
 							}
 						}

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -188,6 +189,24 @@ func TestTunnel(t *testing.T) {
 		}
 		s.net.heal()
 		s.healthy() // no link is listed as broken
+	})
+}
+
+// The pushes of a node whose user port is closed still reach its clients. That is no sign that their calls arrive.
+func TestClientLeavesANodeThatOnlySends(t *testing.T) {
+	scene(t, func(s *stage) {
+		owner, other := s.followers()[0], s.leader()
+		session := s.openAt("pushing", owner, time.Hour)
+		session.OnPush(func(baton.Push) {})
+		s.block(blockage{node: owner, dir: inbound, ports: userPort})
+		s.other.run(func(rng *rand.Rand) {
+			for s.other.rest(rng, 50*time.Millisecond) {
+				_, _ = other.running().Call(s.other.ctx, "pushing", "bump", nil) // only its push matters
+			}
+		})
+		if took := s.bump(session); took > 3*time.Second {
+			t.Errorf("a call was served after %v", took)
+		}
 	})
 }
 

@@ -239,6 +239,7 @@ type muxConn struct {
 	open    int // of those that this end opened
 	heard   time.Time
 	packets uint64 // that came
+	acks    int    // that came for this end's messages
 	idle    *time.Timer
 	keep    *time.Timer
 }
@@ -258,7 +259,7 @@ func (c *muxConn) ConnectionStats() (s quic.ConnectionStats) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.PacketsReceived = c.packets
-	s.MinRTT, s.SmoothedRTT, s.LatestRTT = 2*latency, 2*latency, 2*latency
+	s.MinRTT, s.SmoothedRTT, s.LatestRTT = 2*latency, 2*latency, 2*latency+time.Duration(c.acks) // each has its own sample
 	return s
 }
 
@@ -289,6 +290,13 @@ func (c *muxConn) hear() {
 	defer c.mu.Unlock()
 	c.heard = time.Now()
 	c.packets++
+}
+
+func (c *muxConn) hearAck() {
+	c.hear()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.acks++
 }
 
 // idleTimeout is the shorter of what both ends offer.
@@ -478,7 +486,7 @@ func (l *lane) arrive() {
 		p.act()
 	}
 	if !n.isCut(from.remote, from.m.h.ip) {
-		from.hear() // the acknowledgement
+		from.hearAck()
 	}
 }
 

@@ -47,13 +47,13 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// releaseCommit returns the commit in BATON_RELEASE, or that of releaseVersion in the file RELEASE.
-func releaseCommit(t *testing.T) string {
+// releaseCommit returns the commit in BATON_RELEASE, or that of a version in the file RELEASE.
+func releaseCommit(t *testing.T, version string) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
 	rig.Must(t, err)
 	var commit string
 	for line := range strings.Lines(string(text)) {
-		if words := strings.Fields(line); len(words) == 2 && words[0] == releaseVersion {
+		if words := strings.Fields(line); len(words) == 2 && words[0] == version {
 			commit = words[1]
 		}
 	}
@@ -62,14 +62,20 @@ func releaseCommit(t *testing.T) string {
 
 // buildBoth builds the release, and this tree. src is the release's tree, with the clients of testdata.
 func buildBoth(t *testing.T) (release, next, src string) {
-	dir := t.TempDir()
-	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
-	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t))
-	run(t, dir, "tar", "xf", "src.tar")
+	release, next, src = buildNodes(t, releaseVersion)
 	rig.Must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
 	rig.Must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
-	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
+	return release, next, src
+}
+
+// buildNodes builds the node of a release, and that of this tree. src is the release's tree.
+func buildNodes(t *testing.T, version string) (release, next, src string) {
+	dir := t.TempDir()
+	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
+	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t, version))
+	run(t, dir, "tar", "xf", "src.tar")
+	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
 	return release, next, src
 }

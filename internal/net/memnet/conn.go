@@ -93,10 +93,11 @@ func (c *conn) ConnectionState() quic.ConnectionState {
 	return quic.ConnectionState{TLS: tls.ConnectionState{Version: tls.VersionTLS13, HandshakeComplete: true, NegotiatedProtocol: c.alpn}}
 }
 
-// ConnectionStats counts a packet for each call, because clients conclude from packets that a slow
-// node is alive.
+// ConnectionStats counts a packet for each call, and gives it another round trip, because clients conclude
+// from acknowledgements that a slow node is alive.
 func (c *conn) ConnectionStats() quic.ConnectionStats {
-	return quic.ConnectionStats{PacketsReceived: c.packets.Add(1)}
+	n := c.packets.Add(1)
+	return quic.ConnectionStats{PacketsReceived: n, LatestRTT: time.Duration(n)}
 }
 
 // pipe is one direction of a stream. Its buffer has no bound.
