@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/test/bench/harness"
-	"github.com/baton-cluster/baton/test/bench/nodes"
 )
 
 const (
@@ -32,23 +30,29 @@ type idleClients struct {
 	attached, failedOver atomic.Int64
 }
 
-// open opens -idle-clients sessions.
-func (c *idleClients) open(ctx context.Context, cluster *nodes.Cluster) error {
-	c.clients = make([]*baton.Client, min(cmp.Or(*idleConns, *idleCount), *idleCount))
-	c.sessions = make([]*baton.Session, *idleCount)
+// idlePlan says which idle clients to open.
+type idlePlan struct {
+	Sessions, Sockets int
+	PKI               string
+	Names, Addrs      []string // of the nodes
+}
+
+func (c *idleClients) open(ctx context.Context, plan idlePlan) error {
+	c.clients = make([]*baton.Client, min(plan.Sockets, plan.Sessions))
+	c.sessions = make([]*baton.Session, plan.Sessions)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(idleAtOnce)
 	for i := range c.clients {
-		group.Go(func() error { return c.openClient(ctx, cluster, i) })
+		group.Go(func() error { return c.openClient(ctx, plan, i) })
 	}
 	return group.Wait()
 }
 
 // openClient dials the client with an index, and opens its share of the sessions at one node.
-func (c *idleClients) openClient(ctx context.Context, cluster *nodes.Cluster, index int) (err error) {
-	node := cluster.Nodes[index%len(cluster.Nodes)]
+func (c *idleClients) openClient(ctx context.Context, plan idlePlan, index int) (err error) {
+	node := index % len(plan.Addrs)
 	c.clients[index], err = baton.Dial(ctx, baton.ClientConfig{
-		Addrs: []string{node.User}, PKI: cluster.PKI, RequestTimeout: idleTTL,
+		Addrs: []string{plan.Addrs[node]}, PKI: plan.PKI, RequestTimeout: idleTTL,
 		OnAttempt: func(a baton.Attempt) {
 			if a.Err == nil {
 				c.attached.Add(1)
@@ -59,7 +63,7 @@ func (c *idleClients) openClient(ctx context.Context, cluster *nodes.Cluster, in
 		return err
 	}
 	for i := index; i < len(c.sessions); i += len(c.clients) {
-		c.sessions[i], err = c.clients[index].Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("idle-%06d", i), TTL: idleTTL, Node: node.Name})
+		c.sessions[i], err = c.clients[index].Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("idle-%06d", i), TTL: idleTTL, Node: plan.Names[node]})
 		if err != nil {
 			return err
 		}
@@ -105,15 +109,4 @@ func (c *idleClients) figures(ctx context.Context) harness.Figures {
 		{Name: "idle_sent_away", Value: float64(sentAway)},
 		{Name: "idle_failed_over", Value: float64(failedOver)},
 	}
-}
-
-func (c *idleClients) close() {
-	var group errgroup.Group
-	group.SetLimit(idleAtOnce)
-	for _, client := range c.clients {
-		if client != nil {
-			group.Go(client.Close)
-		}
-	}
-	_ = group.Wait() // the run is over
 }

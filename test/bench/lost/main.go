@@ -28,10 +28,17 @@ var (
 
 	majorityStall = flag.Duration("majority-stall", 3*time.Second, "rough: how long two of the three nodes are stopped, in each fourth stall; 0: never")
 	idleCount     = flag.Int("idle-clients", 3000, "rough: clients that make no call, each with a session whose TTL is a minute")
-	idleConns     = flag.Int("idle-sockets", 0, "rough: the sockets that the idle clients share; 0: each has its own")
+	idleSockets   = flag.Int("idle-sockets", 300, "rough: the sockets that the idle clients share, each with its own connections")
 )
 
 func main() {
+	if plan := os.Getenv(idleVariable); plan != "" {
+		if err := serveIdleProcess(context.Background(), plan); err != nil {
+			fmt.Fprintln(os.Stderr, "idle clients:", err)
+			os.Exit(1)
+		}
+		return
+	}
 	if err := enterNamespaces(); err != nil {
 		fmt.Fprintln(os.Stderr, "cannot make a network namespace:", err)
 		os.Exit(1)
@@ -41,6 +48,9 @@ func main() {
 
 func compareBuilds(ctx context.Context, r *harness.Run) error {
 	isRough := slices.Contains(*selected, "rough")
+	if *idleSockets < 1 {
+		return errors.New("-idle-sockets must be positive")
+	}
 	if *oldProgram == "" || isRough && len(*selected) > 1 {
 		return errors.New("-old is required, and rough must run alone")
 	}

@@ -37,10 +37,10 @@ func slowSyncs(delay time.Duration) []string {
 // compareInRoughConditions counts the fences and elections of clusters in which no machine is lost. They run at the same
 // time, so that they have the same conditions.
 func compareInRoughConditions(ctx context.Context, r *harness.Run, sides []*side, dir string) error {
-	idle := make([]idleClients, len(sides))
+	idle := make([]idleProcess, len(sides))
 	for i, s := range sides {
 		defer idle[i].close()
-		if err := idle[i].open(ctx, s.cluster); err != nil {
+		if err := idle[i].start(ctx, s.cluster); err != nil {
 			return fmt.Errorf("opening the idle clients of %s: %w", s.program, err)
 		}
 	}
@@ -65,6 +65,7 @@ func compareInRoughConditions(ctx context.Context, r *harness.Run, sides []*side
 	for i, s := range sides {
 		group.Go(func() error {
 			figures, err := s.endure(running, r.Duration, &idle[i])
+			r.Logf("%s has ended: %v", s.name, figures)
 			results[i] = harness.Side{Name: s.name, Turn: func(context.Context) (harness.Figures, error) { return figures, nil }}
 			return err
 		})
@@ -76,7 +77,7 @@ func compareInRoughConditions(ctx context.Context, r *harness.Run, sides []*side
 }
 
 // endure writes for a time, while the nodes stall in turn.
-func (s *side) endure(ctx context.Context, duration time.Duration, idle *idleClients) (harness.Figures, error) {
+func (s *side) endure(ctx context.Context, duration time.Duration, idle *idleProcess) (harness.Figures, error) {
 	sessions, err := s.cluster.Open(ctx, nodes.Placement{Sessions: roughSessions, Conns: len(nodes.Everywhere), Roles: nodes.Everywhere})
 	if err != nil {
 		return nil, err
@@ -86,7 +87,9 @@ func (s *side) endure(ctx context.Context, duration time.Duration, idle *idleCli
 	if err != nil {
 		return nil, err
 	}
-	idle.resetCounts()
+	if _, err := idle.send(requestReset); err != nil {
+		return nil, err
+	}
 	var failures atomic.Int64
 	var stalls int
 	writers := harness.Load{Clients: roughSessions, Rate: roughRate, Do: func(ctx context.Context, i int) error {
@@ -107,6 +110,10 @@ func (s *side) endure(ctx context.Context, duration time.Duration, idle *idleCli
 		return nil, err
 	}
 	after, err := s.awaitStatus(ctx)
+	if err != nil {
+		return nil, err
+	}
+	idleFigures, err := idle.send(requestFigures)
 	return slices.Concat(harness.Figures{
 		{Name: "fences", Value: float64(after.Detection.Fences - before.Detection.Fences)},
 		{Name: "fences_on_silence", Value: s.countLogLines("fencing a worker", "silent")},
@@ -116,7 +123,7 @@ func (s *side) endure(ctx context.Context, duration time.Duration, idle *idleCli
 		{Name: "stalls", Value: float64(stalls)},
 		{Name: "failed_writes", Value: float64(failures.Load())},
 		{Name: "majority_stalls", Value: float64(countMajorityStalls(stalls))},
-	}, idle.figures(ctx), writes.Latency.Figures("write_")), err
+	}, idleFigures, writes.Latency.Figures("write_")), err
 }
 
 // majorityEvery is the number of stalls of which one stops a majority. It is no multiple of three, so all roles take turns.
