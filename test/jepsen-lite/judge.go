@@ -60,6 +60,8 @@ func (t *torture) judge(ctx context.Context) report {
 	r := report{Seed: t.seed, Duration: t.duration.String(), Args: t.args}
 	if t.cells == 1 || len(t.violations)+len(t.undecided) == 0 && ctx.Err() == nil {
 		t.checkAll(ctx, &r)
+	} else {
+		t.skipped = append(t.skipped, "the final reads and the checks of the histories, because the run has ended early")
 	}
 	ops, served := t.rec.Ops(), t.cluster.served()
 	t.mu.Lock()

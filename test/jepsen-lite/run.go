@@ -364,6 +364,9 @@ func (t *torture) torment(ctx context.Context, plan []nemesis.Fault) {
 // runPlan returns when the plan has ended, and its faults are undone.
 func (t *torture) runPlan(ctx context.Context, plan []nemesis.Fault, apps nemesis.Apps) {
 	r := &nemesis.Runner{World: t.cluster, Apps: apps, Now: t.rec.Now, Log: t.recordFault, Did: t.recordSpan}
+	if t.cluster.voters > 1 { // or no node is a minority
+		r.DemandService = t.demandService
+	}
 	if err := r.Run(ctx, plan, t.duration); err != nil {
 		t.complain(check.Violation{Check: check.Undecided, Detail: err.Error()})
 	}

@@ -112,8 +112,8 @@ func (t *torture) writeAccount(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	defer leave(s)
 	_, err = s.Put(ctx, serviceKey, []byte("1"))
+	go leave(s) // that is no part of the wait
 	return err
 }
 

@@ -9,6 +9,10 @@ var silenceRules = []Mutant{
 		Edits: []Edit{{"internal/leader/director/detect.go", "	if sus.ended {\n		r.proposeFence(", "	if sus.ended || sus.why == reasonSilent {\n		r.proposeFence("}},
 	},
 	{
+		Name: "suspicion-is-proof", Fault: "an owner that only the leader has lost is fenced while it holds its lease", Nemesis: "estrange",
+		Edits: []Edit{{"internal/leader/director/detect.go", "	if sus.ended {\n		r.proposeFence(", "	if sus.ended || sus.why != \"\" {\n		r.proposeFence("}},
+	},
+	{
 		Name: "silence-is-ignored", Fault: "a lost machine is fenced as late as a stalled process", Package: "internal/leader/director", Tests: "TestSilentMachineIsFencedWhenItsPromisesExpire",
 		Edits: []Edit{{"internal/leader/director/detect.go", "return reasonSilent, true", "return reasonSilent, false"}},
 	},

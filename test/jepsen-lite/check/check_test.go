@@ -371,8 +371,12 @@ func TestStaleReadIsNamed(t *testing.T) {
 	if v, found := findStaleRead(ops); found {
 		t.Errorf("got %v", v)
 	}
-	got := Linear(append(ops, op(history.Get, "", "a", 5, 6, history.OK)), limit)
-	if len(got) != 1 || got[0].Check != "stale read" {
-		t.Errorf("got %v", got)
+	ops = append(ops, op(history.Get, "", "a", 5, 6, history.OK))
+	if got := Linear(ops, limit); len(got) != 1 || got[0].Check != "stale read" {
+		t.Errorf("after the write's response: %v", got)
+	}
+	ops[1].Outcome = history.Unknown
+	if got := Linear(append(ops, op(history.Get, "", "b", 3, 4, history.OK)), limit); len(got) != 1 || got[0].Check != "stale read" {
+		t.Errorf("after another read: %v", got)
 	}
 }

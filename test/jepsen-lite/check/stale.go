@@ -20,17 +20,28 @@ func findStaleRead(ops []history.Op) (Violation, bool) {
 		}
 		puts[op.Arg] = op
 	}
+	firstSeen := map[string]*history.Op{} // the first response that shows each value: to its write, or to a read
+	for i := range ops {
+		op := &ops[i]
+		value := op.Ret
+		if op.Kind == history.Put {
+			value = op.Arg
+		}
+		if first := firstSeen[value]; op.Outcome == history.OK && (first == nil || op.Return < first.Return) {
+			firstSeen[value] = op
+		}
+	}
 	for i := range ops {
 		read := &ops[i]
-		old := puts[read.Ret]
-		if read.Kind != history.Get || read.Outcome != history.OK || old == nil || old.Outcome != history.OK {
+		if read.Kind != history.Get || read.Outcome != history.OK {
 			continue
 		}
-		for j := range ops {
-			if put := &ops[j]; put.Kind == history.Put && put.Outcome == history.OK && old.Return < put.Call && put.Return < read.Call {
+		old := firstSeen[read.Ret]
+		for value, put := range puts {
+			if later := firstSeen[value]; later != nil && old.Return < put.Call && later.Return < read.Call {
 				return Violation{Check: "stale read", Session: read.Session, Detail: fmt.Sprintf(
-					"key %q: a read that began at %d ms got %q from %s, but %s had acknowledged the later value %q at %d ms",
-					read.Key, read.Call/1e6, read.Ret, read.Node, put.Node, put.Arg, put.Return/1e6)}, true
+					"key %q: a read that began at %d ms got %q from %s, but a client had seen the later value %q from %s at %d ms",
+					read.Key, read.Call/1e6, read.Ret, read.Node, value, later.Node, later.Return/1e6)}, true
 			}
 		}
 	}

@@ -251,7 +251,7 @@ func TestShapes(t *testing.T) {
 		return n
 	}
 	for k, want := range map[Kind]int{
-		Isolate: 4, CutOff: 8, OneWayIn: 2, OneWayOut: 2, Ring: 3, Bridge: 2, ClientCut: 4, Slow: 0, Lossy: 0,
+		Isolate: 4, CutOff: 8, OneWayIn: 2, OneWayOut: 2, Ring: 3, Bridge: 2, Estrange: 2, ClientCut: 4, Slow: 0, Lossy: 0,
 	} {
 		if got := blockedOf(k); got != want {
 			t.Errorf("%s blocks %d directions, want %d", k, got, want)

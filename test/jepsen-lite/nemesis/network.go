@@ -103,7 +103,7 @@ func (r *Runner) around(node int, in, out, clients bool) []hop {
 }
 
 // hops is the shape of a network fault.
-func (r *Runner) hops(_ context.Context, f Fault, node int, rng *rand.Rand) []hop {
+func (r *Runner) hops(ctx context.Context, f Fault, node int, rng *rand.Rand) []hop {
 	n := r.World.Nodes()
 	both := func(a, b string) []hop { return []hop{{a, b, blocked}, {b, a, blocked}} }
 	var hops []hop
@@ -128,6 +128,8 @@ func (r *Runner) hops(_ context.Context, f Fault, node int, rng *rand.Rand) []ho
 		}
 	case Bridge:
 		return both(mesh.Node((node+1)%n), mesh.Node((node+2)%n))
+	case Estrange:
+		return both(mesh.Node(node), mesh.Node(r.resolve(ctx, Fault{Target: Leader, Pick: f.Pick})))
 	case ClientCut:
 		for i := range r.World.Clients() {
 			hops = append(hops, both(mesh.Client(i), mesh.Node(node))...)

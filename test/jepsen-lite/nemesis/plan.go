@@ -29,6 +29,7 @@ const (
 	Halves     Kind = "halves"       // two groups, clients on both sides
 	Ring       Kind = "ring"         // each node hears only one neighbour
 	Bridge     Kind = "bridge"       // two nodes see each other only through a third
+	Estrange   Kind = "estrange"     // an owner and the leader do not see each other; the owner keeps its lease through the others
 	ClientCut  Kind = "client-cut"   // clients from the owner of a session, no more
 	Slow       Kind = "slow"         // delay and jitter everywhere
 	Lossy      Kind = "lossy"        // packets lost and duplicated everywhere
@@ -74,7 +75,7 @@ var Kinds = []Kind{
 	Kill, Pause, Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Slow, Lossy,
 	Sever, MoveLead, MoveVote, Drain, Migrate, Roll, KillAll, PauseKill, Flap, KillTwice, FenceLate, Late, Oversleep,
 	Reorder, Rate, DiskFull, SyncFail, DiskStall, FlipLog, FlipSnap, CutFile, LoseFile, Wipe, Skew, Step, Sleep, Jobs,
-	NoMemory, Alone, Service, OldProofs, NoDialIn, NoDialOut, NoDialLink, AppDeploy, AppKill,
+	NoMemory, Alone, Service, OldProofs, NoDialIn, NoDialOut, NoDialLink, Estrange, AppDeploy, AppKill,
 }
 
 // OptionalKinds lists the faults that a plan has only on request.
@@ -88,14 +89,14 @@ func (k Kind) closesPorts() bool { return k == NoDialIn || k == NoDialOut || k =
 
 // IsPartition reports whether the fault keeps some hosts from reaching others.
 func (k Kind) IsPartition() bool {
-	return k.closesPorts() || slices.Contains([]Kind{Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, ClientCut, Flap, LinkDown}, k)
+	return k.closesPorts() || slices.Contains([]Kind{Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, Estrange, ClientCut, Flap, LinkDown}, k)
 }
 
 // hitsMinority reports whether the fault is a lasting one of one node or one link, so that the other nodes work and
 // all clients reach them.
 func (k Kind) hitsMinority() bool {
 	return k.closesPorts() || slices.Contains([]Kind{
-		Kill, Pause, PauseKill, Sleep, Alone, Isolate, CutOff, OneWayIn, OneWayOut, Bridge, ClientCut, LinkDown, DiskFull, SyncFail, DiskStall, NoMemory,
+		Kill, Pause, PauseKill, Sleep, Alone, Isolate, CutOff, OneWayIn, OneWayOut, Bridge, Estrange, ClientCut, LinkDown, DiskFull, SyncFail, DiskStall, NoMemory,
 	}, k)
 }
 

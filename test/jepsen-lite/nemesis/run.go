@@ -142,11 +142,7 @@ func (r *Runner) Run(ctx context.Context, plan []Fault, length time.Duration) er
 		default:
 			wg.Go(func() {
 				defer r.schedule.count(-f.weight())
-				node := r.resolve(ctx, f)
-				if f.Kind.closesPorts() {
-					r.moveSessionsTo(ctx, node)
-				}
-				r.inflict(ctx, f, node)
+				r.inflict(ctx, f, r.prepare(ctx, f))
 			})
 		}
 	}
@@ -252,6 +248,18 @@ func (r *Runner) inflict(ctx context.Context, f Fault, node int) {
 		hops := r.hops(ctx, f, node, rng)
 		r.network(ctx, f, node, hops)
 	}
+}
+
+// prepare returns the node that a fault hits. It gives the node sessions if the fault is harmless without them.
+func (r *Runner) prepare(ctx context.Context, f Fault) int {
+	node := r.resolve(ctx, f)
+	if f.Kind == Estrange && node == r.resolve(ctx, Fault{Target: Leader, Pick: f.Pick}) {
+		node = (node + 1) % r.World.Nodes()
+	}
+	if f.Kind == Estrange || f.Kind.closesPorts() {
+		r.moveSessionsTo(ctx, node)
+	}
+	return node
 }
 
 // resolve finds whom a fault hits; where that cannot be found out now, the dice
