@@ -96,7 +96,7 @@ func (t *torture) grown(ctx context.Context) {
 		return nil
 	})
 	if err != nil {
-		t.complain(check.Violation{Check: "growth", Detail: fmt.Sprintf("%v after all clients had gone: %v", growthLimit, err)})
+		t.complain(check.Violation{Check: classify("growth", err), Detail: fmt.Sprintf("%v after all clients had gone: %v", growthLimit, err)})
 		t.keepStacks()
 	}
 }

@@ -75,6 +75,9 @@ func (t *torture) judge(ctx context.Context) report {
 	r.Violations = append([]check.Violation{}, t.violations...)
 	r.Undecided = append([]check.Violation{}, t.undecided...)
 	r.Alarms, r.LateUS = len(t.late), quantiles(t.late)
+	if ctx.Err() != nil {
+		r.Undecided = append(r.Undecided, check.Violation{Check: check.Undecided, Detail: "the run was interrupted"})
+	}
 	r.Verdict = t.sumUp(r, ops)
 	r.OK = r.Verdict.Result == passed
 	return r

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/baton-cluster/baton/admin"
@@ -100,6 +101,9 @@ type torture struct {
 	bank    *bank.Bank
 	abort   func() // ends the load of a run with cells at its first violation
 
+	// interrupted is set when a signal has ended the run. Checks fail from then on, which means nothing.
+	interrupted atomic.Bool
+
 	mu         sync.Mutex
 	violations []check.Violation
 	undecided  []check.Violation
@@ -113,6 +117,9 @@ type torture struct {
 }
 
 func (t *torture) complain(v ...check.Violation) {
+	if t.interrupted.Load() {
+		return
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, v := range v {
@@ -201,6 +208,7 @@ func run(ctx context.Context, o options) (report, error) {
 	} else {
 		t.say("seed %d: %d cells, %d clients, %d slots", o.seed, o.cells, o.clients, o.slots)
 	}
+	defer context.AfterFunc(ctx, func() { t.interrupted.Store(true) })()
 	t.torment(ctx, plan)
 	r := t.judge(ctx)
 	r.Plan = plan

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/test/jepsen-lite/check"
 	"github.com/baton-cluster/baton/test/jepsen-lite/history"
 )
@@ -57,6 +58,7 @@ func TestClassify(t *testing.T) {
 		{fmt.Errorf("account 1: %w", baton.ErrDeadlineExceeded), check.Undecided},
 		{errors.Join(context.DeadlineExceeded, baton.ErrUnavailable), check.Undecided},
 		{fmt.Errorf("audit: %w", errors.Join(context.DeadlineExceeded, wrong)), "bank"},
+		{fmt.Errorf("%w from n1: %w", admin.ErrNoAnswer, baton.ErrUnavailable), check.Undecided},
 		{baton.ErrBadSecret, "bank"},
 		{fmt.Errorf("account 1: %w", baton.ErrSessionExpired), check.SessionLost},
 	} {
