@@ -111,6 +111,7 @@ type PooledConn struct {
 	retired bool // no further streams: the node stopped responding
 	full    int  // the node's limit on this connection's streams; 0 until it has refused a stream
 	reaper  env.Timer
+	acks    ackWatch // only relays use it; it has its own mutex
 }
 
 // dialing is a dial in progress that several callers may wait for.

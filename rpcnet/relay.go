@@ -30,8 +30,8 @@ import (
 // The client gets RETRY instead if first attaches to a move's target and the
 // connection was lost before any response: it may have been a stale connection
 // to a former process. Other first frames are not retried, because they may
-// have had an effect. The client also gets RETRY if the connection turns out to
-// be silent, because its next attempt may then take a tunnel.
+// have had an effect. The client also gets RETRY if the node's user port turns
+// out to be blocked, because its next attempt then takes a tunnel.
 func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame, to RelayTarget) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -43,10 +43,11 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 		return err
 	}
 	defer s.relays.release(owner)
-	defer s.relays.watchForSilence(owner, to, func() { st.Bye(wire.Code_RETRY, "the connection to the owner is silent: retry") })()
+	expectAck := func() { s.relays.expectAck(owner, to) }
 
 	qs, up := owner.stream, owner.queue
 	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once the stream was read to its end
+	expectAck()
 	if err := up.Send(forwardedFrame(first), false); err != nil {
 		st.Bye(wire.Code_UNAVAILABLE, wire.AsError(err).Message)
 		return err
@@ -58,7 +59,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	var clientDone atomic.Bool
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		relayToOwner(st, up)
+		relayToOwner(st, up, expectAck)
 		clientDone.Store(true)
 	})
 	err = relayToClient(ctx, qs, st, first.GetAttach().GetMigration() != 0)
@@ -67,6 +68,9 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	}
 	if err != nil && clientDone.Load() {
 		err = nil
+	}
+	if err != nil && owner.conn != nil && s.relays.isBlocked(to.Node) {
+		err = wire.Errorf(wire.Code_RETRY, "the owner's user port is blocked: retry")
 	}
 	if err != nil {
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
@@ -91,8 +95,8 @@ func forwardedFrame(first *wire.ClientFrame) *wire.ClientFrame {
 	return f
 }
 
-// relayToOwner forwards the client's frames to the owner until the stream ends.
-func relayToOwner(st *Stream, up *SendQueue) {
+// relayToOwner forwards the client's frames to the owner until the stream ends. It calls beforeSend for each.
+func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 	var frame []byte
 	for {
 		b, err := st.recvRaw()
@@ -113,6 +117,7 @@ func relayToOwner(st *Stream, up *SendQueue) {
 		if room := up.BacklogDrained(); room != nil {
 			<-room
 		}
+		beforeSend()
 		if up.sendRaw(frame, false) != nil {
 			return
 		}

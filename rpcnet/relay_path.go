@@ -52,11 +52,8 @@ type relayPaths struct {
 
 // open returns a stream to a node. The caller must call release.
 func (p *relayPaths) open(ctx context.Context, to RelayTarget) (upstream, error) {
-	p.mu.Lock()
-	isBlocked := p.blocked[to.Node] && to.Tunnel != nil
-	p.mu.Unlock()
 	var portErr error
-	if !isBlocked {
+	if to.Tunnel == nil || !p.isBlocked(to.Node) {
 		up, err := p.openAtUserPort(ctx, to)
 		if to.Tunnel == nil || ctx.Err() != nil || wire.CodeOf(err) != wire.Code_UNAVAILABLE {
 			return up, err
@@ -97,25 +94,71 @@ func (p *relayPaths) release(up upstream) {
 	}
 }
 
-// watchForSilence calls onSilence if no acknowledgement arrives on the connection of up within patience, and takes the connection
-// out of use. Call it when a frame is sent, which the other node's QUIC must acknowledge. Without this, new streams would
-// join a blocked connection until its idle timeout.
-func (p *relayPaths) watchForSilence(up upstream, to RelayTarget, onSilence func()) (stop func()) {
-	if up.conn == nil {
-		return func() {}
+// ackWatch records that the other end of a relay connection owes an acknowledgement.
+type ackWatch struct {
+	mu      sync.Mutex
+	mark    AckMark       // from before the oldest frame that may be unacknowledged
+	sentAt  time.Duration // of that frame
+	running bool          // a goroutine runs relayPaths.watch
+}
+
+// expectAck is called before a frame is sent to up. If the node's user port is closed meanwhile, its QUIC connections
+// would seem to work until their idle timeout, and clients that get pushes would notice nothing.
+func (p *relayPaths) expectAck(up upstream, to RelayTarget) {
+	if up.conn == nil || to.Tunnel == nil {
+		return
 	}
-	before := up.conn.AckMark()
-	timer := p.clock.AfterFunc(max(p.patience, dialRTTs*before.smoothed), func() {
-		if up.conn.AckMark() != before {
+	w := &up.conn.acks
+	mark := up.conn.AckMark()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.running || mark != w.mark {
+		w.mark = mark
+		w.sentAt = p.clock.Now()
+	}
+	if !w.running {
+		w.running = true
+		p.workers.Go(func() { p.watch(up.conn, to) })
+	}
+}
+
+// watch closes a connection whose frames stay unacknowledged although its node responds in a tunnel. A node that only stalls
+// responds on neither path, and keeps its relayed clients. watch returns when no acknowledgement is missing.
+func (p *relayPaths) watch(conn *PooledConn, to RelayTarget) {
+	ctx := conn.qc.Context()
+	for mark, sentAt, owed := conn.owedAck(); owed; mark, sentAt, owed = conn.owedAck() {
+		if env.Sleep(ctx, p.clock, sentAt+max(p.patience, dialRTTs*mark.smoothed)-p.clock.Now()) != nil {
 			return
 		}
-		p.pool.Retire(up.conn)
-		if respondsInTunnel(p.pool.Context(), to) {
-			p.markBlocked(to, errors.New("an open connection has fallen silent"))
+		if conn.AckMark() != mark {
+			continue
 		}
-		onSilence()
-	})
-	return func() { timer.Stop() }
+		responds := respondsInTunnel(ctx, to)
+		// After a stall, the acknowledgement may come a moment after that response.
+		if env.Sleep(ctx, p.clock, p.patience/4) != nil {
+			return
+		}
+		if responds && conn.AckMark() == mark {
+			p.markBlocked(to, errors.New("an open connection acknowledges nothing"))
+			_ = conn.qc.CloseWithError(0, "")
+			return
+		}
+	}
+}
+
+// owedAck returns the fields of the connection's ackWatch. If nothing is owed, the caller must end its watch.
+func (pc *PooledConn) owedAck() (mark AckMark, sentAt time.Duration, owed bool) {
+	w := &pc.acks
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.running = pc.AckMark() == w.mark
+	return w.mark, w.sentAt, w.running
+}
+
+func (p *relayPaths) isBlocked(node string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.blocked[node]
 }
 
 // markBlocked sends the further streams to a node through tunnels, for as long as isStillBlocked reports true.
@@ -151,9 +194,6 @@ func (p *relayPaths) isStillBlocked(ctx context.Context, to RelayTarget) bool {
 }
 
 func respondsInTunnel(ctx context.Context, to RelayTarget) bool {
-	if to.Tunnel == nil {
-		return false
-	}
 	stream, err := to.Tunnel(ctx)
 	if err != nil {
 		return false

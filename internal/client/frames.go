@@ -131,7 +131,9 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 		m.handleResponse(now, k.Response)
 	case *wire.ServerFrame_Push:
 		if r == m.serving && k.Push.GetEpoch() >= m.epoch && k.Push.GetSeq() > m.pushes.received {
-			m.lastActivity = now
+			if m.ownerHasRequests() {
+				m.lastActivity = now
+			}
 			m.pushes.receive(now, k.Push)
 		}
 	case *wire.ServerFrame_Signals:

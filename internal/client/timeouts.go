@@ -96,6 +96,14 @@ func (m *sessionMachine) probeOwner(now, since, wait time.Duration) (end time.Du
 	return now + wait, false
 }
 
+// ownerHasRequests reports whether the requests in flight have reached the owner, as
+// far as the client can know. Until then a push is no sign of life, because a node
+// behind a closed port goes on sending.
+func (m *sessionMachine) ownerHasRequests() bool {
+	sentAt, waits := m.calls.oldestSentAt(m.serving.id)
+	return !waits || !m.canProbe() || m.probedAt > sentAt && m.cfg.gotPackets(m.serving.id)
+}
+
 // canProbe reports whether packets on the serving route show that the awaited
 // node is alive. They do not through a relay, or during a freeze, when the
 // target must respond.

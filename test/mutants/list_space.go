@@ -116,7 +116,7 @@ var space = []Mutant{
 	},
 	{
 		Name: "stale-node-trusts-token", Fault: "a node that applies nothing serves a revoked token", Package: "internal/gateway/httpapi", Tests: "TestFullNodeServesNobody",
-		Edits: []Edit{{"server/stale.go", `	if !s.isStale() {`, `	if true {`}},
+		Edits: []Edit{{"server/stale.go", `	if s.contact().Loss == 0 && !s.isStale() {`, `	if true {`}},
 	},
 	{
 		Name: "stale-node-keeps-listeners", Fault: "a node that applies nothing keeps its event streams", Package: "internal/gateway/httpapi", Tests: "TestFullNodeServesNobody",

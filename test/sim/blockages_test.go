@@ -151,12 +151,18 @@ func (s *stage) statusAt(a *admin.Client) admin.Status {
 	return st
 }
 
-// pathOfNewClient returns the path of a client on the host with the given number, which knows only the node via.
-func (s *stage) pathOfNewClient(name string, host int, via *machine, relayOnly bool) (path writePath, end func()) {
+// dialVia returns a client on the host with the given number, which knows only the node via. The caller closes it.
+func (s *stage) dialVia(host int, via *machine, relayOnly bool) *baton.Client {
 	c, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
 		Addrs: []string{via.user()}, RelayOnly: relayOnly, PKI: s.pki(), Network: s.host(s.c.ip(host)), Clock: clock{start: s.start, rate: 1},
 	})
 	rig.Must(s.t, err)
+	return c
+}
+
+// pathOfNewClient returns the path of a client from dialVia.
+func (s *stage) pathOfNewClient(name string, host int, via *machine, relayOnly bool) (path writePath, end func()) {
+	c := s.dialVia(host, via, relayOnly)
 	sessions := make([]*baton.Session, len(s.machines))
 	write := func(ctx context.Context, wit witness) (err error) {
 		i := slices.Index(s.machines, wit.home)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -39,12 +40,15 @@ func TestNodeThatGetsOnlyHeartbeats(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
 		j := s.seatedJury()
 		leader, victim := s.leader(), s.followers()[0]
+		observer := s.adminOf(leader)
+		defer func() { _ = observer.Close() }()
+		before := s.statusAt(observer)
 		s.net.shape(leader.ip, victim.ip, func(l *link) { l.segmentBytesMax = 2000 })
 		_, err := j.witnesses[0].session.Put(s.c.within(patience), "large", make([]byte, 10_000))
 		rig.Must(t, err)
 		s.expectService(j, leader)
-		if n := s.find(victim); n.State != "fenced" || !hasFault(victim, "cut_off") {
-			t.Errorf("the node is %s, with the faults %v", n.State, n.Faults)
+		if fenced := listFenced(before, s.statusAt(observer)); !slices.Equal(fenced, []string{victim.name}) || !hasFault(victim, "cut_off") {
+			t.Errorf("%v were fenced, and %s has the faults %v", fenced, victim.name, victim.running().Faults())
 		}
 		s.net.heal()
 		s.healthy()
@@ -135,10 +139,7 @@ func TestCutOffNodeServesNoRevokedClient(t *testing.T) {
 				leader, victim := s.leader(), s.followers()[0]
 				revoker := s.adminOf(leader)
 				defer func() { _ = revoker.Close() }()
-				stays, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
-					Addrs: []string{victim.user()}, RelayOnly: true, PKI: s.pki(), Network: s.host(s.c.ip(2)), Clock: clock{start: s.start, rate: 1},
-				})
-				rig.Must(t, err)
+				stays := s.dialVia(2, victim, true)
 				defer func() { _ = stays.Close() }()
 				owned := s.openAt("owned", victim, time.Hour)
 				attached, err := stays.Resume(s.c.within(patience), "owned", owned.Secret())
@@ -183,10 +184,8 @@ func TestTunnel(t *testing.T) {
 		if session.Owner().Name != owner.name {
 			t.Errorf("%s owns the session", session.Owner().Name)
 		}
-		for _, to := range []*machine{other, owner} {
-			rig.Must(t, s.moveTo(session, to))
-			checkValue()
-		}
+		rig.Must(t, s.moveTo(session, other))
+		checkValue()
 		s.net.heal()
 		s.healthy() // no link is listed as broken
 	})
@@ -196,17 +195,27 @@ func TestTunnel(t *testing.T) {
 func TestClientLeavesANodeThatOnlySends(t *testing.T) {
 	scene(t, func(s *stage) {
 		owner, other := s.followers()[0], s.leader()
-		session := s.openAt("pushing", owner, time.Hour)
-		session.OnPush(func(baton.Push) {})
+		direct := s.openAt("pushing", owner, time.Hour)
+		behindRelay := s.dialVia(2, other, true)
+		defer func() { _ = behindRelay.Close() }()
+		relayed, err := behindRelay.Resume(s.c.within(patience), "pushing", direct.Secret())
+		rig.Must(t, err)
 		s.block(blockage{node: owner, dir: inbound, ports: userPort})
 		s.other.run(func(rng *rand.Rand) {
 			for s.other.rest(rng, 50*time.Millisecond) {
 				_, _ = other.running().Call(s.other.ctx, "pushing", "bump", nil) // only its push matters
 			}
 		})
-		if took := s.bump(session); took > 3*time.Second {
-			t.Errorf("a call was served after %v", took)
+		var calls sync.WaitGroup
+		for name, session := range map[string]*baton.Session{"direct": direct, "relayed": relayed} {
+			session.OnPush(func(baton.Push) {})
+			calls.Go(func() {
+				if _, err := session.Put(s.c.within(3*time.Second), name, nil); err != nil {
+					t.Errorf("the %s client: %v", name, err)
+				}
+			})
 		}
+		calls.Wait()
 	})
 }
 

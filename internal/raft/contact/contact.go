@@ -163,6 +163,9 @@ func (t *Tracker) BeginRound(f Facts) Status {
 		t.heardRound = t.round
 	}
 	hasStored := f.LastIndex != t.facts.LastIndex
+	if (f.Leader == t.self) != (t.facts.Leader == t.self) { // a leader's strikes are not those of a follower
+		t.strikes = 0
+	}
 	t.facts = f
 	t.round++
 	dropOld(t.pings, t.round-recentRounds)
@@ -216,38 +219,39 @@ func (t *Tracker) judgeLeader() Status {
 
 // judgeFollower judges a server that does not lead. hasStored is true if its log has changed in the last round.
 func (t *Tracker) judgeFollower(hasStored bool) Status {
-	status := Status{HasMajority: t.hasMajority()}
 	fromLeader, responds := t.pongs[t.facts.Leader]
+	switch {
+	case hasStored || responds && t.facts.LastIndex >= fromLeader.message.Commit:
+		t.starvedRounds = 0
+	case responds && !t.facts.DiskBusy:
+		t.starvedRounds++
+	}
 	if t.hearsLeader() && responds {
 		t.lostRounds = 0
 		t.strikes = 0
-		switch {
-		case hasStored || t.facts.LastIndex >= fromLeader.message.Commit:
-			t.starvedRounds = 0
-		case !t.facts.DiskBusy:
-			t.starvedRounds++
-		}
-		if t.starvedRounds >= starvedRoundsMax {
-			status.Loss = LostEntries
-			status.CutOff = true
-		}
-		return status
+	} else {
+		t.lostRounds++
+		t.assignBlame()
 	}
-	t.lostRounds++
+	status := Status{HasMajority: t.hasMajority(), CutOff: t.strikes >= strikesMax || t.starvedRounds >= starvedRoundsMax}
+	switch {
+	case t.lostRounds >= strikesMax && t.hearsLeader():
+		status.Loss = LostOutbound
+	case t.lostRounds >= strikesMax:
+		status.Loss = LostInbound
+	case status.CutOff:
+		status.Loss = LostEntries
+	}
+	return status
+}
+
+// assignBlame adds a strike if this follower's lost link is its own fault, by rule 2.
+func (t *Tracker) assignBlame() {
 	if term := t.reportedSoundTerm(); term != 0 {
 		t.addStrike(term)
 	} else if t.hearsLeader() && !t.formsMajority(t.responds) {
 		t.addStrike(t.facts.Term)
 	}
-	if t.lostRounds < strikesMax {
-		return status
-	}
-	status.Loss = LostInbound
-	if t.hearsLeader() {
-		status.Loss = LostOutbound
-	}
-	status.CutOff = t.strikes >= strikesMax
-	return status
 }
 
 // addStrike counts a round in which this server was at fault, and returns the count. Each term begins a new count,
