@@ -2,7 +2,7 @@ package mutants
 
 func init() { All = append(All, contactRules...) }
 
-// contactRules are faults that the simulation's demand for service (P11), and its readers at cut-off nodes, must find.
+// contactRules are faults that the simulation's demand for service (P11) must find.
 var contactRules = []Mutant{
 	{
 		Name: "cut-off-node-keeps-sessions", Fault: "a node that no leader can dial goes on renewing its lease", Storm: "closed-port",
@@ -11,9 +11,5 @@ var contactRules = []Mutant{
 	{
 		Name: "undialable-leader-stays", Fault: "a leader that nobody can dial keeps its office", Storm: "closed-port",
 		Edits: []Edit{{"internal/raft/contact/contact.go", "if t.addStrike(t.facts.Term) >= strikesMax {", "if false {"}},
-	},
-	{
-		Name: "fence-skips-promises", Fault: "a suspect is fenced while the voters' promises run", Storm: "closed-port",
-		Edits: []Edit{{"internal/leader/director/detect.go", "	if sus.ended {\n		r.proposeFence(", "	if sus.ended || sus.gone {\n		r.proposeFence("}},
 	},
 }

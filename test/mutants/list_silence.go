@@ -9,7 +9,7 @@ var silenceRules = []Mutant{
 		Edits: []Edit{{"internal/leader/director/detect.go", "	if sus.ended {\n		r.proposeFence(", "	if sus.ended || sus.why == reasonSilent {\n		r.proposeFence("}},
 	},
 	{
-		Name: "suspicion-is-proof", Fault: "an owner that only the leader has lost is fenced while it holds its lease", Nemesis: "estrange",
+		Name: "suspicion-is-proof", Fault: "an owner that only the leader has lost is fenced while it holds its lease", Nemesis: "estrange", Storm: "closed-port",
 		Edits: []Edit{{"internal/leader/director/detect.go", "	if sus.ended {\n		r.proposeFence(", "	if sus.ended || sus.why != \"\" {\n		r.proposeFence("}},
 	},
 	{
