@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -46,38 +45,48 @@ type relayPaths struct {
 	log           *slog.Logger
 
 	mu sync.Mutex
-	// blocked has the ids of the nodes that respond through a tunnel, but not at their user port.
+	// blocked has the ids of the nodes that respond through a tunnel, but not at their user port. The value is true once a
+	// second check has confirmed that. Only then is it reported, because lost packets can look the same.
 	blocked map[string]bool
 }
 
 // open returns a stream to a node. The caller must call release.
 func (p *relayPaths) open(ctx context.Context, to RelayTarget) (upstream, error) {
-	var portErr error
-	if to.Tunnel == nil || !p.isBlocked(to.Node) {
-		up, err := p.openAtUserPort(ctx, to)
-		if to.Tunnel == nil || ctx.Err() != nil || wire.CodeOf(err) != wire.Code_UNAVAILABLE {
-			return up, err
-		}
-		portErr = err
+	if to.Tunnel != nil && p.isBlocked(to.Node) {
+		return p.openTunnel(ctx, to)
 	}
-	stream, err := to.Tunnel(ctx)
-	switch {
-	case err != nil && portErr != nil:
+	up, portErr := p.openAtUserPort(ctx, to, p.patience)
+	if to.Tunnel == nil || ctx.Err() != nil || wire.CodeOf(portErr) != wire.Code_UNAVAILABLE {
+		return up, portErr
+	}
+	if !respondsInTunnel(ctx, to) {
 		return upstream{}, portErr
-	case err != nil:
+	}
+	if up, err := p.openAtUserPort(ctx, to, p.afterStall()); err == nil {
+		return up, nil
+	}
+	p.markBlocked(to, portErr)
+	return p.openTunnel(ctx, to)
+}
+
+// afterStall returns how long a relay still waits for the user port of a node that has responded in a tunnel. A node that
+// has only stalled responds on both paths at about the same time.
+func (p *relayPaths) afterStall() time.Duration { return p.patience / 4 }
+
+func (p *relayPaths) openTunnel(ctx context.Context, to RelayTarget) (upstream, error) {
+	stream, err := to.Tunnel(ctx)
+	if err != nil {
 		return upstream{}, err
-	case portErr != nil:
-		p.markBlocked(to, portErr)
 	}
 	queue := &SendQueue{qs: stream, writer: &connWriter{workers: p.workers}, limit: p.queueBytesMax, workers: p.workers}
 	return upstream{stream: stream, queue: queue}, nil
 }
 
 // openAtUserPort waits for each address for patience. A slower dial goes on, and serves a later stream.
-func (p *relayPaths) openAtUserPort(ctx context.Context, to RelayTarget) (up upstream, err error) {
+func (p *relayPaths) openAtUserPort(ctx context.Context, to RelayTarget, patience time.Duration) (up upstream, err error) {
 	err = wire.Errorf(wire.Code_UNAVAILABLE, "its address is not known")
 	for _, addr := range to.Addrs {
-		dialing, cancel := context.WithTimeout(ctx, p.patience)
+		dialing, cancel := context.WithTimeout(ctx, patience)
 		up.stream, up.conn, err = p.pool.Open(dialing, addr, to.TLS)
 		cancel()
 		if err == nil {
@@ -134,8 +143,7 @@ func (p *relayPaths) watch(conn *PooledConn, to RelayTarget) {
 			continue
 		}
 		responds := respondsInTunnel(ctx, to)
-		// After a stall, the acknowledgement may come a moment after that response.
-		if env.Sleep(ctx, p.clock, p.patience/4) != nil {
+		if env.Sleep(ctx, p.clock, p.afterStall()) != nil {
 			return
 		}
 		if responds && conn.AckMark() == mark {
@@ -158,24 +166,22 @@ func (pc *PooledConn) owedAck() (mark AckMark, sentAt time.Duration, owed bool) 
 func (p *relayPaths) isBlocked(node string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.blocked[node]
+	_, isBlocked := p.blocked[node]
+	return isBlocked
 }
 
 // markBlocked sends the further streams to a node through tunnels, for as long as isStillBlocked reports true.
 func (p *relayPaths) markBlocked(to RelayTarget, why error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.blocked[to.Node] || p.pool.Context().Err() != nil {
+	if _, isMarked := p.blocked[to.Node]; isMarked || p.pool.Context().Err() != nil {
 		return
 	}
-	p.blocked[to.Node] = true
-	p.log.Warn("another node's user port does not respond: relays go through its management port", "node", to.Node, "err", why)
+	p.blocked[to.Node] = false
 	p.workers.Go(func() {
 		ctx := p.pool.Context()
-		for env.Sleep(ctx, p.clock, blockedCheckEvery) == nil {
-			if !p.isStillBlocked(ctx, to) {
-				break
-			}
+		for env.Sleep(ctx, p.clock, blockedCheckEvery) == nil && p.isStillBlocked(ctx, to) {
+			p.confirmBlocked(to.Node, why)
 		}
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -183,9 +189,18 @@ func (p *relayPaths) markBlocked(to RelayTarget, why error) {
 	})
 }
 
+func (p *relayPaths) confirmBlocked(node string, why error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.blocked[node] {
+		p.log.Warn("another node's user port does not respond: relays go through its management port", "other", node, "err", why)
+	}
+	p.blocked[node] = true
+}
+
 // isStillBlocked reports whether a node's user port does not respond, although the node runs.
 func (p *relayPaths) isStillBlocked(ctx context.Context, to RelayTarget) bool {
-	if up, err := p.openAtUserPort(ctx, to); err == nil {
+	if up, err := p.openAtUserPort(ctx, to, p.patience); err == nil {
 		cancelStream(up.stream)
 		p.release(up)
 		return false
@@ -202,11 +217,17 @@ func respondsInTunnel(ctx context.Context, to RelayTarget) bool {
 	return true
 }
 
-// BlockedNodes returns the ids of the nodes to which this node relays through tunnels, sorted.
-func (s *Server) BlockedNodes() []string {
+// BlockedNodes returns the ids of the nodes whose user ports this node cannot reach although they run, sorted.
+func (s *Server) BlockedNodes() (ids []string) {
 	s.relays.mu.Lock()
 	defer s.relays.mu.Unlock()
-	return slices.Sorted(maps.Keys(s.relays.blocked))
+	for id, isConfirmed := range s.relays.blocked {
+		if isConfirmed {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // ServeTunnel serves a stream that the node with the name from relays through a tunnel, and returns when the stream has

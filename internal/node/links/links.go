@@ -92,7 +92,7 @@ func (k *Keeper) checkAll(ctx context.Context) bool {
 			f.since = began
 		} else if !f.isBroken && k.cfg.Clock.Now()-f.since >= brokenAfter {
 			f.isBroken = true
-			k.cfg.Log.Info("this node cannot connect to another node's management port", "node", s.ID, "addr", s.Addr, "err", errs[i])
+			k.cfg.Log.Info("this node cannot connect to another node's management port", "other", s.ID, "addr", s.Addr, "err", errs[i])
 		}
 		failing[s.ID] = f
 	}
