@@ -168,11 +168,17 @@ func defaultTo[T int | time.Duration](name string, v *T, def T) error {
 // quicServerConfig returns the server's QUIC configuration. A session ticket
 // records the limits, and a node with lower limits than the ticket's rejects
 // 0-RTT (RFC 9000, 7.4.1), so they must be the same on all nodes.
+//
+// The server sends keepalives too, at half of the timeout that both ends have agreed
+// on. Otherwise a pause of 3 s would end some of its idle connections: quic-go 0.66
+// may check the timeout before it has read the keepalives that wait in the socket,
+// but it sends an overdue keepalive first, which restarts the timeout.
 func quicServerConfig(c ServerConfig) *quic.Config {
 	return &quic.Config{
 		InitialPacketSize:              packetBytes,
 		DisablePathMTUDiscovery:        true,
 		MaxIdleTimeout:                 stormIdles * c.IdleTimeout,
+		KeepAlivePeriod:                stormIdles * c.IdleTimeout / 2,
 		HandshakeIdleTimeout:           stormHandshakeIdles * c.IdleTimeout,
 		InitialStreamReceiveWindow:     streamWindowBytesInitial,
 		MaxStreamReceiveWindow:         streamWindowBytesMax,
@@ -210,7 +216,7 @@ func QUICStormConfig(base *quic.Config) *quic.Config {
 }
 
 // QUICClientConfig returns the QUIC configuration for dialling user and relay
-// connections. Only the dialling side sends keepalives. One per half idle
+// connections. One keepalive per half idle
 // timeout is enough, because QUIC retransmits it; more would dominate the cost
 // of idle clients.
 func QUICClientConfig(idle time.Duration) *quic.Config {
