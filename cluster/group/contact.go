@@ -59,17 +59,17 @@ func (g *Group) handOver(ctx context.Context, successors []string) error {
 }
 
 // contactFaults reports a server that has lost a direction of its link with the leader. If the whole group has no
-// leader, LeaderFaults reports that.
-func (g *Group) contactFaults() []Fault {
+// leader, LeaderFaults reports that. whyAlone is appended to the message.
+func (g *Group) contactFaults(whyAlone string) []Fault {
 	status := g.contact.Status()
 	if !status.CutOff && status.Loss != contact.LostOutbound {
 		return nil
 	}
-	return []Fault{{FaultCutOff, status.Loss.String() + ", so this node serves no clients: check the firewalls between the nodes"}}
+	return []Fault{{FaultCutOff, status.Loss.String() + ", so this node serves no clients (is a firewall in the way?)" + whyAlone}}
 }
 
-// IsOutOfContact reports whether this server has lost its link with the leader, and could not lead a majority either.
+// IsOutOfContact reports whether this server is cut off, and could not lead a majority either.
 func (g *Group) IsOutOfContact() bool {
 	status := g.contact.Status()
-	return status.Loss != 0 && !status.HasMajority
+	return status.CutOff && !status.HasMajority
 }

@@ -102,7 +102,7 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	add := func(code, format string, args ...any) {
 		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
 	}
-	if faults := g.contactFaults(); faults != nil {
+	if faults := g.contactFaults(whyAlone); faults != nil {
 		return faults
 	}
 	now, t := g.cfg.Clock.Now(), g.cfg.Timings
