@@ -68,6 +68,9 @@ func (c *Cluster) CannotAppend() bool { return c.group.CannotAppend() }
 // Contact returns whether this node takes part in the log in both directions.
 func (c *Cluster) Contact() contact.Status { return c.group.Contact().Status() }
 
+// UntilCutOff calls [contact.Watch.UntilCutOff].
+func (c *Cluster) UntilCutOff() context.Context { return c.group.Contact().UntilCutOff() }
+
 // HeardServers returns the ids of servers whose messages have arrived lately: the leader, and those that ping this node.
 func (c *Cluster) HeardServers() []string {
 	ids := c.group.Contact().Callers()

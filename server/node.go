@@ -570,7 +570,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 		defer cancel()
 		_ = n.server.Close(ctx)
 	})
-	tunnel.NewServer(n.ctx, n.server.ServeTunnel, n.cfg.Clock).RegisterPeerCalls(n.services)
+	tunnel.NewServer(n.ctx, n.server.ServeTunnel, n.peers, n.cfg.Clock).RegisterPeerCalls(n.services)
 	n.keys.OnLockOut(func() { n.server.CloseConns("the cluster's keys were replaced") }) // any client may have had a forged token
 	if err := n.web.serve(n.server); err != nil {
 		return err

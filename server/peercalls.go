@@ -107,10 +107,19 @@ func (c workerCalls) relayTarget(to *wire.NodeInfo) rpcnet.RelayTarget {
 	c.cluster.FSM().View(func(st *store.Reader) {
 		if e := st.Cells().AnyWorker(to.GetId()).GetEndpoint(); e.UserAddr() == given.UserAddr() {
 			target.Addrs = e.RelayAddrs()
-			target.Tunnel = func(ctx context.Context) (rpcnet.MuxStream, error) { return tunnel.Open(ctx, c.peers, e.MgmtAddr()) }
+			target.Tunnel = func(ctx context.Context) (rpcnet.MuxStream, error) { return c.openTunnel(ctx, e.MgmtAddr()) }
 		}
 	})
 	return target
+}
+
+// openTunnel opens a tunnel to the management port at addr, through the leader if necessary.
+func (c workerCalls) openTunnel(ctx context.Context, addr string) (rpcnet.MuxStream, error) {
+	_, via := c.cluster.Leader()
+	if via == addr || c.cluster.IsLeader() {
+		via = ""
+	}
+	return tunnel.Open(ctx, c.peers, addr, via)
 }
 
 // orderMax bounds the sessions in one OrderResp.

@@ -16,9 +16,10 @@ var (
 // a direction of its link with the leader. Revocations do not wait for such a node. But it may still reach other nodes,
 // and so could commit and read for a caller whose access has ended (P7).
 type staleness struct {
-	hasLeader func() bool
-	contact   func() contact.Status
-	disk      func() wire.DiskState
+	hasLeader   func() bool
+	contact     func() contact.Status
+	untilCutOff func() context.Context
+	disk        func() wire.DiskState
 	// checkServing and catchUp are CheckServing and CatchUpPassively of the worker's router.
 	checkServing func() error
 	catchUp      func(context.Context) error
@@ -55,6 +56,9 @@ func (s *staleness) confirm(ctx context.Context) error {
 	if err := s.checkLog(); err != nil {
 		return err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(s.untilCutOff(), cancel)() // the caller is then better off at another node
 	return s.catchUp(ctx)
 }
 
@@ -68,7 +72,7 @@ func (s *staleness) confirmForOperator(ctx context.Context) error {
 
 func (n *Node) newStaleness() *staleness {
 	return &staleness{
-		hasLeader: n.hasLeader, contact: n.cluster.Contact, disk: n.volume.State,
+		hasLeader: n.hasLeader, contact: n.cluster.Contact, untilCutOff: n.cluster.UntilCutOff, disk: n.volume.State,
 		// The worker is constructed later, and before a port serves.
 		checkServing: func() error { return n.worker.Router().CheckServing() },
 		catchUp:      func(ctx context.Context) error { return n.worker.Router().CatchUpPassively(ctx) },

@@ -234,6 +234,10 @@ const attachQueueTimeout = 10 * time.Second
 func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool) bool {
 	late, stallBegan := make(chan struct{}), w.stallBegan.nextWake()
 	defer w.cfg.Clock.AfterFunc(attachQueueTimeout, func() { close(late) }).Stop()
+	if w.Stalled() { // the stall has begun since the client was admitted, and the operation may wait behind a commit
+		stallBegan = nil
+		endWithError(att.link, errStalled)
+	}
 	for {
 		select {
 		case ok := <-attached:

@@ -117,7 +117,11 @@ func (s *stage) checkBlockage(j *jury, b blockage) time.Duration {
 	observer := s.adminOf(via)
 	defer func() { _ = observer.Close() }()
 	before := s.statusAt(observer)
-	relayed, closeRelayed := s.pathOfNewClient("a client that "+via.name+" relays", 2, via, true)
+	relay := via
+	if b.other != nil && (b.ports == userPort || !b.involves(s.named(before.Leader))) {
+		relay = b.node // it stays in service, and a page has no reason to leave it
+	}
+	relayed, closeRelayed := s.pathOfNewClient("a client that "+relay.name+" relays", 2, relay, true)
 	defer closeRelayed()
 	for _, wit := range j.witnesses {
 		rig.Must(s.t, relayed.write(s.c.within(patience), wit))

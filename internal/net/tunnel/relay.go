@@ -13,43 +13,66 @@ import (
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
-// openTimeout bounds the wait for the other node in Open.
-const openTimeout = time.Second
+const (
+	// openTimeout bounds the wait for the owner in Open.
+	openTimeout = time.Second
+	// directTimeout replaces it for the direct attempt if there is a third node to try. The connection is already open.
+	directTimeout = 300 * time.Millisecond
+)
 
-// Open opens a tunnel to the node whose management port is at addr (host:port). The tunnel ends with ctx, or when either
-// direction is cancelled. The errors are those of peer.Method.Call; a node of release 0.3 returns UNKNOWN_METHOD.
-func Open(ctx context.Context, peers *peer.Peers, addr string) (rpcnet.MuxStream, error) {
-	opening, cancel := context.WithTimeout(ctx, openTimeout)
-	defer cancel()
-	id, err := methodOpen.Call(opening, peers, addr, struct{}{})
-	if err != nil {
-		return nil, err
+// Open opens a tunnel to the node whose management port is at addr (host:port). If that node does not respond, and via is
+// not empty, it tries again through the node whose management port is at via.
+//
+// The tunnel ends with ctx, or when either direction is cancelled. The errors are those of peer.Method.Call; a node of
+// release 0.3 returns UNKNOWN_METHOD.
+func Open(ctx context.Context, peers *peer.Peers, addr, via string) (rpcnet.MuxStream, error) {
+	if via == "" {
+		return (&relayEnd{peers: peers, addr: addr}).open(ctx, openTimeout)
 	}
-	e := &relayEnd{peers: peers, addr: addr, id: id}
-	e.ctx, e.abort = context.WithCancel(ctx)
-	return e, nil
+	if stream, err := (&relayEnd{peers: peers, addr: addr}).open(ctx, directTimeout); err == nil {
+		return stream, nil
+	}
+	return (&relayEnd{peers: peers, addr: via, passTo: addr}).open(ctx, openTimeout)
 }
 
 // relayEnd is the stream of the relaying node. It implements rpcnet.MuxStream.
 type relayEnd struct {
-	peers  *peer.Peers
-	addr   string
-	id     uint64
-	ctx    context.Context
-	abort  context.CancelFunc
-	unread []byte // the rest of the last chunk
+	peers        *peer.Peers
+	addr, passTo string // the node that gets the calls, and message.PassTo
+	id           uint64
+	ctx          context.Context
+	abort        context.CancelFunc
+	unread       []byte // the rest of the last chunk
+}
+
+func (e *relayEnd) open(ctx context.Context, timeout time.Duration) (rpcnet.MuxStream, error) {
+	opening, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	resp, err := e.call(opening, methodOpen, message{})
+	if err != nil {
+		return nil, err
+	}
+	e.id = resp.Tunnel
+	e.ctx, e.abort = context.WithCancel(ctx)
+	return e, nil
+}
+
+func (e *relayEnd) call(ctx context.Context, m method, req message) (message, error) {
+	req.PassTo = e.passTo
+	req.Tunnel = e.id
+	return m.Call(ctx, e.peers, e.addr, req)
 }
 
 func (e *relayEnd) Read(b []byte) (int, error) {
 	if len(e.unread) == 0 {
-		c, err := methodRead.Call(e.ctx, e.peers, e.addr, e.id)
+		resp, err := e.call(e.ctx, methodRead, message{})
 		if err != nil {
 			return 0, err
 		}
-		if c.End {
+		if resp.End {
 			return 0, io.EOF
 		}
-		e.unread = c.Data
+		e.unread = resp.Data
 	}
 	n := copy(b, e.unread)
 	e.unread = e.unread[n:]
@@ -58,7 +81,7 @@ func (e *relayEnd) Read(b []byte) (int, error) {
 
 func (e *relayEnd) Write(b []byte) (n int, err error) {
 	for part := range slices.Chunk(b, chunkBytes) {
-		if _, err := methodWrite.Call(e.ctx, e.peers, e.addr, chunk{Tunnel: e.id, Data: part}); err != nil {
+		if _, err := e.call(e.ctx, methodWrite, message{Data: part}); err != nil {
 			e.abort()
 			return n, err
 		}
@@ -73,7 +96,7 @@ func (e *relayEnd) TryWriteAll([]byte) error { return quic.ErrWouldBlock }
 // Close tells the owner that no more bytes follow. Like the Close of a QUIC stream, it does not wait.
 func (e *relayEnd) Close() error {
 	go func() {
-		if _, err := methodWrite.Call(e.ctx, e.peers, e.addr, chunk{Tunnel: e.id, End: true}); err != nil {
+		if _, err := e.call(e.ctx, methodWrite, message{End: true}); err != nil {
 			e.abort()
 		}
 	}()

@@ -88,7 +88,7 @@ const (
 func (l Loss) String() string {
 	switch l {
 	case LostInbound:
-		return "no leader connects to this node's management port"
+		return "no message of a leader reaches this node's management port"
 	case LostOutbound:
 		return "this node cannot connect to the leader's management port"
 	case LostEntries:

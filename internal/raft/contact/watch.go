@@ -33,17 +33,28 @@ type Watch struct {
 
 	mu      sync.Mutex
 	tracker *Tracker
+	// inContact ends when this server is cut off. It is replaced when the server is well again.
+	inContact    context.Context
+	endInContact context.CancelFunc
 }
 
 // NewWatch returns a Watch that finds no loss until Run has been called.
 func NewWatch(cfg Config) *Watch {
 	w := &Watch{cfg: cfg, tracker: NewTracker(cfg.Self)}
 	w.status.Store(&Status{})
+	w.inContact, w.endInContact = context.WithCancel(context.Background())
 	return w
 }
 
 // Status returns the result of the last round. It takes no lock.
 func (w *Watch) Status() Status { return *w.status.Load() }
+
+// UntilCutOff returns a context that ends when this server is cut off, or has ended if it is.
+func (w *Watch) UntilCutOff() context.Context {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.inContact
+}
 
 // Callers returns the ids of the servers whose pings have arrived lately.
 func (w *Watch) Callers() []string {
@@ -69,7 +80,7 @@ func (w *Watch) Run(ctx context.Context) {
 		status := w.tracker.BeginRound(facts)
 		ping, recipients := w.tracker.NextPing()
 		w.mu.Unlock()
-		w.logChange(*w.status.Swap(&status), status)
+		w.publish(status)
 		for _, id := range recipients {
 			jobs.Go(func() { w.sendPing(ctx, id, ping) })
 		}
@@ -82,7 +93,15 @@ func (w *Watch) Run(ctx context.Context) {
 	}
 }
 
-func (w *Watch) logChange(before, now Status) {
+func (w *Watch) publish(now Status) {
+	before := w.status.Swap(&now)
+	w.mu.Lock()
+	if now.CutOff {
+		w.endInContact()
+	} else if before.CutOff {
+		w.inContact, w.endInContact = context.WithCancel(context.Background())
+	}
+	w.mu.Unlock()
 	switch {
 	case now.CutOff && !before.CutOff:
 		w.cfg.Log.Warn("this node is cut off from a working majority: it gives up its sessions, and refuses clients", "why", now.Loss.String())
