@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/raft/contact"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -10,7 +11,11 @@ import (
 var (
 	errDiskFull = wire.Errorf(wire.Code_UNAVAILABLE, "the disk of this node is full: try another node")
 	errCutOff   = wire.Errorf(wire.Code_UNAVAILABLE, "this node is cut off from the other nodes: try another node")
+	errNoLeader = wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot reach a quorum: try another node")
 )
+
+// electionWait is how long a client waits for a node that has lost its leader to find one.
+const electionWait = time.Second
 
 // staleness tells whether a node may have missed entries of the log: its disk is full or hangs, it is fenced, or it has lost
 // a direction of its link with the leader. Revocations do not wait for such a node. But it may still reach other nodes,
@@ -56,9 +61,22 @@ func (s *staleness) confirm(ctx context.Context) error {
 	if err := s.checkLog(); err != nil {
 		return err
 	}
+	if s.contact().Loss == 0 {
+		return s.catchUpUntilCutOff(ctx)
+	}
+	// The node may be the only one without a leader. Its callers must not wait here for long.
+	if s.checkServing() != nil {
+		return errNoLeader
+	}
+	ctx, cancel := context.WithTimeout(ctx, electionWait)
+	defer cancel()
+	return s.catchUpUntilCutOff(ctx)
+}
+
+func (s *staleness) catchUpUntilCutOff(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer context.AfterFunc(s.untilCutOff(), cancel)() // the caller is then better off at another node
+	defer context.AfterFunc(s.untilCutOff(), cancel)()
 	return s.catchUp(ctx)
 }
 
