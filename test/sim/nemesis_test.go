@@ -352,6 +352,9 @@ func (n *nemesis) breakDisk(err error, stalled bool) func() {
 // stormRounds is how many rounds of trouble a storm has at most.
 const stormRounds = 5
 
+// closedPortRounds is how many rounds with a closed port precede each storm.
+const closedPortRounds = 4
+
 // run makes trouble for d: storms of some rounds each, with calm between them where
 // the grade has it. Relays take the first part of each calm.
 func (n *nemesis) run(d time.Duration) {
@@ -361,7 +364,9 @@ func (n *nemesis) run(d time.Duration) {
 		n.w.setStorm(true)
 		// This fault has many kinds, of which few matter. It would be too rare if it were only drawn.
 		if i := slices.IndexFunc(n.faults, func(f fault) bool { return f.name == "closed-port" }); i >= 0 {
-			n.judgedRound(n.faults[i])
+			for range closedPortRounds {
+				n.judgedRound(n.faults[i])
+			}
 		}
 		drawn := n.faultsOfStorm()
 		for range 1 + n.rng.IntN(stormRounds) {

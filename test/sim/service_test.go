@@ -172,16 +172,27 @@ var minorityFaults = []string{
 	"disk-stall", "disk-error", "disk-sync-error", "disk-full",
 }
 
-// judgedRound is a round with a single fault of a minority, during which all sessions must be served (P11). If the cluster
-// has not recovered from earlier faults, it reports false and does nothing.
+// judgedRound is a round with a single fault of a minority, during which all sessions must be served (P11). It first lets the
+// cluster recover from earlier faults. If it does not recover, judgedRound reports false and starts no fault.
 func (n *nemesis) judgedRound(f fault) bool {
 	w := n.w
-	st := n.status()
-	if n.jury == nil || !w.isWhole(st) {
+	if n.jury == nil || w.violated() {
 		return false
+	}
+	for _, m := range w.machines { // a power cut at a random write would be a second fault
+		m.disk.setLucky(true)
+		defer m.disk.setLucky(false)
 	}
 	a := w.admin()
 	defer func() { _ = a.Close() }()
+	if err := w.awaitHealthy(a); err != nil {
+		w.note("no verdict on service: %v", err)
+		return false
+	}
+	st := n.status()
+	if !w.isWhole(st) {
+		return false
+	}
 	if err := n.jury.seat(a); err != nil {
 		w.note("the witnesses stay where they are: %v", err)
 	}
@@ -198,9 +209,13 @@ func (n *nemesis) judgedRound(f fault) bool {
 		fell, _ := m.fallen()
 		return fell || m.running() == nil
 	}
-	if !slices.ContainsFunc(spared, hasFallen) {
+	mustRun := spared
+	if len(n.struck) > 1 { // a fault of the link between two machines
+		mustRun = w.machines
+	}
+	if !slices.ContainsFunc(mustRun, hasFallen) {
 		failures, _ := n.jury.demandService(pathsVia(spared[n.rng.IntN(len(spared))]), w.serviceTime())
-		if len(failures) > 0 && !slices.ContainsFunc(spared, hasFallen) {
+		if len(failures) > 0 && !slices.ContainsFunc(mustRun, hasFallen) {
 			w.violation("no service during the fault %s: %s", f.name, failures[0])
 		}
 	}
