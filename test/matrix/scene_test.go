@@ -345,8 +345,10 @@ func (s *scene) verdictGone() {
 func (s *scene) verdictAll() {
 	s.checkMigrations()
 	s.checkIntervals()
+	// The clients leave by dropping their links. Soon after a stall, their owner waits for them to return (F4).
+	const letsGoWithin = 2*migrate.ReconnectMin + 5*time.Second
 	for _, p := range s.running() {
-		s.w.must(p.id+" has let go of everything", 5*time.Second, func() bool { return p.wk.Sessions() == 0 })
+		s.w.must(p.id+" has let go of everything", letsGoWithin, func() bool { return p.wk.Sessions() == 0 })
 		for id := range s.w.facts.began {
 			_, err := p.wk.Target().AwaitWarm(s.w.ctx, &wire.WarmReq{Migration: id})
 			if wire.CodeOf(err) != wire.Code_UNKNOWN_MIGRATION {
