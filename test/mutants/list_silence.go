@@ -10,6 +10,7 @@ var silenceRules = []Mutant{
 	},
 	{
 		Name: "suspicion-is-proof", Fault: "an owner that only the leader has lost is fenced while it holds its lease", Nemesis: "estrange", Storm: "closed-port",
+		Package: "test/sim", Tests: "TestOwnerThatOnlyTheLeaderLostReadsNothingStale",
 		Edits: []Edit{{"internal/leader/director/detect.go", "	if sus.ended {\n		r.proposeFence(", "	if sus.ended || sus.why != \"\" {\n		r.proposeFence("}},
 	},
 	{

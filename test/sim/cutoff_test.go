@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -33,6 +34,42 @@ func (s *stage) seatedJury() *jury {
 
 func hasFault(m *machine, code string) bool {
 	return slices.ContainsFunc(m.running().Faults(), func(f admin.Fault) bool { return f.Code == code })
+}
+
+// An owner that only the leader has lost still gets the promises of the other voter, and answers reads under its lease.
+// If the leader fenced it before those promises had expired, the reader at the owner would miss writes of the next owner.
+func TestOwnerThatOnlyTheLeaderLostReadsNothingStale(t *testing.T) {
+	sceneOfVoters(t, 3, func(s *stage) {
+		j := s.newJury(s.c)
+		for range 12 { // the outcome depends on when in a renewal the link breaks
+			rig.Must(t, j.seat(s.admin))
+			time.Sleep(2 * time.Second) // a new incarnation is fenced only when it has had time to renew its lease
+			s.failOverUnderAReader(j, s.followers()[0])
+			s.net.heal()
+			s.healthy()
+		}
+	})
+}
+
+// failOverUnderAReader cuts the link between the leader and owner. It writes to owner's witness as soon as another node
+// serves it, while a reader stays at owner.
+func (s *stage) failOverUnderAReader(j *jury, owner *machine) {
+	leader, wit := s.leader(), j.witnesses[slices.Index(s.machines, owner)]
+	s.net.shape(leader.ip, owner.ip, func(l *link) { l.cut = true })
+	s.net.shape(owner.ip, leader.ip, func(l *link) { l.cut = true })
+	ctx, cancel := context.WithTimeout(context.Background(), s.serviceTime())
+	var reader sync.WaitGroup
+	reader.Go(func() { j.readAtHome(ctx, wit) })
+	defer reader.Wait()
+	defer cancel()
+
+	backEnd := pathsVia(leader)[1]
+	for backEnd.write(s.c.within(20*time.Millisecond), wit) != nil {
+		if sleepFor(ctx, time.Millisecond) != nil {
+			s.t.Fatal("the session took no write")
+		}
+	}
+	time.Sleep(time.Second) // the reader goes on until the old owner's lease has expired
 }
 
 // A path that drops large packets lets the leader's heartbeats through, but not its entries.
