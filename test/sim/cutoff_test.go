@@ -41,10 +41,12 @@ func hasFault(m *machine, code string) bool {
 func TestOwnerThatOnlyTheLeaderLostReadsNothingStale(t *testing.T) {
 	sceneOfVoters(t, 3, func(s *stage) {
 		j := s.newJury(s.c)
-		for range 12 { // the outcome depends on when in a renewal the link breaks
+		for round := range 12 {
 			rig.Must(t, j.seat(s.admin))
 			time.Sleep(2 * time.Second) // a new incarnation is fenced only when it has had time to renew its lease
-			s.failOverUnderAReader(j, s.followers()[0])
+			// The outcome depends on the owner's clock, and on when between two renewals the link breaks.
+			time.Sleep(time.Duration(round) * 11 * time.Millisecond)
+			s.failOverUnderAReader(j, s.followers()[round%2])
 			s.net.heal()
 			s.healthy()
 		}
