@@ -10,8 +10,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodPing carries the pings of package contact. It shares its connection with a follower's proposals.
-var methodPing = peer.Method[contact.Ping, contact.Pong]{Name: "contact.ping", ServedBy: peer.NodeOfOwnCell}
+// methodPing carries the pings of package contact. It shares its connection with a follower's proposals, and is
+// immediate so that a backlog of proposals does not look like a closed port.
+var methodPing = peer.Method[contact.Ping, contact.Pong]{Name: "contact.ping", ServedBy: peer.NodeOfOwnCell, Immediate: true}
 
 func (g *Group) newContactWatch() *contact.Watch {
 	return contact.NewWatch(contact.Config{

@@ -17,6 +17,9 @@ type Method[Req, Resp any] struct {
 	Lane     Lane
 	// DuringRecovery lets a recovering cell serve the method to other cells.
 	DuringRecovery bool
+	// Immediate says that the handler never blocks. It then runs on the goroutine that reads the connection, so the
+	// method is served even while the lane is full of slow calls.
+	Immediate bool
 }
 
 // Servers says which nodes serve a method.
@@ -66,7 +69,7 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 	if m.ServedBy == 0 {
 		panic("peer: the method " + m.Name + " does not say who serves it")
 	}
-	s.add(m.Name, handler{servedBy: m.ServedBy, lane: m.Lane, local: fn, serve: func(ctx context.Context, body []byte) (_ []byte, err error) {
+	s.add(m.Name, handler{servedBy: m.ServedBy, lane: m.Lane, immediate: m.Immediate, local: fn, serve: func(ctx context.Context, body []byte) (_ []byte, err error) {
 		if m.ServedBy.namesCell() {
 			if body, err = s.openCellCall(body, m.ServedBy, m.DuringRecovery); err != nil {
 				return nil, err

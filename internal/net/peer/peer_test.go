@@ -389,6 +389,11 @@ func TestPeerOverload(t *testing.T) {
 	if len(started) != 0 {
 		t.Error("a refused call was run")
 	}
+	ping := Method[string, string]{Name: "ping", ServedBy: AnyNode, Immediate: true}
+	ping.Register(p.services, func(_ context.Context, text string) (string, error) { return text, nil })
+	if got, err := ping.Call(t.Context(), p.client, p.addr, "here"); got != "here" || err != nil {
+		t.Errorf("an immediate method in a full lane returned %q, %v", got, err)
+	}
 	close(release)
 	wg.Wait()
 }

@@ -157,6 +157,10 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 	if err != nil {
 		return s.respondError(id, err)
 	}
+	if h.immediate {
+		body, err := s.runHandler(s.ctx, h, call)
+		return s.respondResult(id, body, err)
+	}
 	// A missing or excessive timeout is replaced by the maximum.
 	timeout := callTimeoutMax
 	if us := call.TimeoutUs; us > 0 && us < uint64(callTimeoutMax.Microseconds()) {
@@ -186,12 +190,7 @@ func (s *serverConn) startCall(id uint64, call *wire.PeerCall) error {
 		delete(s.calls, id)
 		s.bytes -= len(call.Body)
 		s.mu.Unlock()
-		if err != nil {
-			err = s.respondError(id, err)
-		} else {
-			err = s.respond(id, &wire.PeerAnswer{Body: body})
-		}
-		if err != nil {
+		if err := s.respondResult(id, body, err); err != nil {
 			s.fail(err)
 		}
 	})
@@ -216,6 +215,14 @@ func (s *serverConn) runHandler(ctx context.Context, h handler, call *wire.PeerC
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%q was sent to a node of another cell", call.Method)
 	}
 	return h.serve(ctx, call.Body)
+}
+
+// respondResult queues the response for what a handler has returned.
+func (s *serverConn) respondResult(id uint64, body []byte, err error) error {
+	if err != nil {
+		return s.respondError(id, err)
+	}
+	return s.respond(id, &wire.PeerAnswer{Body: body})
 }
 
 // respondError queues an error response.

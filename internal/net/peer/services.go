@@ -29,10 +29,11 @@ func CallerOf(ctx context.Context) Caller {
 
 // handler serves one method.
 type handler struct {
-	servedBy Servers
-	lane     Lane
-	serve    func(ctx context.Context, body []byte) ([]byte, error) // it may keep body
-	local    any                                                    // the typed function behind serve
+	servedBy  Servers
+	lane      Lane
+	immediate bool
+	serve     func(ctx context.Context, body []byte) ([]byte, error) // it may keep body
+	local     any                                                    // the typed function behind serve
 }
 
 // CellCheck returns an error unless this node may serve a call to a cell. The last two arguments are the method's fields.

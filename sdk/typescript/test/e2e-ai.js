@@ -83,6 +83,8 @@ export async function checkChats(t, nodes, baton, logBytes) {
     void approve(b, -2)
     void approve(b, -3)
     await script.execute.reached
+    // A tab stops only an answer that it knows to be running.
+    await show(tabs, 'submitted', 'p', `|${'<pay approval-responded>'.repeat(3)}`)
     await a.stop()
     await show(tabs, 'ready', 'p', `|${'<pay output-error>'.repeat(3)}`)
   })
