@@ -3,11 +3,14 @@ package rpcnet
 import (
 	"context"
 	"errors"
+	"net"
 	"runtime"
 	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // Handshake admission. A handshake costs about a millisecond of processor time,
@@ -20,7 +23,8 @@ import (
 // connection from Accept, which needs no response from the client. A slot
 // expires after a second, so a client that sends only half of its hello cannot
 // hold it. Beyond HandshakesUnverifiedMax pending handshakes, only clients with
-// a validated address get a slot.
+// a validated address get a slot. The last eighth of the slots, and of the rate of
+// handshakes, is kept for addresses that have begun only a few in this second.
 const (
 	// handshakesPerProcessor is how many handshakes may wait for each processor. That many
 	// keep it busy for about 50 ms: longer than the node's own pauses, shorter than any
@@ -31,6 +35,10 @@ const (
 	// The acceptors and that queue together hold more connections than there are
 	// slots, so that this does not happen.
 	acceptors = 256
+	// fewHandshakes is how many handshakes in a second an address may begin from the reserves.
+	fewHandshakes = 4
+	// reserveDivisor makes an eighth of a limit its reserve.
+	reserveDivisor = 8
 )
 
 // HandshakesWaitingMaxDefault returns the default limit of handshakes that wait
@@ -47,17 +55,54 @@ type tokenBucket struct {
 	begun             bool
 }
 
-func (b *tokenBucket) takeToken(now time.Duration) bool {
+func (b *tokenBucket) takeToken(now time.Duration) bool { return b.takeTokenAbove(now, 0) }
+
+// takeTokenAbove takes a token if that leaves at least reserve tokens.
+func (b *tokenBucket) takeTokenAbove(now time.Duration, reserve float64) bool {
 	if !b.begun {
 		b.begun, b.tokens, b.at = true, b.perSecond, now
 	}
 	b.tokens = min(b.perSecond, b.tokens+b.perSecond*max(0, now-b.at).Seconds())
 	b.at = now
-	if b.tokens < 1 {
+	if b.tokens < 1+reserve {
 		return false
 	}
 	b.tokens--
 	return true
+}
+
+// handshakeRate limits the new connections of all addresses together, with a reserve for those that connect rarely.
+type handshakeRate struct {
+	bucket tokenBucket
+	since  time.Duration  // the beginning of this second
+	recent map[string]int // the connections in this second, by address
+}
+
+// take counts a connection, unless the rate is used up for its address. isRare reports that the address may use reserves.
+func (r *handshakeRate) take(now time.Duration, address string) (isRare, ok bool) {
+	if r.recent == nil || now-r.since >= time.Second {
+		r.since = now
+		r.recent = map[string]int{}
+	}
+	isRare = r.recent[address] < fewHandshakes
+	reserve := r.bucket.perSecond / reserveDivisor
+	if isRare {
+		reserve = 0
+	}
+	if !r.bucket.takeTokenAbove(now, reserve) {
+		return isRare, false
+	}
+	r.recent[address]++
+	return isRare, true
+}
+
+// unverifiedAddress is the address of all QUIC connections whose sender has not proved its own. Otherwise a forged sender
+// would use up the share of another.
+const unverifiedAddress = "unverified"
+
+// needsVerifiedAddress reports whether a new client must first prove its address.
+func (s *Server) needsVerifiedAddress(net.Addr) bool {
+	return s.handshakes.Load() >= int64(s.cfg.HandshakesUnverifiedMax) || s.cfg.Budget.IsCrowded()
 }
 
 // handshake is the state of an admitted handshake, stored in its connection's
@@ -65,6 +110,8 @@ func (b *tokenBucket) takeToken(now time.Duration) bool {
 type handshake struct {
 	slot             uint64
 	waiting, pending atomic.Bool // waiting: it holds an admission slot; pending: it has not finished
+	holding          *connlimit.Holding
+	evicted          context.Context // ends when the budget has evicted the connection
 }
 
 type handshakeKey struct{}
@@ -73,27 +120,44 @@ type handshakeKey struct{}
 // reached. A refusal costs neither a key exchange nor a goroutine.
 func (s *Server) admitBeforeHandshake(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	ip := hostOf(info.RemoteAddr)
+	address := connlimit.AddressOf(info.RemoteAddr.String())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.cfg.Clock.Now()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.takeToken(now) {
+	isRare, ok := s.handshakeRate.take(now, address)
+	if !ok || s.closing || s.connCount >= s.cfg.ConnsMax || s.addresses[ip] >= s.cfg.ConnsPerIPMax {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many connections")
 	}
 	slot, ok := s.slots.Acquire(now)
+	if ok && !isRare && s.slots.Free() < s.slots.Max/reserveDivisor {
+		s.slots.Release(slot)
+		ok = false
+	}
 	if !ok {
 		s.counts.refused.Add(1)
 		return nil, errors.New("too many handshakes at once")
+	}
+	if !info.AddrVerified {
+		address = unverifiedAddress
+	}
+	evicted, evict := context.WithCancel(context.Background())
+	holding, ok := s.cfg.Budget.Add(connlimit.Conn{Address: address, Bytes: quicConnBytes, Evict: evict})
+	if !ok {
+		s.slots.Release(slot)
+		s.counts.refused.Add(1)
+		return nil, connlimit.ErrNoRoom
 	}
 	s.countConn(ip, 1)
 	if info.AddrVerified {
 		s.counts.verified.Add(1)
 	}
 	s.handshakes.Add(1)
-	h := &handshake{slot: slot}
+	h := &handshake{slot: slot, holding: holding, evicted: evicted}
 	h.waiting.Store(true)
 	h.pending.Store(true)
 	context.AfterFunc(ctx, func() {
+		holding.Release()
 		s.handshakeDone(h)
 		if e, ok := errors.AsType[*quic.TransportError](context.Cause(ctx)); ok && !e.Remote && e.ErrorCode == quic.ConnectionRefused {
 			s.counts.overflown.Add(1)

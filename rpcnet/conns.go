@@ -2,6 +2,7 @@ package rpcnet
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -31,6 +33,12 @@ type serverConn struct {
 	trusted              atomic.Bool  // see Stream.MarkAuthenticated
 	level                attachLevel
 
+	holding *connlimit.Holding // the connection's part of ServerConfig.Budget
+	unsent  *unsentBytes       // nil unless this is a client's QUIC connection
+	// untilLogin ends at the connection's first login, or with the connection.
+	untilLogin   context.Context
+	endLoginWait context.CancelFunc
+
 	secured atomic.Pointer[security] // set once the handshake is complete
 
 	sessions map[*Stream]connSession
@@ -48,7 +56,6 @@ const (
 
 // markAttached records that the stream's client has attached to its session.
 func (st *Stream) markAttached() {
-	st.MarkAuthenticated()
 	now := attachedMembers
 	if st.listens {
 		now = attachedListeners
@@ -106,13 +113,15 @@ func (c *serverConn) tlsParameters(identify func(tls.ConnectionState) (role, nam
 	return now
 }
 
-func (s *Server) newConn(qc MuxConn) *serverConn {
+func (s *Server) newConn(qc MuxConn, holding *connlimit.Holding) *serverConn {
 	cs := qc.ConnectionState()
-	return &serverConn{
+	c := &serverConn{
 		qc: qc, alpn: cs.TLS.NegotiatedProtocol, relayed: cs.TLS.NegotiatedProtocol == ALPNRelay,
 		early: cs.Used0RTT, resumed: cs.TLS.DidResume, since: s.cfg.Clock.Now(), sessions: map[*Stream]connSession{},
-		writer: connWriter{workers: &s.workers}, sessionsMax: s.cfg.SessionsPerConnMax,
+		writer: connWriter{workers: &s.workers}, sessionsMax: s.cfg.SessionsPerConnMax, holding: holding,
 	}
+	c.untilLogin, c.endLoginWait = context.WithCancel(qc.Context())
+	return c
 }
 
 // Conn describes one connection.
@@ -205,8 +214,10 @@ func (s *Server) removeConn(c *serverConn) {
 	s.connsByLevel[c.level]--
 }
 
-// SetIdentity records the identity of the stream's client, for ConnList.
-func (st *Stream) SetIdentity(identity string) {
+// SetGrant records who the stream's client is, for ConnList and for the budget. It must be called before Recv, Send or Relay.
+func (st *Stream) SetGrant(g *wire.Grant) {
+	st.grant = &wire.Grant{Identity: g.GetIdentity(), Allowed: g.GetAllowed(), Address: g.GetAddress()} // the worker changes g
+	identity := g.GetIdentity()
 	if identity == "" {
 		return
 	}

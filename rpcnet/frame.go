@@ -13,36 +13,38 @@ import (
 const (
 	// frameHeaderBytes precede each frame: its length, big-endian.
 	frameHeaderBytes = 4
-	// FrameStepBytes bounds how far a reader allocates ahead of the bytes that
-	// have arrived, so a peer that announces a large frame and sends nothing
-	// costs little.
-	FrameStepBytes = 64 << 10
+	// A reader's buffer has firstStepBytes, and then at most stepFactor times the bytes that have arrived. So a peer that
+	// announces a large frame and sends nothing costs little.
+	firstStepBytes = 2 << 10
+	stepFactor     = 4
+	// FrameKeepBytes is the size up to which a stream keeps a buffer for its next frame.
+	FrameKeepBytes = 64 << 10
 )
 
 // ReadFrame reads one frame: a four-byte big-endian length, which may be zero,
 // and that many bytes. It returns the body, in buf's memory if it fits, so the
 // body is valid until buf is used again.
 //
-// It fails with FRAME_TOO_LARGE if the length exceeds max; nothing is allocated
+// It fails with FRAME_TOO_LARGE if the length exceeds limit; nothing is allocated
 // then, and the caller must close r. It returns io.EOF if r ends between
 // frames, io.ErrUnexpectedEOF if it ends within a frame, and otherwise r's
 // error.
-func ReadFrame(r io.Reader, max int, buf []byte) ([]byte, error) {
+func ReadFrame(r io.Reader, limit int, buf []byte) ([]byte, error) {
 	// The header is read into buf too, so that it does not escape to the heap.
 	buf = slices.Grow(buf[:0], frameHeaderBytes)[:frameHeaderBytes]
 	if _, err := io.ReadFull(r, buf); err != nil {
 		return nil, err
 	}
 	announced := binary.BigEndian.Uint32(buf)
-	if uint64(announced) > uint64(max) {
-		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a frame of %d bytes was announced; at most %d are allowed here", announced, max)
+	if uint64(announced) > uint64(limit) {
+		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a frame of %d bytes was announced; at most %d are allowed here", announced, limit)
 	}
 	size := int(announced)
 	buf = buf[:0]
 	for len(buf) < size {
-		step := min(size-len(buf), FrameStepBytes)
 		at := len(buf)
-		buf = slices.Grow(buf, step)[:at+step]
+		end := min(size, max(cap(buf), firstStepBytes, stepFactor*at))
+		buf = slices.Grow(buf, end-at)[:end]
 		if _, err := io.ReadFull(r, buf[at:]); err != nil {
 			if err == io.EOF {
 				err = io.ErrUnexpectedEOF

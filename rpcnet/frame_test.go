@@ -21,7 +21,7 @@ func rawFrame(body []byte) []byte {
 func TestFrameRoundTrip(t *testing.T) {
 	var stream []byte
 	var want []*wire.PeerHello
-	for _, n := range []int{0, 1, 100, FrameStepBytes - 1, FrameStepBytes, 3*FrameStepBytes + 7} {
+	for _, n := range []int{0, 1, 100, FrameKeepBytes - 1, FrameKeepBytes, 3*FrameKeepBytes + 7} {
 		m := &wire.PeerHello{ClusterId: bytes.Repeat([]byte{7}, n)}
 		want = append(want, m)
 		var err error
@@ -66,8 +66,8 @@ func TestFrameTooLarge(t *testing.T) {
 }
 
 func TestFrameCutShort(t *testing.T) {
-	whole := rawFrame(bytes.Repeat([]byte{1}, FrameStepBytes+10))
-	for _, cut := range []int{1, 3, 4, 5, FrameStepBytes, FrameStepBytes + 4, len(whole) - 1} {
+	whole := rawFrame(bytes.Repeat([]byte{1}, FrameKeepBytes+10))
+	for _, cut := range []int{1, 3, 4, 5, FrameKeepBytes, FrameKeepBytes + 4, len(whole) - 1} {
 		if _, err := ReadFrame(bytes.NewReader(whole[:cut]), 1<<20, nil); !errors.Is(err, io.ErrUnexpectedEOF) {
 			t.Errorf("cut at %d: %v, want io.ErrUnexpectedEOF", cut, err)
 		}
@@ -81,7 +81,7 @@ func TestFrameAllocatesOnlyWhatArrives(t *testing.T) {
 	if _, err := ReadFrame(r, 16<<20, nil); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Fatal(err)
 	}
-	if r.largest > FrameStepBytes {
+	if r.largest > firstStepBytes {
 		t.Fatalf("offered the network a buffer of %d bytes on an announcement alone", r.largest)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // This file supports gateways: packages that carry this package's streams over
@@ -17,8 +19,9 @@ const StreamsPerPageSession = 3
 // returns when the connection has ended. Each stream carries the frames of a
 // baton/1 stream. heartbeat is the interval between heartbeats, or 0 for none.
 // A stream is reset if its client sends nothing for heartbeatsMissed intervals.
-func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
-	s.serveGateway(mc, heartbeat, func(c *serverConn) {
+// holding is the connection's part of ServerConfig.Budget.
+func (s *Server) ServeConn(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration) {
+	s.serveGateway(mc, holding, heartbeat, func(c *serverConn) {
 		c.sessionsMax, c.warmMax = (StreamsPerPageSession-1)*c.sessionsMax, c.sessionsMax
 		s.serveStreams(c, &s.shared)
 	})
@@ -26,17 +29,19 @@ func (s *Server) ServeConn(mc MuxConn, heartbeat time.Duration) {
 
 // ServeStream is ServeConn for a connection with a single stream, which it
 // serves on the caller's goroutine.
-func (s *Server) ServeStream(mc MuxConn, stream MuxStream, heartbeat time.Duration) {
-	s.serveGateway(mc, heartbeat, func(c *serverConn) {
+func (s *Server) ServeStream(mc MuxConn, stream MuxStream, holding *connlimit.Holding, heartbeat time.Duration) {
+	s.serveGateway(mc, holding, heartbeat, func(c *serverConn) {
 		s.addConn(c)
 		defer s.removeConn(c)
 		defer context.AfterFunc(s.ctx, func() { closeConn(mc) })()
-		s.serveStream(s.addStream(c, stream, &s.shared))
+		if st := s.addStream(c, stream, &s.shared); st != nil {
+			s.serveStream(st)
+		}
 		closeConn(mc)
 	})
 }
 
-func (s *Server) serveGateway(mc MuxConn, heartbeat time.Duration, serve func(*serverConn)) {
+func (s *Server) serveGateway(mc MuxConn, holding *connlimit.Holding, heartbeat time.Duration, serve func(*serverConn)) {
 	s.mu.Lock()
 	closing := s.closing
 	if !closing {
@@ -48,19 +53,24 @@ func (s *Server) serveGateway(mc MuxConn, heartbeat time.Duration, serve func(*s
 		return
 	}
 	defer s.workers.Done()
-	c := s.newConn(mc)
+	c := s.newConn(mc, holding)
 	c.heartbeat = heartbeat
 	serve(c)
 }
 
 // AdmitGatewayConn counts a gateway's connection against the server's limits. The caller
 // must call release when the connection has ended. If ok is false, a limit is
-// reached and the caller must close the connection. The limit of one address does not apply to a proxy.
+// reached and the caller must close the connection. The limits of one address, and the rate of
+// handshakes, do not apply to a proxy.
 func (s *Server) AdmitGatewayConn(remote net.Addr, isProxy bool) (release func(), ok bool) {
 	ip := hostOf(remote)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closing || s.connCount >= s.cfg.ConnsMax || !isProxy && s.addresses[ip] >= s.cfg.ConnsPerIPMax || !s.handshakeRate.takeToken(s.cfg.Clock.Now()) {
+	ok = !s.closing && s.connCount < s.cfg.ConnsMax && (isProxy || s.addresses[ip] < s.cfg.ConnsPerIPMax)
+	if ok && !isProxy {
+		_, ok = s.handshakeRate.take(s.cfg.Clock.Now(), connlimit.AddressOf(remote.String()))
+	}
+	if !ok {
 		s.counts.refused.Add(1)
 		return nil, false
 	}
@@ -71,6 +81,9 @@ func (s *Server) AdmitGatewayConn(remote net.Addr, isProxy bool) (release func()
 		s.countConn(ip, -1)
 	}, true
 }
+
+// Budget returns the budget in which gateways count their connections.
+func (s *Server) Budget() *connlimit.Budget { return s.cfg.Budget }
 
 // countConn adds n to the connection counts, in total and for ip. s.mu is held.
 func (s *Server) countConn(ip string, n int) {

@@ -19,11 +19,13 @@ const heartbeatsMissed = 3
 // nothing new to acknowledge.
 
 // activityReader reads from a Stream and records that the client is alive, even
-// in the middle of a large frame.
+// in the middle of a large frame. It also counts the buffer that it reads into.
 type activityReader Stream
 
 func (r *activityReader) Read(b []byte) (int, error) {
+	r.input.Set(r.holding, max(cap(r.buf), r.frameBytes+len(b)))
 	n, err := r.r.Read(b)
+	r.frameBytes += n
 	if n > 0 {
 		r.received.Store(true)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -36,6 +37,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(st.Context(), cancel)()
+	st.holding.Grow(relayBytes)
 	owner, err := s.relays.open(ctx, to)
 	if err != nil {
 		err = wire.Errorf(wire.Code_UNAVAILABLE, "cannot reach the owner at %s: %v", strings.Join(to.Addrs, ", "), err)
@@ -46,6 +48,7 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	expectAck := func() { s.relays.expectAck(owner, to) }
 
 	qs, up := owner.stream, owner.queue
+	up.holding = st.holding
 	defer qs.CancelRead(quic.StreamErrorCode(wire.Code_MOVED)) // a no-op once the stream was read to its end
 	expectAck()
 	if err := up.Send(forwardedFrame(first), false); err != nil {
@@ -98,7 +101,9 @@ func forwardedFrame(first *wire.ClientFrame) *wire.ClientFrame {
 // relayToOwner forwards the client's frames to the owner until the stream ends. It calls beforeSend for each.
 func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 	var frame []byte
+	var buffer connlimit.Gauge
 	for {
+		buffer.Set(st.holding, cap(frame))
 		b, err := st.recvRaw()
 		if err == nil && st.meter != nil {
 			f, _ := decodeClientFrame(b) // the owner refuses an invalid frame
@@ -115,13 +120,14 @@ func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
 		if room := up.BacklogDrained(); room != nil {
+			buffer.Set(st.holding, cap(frame))
 			<-room
 		}
 		beforeSend()
 		if up.sendRaw(frame, false) != nil {
 			return
 		}
-		if cap(frame) > FrameStepBytes {
+		if cap(frame) > FrameKeepBytes {
 			frame = nil
 		}
 	}
@@ -132,7 +138,9 @@ func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 func relayToClient(ctx context.Context, qs MuxStream, st *Stream, retry bool) error {
 	r := bufio.NewReaderSize(qs, StreamReadBytes)
 	var buf, frame []byte
+	var buffers connlimit.Gauge
 	for ; ; retry = false {
+		buffers.Set(st.holding, cap(buf)+cap(frame))
 		b, err := ReadFrame(r, wire.FrameBytesMax, buf)
 		if err != nil {
 			if ctx.Err() != nil || st.isEnded() {
@@ -150,6 +158,10 @@ func relayToClient(ctx context.Context, qs MuxStream, st *Stream, retry bool) er
 		buf = b
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
+		last := endsStream(b)
+		if !last && !st.MarkAuthenticated() {
+			return connlimit.ErrNoRoom
+		}
 		switch kind := frameKindField(b); {
 		case kind == serverFieldAttached:
 			st.markAttached()
@@ -159,11 +171,10 @@ func relayToClient(ctx context.Context, qs MuxStream, st *Stream, retry bool) er
 		// A client that does not read is dropped. Waiting for it would use up the
 		// flow control window of all clients that share the connection to the
 		// owner.
-		last := endsStream(b)
 		if st.sendRaw(frame, last) != nil || last {
 			return nil
 		}
-		if cap(buf) > FrameStepBytes {
+		if cap(buf) > FrameKeepBytes {
 			buf, frame = nil, nil
 		}
 	}

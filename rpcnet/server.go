@@ -44,7 +44,7 @@ type Server struct {
 	nextConnID    uint64
 	addresses     map[string]int // connections by IP
 	connCount     int
-	handshakeRate tokenBucket
+	handshakeRate handshakeRate
 	refusalRate   tokenBucket
 	denials       map[wire.Code]uint64
 	slots         connlimit.HandshakeSlots
@@ -65,14 +65,15 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 	s := &Server{
 		cfg: cfg, log: cfg.Log,
 		addresses: map[string]int{}, streams: map[*Stream]struct{}{}, conns: map[uint64]*serverConn{},
-		idle: make(chan struct{}), handshakeRate: tokenBucket{perSecond: float64(cfg.HandshakesPerSecondMax)}, slots: connlimit.HandshakeSlots{Max: cfg.HandshakesWaitingMax},
+		idle: make(chan struct{}), slots: connlimit.HandshakeSlots{Max: cfg.HandshakesWaitingMax},
 	}
+	s.handshakeRate.bucket.perSecond = float64(cfg.HandshakesPerSecondMax)
 	s.refusalRate.perSecond = refusalsPerSecondMax
 	s.shared.workers = &s.workers
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.tr = CarrierOf(cfg.Network).Muxer(cfg.Packet, MuxerOptions{
 		ConnContext:         s.admitBeforeHandshake,
-		VerifySourceAddress: func(net.Addr) bool { return s.handshakes.Load() >= int64(cfg.HandshakesUnverifiedMax) },
+		VerifySourceAddress: s.needsVerifiedAddress,
 		TokenKey:            cfg.TokenKey, ResetKey: cfg.ResetKey,
 	})
 	s.listener, err = s.tr.Listen(cfg.TLS, quicServerConfig(cfg))
@@ -158,6 +159,11 @@ func (s *Server) ConnCount() int {
 // serveConn serves one connection. Streams are accepted before the handshake is
 // complete only if the client resumes with 0-RTT; see zerortt.go.
 func (s *Server) serveConn(qc MuxConn) {
+	var holding *connlimit.Holding
+	if h := handshakeOf(qc); h != nil {
+		holding = h.holding
+		defer context.AfterFunc(h.evicted, func() { shedConn(qc) })()
+	}
 	if qc.ConnectionState().Used0RTT {
 		// This may be a replay, so it counts as a pending handshake until the
 		// handshake ends.
@@ -165,9 +171,16 @@ func (s *Server) serveConn(qc MuxConn) {
 	} else if !s.awaitHandshake(qc) {
 		return
 	}
-	c := s.newConn(qc)
-	if c.relayed && !s.authorizeRelayOrClose(qc, qc.ConnectionState().TLS) {
-		return
+	c := s.newConn(qc, holding)
+	if c.relayed {
+		if !s.authorizeRelayOrClose(qc, qc.ConnectionState().TLS) {
+			return
+		}
+		holding.Exempt()
+		c.endLoginWait()
+	} else if conn, ok := qc.(quicConn); ok {
+		c.unsent = &unsentBytes{conn: conn}
+		s.workers.Go(func() { countReceived(c.untilLogin, conn, holding) })
 	}
 	s.serveStreams(c, &c.writer)
 }
@@ -176,15 +189,42 @@ func (s *Server) serveConn(qc MuxConn) {
 func (s *Server) serveStreams(c *serverConn, w writer) {
 	s.addConn(c)
 	defer s.removeConn(c)
-	for {
-		s.delayAfterRefusals(c)
+	defer closeConn(c.qc) // a no-op if the connection is already closed
+	if !c.relayed {
+		s.serveUntilLogin(c, w)
+	}
+	for c.qc.Context().Err() == nil {
 		qs, err := c.qc.AcceptStream(s.ctx)
 		if err != nil {
-			closeConn(c.qc) // a no-op if the connection is already closed
 			return
 		}
-		st := s.addStream(c, qs, w)
-		s.workers.Go(func() { s.serveStream(st) })
+		if st := s.addStream(c, qs, w); st != nil {
+			s.workers.Go(func() { s.serveStream(st) })
+		}
+		s.delayAfterRefusals(c)
+	}
+}
+
+// serveUntilLogin serves the streams that a connection opens before its first login. It closes a connection that takes longer
+// than ServerConfig.LoginTimeout.
+func (s *Server) serveUntilLogin(c *serverConn, w writer) {
+	defer context.AfterFunc(s.ctx, c.endLoginWait)()
+	deadline := s.cfg.Clock.AfterFunc(s.cfg.LoginTimeout, func() {
+		if !c.trusted.Load() {
+			_ = c.qc.CloseWithError(quic.ApplicationErrorCode(wire.Code_DEADLINE_EXCEEDED), "no client of this connection has logged in")
+		}
+	})
+	defer deadline.Stop()
+	l := newLobby(c.holding)
+	s.workers.Go(func() { l.acceptStreams(c.untilLogin, c.qc) })
+	for qs := l.next(); qs != nil && c.qc.Context().Err() == nil; qs = l.next() {
+		if st := s.addStream(c, qs, w); st != nil {
+			s.workers.Go(func() {
+				defer l.leave()
+				s.serveStream(st)
+			})
+		}
+		s.delayAfterRefusals(c)
 	}
 }
 
@@ -202,9 +242,14 @@ func closeConn(mc MuxConn) {
 	_ = mc.CloseWithError(quic.ApplicationErrorCode(wire.Code_SHUTTING_DOWN), "shutting down")
 }
 
-// addStream wraps a connection's stream in a Stream and registers it.
+// addStream wraps a connection's stream in a Stream and registers it. If the budget has no room for the stream, it closes the
+// connection and returns nil. That cannot happen to a relay.
 func (s *Server) addStream(c *serverConn, qs MuxStream, w writer) *Stream {
-	st := newStream(s, c, qs, w)
+	st, ok := newStream(s, c, qs, w)
+	if !ok {
+		shedConn(c.qc)
+		return nil
+	}
 	s.mu.Lock()
 	closing := s.closing
 	s.streams[st] = struct{}{}
@@ -301,6 +346,7 @@ func (s *Server) acceptPeerOrEndStream(st *Stream, version uint32, cluster []byt
 }
 
 func (s *Server) removeStream(st *Stream) {
+	st.releaseHolding()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.streams, st)

@@ -10,6 +10,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -46,6 +47,8 @@ const (
 	// FirstFrameTimeoutDefault is how long a client may take to send a stream's
 	// first frame.
 	FirstFrameTimeoutDefault = 5 * time.Second
+	// LoginTimeoutDefault is how long a connection may stay open before its first login.
+	LoginTimeoutDefault = 15 * time.Second
 	// ByeTimeoutDefault is how long a client may take to acknowledge the end of a
 	// stream when the server closes, and byeTimeouts times as long otherwise.
 	ByeTimeoutDefault = 2 * time.Second
@@ -94,6 +97,9 @@ type ServerConfig struct {
 	// nil, they are random.
 	TokenKey, ResetKey *[32]byte
 
+	// Budget bounds the memory of all clients together. If it is nil, strangers and users have 256 MiB and 4 GiB.
+	Budget *connlimit.Budget
+
 	ConnsMax                int
 	ConnsPerIPMax           int
 	HandshakesUnverifiedMax int
@@ -104,6 +110,7 @@ type ServerConfig struct {
 	QueueBytesMax           int // per stream
 	IdleTimeout             time.Duration
 	FirstFrameTimeout       time.Duration
+	LoginTimeout            time.Duration
 	ByeTimeout              time.Duration
 	RelayDialTimeout        time.Duration
 }
@@ -133,6 +140,11 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+	if c.Budget == nil {
+		c.Budget = connlimit.NewBudget(connlimit.Config{
+			Strangers: connlimit.Limits{Bytes: 256 << 20}, Users: connlimit.Limits{Bytes: 4 << 30}, Clock: c.Clock, Log: c.Log,
+		})
+	}
 	if c.Identify == nil {
 		c.Identify = func(tls.ConnectionState) (string, string) { return "", "" }
 	}
@@ -147,6 +159,7 @@ func (c ServerConfig) withDefaults() (ServerConfig, error) {
 		defaultTo("QueueBytesMax", &c.QueueBytesMax, QueueBytesMaxDefault),
 		defaultTo("IdleTimeout", &c.IdleTimeout, IdleTimeoutDefault),
 		defaultTo("FirstFrameTimeout", &c.FirstFrameTimeout, FirstFrameTimeoutDefault),
+		defaultTo("LoginTimeout", &c.LoginTimeout, LoginTimeoutDefault),
 		defaultTo("ByeTimeout", &c.ByeTimeout, ByeTimeoutDefault),
 		defaultTo("RelayDialTimeout", &c.RelayDialTimeout, DialTimeoutDefault),
 	)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -39,6 +40,14 @@ type Stream struct {
 	listens bool
 	meter   Meter // nil: none
 
+	// holding is the stream's part of ServerConfig.Budget. It includes input, the size of buf, and the pending requests.
+	holding         *connlimit.Holding
+	input           connlimit.Gauge
+	frameBytes      int // what has arrived of the current frame
+	pending         pendingRequests
+	grant           *wire.Grant // see SetGrant
+	isAuthenticated atomic.Bool
+
 	received atomic.Bool // bytes have arrived since the last heartbeat
 
 	ctx    context.Context
@@ -49,14 +58,38 @@ type Stream struct {
 	lingering bool // Serve has returned
 }
 
-func newStream(s *Server, c *serverConn, qs MuxStream, w writer) *Stream {
-	st := &Stream{srv: s, conn: c, qs: qs, r: qs}
+// newStream reports false if the budget has no room for the stream.
+func newStream(s *Server, c *serverConn, qs MuxStream, w writer) (st *Stream, ok bool) {
+	st = &Stream{srv: s, conn: c, qs: qs, r: qs}
 	if _, ok := qs.(io.ByteReader); !ok { // an io.ByteReader has its own buffer
 		st.r = bufio.NewReaderSize(qs, StreamReadBytes)
 	}
-	st.out = SendQueue{qs: qs, writer: w, limit: s.cfg.QueueBytesMax, workers: &s.workers}
+	st.out = SendQueue{qs: qs, writer: w, limit: s.cfg.QueueBytesMax, workers: &s.workers, unsent: c.unsent}
 	st.ctx, st.cancel = context.WithCancel(c.qc.Context())
-	return st
+	st.out.mu.Lock() // an eviction may come at once
+	defer st.out.mu.Unlock()
+	st.holding, ok = c.holding.AddPart(streamBytes, st.evict)
+	st.out.holding = st.holding
+	return st, ok
+}
+
+// evict ends a stream for which the budget has no more room.
+func (st *Stream) evict() {
+	st.Reset(connlimit.ErrNoRoom.Code)
+	st.cancel()
+}
+
+// releaseHolding gives the stream's part of the budget back. It first waits for the frames that the client has not
+// read, for as long as a client may take to acknowledge the end of a stream.
+func (st *Stream) releaseHolding() {
+	drained := st.out.BacklogDrained()
+	if drained == nil {
+		st.holding.Release()
+		return
+	}
+	defer st.startLingerTimer()()
+	<-drained
+	st.holding.Release()
 }
 
 // Recv returns the client's next frame, validated. It returns io.EOF once the
@@ -71,6 +104,9 @@ func (st *Stream) Recv() (*wire.ClientFrame, error) {
 	if err != nil {
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
 		return nil, err
+	}
+	if r := f.GetRequest(); r != nil && st.holding.IsCounted() {
+		st.holding.Grow(st.pending.add(r))
 	}
 	if st.meter != nil {
 		err = st.meter.AwaitFrame(st.ctx, f)
@@ -110,10 +146,15 @@ func (st *Stream) recvRaw() ([]byte, error) {
 	if st.isEnded() {
 		return nil, io.EOF
 	}
-	if cap(st.buf) > FrameStepBytes { // one large frame must not pin its memory
+	if cap(st.buf) > FrameKeepBytes { // one large frame must not pin its memory
 		st.buf = nil
 	}
-	b, err := ReadFrame((*activityReader)(st), wire.FrameBytesMax, st.buf)
+	limit := wire.FrameBytesMax
+	if !st.begun {
+		limit = firstBytesMax
+	}
+	st.frameBytes = 0
+	b, err := ReadFrame((*activityReader)(st), limit, st.buf)
 	if err == nil {
 		st.buf = b
 		if st.begun {
@@ -139,13 +180,16 @@ func (st *Stream) recvRaw() ([]byte, error) {
 // ServerConfig.QueueBytesMax is queued, Send resets the stream and returns
 // OVERLOADED.
 func (st *Stream) Send(f *wire.ServerFrame) error {
+	last := isLastFrame(f)
+	if !last && f.GetAckWanted() == nil && !st.MarkAuthenticated() { // strangers get heartbeats too
+		return connlimit.ErrNoRoom
+	}
 	if f.GetAttached() != nil {
 		st.markAttached()
 	}
-	if r := f.GetResponse(); r != nil && st.meter != nil {
-		st.meter.ChargeResponse(len(r.GetPayload()))
+	if r := f.GetResponse(); r != nil {
+		st.countResponse(r)
 	}
-	last := isLastFrame(f)
 	if last {
 		st.mu.Lock()
 		defer st.mu.Unlock()
@@ -161,6 +205,15 @@ func (st *Stream) Send(f *wire.ServerFrame) error {
 		st.endLocked()
 	}
 	return err
+}
+
+func (st *Stream) countResponse(r *wire.Response) {
+	if st.holding.IsCounted() {
+		st.holding.Grow(-st.pending.remove(r.GetSeq()))
+	}
+	if st.meter != nil {
+		st.meter.ChargeResponse(len(r.GetPayload()))
+	}
 }
 
 // sendRaw is Send for an encoded frame with its header.

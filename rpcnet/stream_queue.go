@@ -8,6 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -21,10 +22,12 @@ var errFinished = wire.Errorf(wire.Code_UNAVAILABLE, "the stream has ended")
 // backlog, which one goroutine drains.
 type SendQueue struct {
 	qs      MuxStream
-	writer  writer          // schedules and runs this queue's flushes
-	next    *SendQueue      // next in a sharedWriter's list; guarded by that writer's mutex
-	limit   int             // bytes of backlog beyond which the stream is reset
-	workers *sync.WaitGroup // counts the goroutine that drains the backlog
+	writer  writer             // schedules and runs this queue's flushes
+	next    *SendQueue         // next in a sharedWriter's list; guarded by that writer's mutex
+	limit   int                // bytes of backlog beyond which the stream is reset
+	workers *sync.WaitGroup    // counts the goroutine that drains the backlog
+	holding *connlimit.Holding // counts the queue's buffers; may be nil
+	unsent  *unsentBytes       // of the connection; may be nil
 
 	mu        sync.Mutex
 	batch     []byte // whole frames, to be flushed
@@ -35,7 +38,11 @@ type SendQueue struct {
 	finished  bool  // the last frame was queued; FIN follows the backlog
 	err       error // the stream is broken
 	drained   chan struct{}
+	buffers   connlimit.Gauge
 }
+
+// countBuffers records the size of the queue's buffers. q.mu is held.
+func (q *SendQueue) countBuffers() { q.buffers.Set(q.holding, cap(q.batch)+cap(q.backlog)+q.inWrite) }
 
 // batchBytesMax is the batch size beyond which a stream is flushed at once.
 const batchBytesMax = 16 << 10
@@ -94,9 +101,10 @@ func (q *SendQueue) flush() {
 func (q *SendQueue) flushLocked(last bool) error {
 	b := q.batch
 	q.batch = b[:0]
-	if cap(b) > FrameStepBytes { // one large frame must not pin its memory
+	if cap(b) > FrameKeepBytes { // one large frame must not pin its memory
 		q.batch = nil
 	}
+	defer q.countBuffers()
 	return q.writeOrQueue(b, last)
 }
 
@@ -116,7 +124,7 @@ func (q *SendQueue) writeOrQueue(b []byte, last bool) error {
 	case q.finished:
 		return errFinished
 	}
-	if !q.writing {
+	if !q.writing && q.unsent.tryAdd(len(b)) {
 		err := q.qs.TryWriteAll(b)
 		if err == nil {
 			if last {
@@ -156,12 +164,13 @@ func (q *SendQueue) drainBacklog() {
 		_, err := q.qs.Write(b)
 		q.mu.Lock()
 		q.inWrite = 0
-		if q.batch == nil && cap(b) <= FrameStepBytes {
+		if q.batch == nil && cap(b) <= FrameKeepBytes {
 			q.batch = b[:0]
 		}
 		if err != nil && q.err == nil {
 			q.err = StreamError(err)
 		}
+		q.countBuffers()
 	}
 	q.writing = false
 	if q.finished && q.err == nil {
@@ -200,6 +209,7 @@ func (q *SendQueue) Reset(code wire.Code) {
 		q.err = wire.Errorf(code, "the stream was reset")
 	}
 	q.batch = nil
+	q.backlog = nil
 	q.qs.CancelWrite(quic.StreamErrorCode(code))
 	q.qs.CancelRead(quic.StreamErrorCode(code))
 	q.signalDrained()

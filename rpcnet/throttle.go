@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -23,13 +24,25 @@ func isAccessDenied(code wire.Code) bool {
 	return code.RefusesCredentials() || code == wire.Code_REVOKED || code == wire.Code_BAD_SECRET || code == wire.Code_UNKNOWN_SESSION
 }
 
-// MarkAuthenticated records that the client has authenticated. From then on, refusals
-// throttle its connection only a little: see delayAfterRefusals.
-func (st *Stream) MarkAuthenticated() {
+// MarkAuthenticated records that the client has logged in. From then on its stream and its connection are no strangers in
+// the budget, and refusals throttle the connection only a little: see delayAfterRefusals. Any frame to the client that does
+// not end the stream has the same effect. If the budget has no room for the client, MarkAuthenticated ends the stream with
+// OVERLOADED and reports false.
+func (st *Stream) MarkAuthenticated() bool {
+	if st.isAuthenticated.Load() {
+		return true
+	}
+	if !st.holding.LogIn(st.grant) {
+		st.Bye(connlimit.ErrNoRoom.Code, connlimit.ErrNoRoom.Message)
+		return false
+	}
+	st.isAuthenticated.Store(true)
 	if c := st.conn; !c.trusted.Load() {
 		c.slowed.Store(0)
 		c.trusted.Store(true)
+		c.endLoginWait()
 	}
+	return true
 }
 
 // AccessDenialCounts returns how many streams this server has ended for lack of access, by code.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -62,6 +63,10 @@ func (s *Server) awaitHandshake(qc MuxConn) bool {
 		return false
 	}
 	s.counts.add(qc.ConnectionState())
+	if h := handshakeOf(qc); h != nil && !h.holding.SetAddress(connlimit.AddressOf(qc.RemoteAddr().String())) {
+		shedConn(qc)
+		return false
+	}
 	return true
 }
 

@@ -3,6 +3,8 @@ package server
 import (
 	"context"
 
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/access"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -13,8 +15,10 @@ import (
 // UserRateDefault is the default of Config.UserRate, in bytes a second.
 const UserRateDefault = 2 << 20
 
-// openGate constructs the gate through which all ports admit their callers.
+// openGate constructs the gate through which all ports admit their callers, and the budget of their connections.
 func (n *Node) openGate(context.Context) error {
+	strangers, users := n.cfg.memory().ClientLimits(env.FileLimit())
+	n.budget = connlimit.NewBudget(connlimit.Config{Strangers: strangers, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
 	n.gate = admission.NewGate(admission.Config{UserRate: n.cfg.UserRate, View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log})
 	n.callers = access.NewCallers(access.CallersConfig{
 		Gate: n.gate, View: n.cluster.FSM().View, Subscribe: n.cluster.FSM().Subscribe, Roster: n.roster, Cells: n.cells, Clock: n.cfg.Clock,

@@ -70,7 +70,7 @@ func (n *Node) monitorSources() *monitor.Sources {
 	}
 	src := &monitor.Sources{
 		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, Tasks: n.tasks.Stats, LeaseLeft: n.keeper.LeaseLeft,
-		Detection: n.director.DetectionStatus, UserPort: n.server, Callers: n.gate.Stats, Meter: n.meter, Journal: n.journal.Stats,
+		Detection: n.director.DetectionStatus, UserPort: n.server, Callers: n.gate.Stats, ClientMemory: n.budget.Stats, Meter: n.meter, Journal: n.journal.Stats,
 	}
 	src.Database = n.cluster.DatabaseStats
 	src.BrokenLinks = n.links.Broken

@@ -22,6 +22,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/meter"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/net/tunnel"
 	"github.com/baton-cluster/baton/internal/node/access"
@@ -103,6 +104,7 @@ type Node struct {
 	userPort   net.PacketConn
 	web        webPort
 	gate       *admission.Gate
+	budget     *connlimit.Budget
 	callers    *access.Callers
 	foreign    foreignNodes
 	server     *rpcnet.Server
@@ -552,7 +554,7 @@ func (n *Node) serveUserPort(ctx context.Context) (err error) {
 	}
 	n.server, err = rpcnet.NewServer(rpcnet.ServerConfig{
 		Packet: n.userPort, Network: n.cfg.Network, TLS: user.Config(), Clock: n.cfg.Clock, Log: n.cfg.Log,
-		TokenKey: &token, ResetKey: &reset,
+		TokenKey: &token, ResetKey: &reset, Budget: n.budget,
 		Hello: n.hello, ClusterID: n.record.ClusterID, Identify: pki.Identify,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame) {
 			if who, ok := auth.Admit(st, first); ok {

@@ -29,7 +29,7 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	keys := redis.NewKeySpace(redis.KeySpaceConfig{Cluster: n.cluster, Clock: n.cfg.Clock, CheckNode: n.stale.checkLog})
 	config := redis.Config{
-		Backend: keys, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log,
+		Backend: keys, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log, Budget: n.budget, HeldBytesMax: n.cfg.memory().RedisBytes(),
 		Contended: keys.Contended, Applied: n.appliedIndex, Subscribers: n.redis.Subscribers, Channels: n.redis.AllChannels,
 	}
 	if n.cfg.RedisLogin != nil {

@@ -381,7 +381,7 @@ func (r *runner) readFrames(id int, br *bufio.Reader) error {
 			return rpcnet.StreamError(err)
 		}
 		buf = b
-		if cap(b) > rpcnet.FrameStepBytes {
+		if cap(b) > rpcnet.FrameKeepBytes {
 			buf = nil
 		}
 		f, err := rpcnet.DecodeServerFrame(b)

@@ -1,5 +1,7 @@
 package worker
 
+import "github.com/baton-cluster/baton/internal/wire"
+
 // meteredLink is a Link whose client may have a rate.
 type meteredLink interface{ ChargeWrites(bytes int) }
 
@@ -17,4 +19,16 @@ func (w *Worker) chargeWrites(r *request, written int) {
 			link.ChargeWrites(extra)
 		}
 	}
+}
+
+// user returns handler.Request.User. Go clients without an identity count as back ends, as they do for rates.
+func (r *request) user() wire.CallerKey {
+	switch {
+	case r.internal:
+	case r.external != nil && !r.external.caller.GetBackend():
+		return r.external.caller.Key()
+	case r.att != nil && (r.att.grant.GetIdentity() != "" || r.att.guest || r.att.listens):
+		return r.att.grant.Key()
+	}
+	return wire.CallerKey{}
 }

@@ -38,7 +38,7 @@ func (run *handlerRun) Protect(first bool) error {
 
 // handlerRequest returns the request as its handler sees it.
 func (run *handlerRun) handlerRequest() handler.Request {
-	return handler.Request{Fence: run.fence, IsStored: run.req.origin.IsStored(), Internal: run.req.internal, Tab: run.req.tab, Caller: run}
+	return handler.Request{Fence: run.fence, IsStored: run.req.origin.IsStored(), Internal: run.req.internal, Tab: run.req.tab, User: run.req.user(), Caller: run}
 }
 
 // invokeHandler runs a request's handler on top of the changes of the batch's earlier handlers. It returns the

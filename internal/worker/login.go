@@ -135,7 +135,9 @@ func (h loginHooks) run(ctx context.Context, row *wire.SessionRow, c contents, u
 	defer cancel()
 	version := newActivation(row, row.GetChange()).versionWith(c)
 	fence := handler.Fence{Session: row.GetId(), Epoch: row.GetEpoch(), Client: "login " + user, Identity: user}
-	view := handler.NewView(h.w.app, &version, handler.NewLabel(), handler.Request{Fence: fence, Caller: loginCaller{ctx}})
+	view := handler.NewView(h.w.app, &version, handler.NewLabel(), handler.Request{
+		Fence: fence, User: wire.CallerKey{Kind: wire.CallerUser, Name: user}, Caller: loginCaller{ctx},
+	})
 	err := func() (err error) {
 		defer h.w.app.RecoverPanic("authorize", &err)
 		return hook(&view)

@@ -90,6 +90,7 @@ func (s *session) newRead(q *queue, r *request) *read {
 		return nil
 	}
 	att := q.att
+	r.att = att
 	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
 	rd.bind(s.w, c, handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()})
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch

@@ -185,7 +185,7 @@ type request struct {
 	attemptRef  *wire.AttemptRef // the attempt that has made the call, if any
 	report      *wire.AttemptRef // the attempt whose output the last run has applied
 	traceparent string           // of the caller's span; see trace.go
-	att         *attachment      // of a client's request, once it is in a batch
+	att         *attachment      // of a client's request, once it runs
 }
 
 // event holds the fields of a Call that only messages, tasks and hooks have.

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/baton-cluster/baton/internal/measure/tracing"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -30,11 +31,12 @@ type exchange struct {
 	r   *http.Request
 	request
 
-	ctx    context.Context // has the request's deadline
-	cancel context.CancelFunc
-	who    access
-	caller *admission.Caller // nil until the credentials are accepted
-	body   []byte
+	ctx     context.Context // has the request's deadline
+	cancel  context.CancelFunc
+	who     access
+	caller  *admission.Caller  // nil until the credentials are accepted
+	holding *connlimit.Holding // likewise
+	body    []byte
 	// cell is the session's cell, and uptime ends when that is down. They are nil for this node's cell.
 	cell   *foreignCell
 	uptime context.Context
@@ -88,7 +90,9 @@ func (x *exchange) serveWithCredentials() (err error) {
 	if x.who.grant.GetLogin() != nil && !x.who.listens {
 		x.w.Header().Set(headerLife, wire.PushCursor{Life: x.known}.String())
 	}
-	x.admit()
+	if err := x.admit(); err != nil {
+		return err
+	}
 	if x.route.label == labelPushes {
 		err = x.caller.Await(x.ctx, admission.WorkListen)
 	} else if err = x.receive(); err == nil {
@@ -124,12 +128,20 @@ func (x *exchange) receive() error {
 	return err
 }
 
-// admit makes the sender, whose credentials are accepted, a caller of the node.
-func (x *exchange) admit() {
+// admit makes the sender, whose credentials are accepted, a caller of the node. It fails with OVERLOADED if the node has
+// no memory for another user.
+func (x *exchange) admit() error {
+	x.holding = connlimit.FromContext(x.r.Context())
+	if x.who.token != nil {
+		x.holding.Exempt()
+	} else if !x.holding.LogIn(x.who.grant) {
+		return connlimit.ErrNoRoom
+	}
 	x.caller = x.api.cfg.Gate.Admit(admission.Credentials{Port: admission.HTTP, Token: x.who.token, Grant: x.who.grant, Session: x.session, Permission: x.who.permission})
 	if x.route.label != labelOpen && x.session != "" {
 		x.caller.Use()
 	}
+	return nil
 }
 
 func (x *exchange) leave() {
@@ -193,11 +205,16 @@ func (x *exchange) reserve(u admission.Usage) error {
 			return err
 		}
 	}
-	return x.caller.Reserve(&x.api.pending, u)
+	if err := x.caller.Reserve(&x.api.pending, u); err != nil {
+		return err
+	}
+	x.holding.Grow(u.Bytes)
+	return nil
 }
 
 // addUsage is reserve without limits.
 func (x *exchange) addUsage(u admission.Usage) {
+	x.holding.Grow(u.Bytes)
 	x.caller.Add(&x.api.pending, u)
 	if x.cell != nil {
 		x.caller.Add(&x.cell.pending, u)

@@ -76,7 +76,9 @@ func (x *exchange) serveOpenByPage() error {
 		return err
 	}
 	x.who = access{grant: page.Grant, permission: mayClose}
-	x.admit()
+	if err := x.admit(); err != nil {
+		return err
+	}
 	if err := x.reserve(admission.Usage{Count: 1}); err != nil {
 		return err
 	}

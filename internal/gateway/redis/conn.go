@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // conn is the connection of one client.
@@ -31,6 +33,8 @@ type conn struct {
 	held          atomic.Int64
 	input, output int
 	awaits        atomic.Bool // set while waiting for the cluster
+	// holding is the connection's part of Config.Budget, which counts it until its login.
+	holding *connlimit.Holding
 
 	// user is nil until the client has authenticated; other goroutines read it under s.mu.
 	// credential is the current login, and subscribedAs the login of the last subscription. Both are

@@ -42,6 +42,7 @@ func (c *conn) login(user, password []byte) error {
 	if !c.s.assignConnToUser(c, prefix) {
 		return errClients
 	}
+	c.holding.Exempt()
 	c.credential.Store(given)
 	if prefix != "" {
 		c.selectDatabase(0) // see handleSelect

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -15,6 +16,8 @@ import (
 const (
 	// freeBytes is the memory that a connection may hold without counting towards the limit.
 	freeBytes = 64 << 10
+	// strangerBytes is the memory of a connection that has not logged in, with the buffers that held does not include.
+	strangerBytes = 112 << 10
 	// evictedMark is added to conn.held when a connection is evicted or closed. It is so
 	// negative that the count stays below 0, which marks the connection.
 	evictedMark = math.MinInt64 / 4
@@ -23,6 +26,17 @@ const (
 )
 
 var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
+
+// countAsStranger counts a new connection in Config.Budget, if it must log in. It reports false if there is no room.
+func (c *conn) countAsStranger() (ok bool) {
+	if c.s.cfg.needsNoPassword() {
+		return true
+	}
+	c.holding, ok = c.s.cfg.Budget.Add(connlimit.Conn{
+		Address: connlimit.AddressOf(c.RemoteAddr().String()), Bytes: strangerBytes, HasFile: true, Evict: func() { _ = c.Close() },
+	})
+	return ok
+}
 
 // addHeldBytes adds n bytes to c.held. It returns the server's new total if that changed, and 0
 // otherwise. Any goroutine may call it.
@@ -37,6 +51,7 @@ func (c *conn) addHeldBytes(n int64) (total int64) {
 // chargeMemory counts n bytes more, or fewer if n is negative. It reports false if c is evicted:
 // then the caller ends the connection.
 func (c *conn) chargeMemory(n int) bool {
+	c.holding.Grow(n)
 	if n != 0 && c.addHeldBytes(int64(n)) > c.s.cfg.HeldBytesMax && n > 0 {
 		c.s.evictLargestConns(c)
 	}

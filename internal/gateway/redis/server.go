@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // Config of a Server. Backend is required.
@@ -33,6 +35,8 @@ type Config struct {
 	// subscriptions, beyond 64 KiB each; default 256 MiB. Past it the user with the most loses
 	// its largest connection.
 	HeldBytesMax int64
+	// Budget, if set, counts each connection among its strangers until it has logged in.
+	Budget *connlimit.Budget
 	// Patience is how long a command waits for the cluster before its client gets an error; default
 	// one minute. An error makes Django log its user out, so the default is long enough for web
 	// servers and proxies to abandon the request first.
@@ -160,13 +164,18 @@ func (s *Server) Serve(l net.Listener) error {
 // startConn serves a connection on a goroutine of its own.
 func (s *Server) startConn(nc net.Conn) {
 	c := &conn{s: s, id: s.ids.Add(1), Conn: nc, since: time.Now(), batchMax: pendingMax}
+	if !c.countAsStranger() {
+		_ = nc.Close()
+		return
+	}
 	s.mu.Lock()
 	full := len(s.conns) >= s.cfg.ClientsMax
 	if s.closed || full {
 		s.mu.Unlock()
+		c.holding.Release()
 		if full {
 			s.refused.Add(1)
-			_ = nc.SetWriteDeadline(time.Now().Add(time.Second))
+			_ = nc.SetDeadline(time.Now().Add(time.Second)) // with TLS, the write first reads a handshake
 			_, _ = nc.Write([]byte("-" + errClients + "\r\n"))
 		}
 		_ = nc.Close()
@@ -183,6 +192,7 @@ func (s *Server) startConn(nc net.Conn) {
 
 func (s *Server) closeAndRemoveConn(c *conn) {
 	_ = c.Close()
+	c.holding.Release()
 	c.sub.removeSubscriptions()
 	s.mu.Lock()
 	c.addHeldBytes(evictedMark) // stop counting its memory: answers may still arrive

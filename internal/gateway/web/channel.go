@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // channel adapts one channel of a WebSocket to rpcnet.MuxStream. It keeps its place in channels.open until rpcnet is
@@ -20,9 +22,10 @@ type channel struct {
 	mu          sync.Mutex // lock order: before channels.mu
 	changed     sync.Cond
 	unread      []byte
-	consumed    int   // bytes that were read, and that the client has no credit for yet
-	credit      int64 // bytes that the node may send
-	interrupted bool  // see SetReadDeadline
+	buffer      connlimit.Gauge // of unread
+	consumed    int             // bytes that were read, and that the client has no credit for yet
+	credit      int64           // bytes that the node may send
+	interrupted bool            // see SetReadDeadline
 	clientEnded bool
 	readToEnd   bool
 	closed      bool // the node's end was sent
@@ -54,10 +57,18 @@ func (c *channel) freeIfOver() {
 func (c *channel) deliver(b []byte) (ok bool) {
 	c.update(func() {
 		if ok = c.consumed+len(c.unread)+len(b) <= receiveWindow || c.aborted; ok && !c.aborted && !c.clientEnded {
-			c.unread = append(c.unread, b...)
+			grows := len(c.unread)+len(b) > cap(c.unread)
+			if c.unread = append(c.unread, b...); grows {
+				c.buffer.Set(c.of.holding, cap(c.unread))
+			}
 		}
 	})
 	return ok
+}
+
+func (c *channel) freeBuffer() {
+	c.unread = nil
+	c.buffer.Set(c.of.holding, 0)
 }
 
 func (c *channel) endByClient()       { c.update(func() { c.clientEnded = true }) }
@@ -82,7 +93,7 @@ func (c *channel) Read(b []byte) (int, error) {
 	}
 	n := copy(b, c.unread)
 	if c.unread = c.unread[n:]; len(c.unread) == 0 {
-		c.unread = nil // free the buffer
+		c.freeBuffer()
 	}
 	if c.consumed += n; c.consumed >= receiveWindow/2 {
 		c.of.post(recordCredit, c.id, binary.BigEndian.AppendUint32(nil, uint32(c.consumed)))
@@ -178,7 +189,8 @@ func (c *channel) sendEnd() {
 // CancelRead and CancelWrite both abort the channel in both directions.
 func (c *channel) CancelRead(quic.StreamErrorCode) {
 	c.update(func() {
-		c.aborted, c.unread = true, nil
+		c.aborted = true
+		c.freeBuffer()
 		c.sendEnd()
 	})
 }

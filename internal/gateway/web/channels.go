@@ -10,6 +10,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
@@ -45,6 +46,7 @@ const (
 type channels struct {
 	*wsConn
 	ws        *wsStream
+	holding   *connlimit.Holding // of the connection; it counts the buffers of all channels
 	hasLeader func() bool
 	arrived   chan struct{} // signals that waiting is not empty
 	heard     atomic.Bool
@@ -60,8 +62,8 @@ type channels struct {
 	flushing bool       // a goroutine writes control
 }
 
-func newChannels(ws *wsStream, hasLeader func() bool) *channels {
-	return &channels{wsConn: ws.conn, ws: ws, hasLeader: hasLeader, arrived: make(chan struct{}, 1), open: map[uint32]*channel{}}
+func newChannels(ws *wsStream, holding *connlimit.Holding, hasLeader func() bool) *channels {
+	return &channels{wsConn: ws.conn, ws: ws, holding: holding, hasLeader: hasLeader, arrived: make(chan struct{}, 1), open: map[uint32]*channel{}}
 }
 
 // AcceptStream returns the next channel that the client opens.

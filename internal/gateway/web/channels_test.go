@@ -183,7 +183,7 @@ func TestChannelsAreBounded(t *testing.T) {
 func TestPingsAreBounded(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	cs := newChannels(&wsStream{conn: &wsConn{ctx: ctx, cancel: cancel}}, func() bool { return true })
+	cs := newChannels(&wsStream{conn: &wsConn{ctx: ctx, cancel: cancel}}, nil, func() bool { return true })
 	cs.writeMu.Lock() // as by a write that is blocked
 	cs.flushing = true
 	for range controlBytesMax {

@@ -5,10 +5,13 @@ import (
 	"time"
 )
 
+// http2StreamBufferBytes bounds the body of a request that its handler has not read.
+const http2StreamBufferBytes = 64 << 10
+
 // http2Config bounds what one HTTP/2 connection holds (P9), and detects clients that are lost or do not read.
 func http2Config() *http.HTTP2Config {
 	return &http.HTTP2Config{
-		MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: 64 << 10, MaxReceiveBufferPerConnection: 1 << 20,
+		MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: http2StreamBufferBytes, MaxReceiveBufferPerConnection: 1 << 20,
 		SendPingTimeout: idleTimeout, PingTimeout: requestTimeout, WriteByteTimeout: requestTimeout,
 	}
 }

@@ -2,7 +2,6 @@ package web
 
 import (
 	"crypto/tls"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -43,31 +42,4 @@ func TestHTTP2RequestMayWait(t *testing.T) {
 			t.Errorf("%s: the deadlines %v were set", path, w.set)
 		}
 	}
-}
-
-// TestHTTP2RequestsAreCounted: one connection gives an address no more requests than it may have connections.
-func TestHTTP2RequestsAreCounted(t *testing.T) {
-	counts, release := newSharedConns(nil), make(chan struct{})
-	counts.perAddressMax = 7
-	client, url := startHTTP2(t, counts.limit(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		_ = http.NewResponseController(w).Flush()
-		<-release
-	})))
-	var bodies []io.ReadCloser
-	for range counts.perAddressMax {
-		r, err := client.Get(url)
-		rig.Must(t, err)
-		bodies = append(bodies, r.Body)
-	}
-	if _, err := client.Get(url); err == nil {
-		t.Error("a request beyond the limit is served")
-	}
-	close(release)
-	for _, body := range bodies {
-		_, err := io.Copy(io.Discard, body)
-		rig.Must(t, err)
-	}
-	r, err := client.Get(url)
-	rig.Must(t, err)
-	rig.Must(t, r.Body.Close())
 }

@@ -5,6 +5,9 @@ import (
 	"net"
 	"sync"
 	"syscall"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // pendingBytesMax is how much a socket buffers before Write blocks.
@@ -19,15 +22,28 @@ type socket struct {
 	workers *sync.WaitGroup
 	raw     syscall.RawConn // nil before the upgrade
 
+	isProxy bool      // the peer is a trusted proxy
+	since   time.Time // when it was accepted
+	holding *connlimit.Holding
+	input   serverInput
+
 	mu      sync.Mutex
 	changed sync.Cond
 	pending []byte
+	buffer  connlimit.Gauge // of pending
 	trying  bool
 	err     error // error of a failed write
 }
 
+func (s *socket) Read(b []byte) (int, error) {
+	n, err := s.Conn.Read(b)
+	s.input.addRead(n)
+	return n, err
+}
+
 func (s *socket) Close() error {
 	s.release()
+	s.holding.Release()
 	return s.Conn.Close()
 }
 
@@ -60,6 +76,7 @@ func (s *socket) endTryWrite() {
 
 func (s *socket) Write(b []byte) (int, error) {
 	if s.raw == nil {
+		defer s.input.noteWrite()
 		return s.Conn.Write(b)
 	}
 	s.mu.Lock()
@@ -81,6 +98,7 @@ func (s *socket) Write(b []byte) (int, error) {
 			s.workers.Go(s.writePending)
 		}
 		s.pending = append(s.pending, b[sent:]...)
+		s.buffer.Set(s.holding, cap(s.pending))
 	}
 	return len(b), nil
 }
@@ -110,5 +128,6 @@ func (s *socket) writePending() {
 	}
 	if len(s.pending) == 0 {
 		s.pending = nil // free the buffer
+		s.buffer.Set(s.holding, 0)
 	}
 }

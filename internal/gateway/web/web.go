@@ -17,6 +17,7 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env/livefile"
 	"github.com/baton-cluster/baton/internal/gateway/web/jsclient"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/net/httphost"
 	"github.com/baton-cluster/baton/internal/net/httppace"
 	"github.com/baton-cluster/baton/internal/node/admission"
@@ -65,7 +66,8 @@ type Config struct {
 	// Handlers serves further paths on the TCP port. A key is a path, or a first segment such as
 	// "/v1/", which matches all paths below it that have no key of their own. The gateway
 	// neither paces these requests nor checks their origin: see AllowOrigin. A handler sets
-	// its own write deadline with http.ResponseController before it responds.
+	// its own write deadline with http.ResponseController before it responds. It logs in the request's
+	// connlimit.Holding when it has accepted the credentials.
 	Handlers map[string]http.Handler
 	// Now is the wall clock.
 	Now func() time.Time
@@ -98,7 +100,7 @@ func New(cfg Config) (*Gateway, error) {
 		}
 	}
 	g.http = &http.Server{
-		Handler: newSharedConns(cfg.Proxies).limit(g.withHandlers(g.handler())), HTTP2: http2Config(),
+		Handler: requestCounter{cfg.Proxies, g.withHandlers(g.handler())}, ConnContext: withSocket, HTTP2: http2Config(),
 		MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
@@ -111,7 +113,7 @@ func (g *Gateway) hasPublicCert() bool { return g.cfg.CertFile != "" }
 // not block.
 func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 	g.server = server
-	l = &listener{Listener: l, server: server, proxies: g.cfg.Proxies, workers: &g.workers}
+	l = &listener{Listener: l, server: server, proxies: g.cfg.Proxies, hasTLS: g.hasPublicCert(), workers: &g.workers}
 	if !g.hasPublicCert() && !httphost.IsLoopback(l.Addr().String()) {
 		g.cfg.Log.Warn("browsers connect without encryption: set --web-cert, or terminate TLS in front of the node", "addr", l.Addr())
 	}
@@ -212,6 +214,7 @@ type listener struct {
 	net.Listener
 	server  *rpcnet.Server
 	proxies admission.Proxies
+	hasTLS  bool
 	workers *sync.WaitGroup
 }
 
@@ -221,10 +224,34 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		from, _ := netip.ParseAddrPort(c.RemoteAddr().String()) // no proxy has the zero address
-		if release, ok := l.server.AdmitGatewayConn(c.RemoteAddr(), l.proxies.Has(from.Addr())); ok {
-			return &socket{Conn: c, release: sync.OnceFunc(release), workers: l.workers}, nil
+		if s := l.admit(c); s != nil {
+			return s, nil
 		}
 		_ = c.Close()
 	}
+}
+
+// admit returns the socket for a new connection, or nil if a limit refuses it.
+func (l *listener) admit(c net.Conn) *socket {
+	remote := c.RemoteAddr().String()
+	from, _ := netip.ParseAddrPort(remote) // no proxy has the zero address
+	s := &socket{Conn: c, workers: l.workers, isProxy: l.proxies.Has(from.Addr()), since: time.Now()}
+	release, ok := l.server.AdmitGatewayConn(c.RemoteAddr(), s.isProxy)
+	if !ok {
+		return nil
+	}
+	conn := connlimit.Conn{Address: connlimit.AddressOf(remote), Bytes: connBytes, HasFile: true, Evict: func() { _ = c.Close() }}
+	if s.isProxy {
+		conn.Address = remote // each stands for another client, which its request will name
+	}
+	if l.hasTLS {
+		conn.Bytes += tlsBytes
+	}
+	if s.holding, ok = l.server.Budget().Add(conn); !ok {
+		release()
+		return nil
+	}
+	s.release = sync.OnceFunc(release)
+	s.input.holding = s.holding
+	return s
 }

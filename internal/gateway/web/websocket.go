@@ -15,6 +15,7 @@ import (
 	"github.com/coder/websocket"
 	"github.com/quic-go/quic-go"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/rpcnet"
 )
 
@@ -50,6 +51,14 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 		g.logRefusedPage(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
 	}
 	w.Header().Set("Connection", "close") // after a refusal the client must reconnect, which is rate-limited
+	s := r.Context().Value(socketKey{}).(*socket)
+	if s.isProxy { // from now on the connection is this client's alone
+		connlimit.FromContext(r.Context()).Release()
+		if !s.holding.CountAsStranger(connlimit.AddressOf(r.RemoteAddr)) {
+			refuseForMemory(w, r)
+			return
+		}
+	}
 	h := &hijacker{ResponseWriter: w}
 	ws, err := websocket.Accept(h, r, &websocket.AcceptOptions{
 		Subprotocols: subprotocols, InsecureSkipVerify: true, // the origin was checked
@@ -59,13 +68,13 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	}
 	ws.SetReadLimit(-1) // a message is received in pieces, and may hold many frames
 	ctx, cancel := context.WithCancel(context.Background())
-	keepPlace(ctx, r)
+	s.input.setState(isWebSocket)
 	c := &wsConn{ctx: ctx, cancel: cancel, remote: remoteAddr(r.RemoteAddr)}
 	if r.TLS != nil {
 		c.tls = *r.TLS
 	}
 	c.tls.NegotiatedProtocol = "websocket"
-	st := &wsStream{ws: ws, tcp: h.conn, socket: socketOf(h.conn), in: h.in, out: h.out, conn: c, workers: &g.workers}
+	st := &wsStream{ws: ws, tcp: h.conn, socket: s, in: h.in, out: h.out, conn: c, workers: &g.workers}
 	st.socket.startBufferedWrites()
 	st.changed.L = &st.mu
 	// The WebSocket itself gets no context, because it would register a function for each message.
@@ -75,11 +84,11 @@ func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	})
 	g.workers.Go(func() {
 		if ws.Subprotocol() == SubprotocolMux {
-			cs := newChannels(st, g.cfg.HasLeader)
+			cs := newChannels(st, s.holding, g.cfg.HasLeader)
 			g.workers.Go(cs.receive)
-			g.server.ServeConn(cs, heartbeat)
+			g.server.ServeConn(cs, s.holding, heartbeat)
 		} else {
-			g.server.ServeStream(c, st, heartbeat)
+			g.server.ServeStream(c, st, s.holding, heartbeat)
 		}
 		cancel()
 		_ = ws.CloseNow()

@@ -32,6 +32,9 @@ func (p *HandshakeSlots) Acquire(now time.Duration) (slot uint64, ok bool) {
 	return p.base + uint64(len(p.held)) - 1, true
 }
 
+// Free returns the number of slots that were free after the last call of Acquire or Release.
+func (p *HandshakeSlots) Free() int { return p.Max - p.busy }
+
 // Release frees a slot. It does nothing if the slot was released or has
 // expired.
 func (p *HandshakeSlots) Release(slot uint64) {

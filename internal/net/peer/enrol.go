@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 )
@@ -22,8 +23,9 @@ const (
 	// exchange: a commit, perhaps an election, and a signature.
 	enrolReadTimeout = 5 * time.Second
 	enrolTimeout     = 30 * time.Second
-	// enrolConnsMax bounds clients without a certificate that have finished the
-	// handshake. Nodes join one by one, and retry when all slots are taken.
+	// enrolReadersMax bounds the connections whose request has not arrived. Beyond it, the host with the most loses its oldest.
+	enrolReadersMax = 64
+	// enrolConnsMax bounds the requests that wait or run. Nodes join one by one, and retry when all slots are taken.
 	enrolConnsMax = 16
 	// enrolsPerSecond bounds the requests that reach Handle, after a burst of enrolConnsMax.
 	// Each may cost a log entry, also with a wrong token.
@@ -36,6 +38,7 @@ const (
 type Enrolment struct {
 	Handle func(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error)
 
+	readers  connlimit.Set
 	slots    chan struct{}
 	handling chan struct{}
 	limiter  *rate.Limiter
@@ -44,7 +47,7 @@ type Enrolment struct {
 // NewEnrolment returns an Enrolment that passes requests to handle.
 func NewEnrolment(handle func(context.Context, *wire.EnrolReq) (*wire.EnrolResp, error)) *Enrolment {
 	return &Enrolment{
-		Handle: handle, slots: make(chan struct{}, enrolConnsMax), handling: make(chan struct{}, 1),
+		Handle: handle, readers: connlimit.Set{Max: enrolReadersMax}, slots: make(chan struct{}, enrolConnsMax), handling: make(chan struct{}, 1),
 		limiter: rate.NewLimiter(enrolsPerSecond, enrolConnsMax),
 	}
 }
@@ -52,15 +55,14 @@ func NewEnrolment(handle func(context.Context, *wire.EnrolReq) (*wire.EnrolResp,
 // Serve is the handler for Mgmt.Handle. It closes c.
 func (e *Enrolment) Serve(c net.Conn) {
 	defer c.Close()
+	req, err := e.readRequest(c)
+	if err != nil {
+		return
+	}
 	select {
 	case e.slots <- struct{}{}:
 		defer func() { <-e.slots }()
 	default:
-		return
-	}
-	_ = c.SetDeadline(env.DeadlineAfter(enrolReadTimeout))
-	req := &wire.EnrolReq{}
-	if err := readMessage(c, req); err != nil {
 		return
 	}
 	_ = c.SetDeadline(env.DeadlineAfter(enrolTimeout))
@@ -75,6 +77,14 @@ func (e *Enrolment) Serve(c net.Conn) {
 		}
 	}
 	_ = writeMessage(c, resp)
+}
+
+func (e *Enrolment) readRequest(c net.Conn) (*wire.EnrolReq, error) {
+	e.readers.Add(c)
+	defer e.readers.Remove(c)
+	_ = c.SetDeadline(env.DeadlineAfter(enrolReadTimeout))
+	req := &wire.EnrolReq{}
+	return req, readMessage(c, req)
 }
 
 func (e *Enrolment) handleRequest(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolResp, error) {

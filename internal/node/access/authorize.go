@@ -109,7 +109,7 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 	switch open, attach := first.GetOpen(), first.GetAttach(); {
 	case err != nil:
 	case st.Relayed(): // the node that the client is connected to has authorized it
-		st.SetIdentity(attach.GetGrant().GetIdentity())
+		st.SetGrant(attach.GetGrant())
 		return worker.Admission{Grant: attach.GetGrant()}, true
 	case open != nil:
 		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
@@ -129,9 +129,9 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 		st.Bye(e.Code, e.Message)
 		return who, false
 	}
-	st.SetIdentity(who.Grant.GetIdentity())
+	st.SetGrant(who.Grant)
 	if !r.Resume || who.Grant.GetIdentity() != "" { // an anonymous resume proves nothing yet: by default anyone may try a secret
-		st.MarkAuthenticated()
+		return who, st.MarkAuthenticated()
 	}
 	return who, true
 }

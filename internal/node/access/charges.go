@@ -19,6 +19,9 @@ import (
 // callCharge adds work to the rates of a node's callers. Release 0.2 does not serve it.
 var callCharge = peer.Method[[]charge, struct{}]{Name: "node.charge", ServedBy: peer.AnyNode, Lane: peer.SessionLane}
 
+// allNodes stands for the name of each node of all cells.
+const allNodes = ""
+
 // reportPause is the least time between two reports to a node.
 const reportPause = 10 * time.Millisecond
 
@@ -36,7 +39,7 @@ type chargeReporter struct {
 	added  chan struct{} // has capacity 1
 
 	mu      sync.Mutex
-	pending map[string]map[wire.CallerKey]int // by the id or name of a node
+	pending map[string]map[wire.CallerKey]int // by the id or name of a node, or allNodes
 }
 
 // add does not block.
@@ -87,7 +90,7 @@ func (r *chargeReporter) report(ctx context.Context, node string, work map[wire.
 		charges = append(charges, charge{key.Kind, []byte(key.Name), sum})
 	}
 	workers := r.roster.UnfencedWorkersOf(func(uint32) bool { return true })
-	workers = slices.DeleteFunc(workers, func(w *wire.WorkerRow) bool { return w.GetId() != node && w.GetName() != node })
+	workers = slices.DeleteFunc(workers, func(w *wire.WorkerRow) bool { return node != allNodes && w.GetId() != node && w.GetName() != node })
 	roster.CallWorkers(ctx, r.roster, workers, callCharge, charges)
 }
 
@@ -104,6 +107,12 @@ func (c *Callers) ChargeWrites(node string, caller *wire.ExternalCaller, bytes i
 	if work := admission.WorkOfWriting(bytes); work > 0 && !admission.IsExempt(caller.GetGrant()) {
 		c.charges.add(node, caller.Key(), work)
 	}
+}
+
+// ChargeAppTime charges a user for time of an app's thread, at all nodes. So a user gains nothing by connecting to several.
+// It does not block.
+func (c *Callers) ChargeAppTime(user wire.CallerKey, spent time.Duration) {
+	c.charges.add(allNodes, user, admission.WorkOfAppTime(spent))
 }
 
 // relayedMeter is the meter of a stream that another node relays. That node charges the frames.

@@ -22,6 +22,8 @@ const (
 const (
 	// readDivisor discounts bytes that are sent but not logged.
 	readDivisor = 4
+	// workOfAppMillisecond makes the default rate worth an eighth of an app's thread.
+	workOfAppMillisecond = 16 << 10
 	// workOfQueryMax is the cost of the largest reply.
 	workOfQueryMax = wire.QueryReplyBytesMax / readDivisor
 )
@@ -32,6 +34,11 @@ func WorkOfReading(bytes int) int { return bytes / readDivisor }
 // WorkOfWriting returns the cost of the bytes that a handler has written beyond its call's payload. WorkCall covers
 // the first of them.
 func WorkOfWriting(bytes int) int { return max(bytes-WorkCall, 0) }
+
+// WorkOfAppTime returns the cost of the time for which handlers have kept an app's thread busy.
+func WorkOfAppTime(spent time.Duration) int {
+	return int(spent * workOfAppMillisecond / time.Millisecond)
+}
 
 // IsExempt reports whether the holder of a grant has no rate at any port.
 func IsExempt(g *wire.Grant) bool { return g.GetAllowed() == wire.Permission_PERMISSION_INTERNAL }

@@ -3,7 +3,10 @@
 package resources
 
 import (
+	"cmp"
+
 	"github.com/baton-cluster/baton/internal/database"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -32,6 +35,20 @@ func (m Memory) Needed(byteBudget uint64) uint64 {
 	const program = 96 << 20
 	return program + 3*uint64(m.CacheBytes()) + byteBudget + byteBudget/2
 }
+
+// orAssumed returns m, or 4 GiB if m is unknown.
+func (m Memory) orAssumed() int { return int(cmp.Or(m, 4<<30)) }
+
+// ClientLimits returns what strangers and users may make the node hold. files is the process's limit of file descriptors, or
+// 0. An eighth of those stays for the management port, the database and back ends.
+func (m Memory) ClientLimits(files int) (strangers, users connlimit.Limits) {
+	strangers = connlimit.Limits{Bytes: min(m.orAssumed()/8, 256<<20), Files: files / 8}
+	users = connlimit.Limits{Bytes: m.orAssumed() / 2, Files: files / 4 * 3}
+	return strangers, users
+}
+
+// RedisBytes returns what the clients of the Redis port may hold for commands, replies and subscriptions.
+func (m Memory) RedisBytes() int64 { return int64(min(m.orAssumed()/4, 256<<20)) }
 
 // Disk is the size of the file system of a node's data directory in bytes, or 0 if that is unknown.
 type Disk uint64

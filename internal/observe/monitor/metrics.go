@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -60,6 +61,8 @@ var (
 	metricRefused        = newMetricDesc("user_refused_total", "Connections of clients that were refused by a limit.", "by")
 	metricCallers        = newMetricDesc("callers", "Callers that have a request, a stream or a connection at this node, by kind: token, user, or the address of anonymous clients.", "kind")
 	metricCallerRefusals = newMetricDesc("caller_refusals_total", "Requests that this node refused because their caller had used up its share, by kind of caller.", "kind")
+	metricClientMemory   = newMetricDesc("client_memory_bytes", "Estimated memory of the connections, streams and requests of strangers and of users, and its limit.", "pool", "what")
+	metricClientsShed    = newMetricDesc("clients_shed_total", "Connections, streams and requests of strangers and of users that were refused or ended because their pool of memory was full.", "pool")
 	metricDenied         = newMetricDesc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
 	metricUserPaced      = newMetricDesc("user_paced_seconds_total", "How long requests of clients were delayed because their user was over the rate limit.")
 	metricRevoked        = newMetricDesc("revocations", "Revocations in the cluster, as this node has applied it.")
@@ -78,7 +81,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricBytes, metricFsync, metricCommitTime, metricEntries, metricCommands, metricPending, metricSessions, metricUnreadable, metricOwned, metricKeys, metricBudget, metricDiskBudget, metricKeyQuota,
 		metricLease, metricHandshake, metricConns, metricRefused, metricDenied, metricUserPaced, metricRevoked, metricAlarms, metricFences, metricClock, metricTimeJump, metricCert,
 		metricDisk, metricSetAside, metricMemory, metricResponses, metricRedisConns, metricRedisMany, metricRedisWork, metricRedisPaced,
-		metricCallers, metricCallerRefusals, metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
+		metricCallers, metricCallerRefusals, metricClientMemory, metricClientsShed, metricHTTPRequests, metricHTTPPending, metricHTTPStreams, metricHTTPGaps,
 		metricAlarmRuns, metricMessages, metricInboxes, metricKept, metricAttempts, metricTasks, metricTasksPostponed, metricHookFailures, metricTimeouts,
 		metricRecords, metricRecordBytes, metricReplays, metricKeyRefusals, metricHistoryBytes,
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
@@ -203,6 +206,12 @@ func (src *Sources) collectClients(to sink) {
 	to.gauge(metricConns, float64(conns.Open))
 	to.counter(metricRefused, conns.Refused, "limit")
 	to.counter(metricRefused, conns.Overflown, "queue")
+	strangers, users := src.ClientMemory()
+	for name, pool := range map[string]connlimit.PoolStats{"strangers": strangers, "users": users} {
+		to.gauge(metricClientMemory, float64(pool.Bytes), name, "used")
+		to.gauge(metricClientMemory, float64(pool.BytesMax), name, "limit")
+		to.counter(metricClientsShed, pool.Shed, name)
+	}
 	callers := src.Callers()
 	to.counter(metricUserPaced, uint64(callers.Delayed/time.Second))
 	for kind := wire.CallerToken; kind < wire.CallerKinds; kind++ {

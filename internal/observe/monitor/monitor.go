@@ -15,6 +15,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/meter"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/observe/journal"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -79,6 +80,8 @@ type Sources struct {
 	// BrokenLinks returns the nodes to whose management ports this node cannot connect.
 	BrokenLinks func() []string
 	Callers     func() admission.Stats
+	// ClientMemory returns the state of the budget of connections.
+	ClientMemory func() (strangers, users connlimit.PoolStats)
 	// Shortfall returns how many sessions spreading has still to move.
 	Shortfall func() int
 	// CellStats describes the work with other cells.

@@ -51,6 +51,7 @@ type conn struct {
 	left    chan struct{} // closed when leaving is set
 	fullAt  atomic.Int64  // when the app last refused a room, in Unix nanoseconds
 	pulse   pulse
+	turns   turns
 
 	mu      sync.Mutex
 	lastID  uint64
@@ -306,6 +307,9 @@ func (c *conn) handleMessage(m *message) error {
 			close(c.left)
 			c.reportIfDrained()
 		}
+		return nil
+	case "usage":
+		c.turns.addUsage(m.Account, time.Duration(min(m.US, uint64(time.Hour/time.Microsecond)))*time.Microsecond)
 		return nil
 	case "started", "result", "miss", "busy", "emit", "checkpoint", "read", "signals", "mark", "call":
 	default:

@@ -90,12 +90,17 @@ func (p *Pool) admitRun(req *request, app *conn) bool {
 	return false
 }
 
-// errRoomChangesHands postpones a run that admitRun has refused. A call in a node's queue gets NO_APP, with which it waits
-// outside that queue: the save may be behind it.
+// errRoomChangesHands postpones a run that admitRun has refused.
 func errRoomChangesHands(req *request) error {
+	return postponeCall(req, "the session's app is saving its memory for a deploy or a move: retry")
+}
+
+// postponeCall returns the error with which a call runs again later. A call in a node's queue gets NO_APP, with which it waits
+// outside that queue: what it waits for may be behind it, and so may other callers.
+func postponeCall(req *request, why string) error {
 	code := wire.Code_NO_APP
 	if req.hasOwnQueue {
 		code = wire.Code_RETRY
 	}
-	return handler.NotRunError{Err: wire.Errorf(code, "the session's app is saving its memory for a deploy or a move: retry")}
+	return handler.NotRunError{Err: wire.Errorf(code, "%s", why)}
 }

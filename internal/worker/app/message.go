@@ -73,6 +73,7 @@ type request struct {
 	Tasks   []taskProgress             `json:"tasks,omitempty"`
 	Lists   map[string]uint64          `json:"lists,omitempty"`
 	Isolate bool                       `json:"isolate,omitempty"`
+	Account uint64                     `json:"account,omitempty"` // of the caller; see turns.go
 
 	StateVersion uint32 `json:"state_version,omitempty"` // of the app
 
@@ -170,6 +171,9 @@ type message struct {
 	Kind    string          `json:"kind"`
 	Mark    uint64          `json:"mark"`
 	Losses  json.RawMessage `json:"losses"`
+
+	Account uint64 `json:"account"`
+	US      uint64 `json:"us"` // microseconds of the app's thread
 }
 
 // parseFrame decodes a WebSocket message from an app. It fails with BAD_REQUEST.

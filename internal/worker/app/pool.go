@@ -21,6 +21,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/coder/websocket"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker/recent"
@@ -50,6 +51,8 @@ type Config struct {
 	FindToken func(hash []byte) (*wire.APIToken, error)
 	// HandlerTimeout bounds each run at an app that responds; 0: no limit.
 	HandlerTimeout time.Duration
+	// ChargeTime adds time of an app's thread to a user's rate, at all nodes. It must not block.
+	ChargeTime func(user wire.CallerKey, spent time.Duration)
 	// Rooms returns the rooms that have members.
 	Rooms func() []*room.Room
 	// Call runs a method of a session once, as backend.Caller does.
@@ -149,6 +152,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusBadRequest, wire.Code_BAD_REQUEST, "this is for WebSockets with the subprotocol "+Subprotocol)
 		return
 	}
+	connlimit.FromContext(r.Context()).Exempt()
 	caller := p.cfg.Gate.Admit(admission.Credentials{Port: admission.App, Token: token})
 	defer caller.Leave()
 	if caller.Reserve(&p.places, admission.Usage{Count: 1}) != nil || !p.beginServing() {
@@ -168,6 +172,7 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		log: p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
 	}
 	c.ctx, c.end = context.WithCancelCause(p.ctx)
+	c.turns = turns{ping: c.ping, lost: c.ctx.Done(), charge: p.cfg.ChargeTime}
 	p.serve(c)
 }
 

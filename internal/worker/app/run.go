@@ -50,6 +50,8 @@ func (r *run) execute() ([]byte, error) {
 		switch {
 		case err == errInterrupted:
 			return nil, handler.NotRunError{Err: err}
+		case err == errNoTurn:
+			return nil, postponeCall(req, "this user's earlier requests keep the app busy: retry")
 		case err != nil:
 			return nil, err
 		case m == nil: // the app is gone
@@ -132,9 +134,17 @@ func (r *run) send(c *conn) (*message, error) {
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
 	ctx := r.view.Context()
 	r.req.Traceparent = tracing.FromContext(ctx)
+	turn, err := c.turns.take(ctx, r.view.User(), r.tx != nil, l.interrupted)
+	if err == errAppLost {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	r.req.Account = turn.account()
 	silences := c.pulse.silences.Load()
 	x, err := c.begin(ctx, r.req)
 	if x == nil {
+		turn.end()
 		return nil, err
 	}
 	defer x.close()
@@ -157,6 +167,7 @@ func (r *run) send(c *conn) (*message, error) {
 	if err != nil {
 		return nil, r.judgeFailure(x, silences, err)
 	}
+	turn.end()
 	r.pool.recordReportedLosses(c, m.Losses)
 	return m, nil
 }

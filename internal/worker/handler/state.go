@@ -40,7 +40,10 @@ type Request struct {
 	// Internal is set if the caller may call internal methods.
 	Internal bool
 	// Tab is the client or page that has made a call or a query. It is zero for all other requests.
-	Tab    wire.Tab
+	Tab wire.Tab
+	// User is the user, or the address of the anonymous page, that has made a call, a query or a login. It is zero for back
+	// ends, and for all other requests.
+	User   wire.CallerKey
 	Caller Caller
 }
 

@@ -3,6 +3,8 @@ package handler
 import (
 	"context"
 	"iter"
+
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // View is a query's view of its session: one immutable version of the state.
@@ -26,6 +28,9 @@ func (tx *Tx) View() *View { return &View{tx: tx, guard: tx.over.guard, req: tx.
 
 // MayCallInternal reports whether the caller may call internal methods.
 func (v *View) MayCallInternal() bool { return v.req.Internal }
+
+// User returns Request.User.
+func (v *View) User() wire.CallerKey { return v.req.User }
 
 // ConfirmMethod records that an app has the request's handler, and under which name metrics count it.
 func (v *View) ConfirmMethod(name string) { v.req.Caller.ConfirmMethod(name) }

@@ -14,6 +14,7 @@ import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger } from './serve.js'
 import type { Ticker } from './ticker.js'
+import { Usage } from './usage.js'
 
 /** The parts of an app that all of its connections share. */
 export interface Runtime {
@@ -33,6 +34,7 @@ const noState = toState({})
 /** Executes the runs, tasks and rooms of one connection. */
 export class Dispatcher {
   readonly rooms: Rooms
+  readonly #usage: Usage
   readonly #active = new Map<number, Cancellation>()
   readonly #leases = new Map<number, Lease>() // of the active runs that may use a memory
   // A run or a task waits for at most one ack, page or reply.
@@ -41,6 +43,7 @@ export class Dispatcher {
   /** `onIdle` is called whenever the last active run or task ends. */
   constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly onIdle: () => void) {
     this.rooms = new Rooms(runtime, outbox)
+    this.#usage = new Usage(outbox)
   }
 
   get idle(): boolean { return this.#active.size === 0 }
@@ -56,6 +59,7 @@ export class Dispatcher {
     const cancellation = new Cancellation()
     this.#active.set(run.id, cancellation)
     if (run.isolate) this.runtime.isolated = this.runtime.isolated.then(() => this.#executeIsolated(run, state, cancellation))
+    else if (run.account) this.#usage.measure(run.account, end => this.#execute(run, state, cancellation, end))
     else this.#execute(run, state, cancellation)
   }
 

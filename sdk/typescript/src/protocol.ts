@@ -43,6 +43,8 @@ export interface RunMessage extends Work {
   state?: Record<string, unknown>
   tasks?: TaskEntry[]
   lists?: Record<string, number>
+  /** The number under which the node wants to learn the run's time. */
+  account?: number
   isolate?: boolean
 }
 

@@ -8,12 +8,15 @@
 // Nodes slow them down, so the report has how many attempts were in fact made and refused.
 //
 // With --user, one user with credentials sends expensive requests instead. With --http too, it sends them to the HTTP API.
+//
+// With --flood, it measures the memory of a node that may use 512 MiB, while thousands of connections try to fill it and an
+// honest page logs in and writes. floods.go has the traffic for each port. return.mjs is the opposite case: thousands of
+// honest pages at once.
 package main
 
 import (
 	"bufio"
 	"context"
-	"crypto/rand"
 	"errors"
 	"flag"
 	"fmt"
@@ -50,11 +53,19 @@ var (
 	overHTTP = flag.String("http", "", "with --user: the requests go over HTTP, from a page, an anonymous page or a token with a rate")
 	limit    = flag.String("user-rate", "0", "the nodes' --user-rate")
 	mgmt     = flag.String("mgmt", "", "with --attack: the management addresses")
+
+	flooding   = harness.ListFlag("flood", floodNames(), nil, "measure a node's memory under these floods, each for --duration")
+	floodConns = flag.Int("connections", 3000, "with --flood: how many connections it keeps going")
+	plain      = flag.Bool("plain", false, "with --flood: the web port has no certificate, and so no HTTP/2")
 )
 
 func main() {
 	harness.Main(harness.Options{Turns: 4, Duration: 5 * time.Second}, func(ctx context.Context, r *harness.Run) error {
 		switch {
+		case *attack != "" && len(*flooding) > 0:
+			return beFlood(ctx)
+		case len(*flooding) > 0:
+			return measureFloods(ctx, r)
 		case *attack != "" && *overHTTP != "":
 			return beHTTPCaller(ctx)
 		case *attack != "" && *user != "":
@@ -222,21 +233,14 @@ func attempt(ctx context.Context, conn *quic.Conn) error {
 	if err != nil {
 		return err
 	}
-	random := make([]byte, wire.SecretBytes+2*wire.IDBytes)
-	rand.Read(random)
-	first, want := &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Version: wire.Version, Session: fmt.Sprintf("%x", random[:8]), Secret: random[:32], Nonce: random[32:48], Instance: random[48:],
-	}}}, wire.Code_NOT_AUTHORISED
+	open := newOpen()
+	first, want := &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: open}}, wire.Code_NOT_AUTHORISED
 	if *resume {
 		first, want = &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-			Version: wire.Version, Session: fmt.Sprintf("%x", random[:8]), Secret: random[:32], Instance: random[48:], Fresh: true,
+			Version: wire.Version, Session: open.GetSession(), Secret: open.GetSecret(), Instance: open.GetInstance(), Fresh: true,
 		}}}, wire.Code_UNKNOWN_SESSION
 	}
-	frame, err := rpcnet.AppendFrame(nil, first, wire.FrameBytesMax)
-	if err != nil {
-		return err
-	}
-	if _, err := st.Write(frame); err != nil {
+	if _, err := st.Write(encode(first)); err != nil {
 		return err
 	}
 	_ = st.Close()

@@ -12,6 +12,7 @@ from ._protocol import MESSAGE_BYTES_MAX, AppError, Message, error_of, leaves, q
 from ._run import LOGIN_KINDS, run_attempt, run_handler, run_login
 from ._session_type import SessionType
 from ._state import Cache, State, to_state
+from ._usage import Usage
 
 log = logging.getLogger("baton")
 
@@ -44,6 +45,7 @@ class Dispatcher:
     def __init__(self, runtime: Runtime, outbox: Outbox) -> None:
         self._runtime, self._outbox, self._send = runtime, outbox, outbox.send
         self._loop = asyncio.get_running_loop()
+        self._usage = Usage(outbox.send)
         self._active: dict[int, tuple[Exchange, asyncio.Task[None]]] = {}
         #: Is set while nothing runs.
         self.idle = asyncio.Event()
@@ -90,7 +92,10 @@ class Dispatcher:
 
     def _start(self, work: Message, exchange: Exchange, base: State) -> None:
         execute = self._execute_isolated if work.get("isolate") else self._execute
-        self._active[exchange.id] = exchange, self._loop.create_task(execute(work, exchange, base))
+        run = execute(work, exchange, base)
+        if "account" in work:
+            run = self._usage.measure(work["account"], run)
+        self._active[exchange.id] = exchange, self._loop.create_task(run)
         self.idle.clear()
 
     async def _execute_isolated(self, work: Message, exchange: Exchange, base: State) -> None:

@@ -1,4 +1,3 @@
-// Package connlimit bounds the connections of peers that have not authenticated.
 package connlimit
 
 import (
@@ -37,7 +36,7 @@ func (s *Set) Add(c net.Conn) (evicted net.Conn) {
 }
 
 func (s *Set) add(c net.Conn) (evicted net.Conn) {
-	host, _, _ := net.SplitHostPort(c.RemoteAddr().String())
+	host := AddressOf(c.RemoteAddr().String())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from := &source{host: host}

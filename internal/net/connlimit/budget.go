@@ -1,0 +1,117 @@
+package connlimit
+
+import (
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
+)
+
+const (
+	// patience is how long a stranger may take to log in before a newcomer of the same weight can displace it.
+	patience = 2 * time.Second
+	// An address of strangers is light if it holds no more than one ordinary login needs. A user is light with a page
+	// and about ten sessions. Light holders are not displaced for their weight.
+	lightStrangerBytes = 128 << 10
+	lightUserBytes     = 256 << 10
+	// warnEvery is the least time between two warnings that a pool is full.
+	warnEvery = time.Minute
+)
+
+// ErrNoRoom is the error for a client that a Budget has refused or evicted.
+var ErrNoRoom = wire.Errorf(wire.Code_OVERLOADED, "this node holds as much for its clients as it may: retry, or use another node")
+
+// Limits bounds one pool of a Budget.
+type Limits struct {
+	Bytes int // of memory; must be positive
+	Files int // file descriptors; 0: no limit
+}
+
+// Config configures a Budget. All fields are required.
+type Config struct {
+	// Strangers bounds all that has not logged in, and Users all that has. Back ends and nodes are exempt.
+	Strangers, Users Limits
+	Clock            env.Clock
+	Log              *slog.Logger
+}
+
+// Budget bounds the sum of what the clients of a node hold. It is safe for concurrent use.
+//
+// Each connection, stream and request has a [Holding], whose size is an estimate of its memory, with its goroutines and
+// buffers. A holding begins in the pool of strangers, and moves to the pool of users at its login. So strangers never
+// displace a client that has logged in.
+//
+// Refusing all newcomers to a full pool would let one client shut out the others. Always closing the oldest connection
+// would fail in another way: when thousands of honest clients return at once, each would be closed before its login. So
+// a holder that needs room gets it in this order:
+//
+//  1. The heaviest user, or else the heaviest address, loses its oldest holding, if it is not light and holds more than
+//     twice as much as the holder.
+//  2. Among strangers, the oldest holding is displaced once it has had its patience, unless its address holds less than
+//     half as much as the holder.
+//  3. Otherwise the holder itself gives way.
+type Budget struct {
+	clock env.Clock
+
+	mu               sync.Mutex
+	strangers, users pool
+}
+
+// NewBudget returns an empty Budget.
+func NewBudget(cfg Config) *Budget {
+	b := &Budget{clock: cfg.Clock}
+	b.strangers = newPool(cfg.Strangers, lightStrangerBytes, cfg.Log.With("pool", "strangers"))
+	b.strangers.isImpatient = true
+	b.users = newPool(cfg.Users, lightUserBytes, cfg.Log.With("pool", "users"))
+	return b
+}
+
+// Conn describes a new connection.
+type Conn struct {
+	Address string // a result of AddressOf
+	Bytes   int
+	HasFile bool // it has a file descriptor of its own
+	// Evict must end the connection. It is called at most once, on a goroutine of its own.
+	Evict func()
+}
+
+// Add returns the holding of a new connection, which is a stranger's. It reports false if there is no room. A nil
+// Budget returns a nil Holding.
+func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
+	if b == nil {
+		return nil, true
+	}
+	h = &Holding{budget: b, hasFile: c.HasFile, evict: c.Evict}
+	h.bytes.Store(int64(c.Bytes))
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return h, h.moveTo(&b.strangers, holder{address: c.Address}, b.strangers.newcomerBytesMax())
+}
+
+// AddExempt returns a holding that is not counted, for a connection of another node. Its parts count from their logins.
+func (b *Budget) AddExempt() *Holding { return &Holding{budget: b} }
+
+// IsCrowded reports whether strangers hold more than half of their pool.
+func (b *Budget) IsCrowded() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.strangers.bytes > b.strangers.limits.Bytes/2
+}
+
+// PoolStats describes one pool of a Budget.
+type PoolStats struct {
+	// Bytes is what the pool holds, and BytesMax its limit. If file descriptors are scarcer than memory, a connection with
+	// a descriptor counts its share of the limit instead of its bytes.
+	Bytes, BytesMax int
+	// Shed counts the connections, streams and requests that were refused or ended for lack of room.
+	Shed uint64
+}
+
+// Stats returns the present state of both pools.
+func (b *Budget) Stats() (strangers, users PoolStats) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.strangers.stats(), b.users.stats()
+}
