@@ -154,7 +154,7 @@ func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
 	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: a quarter of its memory)")
 	f.Var((*sizeFlag)(&s.diskBudget), "disk-budget", "total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: a quarter of its disk)")
-	f.Var((*sizeFlag)(&s.memory), "memory-limit", "the memory that this node may count on, for example 2GiB; its cache follows from it (0: that of the machine or container)")
+	f.Var((*sizeFlag)(&s.memory), "memory-limit", "the memory that this node may count on, for example 2GiB; its cache and the memory of clients follow from it (0: that of the machine or container)")
 	f.DurationVar(&s.sleepAfter, "sleep-after", server.SleepAfterDefault, "how long a session is idle before it sleeps without an owner (negative: never)")
 	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
 	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")

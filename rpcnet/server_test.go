@@ -300,6 +300,7 @@ func TestRelayToAFormerProcess(t *testing.T) {
 	} {
 		var workers sync.WaitGroup
 		st := &Stream{out: SendQueue{qs: discard{}, writer: &connWriter{workers: &workers}, limit: 1 << 20, workers: &workers}}
+		st.isAuthenticated.Store(true)
 		if err := relayToClient(t.Context(), brokenStream{frames: bytes.NewReader(c.frames)}, st, c.retry); wire.CodeOf(err) != c.want {
 			t.Errorf("%s: %v, want %v", c.name, err, c.want)
 		}

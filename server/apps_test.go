@@ -33,7 +33,7 @@ type scriptedApp struct {
 // appMessage is a message from a node.
 type appMessage struct {
 	Type, Kind, Name, Key, Version, Next, Request, Code  string
-	ID                                                   uint64
+	ID, Account                                          uint64
 	Attempt                                              int
 	Isolate, Suspect                                     bool
 	Input, State, Checkpoint, Tasks, Error, Lists, Items json.RawMessage

@@ -181,8 +181,8 @@ type Config struct {
 	// DiskBudget is like ByteBudget, but also counts sleeping sessions and items. A new cluster gets a quarter of
 	// the disk of its first leader.
 	DiskBudget uint64
-	// MemoryLimit is the memory that the node may count on, in bytes. The size of its cache follows from it; it is not
-	// enforced. 0: that of the machine or, if it is less, of the container. Only Linux reports them.
+	// MemoryLimit is the memory that the node may count on, in bytes. The size of its cache, and what its clients may
+	// make it hold, follow from it. 0: that of the machine or, if it is less, of the container. Only Linux reports them.
 	MemoryLimit uint64
 	// SleepAfter is how long a session of this node is idle before it sleeps. It then has no owner and takes no memory,
 	// until a client, a call, a message or an alarm wakes it. A session with live state stays awake; see [Mux.OnFreeze].

@@ -144,3 +144,43 @@ func TestHandlerWritesAreCharged(t *testing.T) {
 		})
 	}
 }
+
+// P9: the time of a user's handlers in an app uses up that user's rate, also at another node than the session's owner.
+func TestAppTimeIsCharged(t *testing.T) {
+	t.Parallel()
+	delayed := make(delayedUsers, 16)
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
+		cfg.Log = slog.New(slog.NewTextHandler(delayed, nil))
+		cfg.Authorize = byName
+		cfg.Web = &server.Web{}
+	}})
+	ctx := rig.Context(t)
+	a := connectApp(t, c, createAppToken(t, c, "shop", "cart:"), "cart")
+	awaitReports(t, c, "cart", len(c.Nodes))
+	s, err := c.clientWith("eve", c.User[0]).Open(ctx, baton.OpenOptions{ID: "cart:1"})
+	rig.Must(t, err)
+	if s.Owner().Name != "n2" {
+		_, err = c.Nodes[0].Migrate(ctx, s.ID(), "n2")
+		rig.Must(t, err)
+	}
+	go func() {
+		for err := error(nil); err == nil; {
+			_, err = s.Query(ctx, "get", nil)
+		}
+	}()
+	for {
+		select {
+		case m := <-a.inbox:
+			if m.Type == "run" {
+				a.write(m.from, `{"type":"usage","account":%d,"us":100000},{"type":"result","id":%d}`, m.Account, m.ID)
+			}
+		case line := <-delayed:
+			if !strings.Contains(line, "identity=eve") {
+				t.Errorf("the log has %s", line)
+			}
+			return
+		case <-ctx.Done():
+			t.Fatal("the user was not delayed")
+		}
+	}
+}

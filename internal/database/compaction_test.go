@@ -361,6 +361,41 @@ func TestFullDiskIsNoFailure(t *testing.T) {
 	})
 }
 
+// rewriteFailingFS cannot create the files into which pebble rewrites values.
+type rewriteFailingFS struct {
+	vfs.FS
+	ready    chan struct{} // rewrites wait until it is closed
+	attempts atomic.Int32
+}
+
+var errRewrite = errors.New("the disk has failed")
+
+func (fs *rewriteFailingFS) Create(path string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == "pebble-blob-file-rewrite" && fs.attempts.Add(1) < 100 {
+		<-fs.ready
+		return nil, errRewrite
+	}
+	return fs.FS.Create(path, category)
+}
+
+func TestFailedRewriteOfValuesStopsTheDatabase(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := &rewriteFailingFS{FS: vfs.NewMem(), ready: make(chan struct{})}
+		var failure atomic.Value
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: lowRoom{}, OnFailure: func(err error) { failure.Store(errors.Is(err, errRewrite)) }}), nil)}
+		rng := rand.New(rand.NewPCG(1, 1))
+		fill(s.db, rng, 50, 4000)
+		s.take()
+		fill(s.db, rng, 10, 4000)
+		s.take()
+		close(fs.ready)
+		synctest.Wait()
+		if failure.Load() != true || fs.attempts.Load() != 1 {
+			t.Errorf("after %d attempts to rewrite a file, its failure was reported: %v", fs.attempts.Load(), failure.Load())
+		}
+	})
+}
+
 // TestFullDiskTakesTheEndOfAValueFile: of the writes to a real file of values, only the last is never refused.
 func TestFullDiskTakesTheEndOfAValueFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -89,14 +89,13 @@ func (db *DB) pebbleOptions() *pebble.Options {
 		MaxManifestFileSize:   1 << 20,                                         // each checkpoint copies it
 		MaxOpenFiles:          max(db.dir.cfg.CacheBytes/cacheBytesPerFile, 1), // pebble raises it to 74
 		EventListener: &pebble.EventListener{
-			BackgroundError: func(err error) {
-				if !errors.Is(err, pebble.ErrCancelledCompaction) && !errors.Is(err, ErrNoRoom) {
-					db.fail(err) // pebble would try again for ever
-				}
-			},
+			BackgroundError:      db.checkBackgroundWork,
 			DataCorruption:       func(pebble.DataCorruptionInfo) {}, // the error also reaches the reader, or BackgroundError
 			BlobFileRewriteBegin: func(pebble.BlobFileRewriteInfo) { db.wantsRewrite.Store(false) },
-			BlobFileRewriteEnd:   func(pebble.BlobFileRewriteInfo) { db.counters.valueRewrites.Add(1) },
+			BlobFileRewriteEnd: func(info pebble.BlobFileRewriteInfo) {
+				db.checkBackgroundWork(info.Err) // pebble 2.1.7 does not pass this error to BackgroundError
+				db.counters.valueRewrites.Add(1)
+			},
 			CompactionEnd: func(pebble.CompactionInfo) {
 				select {
 				case db.compacted <- struct{}{}:
@@ -114,6 +113,13 @@ func (db *DB) pebbleOptions() *pebble.Options {
 	o.Experimental.EnableColumnarBlocks = func() bool { return true }
 	o.Experimental.ValueSeparationPolicy = db.valueSeparationPolicy
 	return o
+}
+
+// checkBackgroundWork stops the database if a flush or compaction has failed. Pebble would try again for ever, without a pause.
+func (db *DB) checkBackgroundWork(err error) {
+	if err != nil && !errors.Is(err, pebble.ErrCancelledCompaction) && !errors.Is(err, ErrNoRoom) {
+		db.fail(err)
+	}
 }
 
 // Which separated values a compaction copies to new files.
@@ -137,6 +143,11 @@ func (db *DB) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 	}
 	if db.wantsRewrite.Load() {
 		p.TargetGarbageRatio = 0
+	}
+	select {
+	case <-db.stopped:
+		p.TargetGarbageRatio = 1 // no more rewrites, because one may be what has failed
+	default:
 	}
 	switch copying := db.copying.Load(); {
 	case copying == copyAllValues:

@@ -22,6 +22,12 @@ bench-web: build ## Baton beside Socket.IO and centrifuge: a client while server
 	cd test/bench/web && $(GO) build -o ../../../bin/bench-web .
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node restart.mjs && node clients.mjs && node listeners.mjs
 
+.PHONY: bench-floods
+bench-floods: build sdk ## the memory of a node with 512 MiB under a flood at each port, and 5,000 pages that return at once
+	$(GO) run ./test/bench/strangers --flood each --duration 15s
+	node test/bench/strangers/return.mjs
+	node test/bench/strangers/return.mjs --proxy
+
 .PHONY: bench-rooms
 bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a game with ticks beside one with alarms; installs what it needs
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node rooms.mjs

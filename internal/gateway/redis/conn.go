@@ -184,8 +184,8 @@ const (
 	workArgument  = 50
 	// unpaidMax is the most work that a connection accumulates before its user is charged.
 	unpaidMax = 100_000
-	// preAuthWorkMax bounds the work for an unauthenticated client to a few hundred commands.
-	preAuthWorkMax = 3_000_000
+	// preAuthWorkMax bounds the work for an unauthenticated client to a few dozen commands.
+	preAuthWorkMax = 500_000
 )
 
 // waitForWorkShare charges the connection's work to its user, and waits if the user is ahead of

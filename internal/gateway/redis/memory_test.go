@@ -2,6 +2,7 @@ package redis
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -10,6 +11,9 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 )
 
 // pipe connects a client whose connection has no buffers, so that all that it does not read stays
@@ -249,3 +253,34 @@ func TestSubscribersOfAnAgent(t *testing.T) {
 	dial(t, node).talk(fmt.Sprintf("PUBLISH c %s => :%d", strings.Repeat("v", 500<<10), clients))
 	awaitTrue(t, "half of the clients are disconnected", func() bool { return s.ClientCount() <= clients/2 })
 }
+
+// P9: connections count among the node's strangers until they have logged in.
+func TestStrangersAreCounted(t *testing.T) {
+	limits := connlimit.Limits{Bytes: 2 * strangerBytes} // room for one
+	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: stoppedClock{}, Log: slog.New(slog.DiscardHandler)})
+	_, addr := start(t, Config{Password: "secret", Budget: budget})
+	logIn := func(c net.Conn) error {
+		_, _ = io.WriteString(c, "AUTH secret\r\n") // the read fails too
+		_, err := io.ReadFull(c, make([]byte, len("+OK\r\n")))
+		return err
+	}
+	connect := func() net.Conn {
+		c, err := net.Dial("tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		return c
+	}
+	first := connect()
+	if logIn(connect()) == nil {
+		t.Error("a second stranger is served")
+	}
+	if err := errors.Join(logIn(first), logIn(connect())); err != nil {
+		t.Errorf("a client that has logged in keeps a stranger's place: %v", err)
+	}
+}
+
+type stoppedClock struct{ env.OSClock }
+
+func (stoppedClock) Now() time.Duration { return time.Hour }

@@ -37,7 +37,7 @@ func TestHTTP2RequestMayWait(t *testing.T) {
 	for path, want := range map[string]int{"/v1/sessions": 1, "/baton.js": 0} {
 		r, w := httptest.NewRequest(http.MethodGet, path, nil), &deadlineRecorder{ResponseWriter: httptest.NewRecorder()}
 		r.ProtoMajor, r.TLS = 2, &tls.ConnectionState{}
-		g.http.Handler.ServeHTTP(w, r)
+		g.withHandlers(g.handler()).ServeHTTP(w, r)
 		if len(w.set) != want || want > 0 && !w.set[0].IsZero() {
 			t.Errorf("%s: the deadlines %v were set", path, w.set)
 		}

@@ -91,7 +91,7 @@ func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 }
 
 // AddExempt returns a holding that is not counted, for a connection of another node. Its parts count from their logins.
-func (b *Budget) AddExempt() *Holding { return &Holding{budget: b} }
+func (b *Budget) AddExempt() *Holding { return &Holding{budget: b, evict: func() {}} }
 
 // IsCrowded reports whether strangers hold more than half of their pool.
 func (b *Budget) IsCrowded() bool {

@@ -35,7 +35,7 @@ func (r Router) AppHooks(session string) (h handler.AppHooks) {
 
 // newHookRequest returns the request for a call with InApp.
 func newHookRequest(call handler.Call) *request {
-	req := &request{Kind: hookKinds[call.Origin], Member: call.Member.ID}
+	req := &request{Kind: hookKinds[call.Origin], Member: call.Member.ID, memberIdentity: call.Member.Identity}
 	req.Name = hookNames[req.Kind]
 	if call.Origin == handler.FromUndeliverable {
 		req.Name, req.To, req.Input, req.Error = call.Method, call.Peer, call.Payload, failureOf(call.Err)

@@ -125,9 +125,10 @@ type roomMember struct {
 func roomMemberOf(t wire.Tab) roomMember { return roomMember{t.MemberID(), t.Identity, t.ID} }
 
 type roomSignal struct {
-	Name  string          `json:"name"`
-	Value json.RawMessage `json:"value"`
-	From  roomMember      `json:"from"`
+	Name    string          `json:"name"`
+	Value   json.RawMessage `json:"value"`
+	From    roomMember      `json:"from"`
+	Account uint64          `json:"account,omitempty"`
 }
 
 // run exchanges messages until either side ends. It reports false if the app has ended the exchange unasked.
@@ -212,7 +213,8 @@ func (e *roomExchange) sendUpdate(ctx context.Context, isFirst bool) bool {
 		}
 	}
 	for _, s := range news.Signals {
-		u.Signals = append(u.Signals, roomSignal{s.Name, orNull(s.Payload), roomMemberOf(wire.Tab{ID: s.Tab, Identity: s.Identity})})
+		from := roomMemberOf(wire.Tab{ID: s.Tab, Identity: s.Identity})
+		u.Signals = append(u.Signals, roomSignal{s.Name, orNull(s.Payload), from, e.conn.turns.accountOf(s.Identity)})
 	}
 	if len(u.Signals) > 0 {
 		u.Mark = e.window.Charge(news.Signals)

@@ -81,8 +81,9 @@ type request struct {
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
 
-	hasOwnQueue bool // it is the call of an attached client
-	isFromRoom  bool // the app that hosts the room has made the call
+	memberIdentity string // of the member who joins or leaves
+	hasOwnQueue    bool   // it is the call of an attached client
+	isFromRoom     bool   // the app that hosts the room has made the call
 }
 
 // endedTask holds the arguments of a result handler that has failed.

@@ -140,7 +140,7 @@ func (r *run) send(c *conn) (*message, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	r.req.Account = turn.account()
+	r.req.Account = cmp.Or(turn.account(), c.turns.accountOf(r.req.memberIdentity))
 	silences := c.pulse.silences.Load()
 	x, err := c.begin(ctx, r.req)
 	if x == nil {

@@ -149,6 +149,19 @@ func (t *turn) account() uint64 {
 	return t.share.account
 }
 
+// accountOf returns the account of a user, or 0 for an empty identity. It is for work that counts towards the user's rate, but
+// cannot wait for a turn: signals, and the hooks for joining and leaving.
+func (ts *turns) accountOf(identity string) uint64 {
+	if identity == "" {
+		return 0
+	}
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	s := ts.shareOf(wire.CallerKey{Kind: wire.CallerUser, Name: identity})
+	s.refill() // so that it does not seem idle
+	return s.account
+}
+
 // end ends the turn of a run that the app has finished, or has never got. It does nothing for a nil turn. A run that is
 // cancelled must keep its turn, because the app may still be busy with it.
 func (t *turn) end() {

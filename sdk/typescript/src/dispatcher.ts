@@ -42,8 +42,8 @@ export class Dispatcher {
 
   /** `onIdle` is called whenever the last active run or task ends. */
   constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly onIdle: () => void) {
-    this.rooms = new Rooms(runtime, outbox)
     this.#usage = new Usage(outbox)
+    this.rooms = new Rooms(runtime, outbox, this.#usage)
   }
 
   get idle(): boolean { return this.#active.size === 0 }

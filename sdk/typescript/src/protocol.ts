@@ -55,7 +55,7 @@ export interface RoomMessage { type: 'room'; id: number; session: string; epoch:
 export interface FreeMessage { type: 'free'; session: string; epoch: string; reason: 'ended' | 'released' | 'replaced' }
 
 interface RoomMember { id: string; identity: string; tab: string }
-export interface RoomSignal { name: string; value: unknown; from: RoomMember }
+export interface RoomSignal { name: string; value: unknown; from: RoomMember; account?: number }
 export interface RoomUpdate { type: 'update'; id: number; members?: RoomMember[]; version?: string; signals?: RoomSignal[]; mark?: number; stop?: boolean }
 
 export interface NodesMessage { type: 'nodes'; self: string; cluster?: string; epoch?: string; nodes?: { name: string; url: string }[] }

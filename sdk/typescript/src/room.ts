@@ -7,6 +7,7 @@ import type { Memory } from './memory.js'
 import type { RoomSignal, RoomUpdate } from './protocol.js'
 import { parse } from './schema.js'
 import { encodeSignal, maxSignals } from './signals.js'
+import type { Usage } from './usage.js'
 
 /** The node takes so many calls of a room that have no reply. Two are kept for loading and saving. */
 const maxCalls = 32
@@ -21,6 +22,8 @@ export interface RoomLink {
   /** Runs a handler once, and resolves to its reply. `input` is a JSON text. */
   call(kind: 'call' | 'load' | 'save', name: string, input: string): Promise<unknown>
   logError(message: string, thrown: unknown): void
+  /** Counts the time of signal handlers for their senders. */
+  readonly usage?: Usage
 }
 
 /** Runs the ticks and signal handlers of a session while it has members, and keeps its memory built. */
@@ -102,7 +105,16 @@ export class Room {
     return true
   }
 
-  #handle({ name, value, from }: RoomSignal): void {
+  #handle(signal: RoomSignal): void {
+    const { usage } = this.link
+    if (!usage || !signal.account) return this.#runHandler(signal)
+    usage.measure(signal.account, end => {
+      this.#runHandler(signal)
+      end()
+    })
+  }
+
+  #runHandler({ name, value, from }: RoomSignal): void {
     this.#guard(`the signal ${name}`, () => this.type.signalHandlers.get(name)?.(this.#live, parse(this.type.signals.get(name), value ?? undefined, name), from))
   }
 

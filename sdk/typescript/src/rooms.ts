@@ -4,6 +4,7 @@ import { AppError, toFailure } from './errors.js'
 import type { Outbox } from './outbox.js'
 import type { Failure, RoomMessage, RoomUpdate } from './protocol.js'
 import { Room } from './room.js'
+import type { Usage } from './usage.js'
 
 /** A room logs at most one error in this time, as a tick may throw in each run. */
 const logEveryMs = 10_000
@@ -19,7 +20,7 @@ interface Hosted {
 export class Rooms {
   readonly #hosted = new Map<number, Hosted>()
 
-  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox) {}
+  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly usage: Usage) {}
 
   start(message: RoomMessage, type: SessionType | undefined): void {
     const { id, session } = message, { memories, ticker, log } = this.runtime, held = type && memories.leaseForRoom(type, message, this.outbox)
@@ -27,6 +28,7 @@ export class Rooms {
     const calls: Hosted['calls'] = []
     let loggedAt = -Infinity
     const room = new Room(type, session, held.memory, {
+      usage: this.usage,
       sendSignals: signals => this.outbox.send(`{"type":"signals","id":${id},"signals":[${signals}]}`),
       call: (kind, name, input) => new Promise((resolve, reject) => {
         if (!this.#hosted.has(id)) return reject(lostError())

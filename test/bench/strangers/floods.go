@@ -65,10 +65,12 @@ var floods = map[string]flood{
 	"users-replies":        {userPort, asUser(leaveRepliesUnread)},
 }
 
-// allPorts is the name for all floods of strangers at once.
-const allPorts = "all-ports"
+const (
+	allPorts  = "all-ports" // stands for all floods of strangers at once
+	eachFlood = "each"      // stands for all of floodNames, one after another
+)
 
-func floodNames() []string { return append(slices.Sorted(maps.Keys(floods)), allPorts) }
+func floodNames() []string { return append([]string{allPorts}, slices.Sorted(maps.Keys(floods))...) }
 
 // beFlood keeps --connections connections of a flood going, until standard input ends.
 func beFlood(ctx context.Context) error {

@@ -54,8 +54,9 @@ var (
 	limit    = flag.String("user-rate", "0", "the nodes' --user-rate")
 	mgmt     = flag.String("mgmt", "", "with --attack: the management addresses")
 
-	flooding   = harness.ListFlag("flood", floodNames(), nil, "measure a node's memory under these floods, each for --duration")
+	flooding   = harness.ListFlag("flood", append(floodNames(), eachFlood), nil, "measure a node's memory under these floods, each for --duration")
 	floodConns = flag.Int("connections", 3000, "with --flood: how many connections it keeps going")
+	floodNice  = flag.Int("nice", 19, "with --flood: its niceness; with 0 it competes with the nodes for the processors")
 	plain      = flag.Bool("plain", false, "with --flood: the web port has no certificate, and so no HTTP/2")
 )
 

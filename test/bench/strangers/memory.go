@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -37,6 +38,9 @@ func measureFloods(ctx context.Context, r *harness.Run) error {
 	ports, err := c.startForFloods(ctx)
 	if err != nil {
 		return err
+	}
+	if slices.Contains(*flooding, eachFlood) {
+		*flooding = floodNames()
 	}
 	for _, name := range *flooding {
 		turn := func(ctx context.Context) (harness.Figures, error) { return c.flood(ctx, name, ports, r.Duration) }
@@ -79,9 +83,10 @@ func (c *cluster) flood(ctx context.Context, name string, ports []string, d time
 	}
 	during, stop := context.WithTimeout(ctx, d)
 	defer stop()
-	cmd := exec.CommandContext(during, "nice", "-n", "19", self, "--attack", strings.Join(ports, ","), "--flood", name, "--pki", c.PKI,
+	cmd := exec.CommandContext(during, "nice", "-n", fmt.Sprint(*floodNice), self, "--attack", strings.Join(ports, ","), "--flood", name, "--pki", c.PKI,
 		"--addresses", fmt.Sprint(*sources), "--connections", fmt.Sprint(*floodConns), fmt.Sprintf("--plain=%v", *plain))
 	cmd.Stderr = os.Stderr
+	cmd.Env = append(os.Environ(), "QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING=true")
 	if _, err := cmd.StdinPipe(); err != nil { // the flood ends with its input
 		return nil, err
 	}
@@ -135,6 +140,7 @@ func (c *cluster) visitUntilServed(ctx context.Context) (failures int, err error
 		if err = c.visit(ctx); err == nil || harness.Sleep(ctx, 100*time.Millisecond) != nil {
 			return failures, err
 		}
+		fmt.Fprintln(os.Stderr, "a visit has failed:", err)
 	}
 }
 

@@ -1,0 +1,93 @@
+// Thousands of honest pages return at once to a node that has restarted. Each has a user, a session and a listener.
+// It fails unless all get in again, with the node's memory below its limit.
+//
+//   make build sdk && node test/bench/strangers/return.mjs [--pages 5000] [--proxy]
+import { fork } from 'node:child_process'
+import { generateKeyPairSync, sign } from 'node:crypto'
+import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
+import { createServer } from 'node:http'
+import net from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { parseArgs } from 'node:util'
+import { connect } from '../../../sdk/typescript/dist/client.js'
+import { defineSession, serve } from '../../../sdk/typescript/dist/index.js'
+import { Cluster } from '../../web/cluster.mjs'
+
+const { values: options } = parseArgs({
+  options: { pages: { type: 'string', default: '5000' }, proxy: { type: 'boolean' }, 'proxy-for': { type: 'string' } },
+})
+const limitMiB = 512
+
+if (options['proxy-for']) beProxy(Number(options['proxy-for']))
+else await measure(Number(options.pages))
+
+/** Passes connections on to a port, each for another address. It is a process of its own, because of its file descriptors. */
+function beProxy(port) {
+  let count = 0
+  const server = net.createServer(page => page.once('data', request => {
+    const address = `10.${count >> 16 & 255}.${count >> 8 & 255}.${count++ & 255}`
+    const node = net.connect(port, '127.0.0.1')
+    node.write(request.toString('latin1').replace('\r\n', `\r\nX-Forwarded-For: ${address}\r\n`), 'latin1')
+    page.pipe(node).pipe(page)
+    node.on('error', () => page.destroy())
+    page.on('close', () => node.destroy())
+  }).on('error', () => {}))
+  server.listen(0, '127.0.0.1', 8192, () => process.send(server.address().port))
+  process.on('disconnect', () => process.exit())
+}
+
+/** Serves a key set, and returns its URL and a function that signs a user's token. */
+async function startIssuer() {
+  const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
+  const keys = JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: 'k', alg: 'ES256' }] })
+  const server = createServer((_, response) => response.end(keys)).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const encode = value => Buffer.from(JSON.stringify(value)).toString('base64url')
+  function tokenOf(user) {
+    const now = Math.floor(Date.now() / 1000)
+    const text = `${encode({ alg: 'ES256', kid: 'k' })}.${encode({ sub: user, aud: 'bench', iat: now, exp: now + 3600 })}`
+    return `${text}.${sign('sha256', Buffer.from(text), { key: privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`
+  }
+  return { url: `http://127.0.0.1:${server.address().port}/keys`, tokenOf }
+}
+
+/** Opens a page that listens to its session. The returned function resolves when a call's push has arrived. */
+function openPage(url, user, token) {
+  const session = connect({ nodes: [url], credentials: token, timeoutMs: 120_000 }).session(`room:${user}`)
+  const pushes = session.pushes()
+  return () => Promise.all([pushes.next(), session.call('ring')])
+}
+
+async function measure(count) {
+  const issuer = await startIssuer()
+  const args = ['--auth', issuer.url, '--auth-audience', 'bench', '--memory-limit', `${limitMiB}MiB`]
+  const cluster = await Cluster.start(1, { args: options.proxy ? [...args, '--trusted-proxies', '127.0.0.1'] : args })
+  const [node] = cluster.nodes
+  const room = defineSession({ authorizeOpen: () => true, authorize: () => 'call', calls: { ring: tx => tx.push('rung') } })
+  const token = await cluster.baton('token', 'create', 'app', '--role', 'app', '-q')
+  await serve({ room }, { nodes: cluster.urls(), token, handleSignals: false, log: { info() {}, error() {} } })
+  const [port] = options.proxy ? await once(fork(new URL(import.meta.url), ['--proxy-for', node.port]), 'message') : [node.port]
+  const pages = []
+  while (pages.length < count) {
+    const users = Array.from({ length: Math.min(100, count - pages.length) }, (_, i) => `user${pages.length + i}`)
+    const opened = users.map(user => openPage(`http://127.0.0.1:${port}`, user, issuer.tokenOf(user)))
+    await Promise.all(opened.map(ring => ring()))
+    pages.push(...opened)
+  }
+  node.proc.kill('SIGKILL')
+  await node.ended
+  cluster.run(node)
+  const began = performance.now()
+  const served = await Promise.allSettled(pages.map(ring => Promise.race([ring(), sleep(180_000).then(() => Promise.reject(new Error('no push')))])))
+  const seconds = (performance.now() - began) / 1000
+  const failures = served.filter(({ status }) => status === 'rejected')
+  const peakMiB = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${node.proc.pid}/status`, 'utf8'))[1] >> 10
+  const metrics = await (await fetch(`http://127.0.0.1:${node.http}/metrics`)).text()
+  console.log(`${count - failures.length} of ${count} pages had a call and a push within ${seconds.toFixed(1)} s; the node's peak was ${peakMiB} MiB`)
+  console.log(metrics.match(/^(baton_client_memory_bytes|baton_clients_shed_total|process_resident_memory_bytes).*/gm).join('\n'))
+  if (failures.length > 0) console.log(`the first failure: ${failures[0].reason}`)
+  const hasFailed = failures.length > 0 || peakMiB >= limitMiB
+  await cluster.stop(hasFailed)
+  process.exit(hasFailed ? 1 : 0)
+}
