@@ -633,7 +633,7 @@ func TestRefusedPagesAreLogged(t *testing.T) {
 			r, w := httptest.NewRequest(http.MethodGet, "http://node.example.com/baton", nil), httptest.NewRecorder()
 			r.Header.Set("Origin", tc.origin)
 			r.Header.Set("Sec-WebSocket-Protocol", Subprotocol)
-			g.handler().ServeHTTP(w, r)
+			g.http.Handler.ServeHTTP(w, r.WithContext(withSocket(r.Context(), &socket{})))
 			if w.Code != tc.code {
 				t.Fatalf("%d: the answer is %d", i, w.Code)
 			}

@@ -15,11 +15,12 @@ import { defineSession, serve } from '../../../sdk/typescript/dist/index.js'
 import { Cluster } from '../../web/cluster.mjs'
 
 const { values: options } = parseArgs({
-  options: { pages: { type: 'string', default: '5000' }, proxy: { type: 'boolean' }, 'proxy-for': { type: 'string' } },
+  options: { pages: { type: 'string', default: '5000' }, proxy: { type: 'boolean' }, 'proxy-for': { type: 'string' }, 'app-for': { type: 'string' } },
 })
 const limitMiB = 512
 
 if (options['proxy-for']) beProxy(Number(options['proxy-for']))
+else if (options['app-for']) await beApp(options['app-for'])
 else await measure(Number(options.pages))
 
 /** Passes connections on to a port, each for another address. It is a process of its own, because of its file descriptors. */
@@ -34,6 +35,14 @@ function beProxy(port) {
     page.on('close', () => node.destroy())
   }).on('error', () => {}))
   server.listen(0, '127.0.0.1', 8192, () => process.send(server.address().port))
+  process.on('disconnect', () => process.exit())
+}
+
+/** Serves the pages' sessions. It is a process of its own, because the pages keep theirs busy. */
+async function beApp(url) {
+  const room = defineSession({ authorizeOpen: () => true, authorize: () => 'call', calls: { ring: tx => tx.push('rung') } })
+  await serve({ room }, { nodes: [url], log: { info() {}, error() {} } })
+  process.send('ready')
   process.on('disconnect', () => process.exit())
 }
 
@@ -64,9 +73,8 @@ async function measure(count) {
   const args = ['--auth', issuer.url, '--auth-audience', 'bench', '--memory-limit', `${limitMiB}MiB`]
   const cluster = await Cluster.start(1, { args: options.proxy ? [...args, '--trusted-proxies', '127.0.0.1'] : args })
   const [node] = cluster.nodes
-  const room = defineSession({ authorizeOpen: () => true, authorize: () => 'call', calls: { ring: tx => tx.push('rung') } })
-  const token = await cluster.baton('token', 'create', 'app', '--role', 'app', '-q')
-  await serve({ room }, { nodes: cluster.urls(), token, handleSignals: false, log: { info() {}, error() {} } })
+  const env = { ...process.env, BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q') }
+  await once(fork(new URL(import.meta.url), ['--app-for', cluster.urls()[0]], { env }), 'message')
   const [port] = options.proxy ? await once(fork(new URL(import.meta.url), ['--proxy-for', node.port]), 'message') : [node.port]
   const pages = []
   while (pages.length < count) {
@@ -75,6 +83,7 @@ async function measure(count) {
     await Promise.all(opened.map(ring => ring()))
     pages.push(...opened)
   }
+  console.log(`${count} pages are connected; the node restarts`)
   node.proc.kill('SIGKILL')
   await node.ended
   cluster.run(node)
@@ -83,9 +92,9 @@ async function measure(count) {
   const seconds = (performance.now() - began) / 1000
   const failures = served.filter(({ status }) => status === 'rejected')
   const peakMiB = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${node.proc.pid}/status`, 'utf8'))[1] >> 10
-  const metrics = await (await fetch(`http://127.0.0.1:${node.http}/metrics`)).text()
   console.log(`${count - failures.length} of ${count} pages had a call and a push within ${seconds.toFixed(1)} s; the node's peak was ${peakMiB} MiB`)
-  console.log(metrics.match(/^(baton_client_memory_bytes|baton_clients_shed_total|process_resident_memory_bytes).*/gm).join('\n'))
+  const metrics = await fetch(`http://127.0.0.1:${node.http}/metrics`).then(response => response.text(), () => '')
+  console.log(metrics.match(/^(baton_client_memory_bytes|baton_clients_shed_total|process_resident_memory_bytes).*/gm)?.join('\n') ?? 'no metrics')
   if (failures.length > 0) console.log(`the first failure: ${failures[0].reason}`)
   const hasFailed = failures.length > 0 || peakMiB >= limitMiB
   await cluster.stop(hasFailed)
