@@ -28,6 +28,10 @@ bench-floods: build sdk ## the memory of a node with 512 MiB under a flood at ea
 	node test/bench/strangers/return.mjs
 	node test/bench/strangers/return.mjs --proxy
 
+.PHONY: bench-turns
+bench-turns: build sdk ## a user's calls in quiet times, and beside a user with a slow query in each of 100 sessions
+	node test/bench/strangers/turns.mjs
+
 .PHONY: bench-rooms
 bench-rooms: build sdk ## processor time of signals beside Socket.IO's, and of a game with ticks beside one with alarms; installs what it needs
 	cd test/bench/web && npm install --no-fund --no-audit --loglevel=error && node rooms.mjs

@@ -3,16 +3,15 @@
 //
 //   make build sdk && node test/bench/strangers/return.mjs [--pages 5000] [--proxy]
 import { fork } from 'node:child_process'
-import { generateKeyPairSync, sign } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { createServer } from 'node:http'
 import net from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { connect } from '../../../sdk/typescript/dist/client.js'
 import { defineSession, serve } from '../../../sdk/typescript/dist/index.js'
 import { Cluster } from '../../web/cluster.mjs'
+import { startIssuer } from './issuer.mjs'
 
 const { values: options } = parseArgs({
   options: { pages: { type: 'string', default: '5000' }, proxy: { type: 'boolean' }, 'proxy-for': { type: 'string' }, 'app-for': { type: 'string' } },
@@ -46,21 +45,6 @@ async function beApp(url) {
   process.on('disconnect', () => process.exit())
 }
 
-/** Serves a key set, and returns its URL and a function that signs a user's token. */
-async function startIssuer() {
-  const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
-  const keys = JSON.stringify({ keys: [{ ...publicKey.export({ format: 'jwk' }), kid: 'k', alg: 'ES256' }] })
-  const server = createServer((_, response) => response.end(keys)).listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const encode = value => Buffer.from(JSON.stringify(value)).toString('base64url')
-  function tokenOf(user) {
-    const now = Math.floor(Date.now() / 1000)
-    const text = `${encode({ alg: 'ES256', kid: 'k' })}.${encode({ sub: user, aud: 'bench', iat: now, exp: now + 3600 })}`
-    return `${text}.${sign('sha256', Buffer.from(text), { key: privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`
-  }
-  return { url: `http://127.0.0.1:${server.address().port}/keys`, tokenOf }
-}
-
 /** Opens a page that listens to its session. The returned function resolves when a call's push has arrived. */
 function openPage(url, user, token) {
   const session = connect({ nodes: [url], credentials: token, timeoutMs: 120_000 }).session(`room:${user}`)
@@ -70,7 +54,7 @@ function openPage(url, user, token) {
 
 async function measure(count) {
   const issuer = await startIssuer()
-  const args = ['--auth', issuer.url, '--auth-audience', 'bench', '--memory-limit', `${limitMiB}MiB`]
+  const args = [...issuer.flags, '--memory-limit', `${limitMiB}MiB`]
   const cluster = await Cluster.start(1, { args: options.proxy ? [...args, '--trusted-proxies', '127.0.0.1'] : args })
   const [node] = cluster.nodes
   const env = { ...process.env, BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q') }
