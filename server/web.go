@@ -32,6 +32,10 @@ type Web struct {
 	// own host, for example https://app.example.com, https://*.example.com, or *
 	// for all.
 	Origins []string
+	// OwnHostOnly makes the port refuse, with status 403, each request whose Host header is not an IP address, localhost or
+	// the node's advertised name. Set it if reaching the port is all that a client needs, as on a developer's machine:
+	// any web site can make its own name resolve to that address.
+	OwnHostOnly bool
 	// Page, if set, holds files that the node serves to everyone at /, such as the
 	// application's page.
 	Page fs.FS
@@ -101,7 +105,7 @@ func (n *Node) openWeb(auth *access.Authorizer) (err error) {
 	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
 		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
-		Proxies:  proxies,
+		Proxies: proxies, OwnHostOnly: w.OwnHostOnly,
 		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, HasLeader: n.stale.followsLeader, Now: n.wall, Log: n.cfg.Log,
 	})
 	if err != nil {

@@ -55,6 +55,8 @@ type Config struct {
 	HasLeader func() bool
 	// Host is the name that the node advertises.
 	Host string
+	// OwnHostOnly refuses the requests for another host than an IP address, localhost or Host.
+	OwnHostOnly bool
 	// Origins lists patterns of the page origins that may connect, besides the
 	// node's own host. For example https://app.example.com,
 	// https://*.example.com, or * for all.
@@ -103,6 +105,9 @@ func New(cfg Config) (*Gateway, error) {
 		Handler: requestCounter{cfg.Proxies, g.withHandlers(g.handler())}, ConnContext: withSocket, HTTP2: http2Config(),
 		MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
+	}
+	if cfg.OwnHostOnly {
+		g.http.Handler = httphost.RequireTrustedHost(g.http.Handler, cfg.Host)
 	}
 	return g, nil
 }
