@@ -33,6 +33,7 @@ func (n *Node) openOperator(context.Context) error {
 	clients.RegisterPeerCalls(n.services)
 	n.access = &Access{clients}
 	client := peer.NewHTTPClient(n.cfg.Network, n.cfg.Clock, n.identity.PeerClient(rpcnet.ALPNAdmin))
+	n.keys.OnLockOut(client.CloseIdle) // other nodes refuse the requests of a connection with this node's former certificate
 	n.onClose.add(client.Close)
 	n.operator = operator.New(operator.Config{
 		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,

@@ -65,6 +65,9 @@ func (c *HTTPClient) Close() {
 	c.transport.CloseIdleConnections()
 }
 
+// CloseIdle closes the connections that no request uses, so that later requests present the current certificate.
+func (c *HTTPClient) CloseIdle() { c.transport.CloseIdleConnections() }
+
 func (c *HTTPClient) hostState(addr string) *httpHost {
 	h, _ := c.hosts.LoadOrStore(addr, &httpHost{dials: make(chan struct{}, httpDialsMax)})
 	return h.(*httpHost)
