@@ -21,6 +21,9 @@ type BackupStatus struct {
 	// Failures counts the failed attempts of the nodes since their start.
 	Failures uint64 `json:"failures"`
 
+	// Paused is set while a lock-out has paused the backups. The other fields are then zero.
+	Paused *BackupPause `json:"paused,omitempty"`
+
 	// Continuous is set for a continuous backup. Only that has the remaining fields.
 	Continuous bool  `json:"continuous,omitempty"`
 	RetainUS   int64 `json:"retain_us,omitempty"` // as in BackupPolicy
@@ -60,6 +63,7 @@ type TargetProblem struct {
 // SaveSnapshot writes a backup of the cluster's state to w, with all writes that were
 // acknowledged before the call. The backup contains the sessions' state, and only hashes of their
 // secrets. It is encrypted if the cluster's [BackupPolicy] has keys. It has a checksum: see server.InspectSnapshot.
+// It fails with BAD_REQUEST if a lock-out has revoked all keys of the policy, until they are set again.
 // With several cells it is a tar archive with a file for each cell, and fails with RETRY while a cell is down;
 // [Client.InCell] selects the file of one cell.
 // After an error w may hold a part of it.

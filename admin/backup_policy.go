@@ -1,6 +1,9 @@
 package admin
 
-import "context"
+import (
+	"context"
+	"strings"
+)
 
 // BackupPolicy says where a cluster keeps its continuous backup, and how all its backups are protected.
 type BackupPolicy struct {
@@ -16,9 +19,30 @@ type BackupPolicy struct {
 	RetainUS int64 `json:"retain_us"`
 	// By is who has last changed the policy. It is empty if the policy was never set.
 	By string `json:"by,omitempty"`
+	// Paused is set while a lock-out has paused the backups.
+	Paused *BackupPause `json:"paused,omitempty"`
 	// Lagging is set only by [Client.SetBackupPolicy]. It lists the cells that do not have the change yet, and so still
 	// follow the former policy.
 	Lagging []string `json:"lagging,omitempty"`
+}
+
+// BackupPause says what a lock-out has revoked in the [BackupPolicy]. The cluster uploads nothing, and is not healthy, until
+// [Client.SetBackupPolicy] has set all of that again. If no key is left, [Client.SaveSnapshot] fails too.
+type BackupPause struct {
+	NeedsTarget bool `json:"needs_target"`
+	NeedsKeys   bool `json:"needs_keys"` // BackupPolicyChange.EncryptTo
+}
+
+// String describes the pause, with the command that ends it.
+func (p BackupPause) String() string {
+	var parts []string
+	if p.NeedsTarget {
+		parts = append(parts, "to=…")
+	}
+	if p.NeedsKeys {
+		parts = append(parts, "encrypt-to=…")
+	}
+	return "a lock-out has paused the backups: check `baton snapshot policy`, and run `baton snapshot policy set " + strings.Join(parts, " ") + "`"
 }
 
 // BackupPolicyChange holds new values for the fields of a [BackupPolicy]. A nil field keeps its value, except that a new

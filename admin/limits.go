@@ -13,7 +13,8 @@ type Limits struct {
 	// EraseWithinUS is how long deleted data may stay in the files of a running node.
 	EraseWithinUS int64 `json:"erase_within_us"`
 	// Identity bounds each user, by the name that the authorization returned, and Address each
-	// client address: an IPv4 address, or the first 64 bits of an IPv6 address.
+	// client address: an IPv4 address, or the first 64 bits of an IPv6 address. A new cluster has a quota of sessions
+	// and of bytes for each user, and none for addresses.
 	Identity Quota `json:"identity"`
 	Address  Quota `json:"address"`
 	// Keys bounds the data that users of the Redis port may store, by key prefix.

@@ -10,7 +10,8 @@ type LockOutRequest struct {
 	// Names has the machines to lock out, by their nodes' names, and operators whose credentials were on them.
 	// If several machines have had a name, it does not stand for the one that has it now, which must respond.
 	Names []string `json:"names"`
-	// Keep has the machines, operators and API tokens that stay valid although the locked-out keys may have made them.
+	// Keep has the machines, operators, API tokens, backup targets and backup keys that stay although the locked-out keys may
+	// have made them.
 	Keep   []string `json:"keep,omitempty"`
 	DryRun bool     `json:"dry_run,omitempty"`
 }
@@ -21,6 +22,10 @@ const (
 	KindOperator  = "operator"
 	KindAPIToken  = "api-token"
 	KindJoinToken = "join-token"
+	// KindBackupTarget and KindBackupKey are parts of the [BackupPolicy]. The Name "none" stands for the removal of the
+	// target, or of the last key.
+	KindBackupTarget = "backup-target"
+	KindBackupKey    = "backup-key"
 )
 
 // The values of LockOutItem.Action.
@@ -32,13 +37,13 @@ const (
 	ActionDecide = "decide"
 )
 
-// LockOutItem says what a lock-out does to a credential or token.
+// LockOutItem says what a lock-out does to a credential, a token, or a part of the backup policy.
 type LockOutItem struct {
 	Action string    `json:"action"`
 	Kind   string    `json:"kind"`
 	Name   string    `json:"name"`
 	ID     string    `json:"id"`
-	At     time.Time `json:"at,omitzero"` // when it was made
+	At     time.Time `json:"at,omitzero"` // when it was made; zero for a part of the backup policy
 	Why    string    `json:"why,omitempty"`
 }
 
@@ -53,11 +58,14 @@ type LockOutResult struct {
 	Pending []string `json:"pending,omitempty"`
 	// NotRemoved has the ids of the locked-out nodes that the cluster still lists; see RemoveServer.
 	NotRemoved []string `json:"not_removed,omitempty"`
+	// BackupsPaused is set if the backups are paused now, by this lock-out or by an earlier one.
+	BackupsPaused *BackupPause `json:"backups_paused,omitempty"`
 }
 
 // LockOut makes everything on the disks of some machines worthless as a credential. It replaces the authority, the
 // cluster's secret and the key ring, and revokes all join tokens, and what was made with the machines' keys. All
-// clients attach again with their credentials; earlier open tokens and listen tokens are invalid.
+// clients attach again with their credentials; earlier open tokens and listen tokens are invalid. If it revokes the
+// target or a key of the [BackupPolicy], the backups pause; see [BackupPause].
 //
 // It may be repeated, and then only reports the nodes that are pending. It fails with BAD_REQUEST if a name is unknown,
 // a node needs a decision, the caller would lose access, or the nodes do not manage their own certificates; and with

@@ -60,6 +60,7 @@ func TestDev(t *testing.T) {
 	}
 	defer a.Close()
 	checkDashboard(t, a)
+	checkForeignHostIsRefused(t, said)
 	checkKilledNodeReturns(t, a, said.Nodes[2])
 	signals <- os.Interrupt
 	if got := <-code; got != exitOK {
@@ -69,6 +70,29 @@ func TestDev(t *testing.T) {
 		if c, err := net.Dial("tcp", n.MgmtAddr); err == nil {
 			_ = c.Close()
 			t.Errorf("%s still runs", n.Name)
+		}
+	}
+}
+
+// checkForeignHostIsRefused sends the requests of a web site that has made its own name resolve to this machine.
+func checkForeignHostIsRefused(t *testing.T, dev devJSON) {
+	urls := []string{dev.Page + "/cluster", dev.Page + "/baton", dev.Page + "/metrics"}
+	for _, node := range dev.URLs {
+		urls = append(urls, node+"/v1/sessions", node+"/baton", node+"/baton.js")
+	}
+	for _, url := range urls {
+		for host, wantRefusal := range map[string]bool{"other.example": true, "localhost.example:7400": true, "localhost:7400": false} {
+			req, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+			req.Host = host
+			req.Header.Set("Authorization", "Bearer "+dev.Token)
+			resp, err := http.DefaultClient.Do(req)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_ = resp.Body.Close()
+			if (resp.StatusCode == http.StatusForbidden) != wantRefusal {
+				t.Errorf("%s with the host %s: %s", url, host, resp.Status)
+			}
 		}
 	}
 }

@@ -61,7 +61,7 @@ func newLimitsSetCmd(con *console) *cobra.Command {
 			"identity-sessions, identity-bytes and identity-opens bound each user, by the name that the\n" +
 			"authorization returned: the sessions that it has opened, the bytes in them, and how many it may open or\n" +
 			"resume within a second at each node. address-sessions, address-bytes and address-opens do so for each\n" +
-			"client address. none removes a bound.\n\n" +
+			"client address. none removes a bound. A new cluster has identity-sessions and identity-bytes.\n\n" +
 			"A pattern of keys, as a user of --redis-users has it, bounds the bytes of these keys together. At the\n" +
 			"bound, writes that need more room get Redis's OOM error.",
 		Example: "  baton limits set byte-budget 8GiB\n  baton limits set identity-sessions 20\n  baton limits set address-opens none\n  baton limits set '~shop:*' 1GiB",

@@ -19,7 +19,12 @@ const lockOutEffects = `All clients connect again and present their credentials.
 A lock-out cannot undo this:
   - Whoever has the disk can read the data on it.
   - They can pose as a node to clients and operators that trust the former CA. Give those the new ca.crt from a node.
-  - Secrets that you stored there stay valid until you change them: API tokens, Redis passwords, keys of buckets.`
+  - Secrets that you stored there stay valid until you change them: API tokens, Redis passwords, keys of buckets.
+  - The thief's other changes stay, such as sessions that were written, restored or given a new secret, limits, revocations
+    of users, drains, and the retention of backups. The audit log has the admin commands.`
+
+// keyShownMax is how many characters of a backup key the table shows. A post-quantum key has about 2,000.
+const keyShownMax = 64
 
 func newLockOutCmd(con *console) *cobra.Command {
 	var req admin.LockOutRequest
@@ -27,7 +32,8 @@ func newLockOutCmd(con *console) *cobra.Command {
 		Use:   "lock-out NODE…",
 		Short: "End all access of a lost or stolen machine",
 		Long: "Gives the other nodes a new CA and new keys, without a restart, and revokes the tokens and credentials that\n" +
-			"were made with the machine's keys. The node may run, be removed, or have a replacement of the same name.\n" +
+			"were made with the machine's keys. If those keys have set the target or a key of the backups, uploads pause until\n" +
+			"you set the policy again. The node may run, be removed, or have a replacement of the same name.\n" +
 			"Also name the operators whose credentials were on the machine. It is safe to repeat the command.\n\n" + lockOutEffects,
 		Example: "  baton lock-out n3 --dry-run\n  baton lock-out n3 --keep shop",
 		Args:    cobra.MinimumNArgs(1),
@@ -37,7 +43,7 @@ func newLockOutCmd(con *console) *cobra.Command {
 	}, func(con *console, r admin.LockOutResult) {
 		con.print(r, func(w io.Writer) { printLockOut(w, req, r) })
 	})
-	cmd.Flags().StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators and API tokens that you know to be yours")
+	cmd.Flags().StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators, API tokens, backup targets and backup keys that you know to be yours")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list what would be revoked and kept, and change nothing")
 	return cmd
 }
@@ -45,7 +51,14 @@ func newLockOutCmd(con *console) *cobra.Command {
 func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) {
 	var rows [][]string
 	for _, item := range r.Items {
-		rows = append(rows, []string{item.Action, item.Kind, item.Name, item.ID, item.At.Local().Format(time.DateTime), item.Why})
+		if item.Kind == admin.KindBackupKey && len(item.Name) > keyShownMax {
+			item.Name = item.Name[:keyShownMax] + "…"
+		}
+		var made string
+		if !item.At.IsZero() {
+			made = item.At.Local().Format(time.DateTime)
+		}
+		rows = append(rows, []string{item.Action, item.Kind, item.Name, item.ID, made, item.Why})
 	}
 	if len(rows) > 0 {
 		printTable(w, "ACTION KIND NAME ID MADE WHY", rows)
@@ -65,7 +78,12 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 		fmt.Fprintln(w, `Give --keep each machine with "decide" that is yours, and name the others to lock them out too.`)
 	}
 	if req.DryRun && slices.ContainsFunc(r.Items, func(item admin.LockOutItem) bool { return item.Action == admin.ActionRevoke }) {
-		fmt.Fprintln(w, "Add --keep for the operators and API tokens that are yours, and repeat the dry run. Keeping something also keeps what it has made.")
+		fmt.Fprintln(w, "Add --keep for each line that is yours, and repeat the dry run. Keeping something also keeps what it has made.")
+	}
+	if r.BackupsPaused != nil {
+		fmt.Fprintf(w, "NOTHING IS UPLOADED, because %v.\n", r.BackupsPaused)
+	} else if req.DryRun && slices.ContainsFunc(r.Items, pausesBackups) {
+		fmt.Fprintln(w, "The lock-out would pause the backups until you set the policy again.")
 	}
 	for _, item := range r.Replacements {
 		fmt.Fprintf(w, "The newest machine named %s runs, and was taken for the replacement. If it is not: baton lock-out %s\n", item.Name, item.ID)
@@ -76,4 +94,8 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 	for _, id := range r.NotRemoved {
 		fmt.Fprintf(w, "The cluster still lists the node, which has no access. Replace it, or run: baton raft remove %s\n", id)
 	}
+}
+
+func pausesBackups(item admin.LockOutItem) bool {
+	return item.Action == admin.ActionRevoke && (item.Kind == admin.KindBackupTarget || item.Kind == admin.KindBackupKey)
 }

@@ -41,6 +41,9 @@ func printBackupPolicy(con *console, p admin.BackupPolicy) {
 		if p.By != "" {
 			fmt.Fprintf(w, "set by      %s\n", p.By)
 		}
+		if p.Paused != nil {
+			fmt.Fprintf(w, "PAUSED      %v\n", p.Paused)
+		}
 	})
 }
 

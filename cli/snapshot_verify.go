@@ -95,6 +95,8 @@ func printVerified(w io.Writer, v archive.Verified) {
 // checkShipping returns a violation unless the status shows a continuous backup that works.
 func checkShipping(status admin.Status) error {
 	switch b := status.Backup; {
+	case b.Paused != nil:
+		return violation{b.Paused.String()}
 	case !b.Continuous:
 		return violation{"the running cluster has no continuous backup: see `baton snapshot policy`"}
 	case !status.HasAllChains():

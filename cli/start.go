@@ -124,7 +124,7 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
 	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
 	f.StringVar(&s.authUserClaim, "auth-user-claim", "", "the claim of a JSON Web Token that names the user (default sub); a change voids revocations")
-	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside generated ids\nand those in the token's claim baton_sessions")
+	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate")
 	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
 	f.Var(&s.userRate, "user-rate", "the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 }
@@ -269,6 +269,7 @@ func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	web := &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL, TrustedProxies: s.trustedProxies}
 	if s.auth == authDevNames {
 		web.AwaitedToken = devToken
+		web.OwnHostOnly = true // the token is no secret
 	}
 	return web
 }

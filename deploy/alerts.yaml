@@ -165,6 +165,10 @@ groups:
         expr: baton_backup_target_unreachable > 0
         for: 15m
         annotations: { summary: "This node could not write the backup if it were the leader: baton status shows the error." }
+      - alert: BatonBackupIsPaused
+        expr: max by (job) (baton_backup_paused) > 0
+        for: 1m
+        annotations: { summary: "A lock-out has paused the backups: check baton snapshot policy, and set it again." }
       # The next two alerts are for the full backups of a cluster whose upgrade from 0.2 is not final.
       - alert: BatonBackupFails # summed over the nodes, because each counts only while it leads
         expr: >-

@@ -59,6 +59,13 @@ tests:
       - { eval_time: 77m, alertname: BatonBackupHasGap }
       - { eval_time: 85m, alertname: BatonBackupHasGap, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "Some moments of the last hour cannot be restored: see baton snapshot list." } } ] }
       - { eval_time: 20m, alertname: BatonBackupTargetIsUnreachable, exp_alerts: [ { exp_labels: { job: baton, instance: n2 }, exp_annotations: { summary: "This node could not write the backup if it were the leader: baton status shows the error." } } ] }
+  - name: a lock-out pauses the backups from 10m to 20m
+    interval: 1m
+    input_series:
+      - { series: 'baton_backup_paused{job="baton", instance="n1"}', values: '0x9 1x9 0x10' }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: BatonBackupIsPaused, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "A lock-out has paused the backups: check baton snapshot policy, and set it again." } } ] }
+      - { eval_time: 25m, alertname: BatonBackupIsPaused }
   - name: hourly backups fail from 1h to 2h30m, under two leaders; another cluster has no schedule
     interval: 1m
     input_series:

@@ -144,7 +144,8 @@ type accessCluster struct {
 	sessions int
 }
 
-func startAccessCluster(t *testing.T) *accessCluster {
+// newIssuer returns the key that signs JSON Web Tokens, and the Config.Authorize that checks them.
+func newIssuer(t *testing.T) (ed25519.PrivateKey, func(context.Context, server.AuthRequest) (server.Identity, error)) {
 	public, key, err := ed25519.GenerateKey(nil)
 	rig.Must(t, err)
 	der, err := x509.MarshalPKIXPublicKey(public)
@@ -153,6 +154,11 @@ func startAccessCluster(t *testing.T) *accessCluster {
 	rig.Must(t, os.WriteFile(keys, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	checkJWT, err := auth.JWT{Keys: keys}.Authorize(t.Context())
 	rig.Must(t, err)
+	return key, checkJWT
+}
+
+func startAccessCluster(t *testing.T) *accessCluster {
+	key, checkJWT := newIssuer(t)
 	a := &accessCluster{ctx: rig.Context(t), key: key}
 	a.testCluster = startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
 		cfg.Web, cfg.RedisAddr, cfg.RedisPassword = &server.Web{}, "127.0.0.1:0", "for-all"

@@ -41,8 +41,12 @@ type AuthRequest struct {
 	Shared bool
 	// GeneratedID reports that the client library chose the id of a session to be
 	// opened. Such an id cannot collide with an id that another user or the back
-	// end relies on.
+	// end relies on. It belongs to no session type, so no hook decides on it: a user
+	// whom you allow such ids can store data up to the quotas of an identity.
 	GeneratedID bool
+	// FeatureLevel is that of the node's cell; see [FeatureLevel]. It lets a stricter rule wait
+	// until an upgrade is final.
+	FeatureLevel uint32
 	// Now is the current time according to most nodes' clocks. Use it to check
 	// expiry.
 	Now time.Time
@@ -94,6 +98,7 @@ func adaptAuthorize(authorize func(context.Context, AuthRequest) (Identity, erro
 		id, err := authorize(ctx, AuthRequest{
 			Credentials: r.Credentials, Remote: r.Remote, Transport: r.Transport, Session: r.Session, Resume: r.Resume, Login: r.Login,
 			Permission: r.Permission, Previous: (*Identity)(r.Previous), TTL: r.TTL, Shared: r.Shared, GeneratedID: r.GeneratedID, Now: r.Now,
+			FeatureLevel: r.FeatureLevel,
 		})
 		return access.Identity(id), err
 	}

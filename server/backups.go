@@ -111,7 +111,7 @@ func (n *Node) startBackups(ctx context.Context) error {
 	n.spawn(func() { n.archiver.Probe(n.ctx) })
 
 	offer := policyOffer{
-		flags: n.cfg.Backups.policy(), view: n.cluster.FSM().View, log: n.cfg.Log,
+		flags: n.cfg.Backups.policy(), view: n.cluster.FSM().View, identity: n.identity, log: n.cfg.Log,
 		propose: func(ctx context.Context, cmd *wire.Command) ([]*wire.Result, error) {
 			return n.cells.Propose(ctx, wire.FirstCell, cmd)
 		},

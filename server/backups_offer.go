@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -15,10 +16,11 @@ const offerRetry = time.Second
 
 // policyOffer offers a node's settings as the cluster's backup policy. store.PolicyWithFlags decides what is accepted.
 type policyOffer struct {
-	flags   *wire.BackupPolicy
-	view    func(func(*store.Reader))
-	propose func(context.Context, *wire.Command) ([]*wire.Result, error) // in the first cell
-	log     *slog.Logger
+	flags    *wire.BackupPolicy
+	view     func(func(*store.Reader))
+	identity *pki.Identity                                                // the node's
+	propose  func(context.Context, *wire.Command) ([]*wire.Result, error) // in the first cell
+	log      *slog.Logger
 }
 
 // try reports whether the offer is settled. It is not while the upgrade is not final, or the first cell is down or recovering.
@@ -27,8 +29,11 @@ func (o policyOffer) try(ctx context.Context) bool {
 		return true
 	}
 	var policy *wire.BackupPolicy
-	var isAllowed bool
-	o.view(func(st *store.Reader) { policy, isAllowed = st.BackupPolicy(), store.AllowsBackupPolicy(st) })
+	var isAllowed, recordsMakers bool
+	o.view(func(st *store.Reader) {
+		policy = st.BackupPolicy()
+		isAllowed, recordsMakers = store.AllowsBackupPolicy(st), store.RecordsBackupMakers(st)
+	})
 	if store.PolicyWithFlags(policy, o.flags) == policy {
 		if parts := differences(o.flags, policy); len(parts) > 0 {
 			o.log.Warn("the cluster's backup policy differs from this node's settings, and stays: correct the settings, or use `baton snapshot policy set`", "differs_in", parts)
@@ -38,10 +43,20 @@ func (o policyOffer) try(ctx context.Context) bool {
 	if isAllowed {
 		ctx, cancel := context.WithTimeout(ctx, leaderTime)
 		defer cancel()
+		cmd := &wire.SetBackupPolicy{Policy: o.flags}
+		if recordsMakers {
+			cmd.Maker = o.maker()
+		}
 		// The next attempt sees the outcome in this node's own state.
-		_, _ = o.propose(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: o.flags}}})
+		_, _ = o.propose(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: cmd}})
 	}
 	return false
+}
+
+// maker returns this node as the maker of a policy. Its id is empty if the node's certificate is not valid.
+func (o policyOffer) maker() *wire.Maker {
+	holder, _ := o.identity.Verify(o.identity.Certificate())
+	return &wire.Maker{Id: holder.ID, Authority: o.identity.Authority()}
 }
 
 // differences names the parts of a node's settings that a policy does not follow.

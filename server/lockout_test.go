@@ -27,17 +27,31 @@ type machines struct {
 
 // startMachines starts n1, and nodes of the given names with a token each.
 func startMachines(t *testing.T, names ...string) *machines {
-	m := &machines{testCluster: &testCluster{testcluster.New(t, testcluster.Options{}), t}, t: t, ctx: rig.Context(t)}
-	m.Edit = func(i int, cfg *server.Config) { *cfg = m.configs[i] }
-	m.add("n1")
-	m.PKI = m.configs[0].PKI
+	m := newMachines(t)
 	rig.Must(t, pki.InitShared(m.PKI, "n1", "127.0.0.1"))
-	m.configs[0].Expect, m.configs[0].Join = 1, nil
 	m.run(0)
 	for _, name := range names {
 		m.run(m.enrolWith(name, m.joinToken(m.on(0))))
 	}
 	m.awaitVoters(min(3, len(m.Nodes)))
+	return m
+}
+
+// newMachines prepares n1, without its certificates.
+func newMachines(t *testing.T) *machines {
+	m := &machines{testCluster: &testCluster{testcluster.New(t, testcluster.Options{}), t}, t: t, ctx: rig.Context(t)}
+	m.Edit = func(i int, cfg *server.Config) { *cfg = m.configs[i] }
+	m.add("n1")
+	m.PKI = m.configs[0].PKI
+	m.configs[0].Expect, m.configs[0].Join = 1, nil
+	return m
+}
+
+// newMachinesAtLevel2 prepares n1 with the state of a cluster whose upgrade to feature level 3 is not final.
+func newMachinesAtLevel2(t *testing.T) *machines {
+	m := newMachines(t)
+	_, err := server.Restore(server.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]}, emptyBackupAt(t, 2))
+	rig.Must(t, err)
 	return m
 }
 

@@ -53,7 +53,9 @@ func snapshotInfo(s *store.Store) SnapshotInfo {
 		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s.ByteBudget()), DiskBudget: budgetOf(s.DiskBudget()),
 	}
 	info.Keys, _ = s.KeyCount()
-	info.BackupTarget = s.BackupPolicy().GetTarget()
+	if policy := s.BackupPolicy(); policy.Uploads() {
+		info.BackupTarget = policy.GetTarget()
+	}
 	record := s.Cells().Own()
 	info.Cell = record.GetName()
 	for _, m := range s.Cells().List().GetMembers() {

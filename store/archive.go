@@ -20,7 +20,7 @@ func IsIdle(c *wire.Command) bool { return c.GetTick() != nil || c.GetNoteArchiv
 // resetArchive records that the archive has nothing of this log, and begins after the present entry.
 func resetArchive(tx *state.Tx, unixUS int64) {
 	index := tx.Index()
-	if tx.BackupPolicy().GetTarget() != "" {
+	if tx.BackupPolicy().Uploads() {
 		state.Archives.Put(tx, &wire.ArchiveProgress{Epoch: index, Start: index, Index: index, UnixUs: unixUS, UnprotectedUnixUs: unixUS})
 	} else if old := tx.Archive(); old != nil {
 		state.Archives.Delete(tx, old)

@@ -15,8 +15,15 @@ func init() {
 
 // AllowsBackupPolicy reports whether all cells have the feature level for a policy. A cell below it could no longer copy the
 // first cell's record.
-func AllowsBackupPolicy(st *Reader) bool {
-	return st.FeatureLevel() >= 2 && !slices.ContainsFunc(st.Cells().Others(), func(r *wire.CellRecord) bool { return r.GetFeatureLevel() == 1 })
+func AllowsBackupPolicy(st *Reader) bool { return haveAllCellsLevel(st, 2) }
+
+// RecordsBackupMakers is AllowsBackupPolicy for the makers and the pause of a policy.
+func RecordsBackupMakers(st *Reader) bool { return haveAllCellsLevel(st, wire.BackupMakersLevel) }
+
+// haveAllCellsLevel reports whether this cell has a feature level, and no other cell is known to have a lower one.
+func haveAllCellsLevel(st *Reader, level uint32) bool {
+	isBelow := func(r *wire.CellRecord) bool { return r.GetFeatureLevel() != 0 && r.GetFeatureLevel() < level }
+	return st.FeatureLevel() >= level && !slices.ContainsFunc(st.Cells().Others(), isBelow)
 }
 
 // applySetBackupPolicy compares the version of an operator's policy, so that a delayed copy cannot undo a later change.
@@ -25,10 +32,17 @@ func applySetBackupPolicy(tx *state.Tx, c *wire.SetBackupPolicy, res *wire.Resul
 		res.Code = wire.Code_BAD_REQUEST
 		return
 	}
+	if isMakerOutdated(tx, c.GetMaker()) {
+		res.Code = wire.Code_RETRY
+		return
+	}
 	old, next := tx.BackupPolicy(), proto.CloneOf(c.GetPolicy())
 	next.By = truncateNote(next.By)
 	if !next.ByOperator {
 		next = PolicyWithFlags(old, next)
+		if next != old && (c.GetMaker() != nil || old.GetMakers() != nil) {
+			next.RecordMakers(old, wire.BackupChange{Maker: truncateNote(c.GetMaker().GetId())})
+		}
 	}
 	switch {
 	case proto.Equal(old, next):
@@ -68,13 +82,13 @@ func adoptBackupPolicy(tx *state.Tx, p *wire.BackupPolicy) {
 	}
 }
 
-// replaceBackupPolicy stores a policy. Another target starts from nothing. Other keys get a new base, so that they alone
-// can restore the present state.
+// replaceBackupPolicy stores a policy. Another target starts from nothing, as does one whose pause has ended. Other keys get
+// a new base, so that they alone can restore the present state.
 func replaceBackupPolicy(tx *state.Tx, next *wire.BackupPolicy) {
 	old := tx.BackupPolicy()
 	state.BackupPolicies.Put(tx, next)
 	switch {
-	case !old.HasSameTarget(next):
+	case !old.HasSameTarget(next), old.Uploads() != next.Uploads():
 		resetArchive(tx, tx.UnixUS())
 	case tx.Archive() != nil && !slices.Equal(old.GetKeys(), next.GetKeys()):
 		update(tx, state.Archives, tx.Archive(), func(a *wire.ArchiveProgress) { a.Epoch, a.BaseIndex = tx.Index(), 0 })
@@ -83,11 +97,20 @@ func replaceBackupPolicy(tx *state.Tx, next *wire.BackupPolicy) {
 
 // beginNewChain is the part of RecoverAsNewCluster that concerns backups. The new log has an archive of its own.
 func beginNewChain(tx *state.Tx, b Recovery) {
+	if b.PredatesLockOut {
+		revokeBackupParts(tx, nil)
+	}
 	if old := tx.BackupPolicy(); old != nil && b.NoBackups {
 		update(tx, state.BackupPolicies, old, func(p *wire.BackupPolicy) {
 			p.Version++
 			p.Target, p.Endpoint = "", ""
 			p.ByOperator, p.By = true, truncateNote(b.By)
+			if p.Makers != nil {
+				p.Makers.Target = ""
+			}
+			if old.GetBy() == wire.PausedAtLevel2 { // its keys are still in doubt
+				p.By = old.By
+			}
 		})
 	}
 	resetArchive(tx, b.WallUS)

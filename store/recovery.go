@@ -32,6 +32,8 @@ type Recovery struct {
 	ByteBudget, DiskBudget uint64
 	// NoBackups removes the target from the backup policy, as for a copy that must not write to its original's archive.
 	NoBackups bool
+	// PredatesLockOut is set if a lock-out has followed the state. That pauses the backup policy, which may be the thief's.
+	PredatesLockOut bool
 }
 
 // RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the

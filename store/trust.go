@@ -32,7 +32,7 @@ func applySetTrust(tx *state.Tx, c *wire.SetTrust, res *wire.Result) {
 }
 
 // applyLockOut removes the keys and tokens that the locked-out machine may know. The command lists the API tokens that
-// stay, so a token that was created after the lock-out was planned is removed as well.
+// stay, so a token that was created after the lock-out was planned is removed as well. So is such a part of the backup policy.
 func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	keys := c.GetKeys()
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
@@ -49,9 +49,12 @@ func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	})
 	tx.ChangeAPITokens(revoked, nil)
 	tx.Emit(Event{Kind: EventAPITokens})
+	if kept := c.GetKeptBackupParts(); kept != nil {
+		revokeBackupParts(tx, kept.GetIds())
+	}
 }
 
-// isMakerOutdated reports whether the maker of a token was admitted by a node that did not know the last lock-out.
+// isMakerOutdated reports whether the maker of a token or of a backup policy was admitted by a node that did not know the last lock-out.
 func isMakerOutdated(tx *state.Tx, m *wire.Maker) bool {
 	return tx.Trust().GetSuccession().HasReplaced(m.GetAuthority())
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/node/trust"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
@@ -26,9 +27,12 @@ func (b backupPolicy) current() (p *wire.BackupPolicy) {
 }
 
 // keys returns the keys for each backup that this node writes or passes on. The node's own keys count only until the policy
-// says anything about keys.
+// says anything about keys. It fails if a lock-out has left no key that it trusts, because the backup must not be plain.
 func (b backupPolicy) keys() (backup.PublicKeys, error) {
-	if p := b.current(); len(p.GetKeys()) > 0 || p.GetByOperator() {
+	switch p := b.current(); {
+	case p.GetBy() == wire.PausedAtLevel2, p.Paused().GetNeedsKeys() && len(p.GetKeys()) == 0:
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%v", describeBackupPause(p))
+	case len(p.GetKeys()) > 0 || p.GetByOperator():
 		return backup.ParsePublicKeys(p.GetKeys()...)
 	}
 	return b.cfg.BackupKeys, nil
@@ -44,21 +48,42 @@ func (b backupPolicy) get(ctx context.Context, _ struct{}) (admin.BackupPolicy, 
 func describeBackupPolicy(p *wire.BackupPolicy) admin.BackupPolicy {
 	return admin.BackupPolicy{
 		Target: p.GetTarget(), Endpoint: p.GetEndpoint(), EncryptTo: nonNil(p.GetKeys()),
-		IntervalUS: int64(p.GetIntervalUs()), RetainUS: int64(p.GetRetainUs()), By: p.GetBy(),
+		IntervalUS: int64(p.GetIntervalUs()), RetainUS: int64(p.GetRetainUs()), By: p.GetBy(), Paused: describeBackupPause(p),
 	}
 }
 
+// describeBackupPause returns nil unless a lock-out has paused the policy.
+func describeBackupPause(p *wire.BackupPolicy) *admin.BackupPause {
+	pause := p.Paused()
+	if pause == nil {
+		return nil
+	}
+	return &admin.BackupPause{NeedsTarget: pause.GetNeedsTarget(), NeedsKeys: pause.GetNeedsKeys()}
+}
+
 func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) (admin.BackupPolicy, error) {
-	var isFinal bool
-	b.cfg.State.View(func(st *store.Reader) { isFinal = store.AllowsBackupPolicy(st) })
+	var isFinal, recordsMakers bool
+	b.cfg.State.View(func(st *store.Reader) {
+		isFinal, recordsMakers = store.AllowsBackupPolicy(st), store.RecordsBackupMakers(st)
+	})
 	if !isFinal {
 		return admin.BackupPolicy{}, wire.Errorf(wire.Code_UPGRADE_NOT_FINAL, "a backup policy needs feature level 2 in all cells: run `baton upgrade finalize`")
 	}
-	next, err := b.prepare(ctx, change)
+	old := b.current()
+	next, err := b.prepare(ctx, old, change)
 	if err != nil {
 		return admin.BackupPolicy{}, err
 	}
-	res, err := b.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: next}}})
+	caller := trust.CallerOf(ctx)
+	if err := b.cfg.Trust.Check(caller); err != nil { // whoever runs the target can stretch its test beyond a lock-out
+		return admin.BackupPolicy{}, err
+	}
+	cmd := &wire.SetBackupPolicy{Policy: next}
+	if recordsMakers {
+		cmd.Maker = caller.Maker()
+		next.RecordMakers(old, wire.BackupChange{Maker: caller.ID, NamesTarget: change.Target != nil, NamesKeys: change.EncryptTo != nil})
+	}
+	res, err := b.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: cmd}})
 	if err != nil {
 		return admin.BackupPolicy{}, err
 	}
@@ -73,14 +98,18 @@ func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) 
 	return out, nil
 }
 
-// prepare returns the checked policy after a change.
-func (b backupPolicy) prepare(ctx context.Context, change admin.BackupPolicyChange) (*wire.BackupPolicy, error) {
+// prepare returns the checked policy after a change, without its makers.
+func (b backupPolicy) prepare(ctx context.Context, old *wire.BackupPolicy, change admin.BackupPolicyChange) (*wire.BackupPolicy, error) {
 	if change == (admin.BackupPolicyChange{By: change.By}) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "no part of the policy to change is given")
 	}
-	old := b.current()
 	next := proto.CloneOf(old)
 	next.Version++
+	next.Makers = nil
+	next.Pause = remainingPause(old.Paused(), change)
+	if next.Pause != nil && old.GetBy() == wire.PausedAtLevel2 { // such a pause cannot end in steps
+		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the policy is unchanged, because %v", describeBackupPause(old))
+	}
 	next.ByOperator, next.By = true, cmp.Or(change.By, "operator")
 	if change.Target != nil && *change.Target != old.Target {
 		next.Target, next.Endpoint = *change.Target, ""
@@ -106,6 +135,15 @@ func (b backupPolicy) prepare(ctx context.Context, change admin.BackupPolicyChan
 	}
 	next.Keys, _ = keys.Texts() // without the comments that a text may have
 	return next, b.checkTarget(ctx, old, next)
+}
+
+// remainingPause returns the part of a pause that a change does not end, or nil. pause may be nil.
+func remainingPause(pause *wire.BackupPause, change admin.BackupPolicyChange) *wire.BackupPause {
+	rest := &wire.BackupPause{NeedsTarget: pause.GetNeedsTarget() && change.Target == nil, NeedsKeys: pause.GetNeedsKeys() && change.EncryptTo == nil}
+	if !rest.NeedsTarget && !rest.NeedsKeys {
+		return nil
+	}
+	return rest
 }
 
 func (b backupPolicy) checkTarget(ctx context.Context, old, next *wire.BackupPolicy) error {

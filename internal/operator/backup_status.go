@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // mergeBackupStatus combines the nodes' views of their cell's backups, which are in reports by node id. Only the leader knows
@@ -28,8 +29,19 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 	return out
 }
 
+// addBackupPause makes a cell unhealthy if a lock-out has paused its backups.
+func addBackupPause(st *admin.Status, policy *wire.BackupPolicy) {
+	if pause := describeBackupPause(policy); pause != nil {
+		st.Healthy = false
+		st.Backup = admin.BackupStatus{Paused: pause}
+	}
+}
+
 // addBackupStatus adds the backups of a cell to those of other cells. The result describes the cell that is worst off.
 func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
+	if pause := cmp.Or(sum.Paused, cell.Paused); pause != nil {
+		return admin.BackupStatus{Paused: pause}
+	}
 	if !sum.Continuous || !cell.Continuous {
 		return addScheduleStatus(sum, cell)
 	}

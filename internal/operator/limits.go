@@ -63,6 +63,19 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	return o.getLimits(ctx, struct{}{})
 }
 
+// adviseQuota returns admin.Status.AdvisedQuota.
+func adviseQuota(st *store.Reader) (advised admin.Quota) {
+	present, _ := st.Quotas()
+	defaults := wire.DefaultIdentityQuota(st.Cluster().GetByteBudget(), st.Cluster().GetDiskBudget())
+	if present.GetSessions() == 0 {
+		advised.Sessions = defaults.GetSessions()
+	}
+	if present.GetBytes() == 0 {
+		advised.Bytes = defaults.GetBytes()
+	}
+	return advised
+}
+
 func quotaOf(q *wire.Quota) admin.Quota {
 	return admin.Quota{Sessions: q.GetSessions(), Bytes: q.GetBytes(), Opens: q.GetOpens()}
 }

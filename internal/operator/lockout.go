@@ -22,6 +22,7 @@ func (o *Operator) lockOut(ctx context.Context, req admin.LockOutRequest) (admin
 			err = errNoLeader // the request goes to the next leader
 		}
 	}
+	out.BackupsPaused = describeBackupPause(backupPolicy{&o.cfg}.current())
 	ctx = trust.WithCaller(ctx, trust.Caller{}) // the caller was admitted under the former authority
 	out.NotRemoved = slices.DeleteFunc(out.NotRemoved, func(id string) bool {
 		_, err := callNodeCell(ctx, o, id, admin.MethodRemoveServer, admin.RemoveRequest{Node: id})

@@ -115,7 +115,7 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 	out := admin.Status{
 		ClusterID: own.ClusterID, Cell: own.Cell, Leader: own.Leader, LeaderAddr: own.LeaderAddr, Term: own.Term, AppliedIndex: own.AppliedIndex,
 		FeatureLevel: own.FeatureLevel, BuildFeatureLevel: own.BuildFeatureLevel, Quorum: own.Quorum, FailureTolerance: own.FailureTolerance,
-		Healthy: true, NodesHealthy: true, SurvivesZoneLoss: true, Cells: cells.Cells, HandoffsPaused: cells.Paused,
+		Healthy: true, NodesHealthy: true, SurvivesZoneLoss: true, Cells: cells.Cells, HandoffsPaused: cells.Paused, AdvisedQuota: own.AdvisedQuota,
 	}
 	for i := range out.Cells {
 		cell := &out.Cells[i]

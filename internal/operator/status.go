@@ -92,6 +92,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		out.ShortOfDisk = st.IsShortOfDisk()
 		out.ByteBudget.Used, out.ByteBudget.Limit = st.ByteBudget()
 		out.DiskBudget.Used, out.DiskBudget.Limit = st.DiskBudget()
+		out.AdvisedQuota = adviseQuota(st)
 		for _, w := range o.cfg.Roster.WorkersIn(st) {
 			l, asked := reports[w.GetId()]
 			ns := nodeStatus(w, voters[w.GetId()])
@@ -144,6 +145,7 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 	addDiskFaults(&out)
 	o.cfg.State.View(func(st *store.Reader) { out.BrokenLinks = listBrokenLinks(out.Nodes, reports, st.Cells().AnyWorker) })
 	out.Healthy = out.Healthy && len(out.BrokenLinks) == 0
+	addBackupPause(&out, backupPolicy{&o.cfg}.current())
 	return out
 }
 

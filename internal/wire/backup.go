@@ -33,6 +33,8 @@ func (p *BackupPolicy) Check() error {
 		return Errorf(Code_BAD_REQUEST, "backups can be encrypted to at most %d keys", BackupKeysMax)
 	case isTooLong(p.GetTarget()) || isTooLong(p.GetEndpoint()) || slices.ContainsFunc(p.GetKeys(), isTooLong):
 		return Errorf(Code_BAD_REQUEST, "the target of backups, its endpoint and each key may have at most %d bytes", backupTextBytesMax)
+	case p.GetMakers() != nil && len(p.GetMakers().GetKeys()) != len(p.GetKeys()):
+		return Errorf(Code_BAD_REQUEST, "each key of backups must have one maker")
 	}
 	return nil
 }

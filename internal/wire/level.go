@@ -7,15 +7,19 @@ import "google.golang.org/protobuf/reflect/protoreflect"
 // then the previous build can return.
 
 // FeatureLevel is the highest feature level that this build can read.
-const FeatureLevel = 2
+const FeatureLevel = 3
 
 // fieldLevels holds the level of each field that was added to the message of a command after the first release. A node
 // refuses to propose a command that has a field above the cluster's level. A new command declares its level in
 // package store instead.
 var fieldLevels = map[protoreflect.FullName]uint32{
+	"baton.wire.v1.BackupPolicy.makers":       BackupMakersLevel,
+	"baton.wire.v1.BackupPolicy.pause":        BackupMakersLevel,
 	"baton.wire.v1.BeginMigration.sessions":   MoveBatchLevel,
 	"baton.wire.v1.CommitPivot.batch":         MoveBatchLevel,
 	"baton.wire.v1.KeyWrite.no_room":          2,
+	"baton.wire.v1.LockOut.kept_backup_parts": BackupMakersLevel,
+	"baton.wire.v1.SetBackupPolicy.maker":     BackupMakersLevel,
 	"baton.wire.v1.SetLimits.erase_within_us": 2,
 	"baton.wire.v1.Settings.backup_policy":    2,
 	"baton.wire.v1.Settings.erase_within_us":  2,

@@ -10026,6 +10026,8 @@ type BackupPolicy struct {
 	RetainUs      uint64                 `protobuf:"varint,6,opt,name=retain_us,json=retainUs,proto3" json:"retain_us,omitempty"`       // 0: for ever
 	ByOperator    bool                   `protobuf:"varint,7,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"` // an operator has set the policy, so the flags of nodes no longer add to it
 	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
+	Makers        *BackupMakers          `protobuf:"bytes,9,opt,name=makers,proto3" json:"makers,omitempty"` // absent if the policy was last changed below BackupMakersLevel
+	Pause         *BackupPause           `protobuf:"bytes,10,opt,name=pause,proto3" json:"pause,omitempty"`  // read it with BackupPolicy.Paused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10111,18 +10113,138 @@ func (x *BackupPolicy) GetBy() string {
 	return ""
 }
 
+func (x *BackupPolicy) GetMakers() *BackupMakers {
+	if x != nil {
+		return x.Makers
+	}
+	return nil
+}
+
+func (x *BackupPolicy) GetPause() *BackupPause {
+	if x != nil {
+		return x.Pause
+	}
+	return nil
+}
+
+// BackupMakers says who has set the parts of a BackupPolicy. Each value is the id of a Credential, or UnknownMaker.
+type BackupMakers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Target        string                 `protobuf:"bytes,1,opt,name=target,proto3" json:"target,omitempty"`               // of the target and its endpoint, or of their removal; empty: nobody
+	Keys          []string               `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`                   // in the order of BackupPolicy.keys
+	NoKeys        string                 `protobuf:"bytes,3,opt,name=no_keys,json=noKeys,proto3" json:"no_keys,omitempty"` // who has removed the last key; empty: nobody, or the policy has keys
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupMakers) Reset() {
+	*x = BackupMakers{}
+	mi := &file_wire_log_proto_msgTypes[105]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupMakers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupMakers) ProtoMessage() {}
+
+func (x *BackupMakers) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[105]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BackupMakers) GetTarget() string {
+	if x != nil {
+		return x.Target
+	}
+	return ""
+}
+
+func (x *BackupMakers) GetKeys() []string {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *BackupMakers) GetNoKeys() string {
+	if x != nil {
+		return x.NoKeys
+	}
+	return ""
+}
+
+// BackupPause lists what a lock-out has revoked in a BackupPolicy. Nothing is uploaded until an operator has set all of it again.
+type BackupPause struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NeedsTarget   bool                   `protobuf:"varint,1,opt,name=needs_target,json=needsTarget,proto3" json:"needs_target,omitempty"`
+	NeedsKeys     bool                   `protobuf:"varint,2,opt,name=needs_keys,json=needsKeys,proto3" json:"needs_keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupPause) Reset() {
+	*x = BackupPause{}
+	mi := &file_wire_log_proto_msgTypes[106]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupPause) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupPause) ProtoMessage() {}
+
+func (x *BackupPause) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[106]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *BackupPause) GetNeedsTarget() bool {
+	if x != nil {
+		return x.NeedsTarget
+	}
+	return false
+}
+
+func (x *BackupPause) GetNeedsKeys() bool {
+	if x != nil {
+		return x.NeedsKeys
+	}
+	return false
+}
+
 // SetBackupPolicy with policy.by_operator replaces the policy whose version is policy.version - 1. Otherwise it comes from
-// the flags of a node, and only supplies a missing target, or missing keys.
+// the flags of a node, and only supplies a missing target, or missing keys. It is refused with RETRY if a lock-out has
+// replaced the authority of its maker.
 type SetBackupPolicy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Policy        *BackupPolicy          `protobuf:"bytes,1,opt,name=policy,proto3" json:"policy,omitempty"`
+	Maker         *Maker                 `protobuf:"bytes,2,opt,name=maker,proto3" json:"maker,omitempty"` // the operator or the node
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetBackupPolicy) Reset() {
 	*x = SetBackupPolicy{}
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10134,7 +10256,7 @@ func (x *SetBackupPolicy) String() string {
 func (*SetBackupPolicy) ProtoMessage() {}
 
 func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[105]
+	mi := &file_wire_log_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10148,6 +10270,13 @@ func (x *SetBackupPolicy) ProtoReflect() protoreflect.Message {
 func (x *SetBackupPolicy) GetPolicy() *BackupPolicy {
 	if x != nil {
 		return x.Policy
+	}
+	return nil
+}
+
+func (x *SetBackupPolicy) GetMaker() *Maker {
+	if x != nil {
+		return x.Maker
 	}
 	return nil
 }
@@ -10176,7 +10305,7 @@ type ArchiveProgress struct {
 
 func (x *ArchiveProgress) Reset() {
 	*x = ArchiveProgress{}
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10188,7 +10317,7 @@ func (x *ArchiveProgress) String() string {
 func (*ArchiveProgress) ProtoMessage() {}
 
 func (x *ArchiveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[106]
+	mi := &file_wire_log_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10300,7 +10429,7 @@ type NoteArchive struct {
 
 func (x *NoteArchive) Reset() {
 	*x = NoteArchive{}
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10312,7 +10441,7 @@ func (x *NoteArchive) String() string {
 func (*NoteArchive) ProtoMessage() {}
 
 func (x *NoteArchive) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[107]
+	mi := &file_wire_log_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10413,7 +10542,7 @@ type ArchivedFile struct {
 
 func (x *ArchivedFile) Reset() {
 	*x = ArchivedFile{}
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10425,7 +10554,7 @@ func (x *ArchivedFile) String() string {
 func (*ArchivedFile) ProtoMessage() {}
 
 func (x *ArchivedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[108]
+	mi := &file_wire_log_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10479,7 +10608,7 @@ type SegmentRecord struct {
 
 func (x *SegmentRecord) Reset() {
 	*x = SegmentRecord{}
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10491,7 +10620,7 @@ func (x *SegmentRecord) String() string {
 func (*SegmentRecord) ProtoMessage() {}
 
 func (x *SegmentRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[109]
+	mi := &file_wire_log_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10569,7 +10698,7 @@ type SegmentBegin struct {
 
 func (x *SegmentBegin) Reset() {
 	*x = SegmentBegin{}
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10581,7 +10710,7 @@ func (x *SegmentBegin) String() string {
 func (*SegmentBegin) ProtoMessage() {}
 
 func (x *SegmentBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[110]
+	mi := &file_wire_log_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10625,7 +10754,7 @@ type SegmentEntry struct {
 
 func (x *SegmentEntry) Reset() {
 	*x = SegmentEntry{}
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10637,7 +10766,7 @@ func (x *SegmentEntry) String() string {
 func (*SegmentEntry) ProtoMessage() {}
 
 func (x *SegmentEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[111]
+	mi := &file_wire_log_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10681,7 +10810,7 @@ type SegmentEnd struct {
 
 func (x *SegmentEnd) Reset() {
 	*x = SegmentEnd{}
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10693,7 +10822,7 @@ func (x *SegmentEnd) String() string {
 func (*SegmentEnd) ProtoMessage() {}
 
 func (x *SegmentEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[112]
+	mi := &file_wire_log_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10743,7 +10872,7 @@ type SetTrust struct {
 
 func (x *SetTrust) Reset() {
 	*x = SetTrust{}
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10755,7 +10884,7 @@ func (x *SetTrust) String() string {
 func (*SetTrust) ProtoMessage() {}
 
 func (x *SetTrust) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[113]
+	mi := &file_wire_log_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10783,16 +10912,17 @@ func (x *SetTrust) GetLockOut() *LockOut {
 // LockOut is the rest of the change that a lock-out makes. It removes all join tokens, the API tokens that it does not
 // list, and all generations of the keyring. It is refused with RETRY unless its generation is the next one.
 type LockOut struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Keys          *RotateKeys            `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`                               // kinds is ignored
-	KeptTokens    [][]byte               `protobuf:"bytes,2,rep,name=kept_tokens,json=keptTokens,proto3" json:"kept_tokens,omitempty"` // hashes of API tokens
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Keys            *RotateKeys            `protobuf:"bytes,1,opt,name=keys,proto3" json:"keys,omitempty"`                                                // kinds is ignored
+	KeptTokens      [][]byte               `protobuf:"bytes,2,rep,name=kept_tokens,json=keptTokens,proto3" json:"kept_tokens,omitempty"`                  // hashes of API tokens
+	KeptBackupParts *KeptBackupParts       `protobuf:"bytes,3,opt,name=kept_backup_parts,json=keptBackupParts,proto3" json:"kept_backup_parts,omitempty"` // absent: the command leaves the backup policy alone
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LockOut) Reset() {
 	*x = LockOut{}
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10804,7 +10934,7 @@ func (x *LockOut) String() string {
 func (*LockOut) ProtoMessage() {}
 
 func (x *LockOut) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[114]
+	mi := &file_wire_log_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10829,6 +10959,53 @@ func (x *LockOut) GetKeptTokens() [][]byte {
 	return nil
 }
 
+func (x *LockOut) GetKeptBackupParts() *KeptBackupParts {
+	if x != nil {
+		return x.KeptBackupParts
+	}
+	return nil
+}
+
+// KeptBackupParts lists the parts of the backup policy that a lock-out keeps. The lock-out revokes all others.
+type KeptBackupParts struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ids           []string               `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"` // see BackupPart.ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeptBackupParts) Reset() {
+	*x = KeptBackupParts{}
+	mi := &file_wire_log_proto_msgTypes[117]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeptBackupParts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeptBackupParts) ProtoMessage() {}
+
+func (x *KeptBackupParts) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_log_proto_msgTypes[117]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *KeptBackupParts) GetIds() []string {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
 // RevokeAPIToken removes a token. It is a duplicate if no token has the hash.
 type RevokeAPIToken struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -10839,7 +11016,7 @@ type RevokeAPIToken struct {
 
 func (x *RevokeAPIToken) Reset() {
 	*x = RevokeAPIToken{}
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10851,7 +11028,7 @@ func (x *RevokeAPIToken) String() string {
 func (*RevokeAPIToken) ProtoMessage() {}
 
 func (x *RevokeAPIToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[115]
+	mi := &file_wire_log_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10883,7 +11060,7 @@ type LiftRevocation struct {
 
 func (x *LiftRevocation) Reset() {
 	*x = LiftRevocation{}
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10895,7 +11072,7 @@ func (x *LiftRevocation) String() string {
 func (*LiftRevocation) ProtoMessage() {}
 
 func (x *LiftRevocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[116]
+	mi := &file_wire_log_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10942,7 +11119,7 @@ type ReplaceSecret struct {
 
 func (x *ReplaceSecret) Reset() {
 	*x = ReplaceSecret{}
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10954,7 +11131,7 @@ func (x *ReplaceSecret) String() string {
 func (*ReplaceSecret) ProtoMessage() {}
 
 func (x *ReplaceSecret) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[117]
+	mi := &file_wire_log_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11008,7 +11185,7 @@ type NoteRun struct {
 
 func (x *NoteRun) Reset() {
 	*x = NoteRun{}
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11020,7 +11197,7 @@ func (x *NoteRun) String() string {
 func (*NoteRun) ProtoMessage() {}
 
 func (x *NoteRun) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[118]
+	mi := &file_wire_log_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11076,7 +11253,7 @@ type Suspects struct {
 
 func (x *Suspects) Reset() {
 	*x = Suspects{}
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11088,7 +11265,7 @@ func (x *Suspects) String() string {
 func (*Suspects) ProtoMessage() {}
 
 func (x *Suspects) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[119]
+	mi := &file_wire_log_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11117,7 +11294,7 @@ type RaiseLevel struct {
 
 func (x *RaiseLevel) Reset() {
 	*x = RaiseLevel{}
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11129,7 +11306,7 @@ func (x *RaiseLevel) String() string {
 func (*RaiseLevel) ProtoMessage() {}
 
 func (x *RaiseLevel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[120]
+	mi := &file_wire_log_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11172,7 +11349,7 @@ type ClusterRow struct {
 
 func (x *ClusterRow) Reset() {
 	*x = ClusterRow{}
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11184,7 +11361,7 @@ func (x *ClusterRow) String() string {
 func (*ClusterRow) ProtoMessage() {}
 
 func (x *ClusterRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[121]
+	mi := &file_wire_log_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11322,7 +11499,7 @@ type WallClock struct {
 
 func (x *WallClock) Reset() {
 	*x = WallClock{}
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11334,7 +11511,7 @@ func (x *WallClock) String() string {
 func (*WallClock) ProtoMessage() {}
 
 func (x *WallClock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[122]
+	mi := &file_wire_log_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11400,7 +11577,7 @@ type TimeJump struct {
 
 func (x *TimeJump) Reset() {
 	*x = TimeJump{}
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11412,7 +11589,7 @@ func (x *TimeJump) String() string {
 func (*TimeJump) ProtoMessage() {}
 
 func (x *TimeJump) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[123]
+	mi := &file_wire_log_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11461,7 +11638,7 @@ type OperatorAct struct {
 
 func (x *OperatorAct) Reset() {
 	*x = OperatorAct{}
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11473,7 +11650,7 @@ func (x *OperatorAct) String() string {
 func (*OperatorAct) ProtoMessage() {}
 
 func (x *OperatorAct) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[124]
+	mi := &file_wire_log_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11552,7 +11729,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11564,7 +11741,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[125]
+	mi := &file_wire_log_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11656,7 +11833,7 @@ type JoinTokenUse struct {
 
 func (x *JoinTokenUse) Reset() {
 	*x = JoinTokenUse{}
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11668,7 +11845,7 @@ func (x *JoinTokenUse) String() string {
 func (*JoinTokenUse) ProtoMessage() {}
 
 func (x *JoinTokenUse) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[126]
+	mi := &file_wire_log_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11711,7 +11888,7 @@ type KeyGeneration struct {
 
 func (x *KeyGeneration) Reset() {
 	*x = KeyGeneration{}
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11723,7 +11900,7 @@ func (x *KeyGeneration) String() string {
 func (*KeyGeneration) ProtoMessage() {}
 
 func (x *KeyGeneration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[127]
+	mi := &file_wire_log_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11819,7 +11996,7 @@ type WorkerRow struct {
 
 func (x *WorkerRow) Reset() {
 	*x = WorkerRow{}
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11831,7 +12008,7 @@ func (x *WorkerRow) String() string {
 func (*WorkerRow) ProtoMessage() {}
 
 func (x *WorkerRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[128]
+	mi := &file_wire_log_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11985,7 +12162,7 @@ type Attachment struct {
 
 func (x *Attachment) Reset() {
 	*x = Attachment{}
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11997,7 +12174,7 @@ func (x *Attachment) String() string {
 func (*Attachment) ProtoMessage() {}
 
 func (x *Attachment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[129]
+	mi := &file_wire_log_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12032,7 +12209,7 @@ type CachedReply struct {
 
 func (x *CachedReply) Reset() {
 	*x = CachedReply{}
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12044,7 +12221,7 @@ func (x *CachedReply) String() string {
 func (*CachedReply) ProtoMessage() {}
 
 func (x *CachedReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[130]
+	mi := &file_wire_log_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12088,7 +12265,7 @@ type ClientWindow struct {
 
 func (x *ClientWindow) Reset() {
 	*x = ClientWindow{}
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12100,7 +12277,7 @@ func (x *ClientWindow) String() string {
 func (*ClientWindow) ProtoMessage() {}
 
 func (x *ClientWindow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[131]
+	mi := &file_wire_log_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12185,7 +12362,7 @@ type Push struct {
 
 func (x *Push) Reset() {
 	*x = Push{}
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12197,7 +12374,7 @@ func (x *Push) String() string {
 func (*Push) ProtoMessage() {}
 
 func (x *Push) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[132]
+	mi := &file_wire_log_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12247,7 +12424,7 @@ type OwnerChange struct {
 
 func (x *OwnerChange) Reset() {
 	*x = OwnerChange{}
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12259,7 +12436,7 @@ func (x *OwnerChange) String() string {
 func (*OwnerChange) ProtoMessage() {}
 
 func (x *OwnerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[133]
+	mi := &file_wire_log_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12390,7 +12567,7 @@ type SessionRow struct {
 
 func (x *SessionRow) Reset() {
 	*x = SessionRow{}
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12402,7 +12579,7 @@ func (x *SessionRow) String() string {
 func (*SessionRow) ProtoMessage() {}
 
 func (x *SessionRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[134]
+	mi := &file_wire_log_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12717,7 +12894,7 @@ type Migration struct {
 
 func (x *Migration) Reset() {
 	*x = Migration{}
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12729,7 +12906,7 @@ func (x *Migration) String() string {
 func (*Migration) ProtoMessage() {}
 
 func (x *Migration) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[135]
+	mi := &file_wire_log_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12927,7 +13104,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12939,7 +13116,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[136]
+	mi := &file_wire_log_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13122,7 +13299,7 @@ type PauseBucket struct {
 
 func (x *PauseBucket) Reset() {
 	*x = PauseBucket{}
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13134,7 +13311,7 @@ func (x *PauseBucket) String() string {
 func (*PauseBucket) ProtoMessage() {}
 
 func (x *PauseBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[137]
+	mi := &file_wire_log_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13172,7 +13349,7 @@ type Closed struct {
 
 func (x *Closed) Reset() {
 	*x = Closed{}
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13184,7 +13361,7 @@ func (x *Closed) String() string {
 func (*Closed) ProtoMessage() {}
 
 func (x *Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[138]
+	mi := &file_wire_log_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13237,7 +13414,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13249,7 +13426,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[139]
+	mi := &file_wire_log_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13306,7 +13483,7 @@ type Row struct {
 
 func (x *Row) Reset() {
 	*x = Row{}
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13318,7 +13495,7 @@ func (x *Row) String() string {
 func (*Row) ProtoMessage() {}
 
 func (x *Row) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[140]
+	mi := &file_wire_log_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13362,7 +13539,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13374,7 +13551,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[141]
+	mi := &file_wire_log_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13511,7 +13688,7 @@ type SnapshotBegin struct {
 
 func (x *SnapshotBegin) Reset() {
 	*x = SnapshotBegin{}
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13523,7 +13700,7 @@ func (x *SnapshotBegin) String() string {
 func (*SnapshotBegin) ProtoMessage() {}
 
 func (x *SnapshotBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[142]
+	mi := &file_wire_log_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13553,7 +13730,7 @@ type SnapshotEnd struct {
 
 func (x *SnapshotEnd) Reset() {
 	*x = SnapshotEnd{}
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13565,7 +13742,7 @@ func (x *SnapshotEnd) String() string {
 func (*SnapshotEnd) ProtoMessage() {}
 
 func (x *SnapshotEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[143]
+	mi := &file_wire_log_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13606,7 +13783,7 @@ type LevelProbe struct {
 
 func (x *LevelProbe) Reset() {
 	*x = LevelProbe{}
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13618,7 +13795,7 @@ func (x *LevelProbe) String() string {
 func (*LevelProbe) ProtoMessage() {}
 
 func (x *LevelProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[144]
+	mi := &file_wire_log_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13641,7 +13818,7 @@ type SlotRange struct {
 
 func (x *SlotRange) Reset() {
 	*x = SlotRange{}
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13653,7 +13830,7 @@ func (x *SlotRange) String() string {
 func (*SlotRange) ProtoMessage() {}
 
 func (x *SlotRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[145]
+	mi := &file_wire_log_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13699,7 +13876,7 @@ type Handoff struct {
 
 func (x *Handoff) Reset() {
 	*x = Handoff{}
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13711,7 +13888,7 @@ func (x *Handoff) String() string {
 func (*Handoff) ProtoMessage() {}
 
 func (x *Handoff) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[146]
+	mi := &file_wire_log_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13769,7 +13946,7 @@ type CellMember struct {
 
 func (x *CellMember) Reset() {
 	*x = CellMember{}
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13781,7 +13958,7 @@ func (x *CellMember) String() string {
 func (*CellMember) ProtoMessage() {}
 
 func (x *CellMember) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[147]
+	mi := &file_wire_log_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13832,7 +14009,7 @@ type CellList struct {
 
 func (x *CellList) Reset() {
 	*x = CellList{}
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13844,7 +14021,7 @@ func (x *CellList) String() string {
 func (*CellList) ProtoMessage() {}
 
 func (x *CellList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[148]
+	mi := &file_wire_log_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13905,7 +14082,7 @@ type CellRecord struct {
 
 func (x *CellRecord) Reset() {
 	*x = CellRecord{}
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13917,7 +14094,7 @@ func (x *CellRecord) String() string {
 func (*CellRecord) ProtoMessage() {}
 
 func (x *CellRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[149]
+	mi := &file_wire_log_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14076,7 +14253,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14088,7 +14265,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[150]
+	mi := &file_wire_log_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14202,7 +14379,7 @@ type RevocationRange struct {
 
 func (x *RevocationRange) Reset() {
 	*x = RevocationRange{}
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14214,7 +14391,7 @@ func (x *RevocationRange) String() string {
 func (*RevocationRange) ProtoMessage() {}
 
 func (x *RevocationRange) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[151]
+	mi := &file_wire_log_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14268,7 +14445,7 @@ type CellRow struct {
 
 func (x *CellRow) Reset() {
 	*x = CellRow{}
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14280,7 +14457,7 @@ func (x *CellRow) String() string {
 func (*CellRow) ProtoMessage() {}
 
 func (x *CellRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[152]
+	mi := &file_wire_log_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14380,7 +14557,7 @@ type CellRecovery struct {
 
 func (x *CellRecovery) Reset() {
 	*x = CellRecovery{}
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14392,7 +14569,7 @@ func (x *CellRecovery) String() string {
 func (*CellRecovery) ProtoMessage() {}
 
 func (x *CellRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[153]
+	mi := &file_wire_log_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14443,7 +14620,7 @@ type CellLink struct {
 
 func (x *CellLink) Reset() {
 	*x = CellLink{}
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14455,7 +14632,7 @@ func (x *CellLink) String() string {
 func (*CellLink) ProtoMessage() {}
 
 func (x *CellLink) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[154]
+	mi := &file_wire_log_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14540,7 +14717,7 @@ type MessageRef struct {
 
 func (x *MessageRef) Reset() {
 	*x = MessageRef{}
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14552,7 +14729,7 @@ func (x *MessageRef) String() string {
 func (*MessageRef) ProtoMessage() {}
 
 func (x *MessageRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[155]
+	mi := &file_wire_log_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14590,7 +14767,7 @@ type Receipt struct {
 
 func (x *Receipt) Reset() {
 	*x = Receipt{}
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14602,7 +14779,7 @@ func (x *Receipt) String() string {
 func (*Receipt) ProtoMessage() {}
 
 func (x *Receipt) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[156]
+	mi := &file_wire_log_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14649,7 +14826,7 @@ type Parcel struct {
 
 func (x *Parcel) Reset() {
 	*x = Parcel{}
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14661,7 +14838,7 @@ func (x *Parcel) String() string {
 func (*Parcel) ProtoMessage() {}
 
 func (x *Parcel) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[157]
+	mi := &file_wire_log_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14769,7 +14946,7 @@ type ParcelPage struct {
 
 func (x *ParcelPage) Reset() {
 	*x = ParcelPage{}
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14781,7 +14958,7 @@ func (x *ParcelPage) String() string {
 func (*ParcelPage) ProtoMessage() {}
 
 func (x *ParcelPage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[158]
+	mi := &file_wire_log_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14836,7 +15013,7 @@ type ItemPiece struct {
 
 func (x *ItemPiece) Reset() {
 	*x = ItemPiece{}
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14848,7 +15025,7 @@ func (x *ItemPiece) String() string {
 func (*ItemPiece) ProtoMessage() {}
 
 func (x *ItemPiece) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[159]
+	mi := &file_wire_log_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14918,7 +15095,7 @@ type CopyItems struct {
 
 func (x *CopyItems) Reset() {
 	*x = CopyItems{}
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14930,7 +15107,7 @@ func (x *CopyItems) String() string {
 func (*CopyItems) ProtoMessage() {}
 
 func (x *CopyItems) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[160]
+	mi := &file_wire_log_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15001,7 +15178,7 @@ type ExportUnowned struct {
 
 func (x *ExportUnowned) Reset() {
 	*x = ExportUnowned{}
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15013,7 +15190,7 @@ func (x *ExportUnowned) String() string {
 func (*ExportUnowned) ProtoMessage() {}
 
 func (x *ExportUnowned) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[161]
+	mi := &file_wire_log_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15048,7 +15225,7 @@ type CellVersion struct {
 
 func (x *CellVersion) Reset() {
 	*x = CellVersion{}
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15060,7 +15237,7 @@ func (x *CellVersion) String() string {
 func (*CellVersion) ProtoMessage() {}
 
 func (x *CellVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[162]
+	mi := &file_wire_log_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15098,7 +15275,7 @@ type NewCell struct {
 
 func (x *NewCell) Reset() {
 	*x = NewCell{}
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[166]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15110,7 +15287,7 @@ func (x *NewCell) String() string {
 func (*NewCell) ProtoMessage() {}
 
 func (x *NewCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[163]
+	mi := &file_wire_log_proto_msgTypes[166]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15161,7 +15338,7 @@ type AddCell struct {
 
 func (x *AddCell) Reset() {
 	*x = AddCell{}
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[167]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15173,7 +15350,7 @@ func (x *AddCell) String() string {
 func (*AddCell) ProtoMessage() {}
 
 func (x *AddCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[164]
+	mi := &file_wire_log_proto_msgTypes[167]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15210,7 +15387,7 @@ type SetCellState struct {
 
 func (x *SetCellState) Reset() {
 	*x = SetCellState{}
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[168]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15222,7 +15399,7 @@ func (x *SetCellState) String() string {
 func (*SetCellState) ProtoMessage() {}
 
 func (x *SetCellState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[165]
+	mi := &file_wire_log_proto_msgTypes[168]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15257,7 +15434,7 @@ type PauseHandoffs struct {
 
 func (x *PauseHandoffs) Reset() {
 	*x = PauseHandoffs{}
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[169]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15269,7 +15446,7 @@ func (x *PauseHandoffs) String() string {
 func (*PauseHandoffs) ProtoMessage() {}
 
 func (x *PauseHandoffs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[166]
+	mi := &file_wire_log_proto_msgTypes[169]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15297,7 +15474,7 @@ type RetireCell struct {
 
 func (x *RetireCell) Reset() {
 	*x = RetireCell{}
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[170]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15309,7 +15486,7 @@ func (x *RetireCell) String() string {
 func (*RetireCell) ProtoMessage() {}
 
 func (x *RetireCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[167]
+	mi := &file_wire_log_proto_msgTypes[170]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15331,7 +15508,7 @@ type RemoveCell struct {
 
 func (x *RemoveCell) Reset() {
 	*x = RemoveCell{}
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[171]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15343,7 +15520,7 @@ func (x *RemoveCell) String() string {
 func (*RemoveCell) ProtoMessage() {}
 
 func (x *RemoveCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[168]
+	mi := &file_wire_log_proto_msgTypes[171]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15376,7 +15553,7 @@ type CopyRoster struct {
 
 func (x *CopyRoster) Reset() {
 	*x = CopyRoster{}
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[172]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15388,7 +15565,7 @@ func (x *CopyRoster) String() string {
 func (*CopyRoster) ProtoMessage() {}
 
 func (x *CopyRoster) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[169]
+	mi := &file_wire_log_proto_msgTypes[172]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15443,7 +15620,7 @@ type ExpectSlots struct {
 
 func (x *ExpectSlots) Reset() {
 	*x = ExpectSlots{}
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[173]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15455,7 +15632,7 @@ func (x *ExpectSlots) String() string {
 func (*ExpectSlots) ProtoMessage() {}
 
 func (x *ExpectSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[170]
+	mi := &file_wire_log_proto_msgTypes[173]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15506,7 +15683,7 @@ type OfferSlots struct {
 
 func (x *OfferSlots) Reset() {
 	*x = OfferSlots{}
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[174]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15518,7 +15695,7 @@ func (x *OfferSlots) String() string {
 func (*OfferSlots) ProtoMessage() {}
 
 func (x *OfferSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[171]
+	mi := &file_wire_log_proto_msgTypes[174]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15568,7 +15745,7 @@ type ImportSessions struct {
 
 func (x *ImportSessions) Reset() {
 	*x = ImportSessions{}
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15580,7 +15757,7 @@ func (x *ImportSessions) String() string {
 func (*ImportSessions) ProtoMessage() {}
 
 func (x *ImportSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[172]
+	mi := &file_wire_log_proto_msgTypes[175]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15685,7 +15862,7 @@ type CedeSlots struct {
 
 func (x *CedeSlots) Reset() {
 	*x = CedeSlots{}
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[176]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15697,7 +15874,7 @@ func (x *CedeSlots) String() string {
 func (*CedeSlots) ProtoMessage() {}
 
 func (x *CedeSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[173]
+	mi := &file_wire_log_proto_msgTypes[176]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15729,7 +15906,7 @@ type OwnSlots struct {
 
 func (x *OwnSlots) Reset() {
 	*x = OwnSlots{}
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[177]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15741,7 +15918,7 @@ func (x *OwnSlots) String() string {
 func (*OwnSlots) ProtoMessage() {}
 
 func (x *OwnSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[174]
+	mi := &file_wire_log_proto_msgTypes[177]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15791,7 +15968,7 @@ type ForgetSlots struct {
 
 func (x *ForgetSlots) Reset() {
 	*x = ForgetSlots{}
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[178]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15803,7 +15980,7 @@ func (x *ForgetSlots) String() string {
 func (*ForgetSlots) ProtoMessage() {}
 
 func (x *ForgetSlots) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[175]
+	mi := &file_wire_log_proto_msgTypes[178]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15834,7 +16011,7 @@ type DispatchMessages struct {
 
 func (x *DispatchMessages) Reset() {
 	*x = DispatchMessages{}
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[179]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15846,7 +16023,7 @@ func (x *DispatchMessages) String() string {
 func (*DispatchMessages) ProtoMessage() {}
 
 func (x *DispatchMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[176]
+	mi := &file_wire_log_proto_msgTypes[179]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15892,7 +16069,7 @@ type DeliverMessages struct {
 
 func (x *DeliverMessages) Reset() {
 	*x = DeliverMessages{}
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[180]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15904,7 +16081,7 @@ func (x *DeliverMessages) String() string {
 func (*DeliverMessages) ProtoMessage() {}
 
 func (x *DeliverMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[177]
+	mi := &file_wire_log_proto_msgTypes[180]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -15956,7 +16133,7 @@ type SettleMessages struct {
 
 func (x *SettleMessages) Reset() {
 	*x = SettleMessages{}
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[181]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -15968,7 +16145,7 @@ func (x *SettleMessages) String() string {
 func (*SettleMessages) ProtoMessage() {}
 
 func (x *SettleMessages) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[178]
+	mi := &file_wire_log_proto_msgTypes[181]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16013,7 +16190,7 @@ type FenceCell struct {
 
 func (x *FenceCell) Reset() {
 	*x = FenceCell{}
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[182]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16025,7 +16202,7 @@ func (x *FenceCell) String() string {
 func (*FenceCell) ProtoMessage() {}
 
 func (x *FenceCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[179]
+	mi := &file_wire_log_proto_msgTypes[182]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16067,7 +16244,7 @@ type CellReport struct {
 
 func (x *CellReport) Reset() {
 	*x = CellReport{}
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[183]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16079,7 +16256,7 @@ func (x *CellReport) String() string {
 func (*CellReport) ProtoMessage() {}
 
 func (x *CellReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[180]
+	mi := &file_wire_log_proto_msgTypes[183]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16159,7 +16336,7 @@ type ReconcileCell struct {
 
 func (x *ReconcileCell) Reset() {
 	*x = ReconcileCell{}
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[184]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16171,7 +16348,7 @@ func (x *ReconcileCell) String() string {
 func (*ReconcileCell) ProtoMessage() {}
 
 func (x *ReconcileCell) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[181]
+	mi := &file_wire_log_proto_msgTypes[184]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16206,7 +16383,7 @@ type PurgeSessions struct {
 
 func (x *PurgeSessions) Reset() {
 	*x = PurgeSessions{}
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[185]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16218,7 +16395,7 @@ func (x *PurgeSessions) String() string {
 func (*PurgeSessions) ProtoMessage() {}
 
 func (x *PurgeSessions) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[182]
+	mi := &file_wire_log_proto_msgTypes[185]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16240,7 +16417,7 @@ type BeginErasure struct {
 
 func (x *BeginErasure) Reset() {
 	*x = BeginErasure{}
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[186]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16252,7 +16429,7 @@ func (x *BeginErasure) String() string {
 func (*BeginErasure) ProtoMessage() {}
 
 func (x *BeginErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[183]
+	mi := &file_wire_log_proto_msgTypes[186]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16281,7 +16458,7 @@ type SweepErasure struct {
 
 func (x *SweepErasure) Reset() {
 	*x = SweepErasure{}
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[187]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16293,7 +16470,7 @@ func (x *SweepErasure) String() string {
 func (*SweepErasure) ProtoMessage() {}
 
 func (x *SweepErasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[184]
+	mi := &file_wire_log_proto_msgTypes[187]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16329,7 +16506,7 @@ type Erasure struct {
 
 func (x *Erasure) Reset() {
 	*x = Erasure{}
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[188]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16341,7 +16518,7 @@ func (x *Erasure) String() string {
 func (*Erasure) ProtoMessage() {}
 
 func (x *Erasure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[185]
+	mi := &file_wire_log_proto_msgTypes[188]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -16419,7 +16596,7 @@ type Suspects_Run struct {
 
 func (x *Suspects_Run) Reset() {
 	*x = Suspects_Run{}
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[189]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -16431,7 +16608,7 @@ func (x *Suspects_Run) String() string {
 func (*Suspects_Run) ProtoMessage() {}
 
 func (x *Suspects_Run) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_log_proto_msgTypes[186]
+	mi := &file_wire_log_proto_msgTypes[189]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -17319,7 +17496,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"credential\x12\x1e\n" +
 	"\n" +
 	"ciphertext\x18\x02 \x01(\fR\n" +
-	"ciphertext\"\xdf\x01\n" +
+	"ciphertext\"\xc6\x02\n" +
 	"\fBackupPolicy\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1a\n" +
@@ -17330,9 +17507,21 @@ const file_wire_log_proto_rawDesc = "" +
 	"\tretain_us\x18\x06 \x01(\x04R\bretainUs\x12\x1f\n" +
 	"\vby_operator\x18\a \x01(\bR\n" +
 	"byOperator\x12\x0e\n" +
-	"\x02by\x18\b \x01(\tR\x02by\"F\n" +
+	"\x02by\x18\b \x01(\tR\x02by\x123\n" +
+	"\x06makers\x18\t \x01(\v2\x1b.baton.wire.v1.BackupMakersR\x06makers\x120\n" +
+	"\x05pause\x18\n" +
+	" \x01(\v2\x1a.baton.wire.v1.BackupPauseR\x05pause\"S\n" +
+	"\fBackupMakers\x12\x16\n" +
+	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
+	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x17\n" +
+	"\ano_keys\x18\x03 \x01(\tR\x06noKeys\"O\n" +
+	"\vBackupPause\x12!\n" +
+	"\fneeds_target\x18\x01 \x01(\bR\vneedsTarget\x12\x1d\n" +
+	"\n" +
+	"needs_keys\x18\x02 \x01(\bR\tneedsKeys\"r\n" +
 	"\x0fSetBackupPolicy\x123\n" +
-	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\"\xe5\x02\n" +
+	"\x06policy\x18\x01 \x01(\v2\x1b.baton.wire.v1.BackupPolicyR\x06policy\x12*\n" +
+	"\x05maker\x18\x02 \x01(\v2\x14.baton.wire.v1.MakerR\x05maker\"\xe5\x02\n" +
 	"\x0fArchiveProgress\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05start\x18\x02 \x01(\x04R\x05start\x12\x14\n" +
@@ -17384,11 +17573,14 @@ const file_wire_log_proto_rawDesc = "" +
 	"state_hash\x18\x04 \x01(\x06R\tstateHash\"i\n" +
 	"\bSetTrust\x12*\n" +
 	"\x05trust\x18\x01 \x01(\v2\x14.baton.wire.v1.TrustR\x05trust\x121\n" +
-	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"Y\n" +
+	"\block_out\x18\x02 \x01(\v2\x16.baton.wire.v1.LockOutR\alockOut\"\xa5\x01\n" +
 	"\aLockOut\x12-\n" +
 	"\x04keys\x18\x01 \x01(\v2\x19.baton.wire.v1.RotateKeysR\x04keys\x12\x1f\n" +
 	"\vkept_tokens\x18\x02 \x03(\fR\n" +
-	"keptTokens\"$\n" +
+	"keptTokens\x12J\n" +
+	"\x11kept_backup_parts\x18\x03 \x01(\v2\x1e.baton.wire.v1.KeptBackupPartsR\x0fkeptBackupParts\"#\n" +
+	"\x0fKeptBackupParts\x12\x10\n" +
+	"\x03ids\x18\x01 \x03(\tR\x03ids\"$\n" +
 	"\x0eRevokeAPIToken\x12\x12\n" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\"c\n" +
 	"\x0eLiftRevocation\x12\x18\n" +
@@ -18045,7 +18237,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x12CELL_STATE_LEAVING\x10\x03B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_log_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 187)
+var file_wire_log_proto_msgTypes = make([]protoimpl.MessageInfo, 190)
 var file_wire_log_proto_goTypes = []any{
 	(WorkerState)(0),         // 0: baton.wire.v1.WorkerState
 	(TimerKind)(0),           // 1: baton.wire.v1.TimerKind
@@ -18165,91 +18357,94 @@ var file_wire_log_proto_goTypes = []any{
 	(*Succession)(nil),       // 115: baton.wire.v1.Succession
 	(*SealedKeys)(nil),       // 116: baton.wire.v1.SealedKeys
 	(*BackupPolicy)(nil),     // 117: baton.wire.v1.BackupPolicy
-	(*SetBackupPolicy)(nil),  // 118: baton.wire.v1.SetBackupPolicy
-	(*ArchiveProgress)(nil),  // 119: baton.wire.v1.ArchiveProgress
-	(*NoteArchive)(nil),      // 120: baton.wire.v1.NoteArchive
-	(*ArchivedFile)(nil),     // 121: baton.wire.v1.ArchivedFile
-	(*SegmentRecord)(nil),    // 122: baton.wire.v1.SegmentRecord
-	(*SegmentBegin)(nil),     // 123: baton.wire.v1.SegmentBegin
-	(*SegmentEntry)(nil),     // 124: baton.wire.v1.SegmentEntry
-	(*SegmentEnd)(nil),       // 125: baton.wire.v1.SegmentEnd
-	(*SetTrust)(nil),         // 126: baton.wire.v1.SetTrust
-	(*LockOut)(nil),          // 127: baton.wire.v1.LockOut
-	(*RevokeAPIToken)(nil),   // 128: baton.wire.v1.RevokeAPIToken
-	(*LiftRevocation)(nil),   // 129: baton.wire.v1.LiftRevocation
-	(*ReplaceSecret)(nil),    // 130: baton.wire.v1.ReplaceSecret
-	(*NoteRun)(nil),          // 131: baton.wire.v1.NoteRun
-	(*Suspects)(nil),         // 132: baton.wire.v1.Suspects
-	(*RaiseLevel)(nil),       // 133: baton.wire.v1.RaiseLevel
-	(*ClusterRow)(nil),       // 134: baton.wire.v1.ClusterRow
-	(*WallClock)(nil),        // 135: baton.wire.v1.WallClock
-	(*TimeJump)(nil),         // 136: baton.wire.v1.TimeJump
-	(*OperatorAct)(nil),      // 137: baton.wire.v1.OperatorAct
-	(*JoinToken)(nil),        // 138: baton.wire.v1.JoinToken
-	(*JoinTokenUse)(nil),     // 139: baton.wire.v1.JoinTokenUse
-	(*KeyGeneration)(nil),    // 140: baton.wire.v1.KeyGeneration
-	(*WorkerRow)(nil),        // 141: baton.wire.v1.WorkerRow
-	(*Attachment)(nil),       // 142: baton.wire.v1.Attachment
-	(*CachedReply)(nil),      // 143: baton.wire.v1.CachedReply
-	(*ClientWindow)(nil),     // 144: baton.wire.v1.ClientWindow
-	(*Push)(nil),             // 145: baton.wire.v1.Push
-	(*OwnerChange)(nil),      // 146: baton.wire.v1.OwnerChange
-	(*SessionRow)(nil),       // 147: baton.wire.v1.SessionRow
-	(*Migration)(nil),        // 148: baton.wire.v1.Migration
-	(*Job)(nil),              // 149: baton.wire.v1.Job
-	(*PauseBucket)(nil),      // 150: baton.wire.v1.PauseBucket
-	(*Closed)(nil),           // 151: baton.wire.v1.Closed
-	(*Revocation)(nil),       // 152: baton.wire.v1.Revocation
-	(*Row)(nil),              // 153: baton.wire.v1.Row
-	(*SnapshotRecord)(nil),   // 154: baton.wire.v1.SnapshotRecord
-	(*SnapshotBegin)(nil),    // 155: baton.wire.v1.SnapshotBegin
-	(*SnapshotEnd)(nil),      // 156: baton.wire.v1.SnapshotEnd
-	(*LevelProbe)(nil),       // 157: baton.wire.v1.LevelProbe
-	(*SlotRange)(nil),        // 158: baton.wire.v1.SlotRange
-	(*Handoff)(nil),          // 159: baton.wire.v1.Handoff
-	(*CellMember)(nil),       // 160: baton.wire.v1.CellMember
-	(*CellList)(nil),         // 161: baton.wire.v1.CellList
-	(*CellRecord)(nil),       // 162: baton.wire.v1.CellRecord
-	(*Settings)(nil),         // 163: baton.wire.v1.Settings
-	(*RevocationRange)(nil),  // 164: baton.wire.v1.RevocationRange
-	(*CellRow)(nil),          // 165: baton.wire.v1.CellRow
-	(*CellRecovery)(nil),     // 166: baton.wire.v1.CellRecovery
-	(*CellLink)(nil),         // 167: baton.wire.v1.CellLink
-	(*MessageRef)(nil),       // 168: baton.wire.v1.MessageRef
-	(*Receipt)(nil),          // 169: baton.wire.v1.Receipt
-	(*Parcel)(nil),           // 170: baton.wire.v1.Parcel
-	(*ParcelPage)(nil),       // 171: baton.wire.v1.ParcelPage
-	(*ItemPiece)(nil),        // 172: baton.wire.v1.ItemPiece
-	(*CopyItems)(nil),        // 173: baton.wire.v1.CopyItems
-	(*ExportUnowned)(nil),    // 174: baton.wire.v1.ExportUnowned
-	(*CellVersion)(nil),      // 175: baton.wire.v1.CellVersion
-	(*NewCell)(nil),          // 176: baton.wire.v1.NewCell
-	(*AddCell)(nil),          // 177: baton.wire.v1.AddCell
-	(*SetCellState)(nil),     // 178: baton.wire.v1.SetCellState
-	(*PauseHandoffs)(nil),    // 179: baton.wire.v1.PauseHandoffs
-	(*RetireCell)(nil),       // 180: baton.wire.v1.RetireCell
-	(*RemoveCell)(nil),       // 181: baton.wire.v1.RemoveCell
-	(*CopyRoster)(nil),       // 182: baton.wire.v1.CopyRoster
-	(*ExpectSlots)(nil),      // 183: baton.wire.v1.ExpectSlots
-	(*OfferSlots)(nil),       // 184: baton.wire.v1.OfferSlots
-	(*ImportSessions)(nil),   // 185: baton.wire.v1.ImportSessions
-	(*CedeSlots)(nil),        // 186: baton.wire.v1.CedeSlots
-	(*OwnSlots)(nil),         // 187: baton.wire.v1.OwnSlots
-	(*ForgetSlots)(nil),      // 188: baton.wire.v1.ForgetSlots
-	(*DispatchMessages)(nil), // 189: baton.wire.v1.DispatchMessages
-	(*DeliverMessages)(nil),  // 190: baton.wire.v1.DeliverMessages
-	(*SettleMessages)(nil),   // 191: baton.wire.v1.SettleMessages
-	(*FenceCell)(nil),        // 192: baton.wire.v1.FenceCell
-	(*CellReport)(nil),       // 193: baton.wire.v1.CellReport
-	(*ReconcileCell)(nil),    // 194: baton.wire.v1.ReconcileCell
-	(*PurgeSessions)(nil),    // 195: baton.wire.v1.PurgeSessions
-	(*BeginErasure)(nil),     // 196: baton.wire.v1.BeginErasure
-	(*SweepErasure)(nil),     // 197: baton.wire.v1.SweepErasure
-	(*Erasure)(nil),          // 198: baton.wire.v1.Erasure
-	(*Suspects_Run)(nil),     // 199: baton.wire.v1.Suspects.Run
-	(Code)(0),                // 200: baton.wire.v1.Code
-	(*Login)(nil),            // 201: baton.wire.v1.Login
-	(Permission)(0),          // 202: baton.wire.v1.Permission
+	(*BackupMakers)(nil),     // 118: baton.wire.v1.BackupMakers
+	(*BackupPause)(nil),      // 119: baton.wire.v1.BackupPause
+	(*SetBackupPolicy)(nil),  // 120: baton.wire.v1.SetBackupPolicy
+	(*ArchiveProgress)(nil),  // 121: baton.wire.v1.ArchiveProgress
+	(*NoteArchive)(nil),      // 122: baton.wire.v1.NoteArchive
+	(*ArchivedFile)(nil),     // 123: baton.wire.v1.ArchivedFile
+	(*SegmentRecord)(nil),    // 124: baton.wire.v1.SegmentRecord
+	(*SegmentBegin)(nil),     // 125: baton.wire.v1.SegmentBegin
+	(*SegmentEntry)(nil),     // 126: baton.wire.v1.SegmentEntry
+	(*SegmentEnd)(nil),       // 127: baton.wire.v1.SegmentEnd
+	(*SetTrust)(nil),         // 128: baton.wire.v1.SetTrust
+	(*LockOut)(nil),          // 129: baton.wire.v1.LockOut
+	(*KeptBackupParts)(nil),  // 130: baton.wire.v1.KeptBackupParts
+	(*RevokeAPIToken)(nil),   // 131: baton.wire.v1.RevokeAPIToken
+	(*LiftRevocation)(nil),   // 132: baton.wire.v1.LiftRevocation
+	(*ReplaceSecret)(nil),    // 133: baton.wire.v1.ReplaceSecret
+	(*NoteRun)(nil),          // 134: baton.wire.v1.NoteRun
+	(*Suspects)(nil),         // 135: baton.wire.v1.Suspects
+	(*RaiseLevel)(nil),       // 136: baton.wire.v1.RaiseLevel
+	(*ClusterRow)(nil),       // 137: baton.wire.v1.ClusterRow
+	(*WallClock)(nil),        // 138: baton.wire.v1.WallClock
+	(*TimeJump)(nil),         // 139: baton.wire.v1.TimeJump
+	(*OperatorAct)(nil),      // 140: baton.wire.v1.OperatorAct
+	(*JoinToken)(nil),        // 141: baton.wire.v1.JoinToken
+	(*JoinTokenUse)(nil),     // 142: baton.wire.v1.JoinTokenUse
+	(*KeyGeneration)(nil),    // 143: baton.wire.v1.KeyGeneration
+	(*WorkerRow)(nil),        // 144: baton.wire.v1.WorkerRow
+	(*Attachment)(nil),       // 145: baton.wire.v1.Attachment
+	(*CachedReply)(nil),      // 146: baton.wire.v1.CachedReply
+	(*ClientWindow)(nil),     // 147: baton.wire.v1.ClientWindow
+	(*Push)(nil),             // 148: baton.wire.v1.Push
+	(*OwnerChange)(nil),      // 149: baton.wire.v1.OwnerChange
+	(*SessionRow)(nil),       // 150: baton.wire.v1.SessionRow
+	(*Migration)(nil),        // 151: baton.wire.v1.Migration
+	(*Job)(nil),              // 152: baton.wire.v1.Job
+	(*PauseBucket)(nil),      // 153: baton.wire.v1.PauseBucket
+	(*Closed)(nil),           // 154: baton.wire.v1.Closed
+	(*Revocation)(nil),       // 155: baton.wire.v1.Revocation
+	(*Row)(nil),              // 156: baton.wire.v1.Row
+	(*SnapshotRecord)(nil),   // 157: baton.wire.v1.SnapshotRecord
+	(*SnapshotBegin)(nil),    // 158: baton.wire.v1.SnapshotBegin
+	(*SnapshotEnd)(nil),      // 159: baton.wire.v1.SnapshotEnd
+	(*LevelProbe)(nil),       // 160: baton.wire.v1.LevelProbe
+	(*SlotRange)(nil),        // 161: baton.wire.v1.SlotRange
+	(*Handoff)(nil),          // 162: baton.wire.v1.Handoff
+	(*CellMember)(nil),       // 163: baton.wire.v1.CellMember
+	(*CellList)(nil),         // 164: baton.wire.v1.CellList
+	(*CellRecord)(nil),       // 165: baton.wire.v1.CellRecord
+	(*Settings)(nil),         // 166: baton.wire.v1.Settings
+	(*RevocationRange)(nil),  // 167: baton.wire.v1.RevocationRange
+	(*CellRow)(nil),          // 168: baton.wire.v1.CellRow
+	(*CellRecovery)(nil),     // 169: baton.wire.v1.CellRecovery
+	(*CellLink)(nil),         // 170: baton.wire.v1.CellLink
+	(*MessageRef)(nil),       // 171: baton.wire.v1.MessageRef
+	(*Receipt)(nil),          // 172: baton.wire.v1.Receipt
+	(*Parcel)(nil),           // 173: baton.wire.v1.Parcel
+	(*ParcelPage)(nil),       // 174: baton.wire.v1.ParcelPage
+	(*ItemPiece)(nil),        // 175: baton.wire.v1.ItemPiece
+	(*CopyItems)(nil),        // 176: baton.wire.v1.CopyItems
+	(*ExportUnowned)(nil),    // 177: baton.wire.v1.ExportUnowned
+	(*CellVersion)(nil),      // 178: baton.wire.v1.CellVersion
+	(*NewCell)(nil),          // 179: baton.wire.v1.NewCell
+	(*AddCell)(nil),          // 180: baton.wire.v1.AddCell
+	(*SetCellState)(nil),     // 181: baton.wire.v1.SetCellState
+	(*PauseHandoffs)(nil),    // 182: baton.wire.v1.PauseHandoffs
+	(*RetireCell)(nil),       // 183: baton.wire.v1.RetireCell
+	(*RemoveCell)(nil),       // 184: baton.wire.v1.RemoveCell
+	(*CopyRoster)(nil),       // 185: baton.wire.v1.CopyRoster
+	(*ExpectSlots)(nil),      // 186: baton.wire.v1.ExpectSlots
+	(*OfferSlots)(nil),       // 187: baton.wire.v1.OfferSlots
+	(*ImportSessions)(nil),   // 188: baton.wire.v1.ImportSessions
+	(*CedeSlots)(nil),        // 189: baton.wire.v1.CedeSlots
+	(*OwnSlots)(nil),         // 190: baton.wire.v1.OwnSlots
+	(*ForgetSlots)(nil),      // 191: baton.wire.v1.ForgetSlots
+	(*DispatchMessages)(nil), // 192: baton.wire.v1.DispatchMessages
+	(*DeliverMessages)(nil),  // 193: baton.wire.v1.DeliverMessages
+	(*SettleMessages)(nil),   // 194: baton.wire.v1.SettleMessages
+	(*FenceCell)(nil),        // 195: baton.wire.v1.FenceCell
+	(*CellReport)(nil),       // 196: baton.wire.v1.CellReport
+	(*ReconcileCell)(nil),    // 197: baton.wire.v1.ReconcileCell
+	(*PurgeSessions)(nil),    // 198: baton.wire.v1.PurgeSessions
+	(*BeginErasure)(nil),     // 199: baton.wire.v1.BeginErasure
+	(*SweepErasure)(nil),     // 200: baton.wire.v1.SweepErasure
+	(*Erasure)(nil),          // 201: baton.wire.v1.Erasure
+	(*Suspects_Run)(nil),     // 202: baton.wire.v1.Suspects.Run
+	(Code)(0),                // 203: baton.wire.v1.Code
+	(*Login)(nil),            // 204: baton.wire.v1.Login
+	(Permission)(0),          // 205: baton.wire.v1.Permission
 }
 var file_wire_log_proto_depIdxs = []int32{
 	14,  // 0: baton.wire.v1.Entry.commands:type_name -> baton.wire.v1.Command
@@ -18283,73 +18478,73 @@ var file_wire_log_proto_depIdxs = []int32{
 	93,  // 28: baton.wire.v1.Command.make_join_token:type_name -> baton.wire.v1.MakeJoinToken
 	94,  // 29: baton.wire.v1.Command.use_join_token:type_name -> baton.wire.v1.UseJoinToken
 	95,  // 30: baton.wire.v1.Command.revoke_join_token:type_name -> baton.wire.v1.RevokeJoinToken
-	118, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
-	120, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
+	120, // 31: baton.wire.v1.Command.set_backup_policy:type_name -> baton.wire.v1.SetBackupPolicy
+	122, // 32: baton.wire.v1.Command.note_archive:type_name -> baton.wire.v1.NoteArchive
 	71,  // 33: baton.wire.v1.Command.inherit:type_name -> baton.wire.v1.Inherit
 	96,  // 34: baton.wire.v1.Command.key_write:type_name -> baton.wire.v1.KeyWrite
 	105, // 35: baton.wire.v1.Command.set_limits:type_name -> baton.wire.v1.SetLimits
 	108, // 36: baton.wire.v1.Command.note_act:type_name -> baton.wire.v1.NoteAct
-	133, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
-	131, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
+	136, // 37: baton.wire.v1.Command.raise_level:type_name -> baton.wire.v1.RaiseLevel
+	134, // 38: baton.wire.v1.Command.note_run:type_name -> baton.wire.v1.NoteRun
 	109, // 39: baton.wire.v1.Command.revoke:type_name -> baton.wire.v1.Revoke
-	129, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
-	130, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
+	132, // 40: baton.wire.v1.Command.lift_revocation:type_name -> baton.wire.v1.LiftRevocation
+	133, // 41: baton.wire.v1.Command.replace_secret:type_name -> baton.wire.v1.ReplaceSecret
 	79,  // 42: baton.wire.v1.Command.move_idle:type_name -> baton.wire.v1.MoveIdle
 	86,  // 43: baton.wire.v1.Command.sync_time:type_name -> baton.wire.v1.SyncTime
 	111, // 44: baton.wire.v1.Command.create_api_token:type_name -> baton.wire.v1.CreateAPIToken
-	128, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
-	157, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
-	177, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
-	178, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
-	179, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
-	180, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
-	181, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
-	182, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
-	183, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
-	184, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
-	185, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
-	186, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
-	187, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
-	188, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
-	189, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
-	190, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
-	191, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
-	192, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
-	194, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
-	195, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
+	131, // 45: baton.wire.v1.Command.revoke_api_token:type_name -> baton.wire.v1.RevokeAPIToken
+	160, // 46: baton.wire.v1.Command.level_probe:type_name -> baton.wire.v1.LevelProbe
+	180, // 47: baton.wire.v1.Command.add_cell:type_name -> baton.wire.v1.AddCell
+	181, // 48: baton.wire.v1.Command.set_cell_state:type_name -> baton.wire.v1.SetCellState
+	182, // 49: baton.wire.v1.Command.pause_handoffs:type_name -> baton.wire.v1.PauseHandoffs
+	183, // 50: baton.wire.v1.Command.retire_cell:type_name -> baton.wire.v1.RetireCell
+	184, // 51: baton.wire.v1.Command.remove_cell:type_name -> baton.wire.v1.RemoveCell
+	185, // 52: baton.wire.v1.Command.copy_roster:type_name -> baton.wire.v1.CopyRoster
+	186, // 53: baton.wire.v1.Command.expect_slots:type_name -> baton.wire.v1.ExpectSlots
+	187, // 54: baton.wire.v1.Command.offer_slots:type_name -> baton.wire.v1.OfferSlots
+	188, // 55: baton.wire.v1.Command.import_sessions:type_name -> baton.wire.v1.ImportSessions
+	189, // 56: baton.wire.v1.Command.cede_slots:type_name -> baton.wire.v1.CedeSlots
+	190, // 57: baton.wire.v1.Command.own_slots:type_name -> baton.wire.v1.OwnSlots
+	191, // 58: baton.wire.v1.Command.forget_slots:type_name -> baton.wire.v1.ForgetSlots
+	192, // 59: baton.wire.v1.Command.dispatch_messages:type_name -> baton.wire.v1.DispatchMessages
+	193, // 60: baton.wire.v1.Command.deliver_messages:type_name -> baton.wire.v1.DeliverMessages
+	194, // 61: baton.wire.v1.Command.settle_messages:type_name -> baton.wire.v1.SettleMessages
+	195, // 62: baton.wire.v1.Command.fence_cell:type_name -> baton.wire.v1.FenceCell
+	197, // 63: baton.wire.v1.Command.reconcile_cell:type_name -> baton.wire.v1.ReconcileCell
+	198, // 64: baton.wire.v1.Command.purge_sessions:type_name -> baton.wire.v1.PurgeSessions
 	69,  // 65: baton.wire.v1.Command.bind_close:type_name -> baton.wire.v1.BindClose
 	80,  // 66: baton.wire.v1.Command.sleep:type_name -> baton.wire.v1.Sleep
-	174, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
-	173, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
+	177, // 67: baton.wire.v1.Command.export_unowned:type_name -> baton.wire.v1.ExportUnowned
+	176, // 68: baton.wire.v1.Command.copy_items:type_name -> baton.wire.v1.CopyItems
 	81,  // 69: baton.wire.v1.Command.report_disk:type_name -> baton.wire.v1.ReportDisk
 	82,  // 70: baton.wire.v1.Command.report_apps:type_name -> baton.wire.v1.ReportApps
 	64,  // 71: baton.wire.v1.Command.close_unowned:type_name -> baton.wire.v1.CloseUnowned
 	65,  // 72: baton.wire.v1.Command.begin_restore:type_name -> baton.wire.v1.BeginRestore
 	66,  // 73: baton.wire.v1.Command.stage_restore:type_name -> baton.wire.v1.StageRestore
 	68,  // 74: baton.wire.v1.Command.end_restore:type_name -> baton.wire.v1.EndRestore
-	126, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
-	196, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
-	197, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
-	200, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
+	128, // 75: baton.wire.v1.Command.set_trust:type_name -> baton.wire.v1.SetTrust
+	199, // 76: baton.wire.v1.Command.begin_erasure:type_name -> baton.wire.v1.BeginErasure
+	200, // 77: baton.wire.v1.Command.sweep_erasure:type_name -> baton.wire.v1.SweepErasure
+	203, // 78: baton.wire.v1.Result.code:type_name -> baton.wire.v1.Code
 	38,  // 79: baton.wire.v1.Result.reply:type_name -> baton.wire.v1.Reply
-	147, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
-	148, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
+	150, // 80: baton.wire.v1.Result.row:type_name -> baton.wire.v1.SessionRow
+	151, // 81: baton.wire.v1.Result.migration:type_name -> baton.wire.v1.Migration
 	15,  // 82: baton.wire.v1.Result.batch:type_name -> baton.wire.v1.Result
 	16,  // 83: baton.wire.v1.Result.location:type_name -> baton.wire.v1.Location
-	149, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
+	152, // 84: baton.wire.v1.Result.job:type_name -> baton.wire.v1.Job
 	99,  // 85: baton.wire.v1.Result.keys:type_name -> baton.wire.v1.KeyAnswer
-	169, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
+	172, // 86: baton.wire.v1.Result.receipts:type_name -> baton.wire.v1.Receipt
 	18,  // 87: baton.wire.v1.Location.owner:type_name -> baton.wire.v1.Owner
 	19,  // 88: baton.wire.v1.Location.endpoint:type_name -> baton.wire.v1.Endpoint
-	200, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
+	203, // 89: baton.wire.v1.Location.gone:type_name -> baton.wire.v1.Code
 	17,  // 90: baton.wire.v1.Location.expulsions:type_name -> baton.wire.v1.Expulsions
-	176, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
+	179, // 91: baton.wire.v1.InitCluster.cell:type_name -> baton.wire.v1.NewCell
 	19,  // 92: baton.wire.v1.RegisterWorker.endpoint:type_name -> baton.wire.v1.Endpoint
 	23,  // 93: baton.wire.v1.RegisterWorker.place:type_name -> baton.wire.v1.Place
 	0,   // 94: baton.wire.v1.SetWorkerState.state:type_name -> baton.wire.v1.WorkerState
 	18,  // 95: baton.wire.v1.OpenSession.owner:type_name -> baton.wire.v1.Owner
 	18,  // 96: baton.wire.v1.Attach.owner:type_name -> baton.wire.v1.Owner
-	201, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
+	204, // 97: baton.wire.v1.Attach.login:type_name -> baton.wire.v1.Login
 	18,  // 98: baton.wire.v1.Detach.owner:type_name -> baton.wire.v1.Owner
 	18,  // 99: baton.wire.v1.Claim.owner:type_name -> baton.wire.v1.Owner
 	34,  // 100: baton.wire.v1.CollectionChange.items:type_name -> baton.wire.v1.ItemChange
@@ -18357,7 +18552,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	54,  // 102: baton.wire.v1.Read.attempt:type_name -> baton.wire.v1.AttemptRef
 	31,  // 103: baton.wire.v1.Page.items:type_name -> baton.wire.v1.Change
 	32,  // 104: baton.wire.v1.Page.collections:type_name -> baton.wire.v1.Collection
-	200, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
+	203, // 105: baton.wire.v1.Reply.code:type_name -> baton.wire.v1.Code
 	18,  // 106: baton.wire.v1.Write.owner:type_name -> baton.wire.v1.Owner
 	41,  // 107: baton.wire.v1.Write.client:type_name -> baton.wire.v1.ClientOrigin
 	42,  // 108: baton.wire.v1.Write.node:type_name -> baton.wire.v1.NodeOrigin
@@ -18374,8 +18569,8 @@ var file_wire_log_proto_depIdxs = []int32{
 	39,  // 119: baton.wire.v1.NodeOrigin.record:type_name -> baton.wire.v1.KeyedCall
 	54,  // 120: baton.wire.v1.NodeOrigin.report:type_name -> baton.wire.v1.AttemptRef
 	50,  // 121: baton.wire.v1.TimerOrigin.id:type_name -> baton.wire.v1.TimerID
-	200, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
-	200, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
+	203, // 122: baton.wire.v1.Delivery.failure:type_name -> baton.wire.v1.Code
+	203, // 123: baton.wire.v1.Message.failure:type_name -> baton.wire.v1.Code
 	47,  // 124: baton.wire.v1.Message.open:type_name -> baton.wire.v1.MessageOpen
 	48,  // 125: baton.wire.v1.MemberChange.member:type_name -> baton.wire.v1.Member
 	1,   // 126: baton.wire.v1.TimerID.kind:type_name -> baton.wire.v1.TimerKind
@@ -18405,7 +18600,7 @@ var file_wire_log_proto_depIdxs = []int32{
 	31,  // 150: baton.wire.v1.RestorePage.keys:type_name -> baton.wire.v1.Change
 	52,  // 151: baton.wire.v1.RestorePage.timers:type_name -> baton.wire.v1.TimerChange
 	33,  // 152: baton.wire.v1.RestorePage.collection:type_name -> baton.wire.v1.CollectionChange
-	152, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
+	155, // 153: baton.wire.v1.EndRestore.revocations:type_name -> baton.wire.v1.Revocation
 	39,  // 154: baton.wire.v1.BindClose.key:type_name -> baton.wire.v1.KeyedCall
 	18,  // 155: baton.wire.v1.Assign.owner:type_name -> baton.wire.v1.Owner
 	88,  // 156: baton.wire.v1.Inherit.sessions:type_name -> baton.wire.v1.PlannedMove
@@ -18431,11 +18626,11 @@ var file_wire_log_proto_depIdxs = []int32{
 	5,   // 176: baton.wire.v1.UpdateJob.state:type_name -> baton.wire.v1.JobState
 	87,  // 177: baton.wire.v1.UpdateJob.pace:type_name -> baton.wire.v1.Pace
 	5,   // 178: baton.wire.v1.EndJob.state:type_name -> baton.wire.v1.JobState
-	200, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
+	203, // 179: baton.wire.v1.EndJob.code:type_name -> baton.wire.v1.Code
 	112, // 180: baton.wire.v1.MakeJoinToken.maker:type_name -> baton.wire.v1.Maker
 	97,  // 181: baton.wire.v1.KeyWrite.ops:type_name -> baton.wire.v1.KeyOp
 	8,   // 182: baton.wire.v1.KeyOp.kind:type_name -> baton.wire.v1.KeyOpKind
-	200, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
+	203, // 183: baton.wire.v1.KeyReply.code:type_name -> baton.wire.v1.Code
 	98,  // 184: baton.wire.v1.KeyReply.items:type_name -> baton.wire.v1.KeyReply
 	98,  // 185: baton.wire.v1.KeyAnswer.replies:type_name -> baton.wire.v1.KeyReply
 	102, // 186: baton.wire.v1.KeyHistory.removals:type_name -> baton.wire.v1.KeyRemoval
@@ -18445,127 +18640,131 @@ var file_wire_log_proto_depIdxs = []int32{
 	106, // 190: baton.wire.v1.SetLimits.address_quota:type_name -> baton.wire.v1.Quota
 	107, // 191: baton.wire.v1.SetLimits.key_quota:type_name -> baton.wire.v1.KeyQuota
 	9,   // 192: baton.wire.v1.APIToken.role:type_name -> baton.wire.v1.TokenRole
-	202, // 193: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
+	205, // 193: baton.wire.v1.APIToken.permission:type_name -> baton.wire.v1.Permission
 	106, // 194: baton.wire.v1.APIToken.quota:type_name -> baton.wire.v1.Quota
 	110, // 195: baton.wire.v1.CreateAPIToken.token:type_name -> baton.wire.v1.APIToken
 	112, // 196: baton.wire.v1.CreateAPIToken.maker:type_name -> baton.wire.v1.Maker
 	114, // 197: baton.wire.v1.Trust.credentials:type_name -> baton.wire.v1.Credential
 	115, // 198: baton.wire.v1.Trust.succession:type_name -> baton.wire.v1.Succession
 	116, // 199: baton.wire.v1.Succession.sealed:type_name -> baton.wire.v1.SealedKeys
-	117, // 200: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
-	121, // 201: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
-	121, // 202: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
-	123, // 203: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
-	124, // 204: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
-	125, // 205: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
-	113, // 206: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
-	127, // 207: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
-	92,  // 208: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
-	18,  // 209: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
-	199, // 210: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
-	18,  // 211: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
-	140, // 212: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
-	137, // 213: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
-	106, // 214: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 215: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
-	135, // 216: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
-	136, // 217: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
-	139, // 218: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
-	19,  // 219: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
-	0,   // 220: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
-	23,  // 221: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
-	38,  // 222: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
-	143, // 223: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
-	18,  // 224: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
-	18,  // 225: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
-	142, // 226: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
-	31,  // 227: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
-	144, // 228: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
-	145, // 229: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
-	146, // 230: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
-	51,  // 231: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
-	48,  // 232: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
-	17,  // 233: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
-	32,  // 234: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
-	18,  // 235: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
-	18,  // 236: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
-	10,  // 237: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
-	2,   // 238: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
-	74,  // 239: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
-	4,   // 240: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
-	5,   // 241: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
-	87,  // 242: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
-	6,   // 243: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
-	200, // 244: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
-	150, // 245: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
-	88,  // 246: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
-	18,  // 247: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
-	200, // 248: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
-	155, // 249: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
-	153, // 250: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
-	107, // 251: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
-	103, // 252: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
-	101, // 253: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
-	100, // 254: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
-	156, // 255: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
-	11,  // 256: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
-	160, // 257: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
-	158, // 258: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
-	159, // 259: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
-	159, // 260: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
-	161, // 261: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
-	158, // 262: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
-	167, // 263: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
-	141, // 264: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
-	163, // 265: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
-	140, // 266: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
-	110, // 267: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
-	113, // 268: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
-	106, // 269: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
-	106, // 270: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
-	107, // 271: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
-	117, // 272: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
-	152, // 273: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
-	162, // 274: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
-	187, // 275: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
-	166, // 276: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
-	168, // 277: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
-	169, // 278: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
-	200, // 279: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
-	46,  // 280: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
-	46,  // 281: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
-	152, // 282: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
-	18,  // 283: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
-	153, // 284: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
-	153, // 285: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
-	159, // 286: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
-	159, // 287: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
-	11,  // 288: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
-	162, // 289: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
-	164, // 290: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
-	159, // 291: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
-	159, // 292: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
-	159, // 293: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
-	175, // 294: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
-	170, // 295: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
-	171, // 296: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
-	153, // 297: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
-	152, // 298: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
-	172, // 299: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
-	159, // 300: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
-	159, // 301: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
-	159, // 302: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
-	46,  // 303: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
-	169, // 304: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
-	162, // 305: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
-	167, // 306: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
-	193, // 307: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
-	162, // 308: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
-	309, // [309:309] is the sub-list for method output_type
-	309, // [309:309] is the sub-list for method input_type
-	309, // [309:309] is the sub-list for extension type_name
-	309, // [309:309] is the sub-list for extension extendee
-	0,   // [0:309] is the sub-list for field type_name
+	118, // 200: baton.wire.v1.BackupPolicy.makers:type_name -> baton.wire.v1.BackupMakers
+	119, // 201: baton.wire.v1.BackupPolicy.pause:type_name -> baton.wire.v1.BackupPause
+	117, // 202: baton.wire.v1.SetBackupPolicy.policy:type_name -> baton.wire.v1.BackupPolicy
+	112, // 203: baton.wire.v1.SetBackupPolicy.maker:type_name -> baton.wire.v1.Maker
+	123, // 204: baton.wire.v1.NoteArchive.segment:type_name -> baton.wire.v1.ArchivedFile
+	123, // 205: baton.wire.v1.NoteArchive.base:type_name -> baton.wire.v1.ArchivedFile
+	125, // 206: baton.wire.v1.SegmentRecord.begin:type_name -> baton.wire.v1.SegmentBegin
+	126, // 207: baton.wire.v1.SegmentRecord.entry:type_name -> baton.wire.v1.SegmentEntry
+	127, // 208: baton.wire.v1.SegmentRecord.end:type_name -> baton.wire.v1.SegmentEnd
+	113, // 209: baton.wire.v1.SetTrust.trust:type_name -> baton.wire.v1.Trust
+	129, // 210: baton.wire.v1.SetTrust.lock_out:type_name -> baton.wire.v1.LockOut
+	92,  // 211: baton.wire.v1.LockOut.keys:type_name -> baton.wire.v1.RotateKeys
+	130, // 212: baton.wire.v1.LockOut.kept_backup_parts:type_name -> baton.wire.v1.KeptBackupParts
+	18,  // 213: baton.wire.v1.NoteRun.owner:type_name -> baton.wire.v1.Owner
+	202, // 214: baton.wire.v1.Suspects.runs:type_name -> baton.wire.v1.Suspects.Run
+	18,  // 215: baton.wire.v1.ClusterRow.low_disks:type_name -> baton.wire.v1.Owner
+	143, // 216: baton.wire.v1.ClusterRow.keys:type_name -> baton.wire.v1.KeyGeneration
+	140, // 217: baton.wire.v1.ClusterRow.acts:type_name -> baton.wire.v1.OperatorAct
+	106, // 218: baton.wire.v1.ClusterRow.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 219: baton.wire.v1.ClusterRow.address_quota:type_name -> baton.wire.v1.Quota
+	138, // 220: baton.wire.v1.ClusterRow.wall_clock:type_name -> baton.wire.v1.WallClock
+	139, // 221: baton.wire.v1.WallClock.jumps:type_name -> baton.wire.v1.TimeJump
+	142, // 222: baton.wire.v1.JoinToken.uses:type_name -> baton.wire.v1.JoinTokenUse
+	19,  // 223: baton.wire.v1.WorkerRow.endpoint:type_name -> baton.wire.v1.Endpoint
+	0,   // 224: baton.wire.v1.WorkerRow.state:type_name -> baton.wire.v1.WorkerState
+	23,  // 225: baton.wire.v1.WorkerRow.place:type_name -> baton.wire.v1.Place
+	38,  // 226: baton.wire.v1.CachedReply.reply:type_name -> baton.wire.v1.Reply
+	146, // 227: baton.wire.v1.ClientWindow.replies:type_name -> baton.wire.v1.CachedReply
+	18,  // 228: baton.wire.v1.OwnerChange.owner:type_name -> baton.wire.v1.Owner
+	18,  // 229: baton.wire.v1.SessionRow.owner:type_name -> baton.wire.v1.Owner
+	145, // 230: baton.wire.v1.SessionRow.attachments:type_name -> baton.wire.v1.Attachment
+	31,  // 231: baton.wire.v1.SessionRow.state:type_name -> baton.wire.v1.Change
+	147, // 232: baton.wire.v1.SessionRow.clients:type_name -> baton.wire.v1.ClientWindow
+	148, // 233: baton.wire.v1.SessionRow.outbox:type_name -> baton.wire.v1.Push
+	149, // 234: baton.wire.v1.SessionRow.history:type_name -> baton.wire.v1.OwnerChange
+	51,  // 235: baton.wire.v1.SessionRow.timers:type_name -> baton.wire.v1.Timer
+	48,  // 236: baton.wire.v1.SessionRow.members:type_name -> baton.wire.v1.Member
+	17,  // 237: baton.wire.v1.SessionRow.expulsions:type_name -> baton.wire.v1.Expulsions
+	32,  // 238: baton.wire.v1.SessionRow.collections:type_name -> baton.wire.v1.Collection
+	18,  // 239: baton.wire.v1.Migration.source:type_name -> baton.wire.v1.Owner
+	18,  // 240: baton.wire.v1.Migration.target:type_name -> baton.wire.v1.Owner
+	10,  // 241: baton.wire.v1.Migration.phase:type_name -> baton.wire.v1.Phase
+	2,   // 242: baton.wire.v1.Migration.reason:type_name -> baton.wire.v1.Reason
+	74,  // 243: baton.wire.v1.Migration.metadata:type_name -> baton.wire.v1.Label
+	4,   // 244: baton.wire.v1.Job.kind:type_name -> baton.wire.v1.JobKind
+	5,   // 245: baton.wire.v1.Job.state:type_name -> baton.wire.v1.JobState
+	87,  // 246: baton.wire.v1.Job.pace:type_name -> baton.wire.v1.Pace
+	6,   // 247: baton.wire.v1.Job.placement:type_name -> baton.wire.v1.Placement
+	203, // 248: baton.wire.v1.Job.code:type_name -> baton.wire.v1.Code
+	153, // 249: baton.wire.v1.Job.pauses:type_name -> baton.wire.v1.PauseBucket
+	88,  // 250: baton.wire.v1.Job.plan:type_name -> baton.wire.v1.PlannedMove
+	18,  // 251: baton.wire.v1.Job.targets:type_name -> baton.wire.v1.Owner
+	203, // 252: baton.wire.v1.Closed.why:type_name -> baton.wire.v1.Code
+	158, // 253: baton.wire.v1.SnapshotRecord.begin:type_name -> baton.wire.v1.SnapshotBegin
+	156, // 254: baton.wire.v1.SnapshotRecord.row:type_name -> baton.wire.v1.Row
+	107, // 255: baton.wire.v1.SnapshotRecord.key_quota:type_name -> baton.wire.v1.KeyQuota
+	103, // 256: baton.wire.v1.SnapshotRecord.key_writer:type_name -> baton.wire.v1.KeyWriter
+	101, // 257: baton.wire.v1.SnapshotRecord.key_history:type_name -> baton.wire.v1.KeyHistory
+	100, // 258: baton.wire.v1.SnapshotRecord.key:type_name -> baton.wire.v1.KeyRow
+	159, // 259: baton.wire.v1.SnapshotRecord.end:type_name -> baton.wire.v1.SnapshotEnd
+	11,  // 260: baton.wire.v1.CellMember.state:type_name -> baton.wire.v1.CellState
+	163, // 261: baton.wire.v1.CellList.members:type_name -> baton.wire.v1.CellMember
+	161, // 262: baton.wire.v1.CellRecord.slots:type_name -> baton.wire.v1.SlotRange
+	162, // 263: baton.wire.v1.CellRecord.outgoing:type_name -> baton.wire.v1.Handoff
+	162, // 264: baton.wire.v1.CellRecord.incoming:type_name -> baton.wire.v1.Handoff
+	164, // 265: baton.wire.v1.CellRecord.cells:type_name -> baton.wire.v1.CellList
+	161, // 266: baton.wire.v1.CellRecord.given:type_name -> baton.wire.v1.SlotRange
+	170, // 267: baton.wire.v1.CellRecord.received:type_name -> baton.wire.v1.CellLink
+	144, // 268: baton.wire.v1.CellRecord.workers:type_name -> baton.wire.v1.WorkerRow
+	166, // 269: baton.wire.v1.CellRecord.settings:type_name -> baton.wire.v1.Settings
+	143, // 270: baton.wire.v1.Settings.keys:type_name -> baton.wire.v1.KeyGeneration
+	110, // 271: baton.wire.v1.Settings.api_tokens:type_name -> baton.wire.v1.APIToken
+	113, // 272: baton.wire.v1.Settings.trust:type_name -> baton.wire.v1.Trust
+	106, // 273: baton.wire.v1.Settings.identity_quota:type_name -> baton.wire.v1.Quota
+	106, // 274: baton.wire.v1.Settings.address_quota:type_name -> baton.wire.v1.Quota
+	107, // 275: baton.wire.v1.Settings.key_quotas:type_name -> baton.wire.v1.KeyQuota
+	117, // 276: baton.wire.v1.Settings.backup_policy:type_name -> baton.wire.v1.BackupPolicy
+	155, // 277: baton.wire.v1.RevocationRange.revocations:type_name -> baton.wire.v1.Revocation
+	165, // 278: baton.wire.v1.CellRow.record:type_name -> baton.wire.v1.CellRecord
+	190, // 279: baton.wire.v1.CellRow.ceded:type_name -> baton.wire.v1.OwnSlots
+	169, // 280: baton.wire.v1.CellRow.recovery:type_name -> baton.wire.v1.CellRecovery
+	171, // 281: baton.wire.v1.CellLink.batch:type_name -> baton.wire.v1.MessageRef
+	172, // 282: baton.wire.v1.CellLink.receipts:type_name -> baton.wire.v1.Receipt
+	203, // 283: baton.wire.v1.Receipt.code:type_name -> baton.wire.v1.Code
+	46,  // 284: baton.wire.v1.Parcel.inbox:type_name -> baton.wire.v1.Message
+	46,  // 285: baton.wire.v1.Parcel.outgoing:type_name -> baton.wire.v1.Message
+	155, // 286: baton.wire.v1.Parcel.revocations:type_name -> baton.wire.v1.Revocation
+	18,  // 287: baton.wire.v1.Parcel.target:type_name -> baton.wire.v1.Owner
+	156, // 288: baton.wire.v1.ParcelPage.rows:type_name -> baton.wire.v1.Row
+	156, // 289: baton.wire.v1.ItemPiece.rows:type_name -> baton.wire.v1.Row
+	162, // 290: baton.wire.v1.CopyItems.handoff:type_name -> baton.wire.v1.Handoff
+	162, // 291: baton.wire.v1.ExportUnowned.handoff:type_name -> baton.wire.v1.Handoff
+	11,  // 292: baton.wire.v1.SetCellState.state:type_name -> baton.wire.v1.CellState
+	165, // 293: baton.wire.v1.CopyRoster.records:type_name -> baton.wire.v1.CellRecord
+	167, // 294: baton.wire.v1.CopyRoster.revocations:type_name -> baton.wire.v1.RevocationRange
+	162, // 295: baton.wire.v1.ExpectSlots.handoff:type_name -> baton.wire.v1.Handoff
+	162, // 296: baton.wire.v1.OfferSlots.handoff:type_name -> baton.wire.v1.Handoff
+	162, // 297: baton.wire.v1.ImportSessions.handoff:type_name -> baton.wire.v1.Handoff
+	178, // 298: baton.wire.v1.ImportSessions.roster:type_name -> baton.wire.v1.CellVersion
+	173, // 299: baton.wire.v1.ImportSessions.parcels:type_name -> baton.wire.v1.Parcel
+	174, // 300: baton.wire.v1.ImportSessions.pages:type_name -> baton.wire.v1.ParcelPage
+	156, // 301: baton.wire.v1.ImportSessions.rows:type_name -> baton.wire.v1.Row
+	155, // 302: baton.wire.v1.ImportSessions.revocations:type_name -> baton.wire.v1.Revocation
+	175, // 303: baton.wire.v1.ImportSessions.pieces:type_name -> baton.wire.v1.ItemPiece
+	162, // 304: baton.wire.v1.CedeSlots.handoff:type_name -> baton.wire.v1.Handoff
+	162, // 305: baton.wire.v1.OwnSlots.handoff:type_name -> baton.wire.v1.Handoff
+	162, // 306: baton.wire.v1.ForgetSlots.handoff:type_name -> baton.wire.v1.Handoff
+	46,  // 307: baton.wire.v1.DeliverMessages.messages:type_name -> baton.wire.v1.Message
+	172, // 308: baton.wire.v1.SettleMessages.receipts:type_name -> baton.wire.v1.Receipt
+	165, // 309: baton.wire.v1.CellReport.record:type_name -> baton.wire.v1.CellRecord
+	170, // 310: baton.wire.v1.CellReport.link:type_name -> baton.wire.v1.CellLink
+	196, // 311: baton.wire.v1.ReconcileCell.reports:type_name -> baton.wire.v1.CellReport
+	165, // 312: baton.wire.v1.ReconcileCell.former:type_name -> baton.wire.v1.CellRecord
+	313, // [313:313] is the sub-list for method output_type
+	313, // [313:313] is the sub-list for method input_type
+	313, // [313:313] is the sub-list for extension type_name
+	313, // [313:313] is the sub-list for extension extendee
+	0,   // [0:313] is the sub-list for field type_name
 }
 
 func init() { file_wire_log_proto_init() }
@@ -18661,18 +18860,18 @@ func file_wire_log_proto_init() {
 		(*Write_Delivery)(nil),
 		(*Write_Hook)(nil),
 	}
-	file_wire_log_proto_msgTypes[107].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[109].OneofWrappers = []any{
 		(*NoteArchive_Segment)(nil),
 		(*NoteArchive_Base)(nil),
 		(*NoteArchive_GapUntil)(nil),
 		(*NoteArchive_Wanted)(nil),
 	}
-	file_wire_log_proto_msgTypes[109].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[111].OneofWrappers = []any{
 		(*SegmentRecord_Begin)(nil),
 		(*SegmentRecord_Entry)(nil),
 		(*SegmentRecord_End)(nil),
 	}
-	file_wire_log_proto_msgTypes[141].OneofWrappers = []any{
+	file_wire_log_proto_msgTypes[144].OneofWrappers = []any{
 		(*SnapshotRecord_Begin)(nil),
 		(*SnapshotRecord_Row)(nil),
 		(*SnapshotRecord_KeyQuota)(nil),
@@ -18687,7 +18886,7 @@ func file_wire_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_log_proto_rawDesc), len(file_wire_log_proto_rawDesc)),
 			NumEnums:      13,
-			NumMessages:   187,
+			NumMessages:   190,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

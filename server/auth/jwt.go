@@ -40,15 +40,16 @@ type JWT struct {
 	UserClaim string
 	// Sessions lists patterns of the ids that every user may open, for example
 	// "user-{sub}". {sub} stands for the user's name, and a final * for any
-	// text. A token may name further ids in its claim baton_sessions, a string or
-	// a list of strings, also with a final *. Beyond these a user may open only
-	// sessions whose id the client library has generated. Resuming a session
-	// requires its secret, but no matching pattern.
+	// text. The pattern [GeneratedIDs] matches the ids that client libraries generate.
+	// A token may name further patterns in its claim baton_sessions, a string or
+	// a list of strings. Beyond these a user opens a session only by a login, if the
+	// session's type allows that. Resuming a session requires its secret, but no
+	// matching pattern. Below feature level 3, every user may open generated ids.
 	Sessions []string
 	// Expire makes clients present a new token when theirs expires. By default a client that was
 	// admitted keeps its session, as long as its token has a valid signature.
 	Expire bool
-	// Log receives errors from reading or fetching keys. It may be nil.
+	// Log receives errors from reading or fetching keys, and warnings. It may be nil.
 	Log *slog.Logger
 }
 
@@ -74,6 +75,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		options = append(options, jwt.WithAudience(j.Audience))
 	}
 	options = slices.Clip(options)
+	opens := &openRule{patterns: j.Sessions, log: j.Log}
 	return func(ctx context.Context, r server.AuthRequest) (server.Identity, error) {
 		if len(r.Credentials) == 0 {
 			return server.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
@@ -87,8 +89,8 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		if err != nil {
 			return server.Identity{}, err
 		}
-		if !r.Resume && !r.GeneratedID && !mayOpen(slices.Concat(j.Sessions, claims.Sessions), user, r.Session) {
-			return server.Identity{}, notAuthorised("the token does not let %q open the session %q: leave the id to the client library, or name it in the claim baton_sessions or in --auth-sessions", user, r.Session)
+		if err := opens.check(r, user, claims.Sessions); err != nil {
+			return server.Identity{}, err
 		}
 		id := server.Identity{Name: user, Claims: claims.text}
 		if claims.IssuedAt != nil {
@@ -152,15 +154,6 @@ func (c *claims) user(claim string) (string, error) {
 		return "", notAuthorised("the token names no user: its claim %q must be a string or an integer", claim)
 	}
 	return name, nil
-}
-
-// mayOpen reports whether one of the patterns matches a session id.
-func mayOpen(patterns []string, user, id string) bool {
-	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		text, isPrefix := strings.CutSuffix(pattern, "*") // cut first, so that a * in the name is not a wildcard
-		text = strings.ReplaceAll(text, "{sub}", user)
-		return id == text || isPrefix && strings.HasPrefix(id, text)
-	})
 }
 
 // requestClock returns a function that returns r.Now, or the current time if

@@ -78,13 +78,13 @@ func TestTokensByKeyFile(t *testing.T) {
 		"for another program":    {token(t, key, es, set("aud", "other")), wire.Code_NOT_AUTHORISED},
 		"without a subject":      {token(t, key, es, set("sub", "")), wire.Code_NOT_AUTHORISED},
 	} {
-		who, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(c.token)})
+		who, err := authorize(t.Context(), server.AuthRequest{Resume: true, Credentials: []byte(c.token)})
 		if wire.CodeOf(err) != c.want || err == nil && who.Name != "ada" {
 			t.Errorf("a token that is %s: %+v, %v", what, who, err)
 		}
 	}
 	// What has ended is decided by the time that the node passes on, not by its own clock.
-	late := server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, key, es, nil)), Now: time.Now().Add(2 * time.Hour)}
+	late := server.AuthRequest{Resume: true, Credentials: []byte(token(t, key, es, nil)), Now: time.Now().Add(2 * time.Hour)}
 	if _, err := authorize(t.Context(), late); wire.CodeOf(err) != wire.Code_TOKEN_EXPIRED {
 		t.Errorf("two hours later: %v", err)
 	}
@@ -94,7 +94,7 @@ func TestTokensByKeyFile(t *testing.T) {
 	rig.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	for range 2 {
 		for signer, want := range map[*ecdsa.PrivateKey]wire.Code{key: wire.Code_NOT_AUTHORISED, next: wire.Code_OK} {
-			if _, err := authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, signer, es, nil))}); wire.CodeOf(err) != want {
+			if _, err := authorize(t.Context(), server.AuthRequest{Resume: true, Credentials: []byte(token(t, signer, es, nil))}); wire.CodeOf(err) != want {
 				t.Errorf("after the rotation: %v, want %v", err, want)
 			}
 		}
@@ -113,7 +113,7 @@ func TestNoKeySet(t *testing.T) {
 	issuer.Close()
 	authorize, err := JWT{Keys: issuer.URL}.Authorize(t.Context())
 	rig.Must(t, err)
-	_, err = authorize(t.Context(), server.AuthRequest{GeneratedID: true, Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
+	_, err = authorize(t.Context(), server.AuthRequest{Resume: true, Credentials: []byte(token(t, newKey(t), jwt.SigningMethodES256, nil))})
 	if wire.CodeOf(err) != wire.Code_UNAVAILABLE {
 		t.Errorf("%v", err)
 	}

@@ -10,7 +10,7 @@ var BackupPolicies = table.Declare(&table.Table[wire.BackupPolicy]{
 	ID: 157, Name: "backup policy", Key: singleton[wire.BackupPolicy], Code: table.Message[wire.BackupPolicy], Cached: true,
 })
 
-// Archives holds the one row with the progress of this cell's archive. It exists while the policy has a target.
+// Archives holds the one row with the progress of this cell's archive. It exists while the policy has a target, and is not paused.
 var Archives = table.Declare(&table.Table[wire.ArchiveProgress]{
 	ID: 158, Name: "archive", Key: singleton[wire.ArchiveProgress], Code: table.Message[wire.ArchiveProgress], Cached: true,
 })
@@ -18,7 +18,7 @@ var Archives = table.Declare(&table.Table[wire.ArchiveProgress]{
 // BackupPolicy returns the cluster's backup policy, or nil.
 func (r *Reader) BackupPolicy() *wire.BackupPolicy { return BackupPolicies.Get(r, nil) }
 
-// Archive returns the progress of this cell's archive, or nil if the policy has no target.
+// Archive returns the progress of this cell's archive, or nil if the policy has no target, or is paused.
 func (r *Reader) Archive() *wire.ArchiveProgress { return Archives.Get(r, nil) }
 
 // wallTrustedWithinUS is how far a leader's wall clock may be from the voters' agreed time, and still count as right.

@@ -110,7 +110,7 @@ var archiveRules = []Mutant{
 	},
 	{
 		Name: "a7-own-keys", Fault: "a node without flags hands out a plain backup", Package: "cli", Tests: "TestContinuousBackup",
-		Edits: []Edit{{"internal/operator/backup_policy.go", "len(p.GetKeys()) > 0 || p.GetByOperator() {", "len(p.GetKeys()) < 0 {"}},
+		Edits: []Edit{{"internal/operator/backup_policy.go", "len(p.GetKeys()) > 0 || p.GetByOperator():", "len(p.GetKeys()) < 0:"}},
 	},
 	{
 		Name: "missing-cell-is-a-handoff", Fault: "a restore steps back to before a cell whose files are missing", Package: "internal/archive", Tests: "TestMissingCellIsNoHandoff",

@@ -24,20 +24,19 @@ import (
 
 // sdks runs the programs of testdata with the SDKs of one build.
 type sdks struct {
-	name       string // "release" or "next", as in the files of the apps
 	typescript string // a copy of the package, with the programs of testdata/typescript
 	python     string // the package's sources
 }
 
 // prepareSDKs takes the SDKs of a source tree whose TypeScript SDK is built.
-func prepareSDKs(t *testing.T, name, tree string) sdks {
+func prepareSDKs(t *testing.T, tree string) sdks {
 	sdk, err := filepath.Abs(filepath.Join(tree, "sdk"))
 	rig.Must(t, err)
 	dir := t.TempDir()
 	rig.Must(t, os.CopyFS(dir, os.DirFS("testdata/typescript")))
 	run(t, filepath.Join(sdk, "typescript"), "cp", "-R", "package.json", "dist", dir)
 	rig.Must(t, os.Symlink(filepath.Join(sdk, "typescript/node_modules"), filepath.Join(dir, "node_modules")))
-	return sdks{name: name, typescript: dir, python: filepath.Join(sdk, "python/src")}
+	return sdks{typescript: dir, python: filepath.Join(sdk, "python/src")}
 }
 
 // node returns the command that runs a script of testdata/typescript.
@@ -80,9 +79,9 @@ func (a *application) deploy(language string, command []string) {
 	a.awaitCalls()
 }
 
-func (a *application) deployTypeScript(s sdks) { a.deploy("TypeScript", s.node("app-"+s.name+".mjs")) }
+func (a *application) deployTypeScript(s sdks) { a.deploy("TypeScript", s.node("app.mjs")) }
 
-func (a *application) deployPython(s sdks) { a.deploy("Python", s.py("agent_"+s.name+".py")) }
+func (a *application) deployPython(s sdks) { a.deploy("Python", s.py("agent.py")) }
 
 // startClients starts the page and the back end, which check and continue the rounds that earlier ones have made.
 func (a *application) startClients(s sdks, pageRounds, agentRounds int64) {
@@ -111,7 +110,7 @@ func (c *cluster) enableLogins(user string) (token string) {
 // upgrade. The new SDKs then continue all four, also the approval and the question that the release has left open.
 func upgradeWithApps(t *testing.T, release, next, src string) {
 	run(t, src, "make", "sdk")
-	releaseSDKs, nextSDKs := prepareSDKs(t, "release", src), prepareSDKs(t, "next", root)
+	releaseSDKs, nextSDKs := prepareSDKs(t, src), prepareSDKs(t, root)
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)

@@ -16,12 +16,9 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-const (
-	// lastRelease sends no pings, by which later builds tell whether a node is cut off.
-	lastRelease = "0.3.0"
-	// mixedFor is how long each mix of builds serves. A node that seems cut off is fenced within five seconds.
-	mixedFor = 6 * time.Second
-)
+// mixedFor is how long each mix of builds serves. Release 0.3 sends no pings, by which later builds tell whether a node is cut
+// off, and a node that seems cut off is fenced within five seconds.
+const mixedFor = 6 * time.Second
 
 // TestBuildsServeTogether rolls a cluster from the last release to this build and back. In each mix, a node of each
 // build leads for a while, and no node may be fenced meanwhile.
@@ -29,7 +26,7 @@ func TestBuildsServeTogether(t *testing.T) {
 	if os.Getenv("BATON_UPGRADE") == "" {
 		t.Skip("builds two programs: make test-upgrade")
 	}
-	release, next, _ := buildNodes(t, lastRelease)
+	release, next, _ := buildNodes(t, releaseVersion)
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)

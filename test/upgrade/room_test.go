@@ -231,8 +231,9 @@ func (c *roomTest) goBackAndFinalize(begin shortage, want outcomes) {
 		c.t.Errorf("after the way back:\n%v\nand before the upgrade:\n%v", got, want)
 	}
 	c.restart(c.next, c.Nodes...)
-	c.checkNewFeatures(wire.Code_UPGRADE_NOT_FINAL)
+	c.checkLevel2Features(wire.Code_UPGRADE_NOT_FINAL)
 	rig.Must(c.t, c.finalize())
+	c.checkLevel2Features(wire.Code_OK)
 	run(c.t, ".", c.next, "erase", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
 }
 

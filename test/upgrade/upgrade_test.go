@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -31,7 +32,9 @@ const (
 	root     = "../.."
 	sessions = 12
 	// releaseVersion is the last release with a lower feature level. The programs in testdata use its API.
-	releaseVersion = "0.2.0"
+	releaseVersion = "0.3.0"
+	// level1Version is the release with feature level 1, whose clusters this build can still serve.
+	level1Version = "0.2.0"
 	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
 	// finalizeTime is about as long as a finalization takes.
@@ -163,9 +166,20 @@ func (c *cluster) awaitCalls() {
 	c.await("calls", func() bool { return c.acked.Load() >= before+10*c.counters })
 }
 
-// checkNewFeatures tries a command and a field that only the new level has, through each node. Each try must end with
-// the code want.
-func (c *cluster) checkNewFeatures(want wire.Code) {
+// checkNewFeatures sets the backup policy through each node. From feature level 3 on, the policy records who has set it. Until
+// then the release must be able to apply the change, and to read the state.
+func (c *cluster) checkNewFeatures() {
+	c.t.Helper()
+	for _, n := range c.Nodes {
+		a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: c.PKI})
+		rig.Must(c.t, err)
+		_, err = a.SetBackupPolicy(c.ctx, admin.BackupPolicyChange{Target: new(filepath.Join(c.Dir, "backups"))})
+		rig.Must(c.t, errors.Join(err, a.Close()))
+	}
+}
+
+// checkLevel2Features tries a command and a field that level 1 lacks, through each node. Each try must end with the code want.
+func (c *cluster) checkLevel2Features(want wire.Code) {
 	c.t.Helper()
 	for _, n := range c.Nodes {
 		a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: c.PKI})
@@ -177,6 +191,15 @@ func (c *cluster) checkNewFeatures(want wire.Code) {
 		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want || wire.CodeOf(policyErr) != want {
 			c.t.Fatalf("through %s an erasure returns %v, its limit %v, and a backup policy %v; want %v", n.Name, eraseErr, limitErr, policyErr, want)
 		}
+	}
+}
+
+// checkQuotasAreAdvised checks that the upgrade has set no quota for users, and that the status advises one.
+func (c *cluster) checkQuotasAreAdvised() {
+	c.t.Helper()
+	st, err := c.Status(c.ctx)
+	if err != nil || st.AdvisedQuota.Sessions == 0 || st.AdvisedQuota.Bytes == 0 {
+		c.t.Fatalf("the status advises %+v: %v", st.AdvisedQuota, err)
 	}
 }
 
@@ -276,6 +299,14 @@ func TestUpgrade(t *testing.T) {
 	release, next, src := buildBoth(t)
 	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
 	t.Run("apps", func(t *testing.T) { upgradeWithApps(t, release, next, src) })
+}
+
+// TestUpgradeFromLevel1 covers what feature level 2 has changed.
+func TestUpgradeFromLevel1(t *testing.T) {
+	if os.Getenv("BATON_UPGRADE") == "" {
+		t.Skip("builds two programs: make test-upgrade")
+	}
+	release, next, _ := buildNodes(t, level1Version)
 	t.Run("backups", func(t *testing.T) { upgradeWithBackups(t, release, next) })
 	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
 	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })
@@ -316,9 +347,11 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	if err := c.finalize(); wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), "n3") {
 		t.Fatalf("finalizing with an old node: %v", err)
 	}
+	rig.Must(t, os.Mkdir(filepath.Join(c.Dir, "backups"), 0o700))
+	c.checkNewFeatures()
 	c.crash(c.Nodes[0]) // a node of the release applies the failover
 	c.roll(next, c.Nodes[2])
-	c.checkNewFeatures(wire.Code_UPGRADE_NOT_FINAL)
+	c.checkNewFeatures()
 	c.incrWithKey(2, false)
 	c.verify(st.FeatureLevel)
 	backup := filepath.Join(t.TempDir(), "backup")
@@ -335,7 +368,8 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 	for _, n := range c.Nodes { // so that heirs get the sessions of all clients
 		c.crash(n)
 	}
-	c.checkNewFeatures(wire.Code_OK)
+	c.checkNewFeatures()
+	c.checkQuotasAreAdvised()
 	c.incrWithKey(3, false)
 	c.Nodes = all
 	rig.Must(t, c.Run(ctx))

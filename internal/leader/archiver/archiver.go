@@ -91,7 +91,7 @@ func (a *Archiver) Lead(term context.Context) {
 // Probe checks from time to time that this node can write to the target, until ctx ends.
 func (a *Archiver) Probe(ctx context.Context) { a.prober.run(ctx) }
 
-// Status returns this node's view of its cell's archive, or the zero value if the policy has no target.
+// Status returns this node's view of its cell's archive, or the zero value if the policy has no target, or is paused.
 func (a *Archiver) Status() admin.BackupStatus {
 	leads, v := a.terms.Load() > 0, a.cfg.view()
 	if v.progress == nil {

@@ -42,6 +42,7 @@ type AuthRequest struct {
 	TTL               time.Duration
 	Shared            bool
 	GeneratedID       bool
+	FeatureLevel      uint32
 	Now               time.Time
 }
 
@@ -265,6 +266,7 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 		}
 	}()
 	r.Now = a.cfg.Wall()
+	a.cfg.View(func(s *store.Reader) { r.FeatureLevel = s.FeatureLevel() })
 	id, err := a.cfg.Authorize(ctx, r)
 	typed, isTyped := errors.AsType[*wire.Error](err)
 	switch {

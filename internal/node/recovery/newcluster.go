@@ -148,6 +148,7 @@ func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*clust
 			return err
 		}
 	}
+	recovery.PredatesLockOut = c.hasLaterLockOut(st)
 	draft.BeforeFinish = func() error { return cmp.Or(last.Run(lock, st), ctx.Err()) }
 	return off.Restore(draft, c.Name, c.MgmtAddr, recovery, keys)
 }
@@ -250,6 +251,15 @@ func (c NewCluster) installLockOut(lockOut *wire.Succession) (cluster.Keys, erro
 			"use the directory of a node that stayed, or create new certificates with --init", c.Name, c.PKI)
 	}
 	return newRoot(id), err
+}
+
+// hasLaterLockOut reports whether the certificates come from a lock-out that a restored state lacks.
+func (c NewCluster) hasLaterLockOut(st *store.Store) bool {
+	if c.InitPKI {
+		return false
+	}
+	id, err := pki.Load(c.PKI, c.Name) // prepareKeys has reported its error
+	return err == nil && len(id.Succession().GetAuthorities()) > len(st.Trust().GetSuccession().GetAuthorities())
 }
 
 func (c NewCluster) recovery() store.Recovery {

@@ -19,7 +19,7 @@ type Caller struct {
 	Authority string `json:"authority"`
 }
 
-// Maker returns the caller as the maker of a token.
+// Maker returns the caller as the maker of a token or of a backup policy.
 func (c Caller) Maker() *wire.Maker { return &wire.Maker{Id: c.ID, Authority: c.Authority} }
 
 type callerKey struct{}

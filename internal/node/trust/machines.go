@@ -18,8 +18,6 @@ import (
 )
 
 const (
-	// unknownMaker is the made_by of a credential that appeared without a request. It is never on record.
-	unknownMaker = "unknown"
 	// recordInterval is how often a node compares its PKI directory with its record, and recordTimeout bounds the update.
 	recordInterval = 10 * time.Second
 	recordTimeout  = 5 * time.Second
@@ -137,7 +135,7 @@ func (r *Registry) findMaker(t *wire.Trust, m machine) string {
 	if m.JoinToken == nil && !slices.ContainsFunc(t.Credentials, func(c *wire.Credential) bool { return isMachine(c) && r.isValid(c) }) {
 		return "" // the cluster's first machine
 	}
-	maker := unknownMaker
+	maker := wire.UnknownMaker
 	r.cfg.View(func(st *store.Reader) {
 		for _, token := range st.JoinTokens() {
 			if bytes.Equal(token.GetId(), m.JoinToken) {

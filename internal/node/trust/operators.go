@@ -22,7 +22,7 @@ func (r *Registry) CreateOperator(ctx context.Context, req admin.OperatorCertifi
 		if !h.IsNamedOperator() || h.Name != req.Name || h.Role != pki.Role(req.Role) || pki.CheckRequest(h.Name, "") != nil {
 			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the certificate is not that of an operator with this name and role")
 		}
-		c, _ := put(t, h, cmp.Or(CallerOf(ctx).ID, unknownMaker), r.cfg.Clock.Wall())
+		c, _ := put(t, h, cmp.Or(CallerOf(ctx).ID, wire.UnknownMaker), r.cfg.Clock.Wall())
 		return []*wire.Credential{c}, nil
 	})
 }
@@ -39,7 +39,7 @@ func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (a
 					"If it is a certificate of the built-in operator, which `baton pki show` lists, add --force", name)
 			}
 			h := pki.Holder{ID: name, Name: string(pki.RoleAdmin), Role: pki.RoleAdmin, Authority: r.cfg.Identity.Authority()}
-			if c, added := put(t, h, unknownMaker, r.cfg.Clock.Wall()); added {
+			if c, added := put(t, h, wire.UnknownMaker, r.cfg.Clock.Wall()); added {
 				c.BuiltIn = true
 			}
 		} else if name == string(pki.RoleAdmin) {

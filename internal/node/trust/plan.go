@@ -20,11 +20,12 @@ import (
 // machine or at something that the request keeps. Makers stay on record as they were, so that a thief cannot
 // clear its credentials with a lock-out of its own.
 type plan struct {
-	trust      *wire.Trust // a copy, which apply changes
-	apiTokens  []*wire.APIToken
-	joinTokens []*wire.JoinToken // those that can still be used
-	nodes      []admin.NodeStatus
-	isValid    func(*wire.Credential) bool
+	trust       *wire.Trust // a copy, which apply changes
+	apiTokens   []*wire.APIToken
+	joinTokens  []*wire.JoinToken // those that can still be used
+	backupParts []wire.BackupPart
+	nodes       []admin.NodeStatus
+	isValid     func(*wire.Credential) bool
 
 	targets      []*wire.Credential // what the request names, unless it is locked out already
 	replacements []admin.LockOutItem
@@ -49,7 +50,7 @@ func (p *plan) resolve(req admin.LockOutRequest, now time.Time) error {
 	}
 	for _, n := range p.nodes { // a node that has not reported its keys can be named too
 		if !slices.ContainsFunc(p.trust.Credentials, func(c *wire.Credential) bool { return c.Worker == n.ID }) {
-			c, _ := put(p.trust, pki.Holder{ID: n.ID, Name: n.Name, Role: pki.RoleNode}, unknownMaker, now)
+			c, _ := put(p.trust, pki.Holder{ID: n.ID, Name: n.Name, Role: pki.RoleNode}, wire.UnknownMaker, now)
 			c.Worker = n.ID
 		}
 	}
@@ -96,9 +97,14 @@ func (p *plan) vouchFor(name string) error {
 			ids = append(ids, tokenID(t))
 		}
 	}
+	for _, part := range p.backupParts {
+		if item := describeBackupPart(part); item.Name == name || item.ID == name {
+			ids = append(ids, item.ID)
+		}
+	}
 	switch len(ids) {
 	case 0:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "cannot keep %q: no valid machine, operator or API token has that name or id, or its key is being locked out", name)
+		return wire.Errorf(wire.Code_BAD_REQUEST, "cannot keep %q: no valid machine, operator, API token, backup target or backup key has that name or id, or its key is being locked out", name)
 	case 1:
 		p.vouched[ids[0]] = true
 		return nil
@@ -171,9 +177,10 @@ func (p *plan) hasLeft(c *wire.Credential) bool {
 
 // outcome is the result of a plan.
 type outcome struct {
-	items   []admin.LockOutItem
-	kept    []*wire.Credential
-	command *wire.LockOut // without keys
+	items           []admin.LockOutItem
+	kept            []*wire.Credential
+	keptBackupParts []string      // their ids
+	command         *wire.LockOut // without keys, and without keptBackupParts
 }
 
 // apply marks the credentials in p.trust, and returns the rest of the lock-out.
@@ -190,6 +197,7 @@ func (p *plan) apply() outcome {
 		}
 	}
 	p.decideTokens(&o)
+	p.decideBackupParts(&o)
 	for _, c := range p.trust.Credentials { // only now, because the decisions read these fields
 		if actions[c.Id] != admin.ActionKeep {
 			c.Revoked, c.LockedOut = true, c.LockedOut || actions[c.Id] == admin.ActionLockOut

@@ -19,7 +19,7 @@ func (p *plan) addNode(id, name, madeBy, token string) {
 }
 
 func TestPlan(t *testing.T) {
-	forgeN2 := func(p *plan) { p.addNode("x", "n2", unknownMaker, "") }
+	forgeN2 := func(p *plan) { p.addNode("x", "n2", wire.UnknownMaker, "") }
 	for name, c := range map[string]struct {
 		edit        func(*plan)
 		names, keep string

@@ -1,9 +1,12 @@
 package monitor
 
+import "github.com/baton-cluster/baton/store"
+
 var (
 	metricBackupAge         = newMetricDesc("backup_unarchived_age_seconds", "Age of the oldest write that the continuous backup cannot restore yet, 0 if none. Take the maximum over the nodes.")
 	metricBackupGaps        = newMetricDesc("backup_gaps_total", "Gaps in the continuous backup of this node's cell.")
 	metricBackupUnreachable = newMetricDesc("backup_target_unreachable", "1 while this node could not write the continuous backup if it were the leader, else 0.")
+	metricBackupPaused      = newMetricDesc("backup_paused", "1 from a lock-out that has revoked a part of the backup policy until an operator has set that part again, else 0.")
 	metricBackupFailures    = newMetricDesc("backup_failures_total", "Failed attempts of this node, as leader, to write a backup or to delete old backups.")
 	metricBackupLast        = newMetricDesc("backup_last_success_timestamp_seconds", "The newest moment that this node knows to be in a backup, 0 if none.")
 	metricBackupInterval    = newMetricDesc("backup_interval_seconds", "Time between the full backups of feature level 1, 0 if this node has no such schedule.")
@@ -14,6 +17,13 @@ func (src *Sources) collectBackups(to sink) {
 	to.gauge(metricBackupAge, float64(b.UnarchivedUS)/1e6)
 	to.counter(metricBackupGaps, b.Gaps)
 	to.gauge(metricBackupUnreachable, float64(len(b.Unreachable)))
+	var paused float64
+	src.View(func(st *store.Reader) {
+		if st.BackupPolicy().Paused() != nil {
+			paused = 1
+		}
+	})
+	to.gauge(metricBackupPaused, paused)
 	to.counter(metricBackupFailures, b.Failures)
 	to.gauge(metricBackupLast, float64(max(b.Last.Unix(), 0)))
 	if b.Continuous { // an idle cluster uploads seldom, which the alerts of the schedule must not take for a failure

@@ -1,4 +1,4 @@
-"""The agent after the changes that CHANGELOG.md asks for."""
+"""The agent, for the SDK of either release."""
 
 from graph import builder
 

@@ -1,4 +1,4 @@
-// The app after the changes that CHANGELOG.md asks for.
+// The app, for the SDK of either release.
 import { isStepCount, streamText } from 'ai'
 import { serve } from 'baton-sdk'
 import { defineChat } from 'baton-sdk/ai'
