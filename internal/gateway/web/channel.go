@@ -58,7 +58,8 @@ func (c *channel) deliver(b []byte) (ok bool) {
 	c.update(func() {
 		if ok = c.consumed+len(c.unread)+len(b) <= receiveWindow || c.aborted; ok && !c.aborted && !c.clientEnded {
 			grows := len(c.unread)+len(b) > cap(c.unread)
-			if c.unread = append(c.unread, b...); grows {
+			c.unread = append(c.unread, b...)
+			if grows {
 				c.buffer.Set(c.of.holding, cap(c.unread))
 			}
 		}
