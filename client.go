@@ -48,7 +48,8 @@ type ClientConfig struct {
 	// generated id, and again when a node refuses expired credentials, or those of a session that
 	// returns after a move or a crash. If that later call fails, it is repeated after a pause of up
 	// to five seconds, and requests wait. The session ends if the new credentials are refused too,
-	// or if the function returns a refusal such as [ErrNotAuthorised]. See also [Token].
+	// if they name another user ([ErrLoggedOut]), or if the function returns a refusal such as
+	// [ErrNotAuthorised]. See also [Token].
 	Credentials func(ctx context.Context, session string) ([]byte, error)
 	Log         *slog.Logger // nil: silent
 	// Network and Clock replace the operating system's network and clock, for tests.

@@ -33,6 +33,7 @@ const (
 	CodeNotAuthorised    = Code(wire.Code_NOT_AUTHORISED)
 	CodePermissionDenied = Code(wire.Code_PERMISSION_DENIED)
 	CodeRevoked          = Code(wire.Code_REVOKED)
+	CodeLoggedOut        = Code(wire.Code_LOGGED_OUT)
 	CodeTokenExpired     = Code(wire.Code_TOKEN_EXPIRED)
 	CodeTokenUsed        = Code(wire.Code_TOKEN_USED)
 

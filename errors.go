@@ -67,6 +67,8 @@ var (
 	ErrPermissionDenied = &Error{Code: CodePermissionDenied}
 	// ErrRevoked ends the session of a client that was disconnected, and refuses its credentials.
 	ErrRevoked = &Error{Code: CodeRevoked}
+	// ErrLoggedOut ends a session whose new credentials name another user than its first credentials.
+	ErrLoggedOut = &Error{Code: CodeLoggedOut}
 	// ErrTokenExpired refuses credentials that have expired.
 	ErrTokenExpired = &Error{Code: CodeTokenExpired}
 	ErrDisplaced    = &Error{Code: CodeDisplaced}

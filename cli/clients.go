@@ -74,7 +74,7 @@ func newClientsDisconnectCmd(con *console) *cobra.Command {
 	}, func(args []string) admin.DisconnectRequest {
 		return admin.DisconnectRequest{Identity: args[0], Session: session}
 	})
-	cmd.Flags().StringVar(&session, "session", "", "only in this session")
+	cmd.Flags().Var((*nonEmpty)(&session), "session", "only in this session")
 	return cmd
 }
 
@@ -178,7 +178,7 @@ func newClientsAllowCmd(con *console) *cobra.Command {
 			}
 		})
 	})
-	cmd.Flags().StringVar(&session, "session", "", "the session of the revocation")
+	cmd.Flags().Var((*nonEmpty)(&session), "session", "the session of the revocation")
 	return cmd
 }
 

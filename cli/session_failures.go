@@ -47,7 +47,7 @@ func bindFailureCommand(con *console, cmd *cobra.Command, resolve func(*admin.Cl
 	cmd.Args = cobra.MaximumNArgs(1)
 	cmd.Flags().StringVar(&c.failure, "failure", "", "only the failure with this id, as baton session show prints it")
 	cmd.Flags().BoolVar(&c.all, "all", false, "the failures of all sessions, instead of one session's")
-	cmd.Flags().StringVar(&c.prefix, "prefix", "", "with --all, only ids that begin with this")
+	cmd.Flags().Var((*nonEmpty)(&c.prefix), "prefix", "with --all, only ids that begin with this")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if c.all == (len(args) == 1) || c.all && c.failure != "" || !c.all && c.prefix != "" {
 			return usageError{errors.New("give either a session's id, perhaps with --failure, or --all, perhaps with --prefix"), cmd.CommandPath()}

@@ -50,7 +50,7 @@ type startFlags struct {
 	authSessions                                 []string
 	userRate                                     rateFlag
 	authUserClaim                                string
-	authExpire                                   bool
+	warnings                                     []string // about the flags, for the node's log
 }
 
 const (
@@ -84,7 +84,10 @@ func (p *program) newStartCmd() *cobra.Command {
 		{"Traces", s.trace.register},
 		{"Tuning", s.addTuningFlags},
 	})
-	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error { return p.start(ctx, s) })
+	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error {
+		s.warnings = accessWarnings(cmd.Flags())
+		return p.start(ctx, s)
+	})
 	return cmd
 }
 
@@ -125,7 +128,8 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
 	f.StringVar(&s.authUserClaim, "auth-user-claim", "", "the claim of a JSON Web Token that names the user (default sub); a change voids revocations")
 	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate")
-	f.BoolVar(&s.authExpire, "auth-expire", false, "make clients present a new JSON Web Token when theirs expires")
+	f.Bool("auth-expire", false, "has no effect") // the command lines and files of release 0.3 may have it
+	_ = f.MarkHidden("auth-expire")
 	f.Var(&s.userRate, "user-rate", "the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
 }
 
@@ -208,8 +212,8 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 	default:
 		errs = append(errs, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
 	}
-	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience+s.authUserClaim != "" || len(s.authSessions) > 0 || s.authExpire) {
-		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-user-claim, --auth-sessions and --auth-expire are for JSON Web Tokens, not for --auth %s", s.auth))
+	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience+s.authUserClaim != "" || len(s.authSessions) > 0) {
+		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-user-claim and --auth-sessions are for JSON Web Tokens, not for --auth %s", s.auth))
 	}
 	if s.auth == authDevNames {
 		errs = append(errs, s.checkDevNames())
@@ -280,6 +284,19 @@ const (
 	authAnyone = "anyone"
 )
 
+// accessWarnings describes the flags about access that were set, and have no effect.
+func accessWarnings(f *pflag.FlagSet) (warnings []string) {
+	if f.Changed("auth-expire") {
+		warnings = append(warnings, "--auth-expire has no effect, because JSON Web Tokens always expire: remove it")
+	}
+	for _, name := range []string{"auth-issuer", "auth-audience"} {
+		if f.Changed(name) && f.Lookup(name).Value.String() == "" {
+			warnings = append(warnings, "--"+name+" is empty, so the node does not check that claim: give a value, or remove the flag")
+		}
+	}
+	return warnings
+}
+
 // newAuthorizer returns the server.Config.Authorize callback for --auth. With nil, the node accepts
 // only open tokens.
 func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
@@ -291,7 +308,7 @@ func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(
 	case authDevNames:
 		return acceptName, nil
 	}
-	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, UserClaim: s.authUserClaim, Sessions: s.authSessions, Expire: s.authExpire, Log: log}.Authorize(ctx)
+	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, UserClaim: s.authUserClaim, Sessions: s.authSessions, Log: log}.Authorize(ctx)
 }
 
 // killedCode is the exit code of a node that a drill kills. A shell reports the same code for
@@ -321,6 +338,9 @@ func (p *program) start(ctx context.Context, s startFlags) error {
 	log := p.console.newServerLog(level)
 	for _, name := range p.unknown {
 		log.Warn("an environment variable matches no flag: see baton start --help", "name", name)
+	}
+	for _, warning := range s.warnings {
+		log.Warn(warning)
 	}
 	if err = s.checkFounding(ctx, &p.console); err == nil {
 		err = obtainCertificate(ctx, &p.console, s, log)

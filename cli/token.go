@@ -51,9 +51,10 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 			con.logf("not confirmed by %s: a cell accepts the token as soon as it reaches the others again", t.MissingIn)
 		}
 	})
-	cmd.Flags().StringVar(&req.Role, "role", admin.RoleBackend, "backend, app or dashboard")
-	cmd.Flags().StringVar(&req.Prefix, "prefix", "", "cover only the sessions whose ids begin with this text (default: all)")
-	cmd.Flags().StringVar(&req.Permission, "permission", "", "of a back end: listen, call, close or internal (default: internal)")
+	req.Role = admin.RoleBackend
+	cmd.Flags().Var((*nonEmpty)(&req.Role), "role", "backend, app or dashboard")
+	cmd.Flags().Var((*nonEmpty)(&req.Prefix), "prefix", "cover only the sessions whose ids begin with this text (default: all)")
+	cmd.Flags().Var((*nonEmpty)(&req.Permission), "permission", "of a back end: listen, call, close or internal (default: internal)")
 	cmd.Flags().Uint64Var(&req.Limits.Sessions, "sessions", 0, "of a back end or an app: how many sessions it may have opened at a time (0: no limit)")
 	cmd.Flags().Var((*sizeFlag)(&req.Limits.Bytes), "bytes", "of a back end or an app: how much these sessions may hold, such as 10GiB (0: no limit)")
 	cmd.Flags().Var((*sizeFlag)(&req.Limits.Rate), "rate", "of a back end: the work that it may cause at a node in a second, as for start --user-rate (0: no limit)")

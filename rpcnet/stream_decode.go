@@ -110,7 +110,7 @@ func checkOpen(o *wire.OpenReq) *wire.Error {
 	case len(o.GetNonce()) != wire.IDBytes:
 		return badRequest("a nonce must have %d bytes, got %d", wire.IDBytes, len(o.GetNonce()))
 	}
-	return cmp.Or(checkTab(o.GetTab()), checkCredentials(o.GetCredentials()))
+	return cmp.Or(checkTab(o.GetTab()), checkCredentials(o.GetCredentials()), checkIdentityTag(o.GetIdentityTag()))
 }
 
 func checkAttach(a *wire.AttachReq) *wire.Error {
@@ -133,7 +133,7 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 	case len(a.GetRelayTo()) > nodeTextBytesMax:
 		return badRequest("a node id has at most %d bytes", nodeTextBytesMax)
 	}
-	return cmp.Or(checkTab(a.GetTab()), checkCredentials(a.GetCredentials()))
+	return cmp.Or(checkTab(a.GetTab()), checkCredentials(a.GetCredentials()), checkIdentityTag(a.GetIdentityTag()))
 }
 
 func isPushCursor(text string) bool {
@@ -151,6 +151,13 @@ func checkTab(secret []byte) *wire.Error {
 func checkCredentials(b []byte) *wire.Error {
 	if len(b) > wire.CredentialsBytesMax {
 		return badRequest("credentials must have at most %d bytes, got %d", wire.CredentialsBytesMax, len(b))
+	}
+	return nil
+}
+
+func checkIdentityTag(tag string) *wire.Error {
+	if tag != "" && len(tag) != wire.IdentityTagBytes {
+		return badRequest("identity_tag must be that of an earlier Attached")
 	}
 	return nil
 }

@@ -61,6 +61,9 @@ func (s *Server) recordRefusal(c *serverConn, code wire.Code) {
 		s.denials = map[wire.Code]uint64{}
 	}
 	s.denials[code]++
+	if code == wire.Code_TOKEN_EXPIRED && c.trusted.Load() {
+		return // all streams of a client expire together, and their renewal must not wait
+	}
 	if !c.relayed && !s.refusalRate.takeToken(s.cfg.Clock.Now()) {
 		c.slowed.Add(1)
 	}

@@ -173,3 +173,22 @@ func TestOnlyAttachedConnectionsCount(t *testing.T) {
 		return members == 0 && listeners == 0
 	})
 }
+
+// TestExpiryIsNotThrottled: the streams of one client expire together, and are renewed without a pause.
+func TestExpiryIsNotThrottled(t *testing.T) {
+	clock := &pauseClock{}
+	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
+		c.Clock = clock
+		c.Serve = func(st *Stream, _ *wire.ClientFrame) {
+			st.MarkAuthenticated()
+			st.Bye(wire.Code_TOKEN_EXPIRED, "renew")
+		}
+	})
+	conn := rawConn(t, cl.nodes[0])
+	for range refusalsPerSecondMax + 5 {
+		rawStream(t, conn, openBytes(t, "s"))
+	}
+	if n := clock.pauses.Load(); n > 0 {
+		t.Errorf("%d pauses", n)
+	}
+}

@@ -217,6 +217,34 @@ func TestIdentityExpires(t *testing.T) {
 	rig.Must(t, err)
 }
 
+// A session does not go on as another user.
+func TestRenewalKeepsTheIdentity(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) {
+		cfg.Authorize = func(_ context.Context, r server.AuthRequest) (server.Identity, error) {
+			name := string(r.Credentials)
+			if name == "ada" && r.Previous != nil {
+				return server.Identity{}, baton.ErrTokenExpired
+			}
+			return server.Identity{Name: name}, nil
+		}
+	}})
+
+	ctx := rig.Context(t)
+	var user atomic.Value
+	user.Store("ada")
+	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: func(context.Context, string) ([]byte, error) {
+		return []byte(user.Load().(string)), nil
+	}})
+	rig.Must(t, err)
+	defer client.Close()
+	s, err := client.Open(ctx, baton.OpenOptions{Shared: true, Node: "n2"})
+	rig.Must(t, err)
+	user.Store("bob")
+	rig.Must(t, c.Nodes[1].Close())
+	endsWith(ctx, t, s, baton.ErrLoggedOut)
+}
+
 // The client library reports permissions, and stays attached when it may not close.
 func TestPermissionsOfClients(t *testing.T) {
 	t.Parallel()

@@ -45,6 +45,7 @@ func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client
 	r := access.AuthRequest{
 		Credentials: c.Credentials, Remote: c.Remote, Transport: "http", Session: c.Session, Resume: c.Open == nil, Login: c.Login, Permission: baton.Permission(c.Permission),
 	}
+	r.IdentityTag = c.IdentityTag
 	if c.Open != nil {
 		r.TTL, r.Shared = c.Open.TTL, c.Open.Shared
 	}

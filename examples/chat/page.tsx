@@ -10,7 +10,7 @@ import type { chatList } from './chat-list.ts'
 const params = new URLSearchParams(location.search), user = params.get('user') ?? 'ada'
 const linkTo = (id: string) => `?${new URLSearchParams({ user, id })}`
 
-const client = connect({ credentials: user }) // in production, the token of your login
+const client = connect({ credentials: user }) // in production, a function that returns a token
 const list = client.session<typeof chatList>(`chats:${user}`)
 
 type Actions = Pick<UseChatHelpers<UIMessage>, 'sendMessage' | 'addToolApprovalResponse'>

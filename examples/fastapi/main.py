@@ -69,7 +69,7 @@ async def show(view: baton.View[Order]) -> Order:
     return view.state
 
 
-client = baton.AsyncClient()  # reads BATON_NODES and BATON_TOKEN
+client = baton.AsyncBackEnd()  # reads BATON_NODES and BATON_TOKEN
 
 
 @asynccontextmanager

@@ -2,6 +2,8 @@ import { defineSession, serve } from 'baton-sdk'
 
 const counter = defineSession({
   state: { count: 0 },
+  authorizeOpen: () => true,
+  authorize: () => 'call', // every user who has logged in
   calls: {
     add(tx, n) {
       tx.state.count += Number(n)

@@ -193,6 +193,9 @@ func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Att
 	}
 	m.epoch, m.owner, m.token = a.GetEpoch(), a.GetNode(), string(a.GetStreamToken())
 	m.pass, m.permission, m.renewal.until = a.GetPass(), a.GetPermission(), 0
+	if m.identityTag == "" {
+		m.identityTag = a.GetIdentityTag()
+	}
 	m.recovery, m.ttl = a.GetRecovery(), microseconds(a.GetTtlUs(), wire.TTLNever)
 	if n := int(a.GetFrameLimit()); n > 0 {
 		m.frameLimit = min(n, wire.FrameBytesMax)

@@ -35,16 +35,18 @@ type sessionMachine struct {
 	openCopies int
 
 	// From the latest Attached.
-	epoch      uint64 // or from a later response
-	owner      *wire.NodeInfo
-	token      string // byte streams present it
-	pass       []byte
-	recovery   uint32 // see wire.Life
-	known      string // of a login, once it has been attached; see wire.AttachReq
-	permission wire.Permission
-	ttl        time.Duration // 0: not known
-	frameLimit int
-	cluster    []byte // from the first Attached
+	epoch uint64 // or from a later response
+	owner *wire.NodeInfo
+	token string // byte streams present it
+	pass  []byte
+	// identityTag is from the first Attached. Nodes refuse later credentials that name another identity.
+	identityTag string
+	recovery    uint32 // see wire.Life
+	known       string // of a login, once it has been attached; see wire.AttachReq
+	permission  wire.Permission
+	ttl         time.Duration // 0: not known
+	frameLimit  int
+	cluster     []byte // from the first Attached
 
 	calls   requestTable
 	pushes  pushTracker
@@ -219,7 +221,7 @@ func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 	return &wire.AttachReq{
 		Version: wire.Version, ClusterId: m.clusterID(), Session: m.cfg.session, Instance: m.cfg.instance,
 		Secret: m.cfg.secret, Fresh: !m.state.wasAttached(), Epoch: m.epoch, PushAck: m.pushes.resumeAfter(), Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
-		Credentials: m.cfg.credentials, Pass: m.pass, Recovery: m.recovery,
+		Credentials: m.cfg.credentials, IdentityTag: m.identityTag, Pass: m.pass, Recovery: m.recovery,
 		Login: m.cfg.login, Open: m.cfg.mayOpen, Known: m.known,
 	}
 }

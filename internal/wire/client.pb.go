@@ -902,6 +902,7 @@ type OpenReq struct {
 	// credentials are passed to the application's authorization, for example a JSON Web
 	// Token.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	IdentityTag string `protobuf:"bytes,64,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"` // as in AttachReq
 	// nearby requests Bye.other_session if the id is in another cell than the node. Only a first attempt may set it.
 	Nearby        bool   `protobuf:"varint,520,opt,name=nearby,proto3" json:"nearby,omitempty"`
 	Guest         bool   `protobuf:"varint,526,opt,name=guest,proto3" json:"guest,omitempty"` // as in AttachReq
@@ -1012,6 +1013,13 @@ func (x *OpenReq) GetCredentials() []byte {
 	return nil
 }
 
+func (x *OpenReq) GetIdentityTag() string {
+	if x != nil {
+		return x.IdentityTag
+	}
+	return ""
+}
+
 func (x *OpenReq) GetNearby() bool {
 	if x != nil {
 		return x.Nearby
@@ -1074,6 +1082,9 @@ type AttachReq struct {
 	// credentials are as in OpenReq. The client sends them with every AttachReq. A relay
 	// does not forward them.
 	Credentials []byte `protobuf:"bytes,60,opt,name=credentials,proto3" json:"credentials,omitempty"`
+	// identity_tag is copied from the client's first Attached. If the credentials name another identity, the response is
+	// Bye LOGGED_OUT.
+	IdentityTag string `protobuf:"bytes,64,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`
 	// pass is copied from the latest Attached. It is required with token.
 	Pass []byte `protobuf:"bytes,62,opt,name=pass,proto3" json:"pass,omitempty"`
 	// grant is the result of the authorization at a relay. Nodes ignore it from clients.
@@ -1248,6 +1259,13 @@ func (x *AttachReq) GetCredentials() []byte {
 		return x.Credentials
 	}
 	return nil
+}
+
+func (x *AttachReq) GetIdentityTag() string {
+	if x != nil {
+		return x.IdentityTag
+	}
+	return ""
 }
 
 func (x *AttachReq) GetPass() []byte {
@@ -1883,6 +1901,7 @@ type Attached struct {
 	LastPush      string `protobuf:"bytes,30,opt,name=last_push,json=lastPush,proto3" json:"last_push,omitempty"`
 	Tab           string `protobuf:"bytes,41,opt,name=tab,proto3" json:"tab,omitempty"`                                       // the client's TabID
 	StandBySoon   bool   `protobuf:"varint,42,opt,name=stand_by_soon,json=standBySoon,proto3" json:"stand_by_soon,omitempty"` // see Successor
+	IdentityTag   string `protobuf:"bytes,43,opt,name=identity_tag,json=identityTag,proto3" json:"identity_tag,omitempty"`    // stands for the client's identity, also for the anonymous one; see IdentityTag
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2057,6 +2076,13 @@ func (x *Attached) GetStandBySoon() bool {
 		return x.StandBySoon
 	}
 	return false
+}
+
+func (x *Attached) GetIdentityTag() string {
+	if x != nil {
+		return x.IdentityTag
+	}
+	return ""
 }
 
 type Redirect struct {
@@ -3375,7 +3401,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x02 \x01(\fR\tclusterId\x12+\n" +
 	"\x04self\x18\x03 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x04self\x12-\n" +
-	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\xf0\x02\n" +
+	"\x05nodes\x18\x04 \x03(\v2\x17.baton.wire.v1.NodeInfoR\x05nodes\"\x93\x03\n" +
 	"\aOpenReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3390,10 +3416,11 @@ const file_wire_client_proto_rawDesc = "" +
 	"\n" +
 	"disposable\x18\x13 \x01(\bR\n" +
 	"disposable\x12 \n" +
-	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x17\n" +
+	"\vcredentials\x18< \x01(\fR\vcredentials\x12!\n" +
+	"\fidentity_tag\x18@ \x01(\tR\videntityTag\x12\x17\n" +
 	"\x06nearby\x18\x88\x04 \x01(\bR\x06nearby\x12\x15\n" +
 	"\x05guest\x18\x8e\x04 \x01(\bR\x05guest\x12\x11\n" +
-	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\"\xe2\x04\n" +
+	"\x03tab\x18\x9c\x04 \x01(\fR\x03tab\"\x85\x05\n" +
 	"\tAttachReq\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1d\n" +
 	"\n" +
@@ -3416,7 +3443,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\x04open\x18\x8f\x01 \x01(\bR\x04open\x12\x15\n" +
 	"\x05known\x18\x90\x01 \x01(\tR\x05known\x12\x18\n" +
 	"\astandby\x18\x0f \x01(\bR\astandby\x12 \n" +
-	"\vcredentials\x18< \x01(\fR\vcredentials\x12\x12\n" +
+	"\vcredentials\x18< \x01(\fR\vcredentials\x12!\n" +
+	"\fidentity_tag\x18@ \x01(\tR\videntityTag\x12\x12\n" +
 	"\x04pass\x18> \x01(\fR\x04pass\x12*\n" +
 	"\x05grant\x18? \x01(\v2\x14.baton.wire.v1.GrantR\x05grant\x12\x1a\n" +
 	"\brecovery\x18\x10 \x01(\rR\brecoveryJ\x04\b=\x10>\"\xca\x03\n" +
@@ -3473,7 +3501,7 @@ const file_wire_client_proto_rawDesc = "" +
 	"\bCloseReq\"\v\n" +
 	"\tDetachReq\"\x1f\n" +
 	"\aConfirm\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x87\x05\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\xaa\x05\n" +
 	"\bAttached\x12\x18\n" +
 	"\asession\x18\x01 \x01(\tR\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
@@ -3501,7 +3529,8 @@ const file_wire_client_proto_rawDesc = "" +
 	"\brecovery\x18\x18 \x01(\rR\brecovery\x12\x1b\n" +
 	"\tlast_push\x18\x1e \x01(\tR\blastPush\x12\x10\n" +
 	"\x03tab\x18) \x01(\tR\x03tab\x12\"\n" +
-	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\"O\n" +
+	"\rstand_by_soon\x18* \x01(\bR\vstandBySoon\x12!\n" +
+	"\fidentity_tag\x18+ \x01(\tR\videntityTag\"O\n" +
 	"\bRedirect\x12-\n" +
 	"\x05owner\x18\x01 \x01(\v2\x17.baton.wire.v1.NodeInfoR\x05owner\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"\x9c\x02\n" +

@@ -152,6 +152,7 @@ const (
 	// Access.
 	Code_PERMISSION_DENIED Code = 341 // the client's permission does not include the request
 	Code_REVOKED           Code = 342 // the client's credentials, or its secret, were revoked
+	Code_LOGGED_OUT        Code = 343 // the client's credentials name another identity than at its first admission
 	// Typed methods, messages and tasks.
 	Code_BAD_PAYLOAD     Code = 350 // the payload or a stored value does not decode as its declared type
 	Code_INBOX_FULL      Code = 351 // too many messages wait for the receiver
@@ -295,6 +296,7 @@ var (
 		340: "QUOTA_EXCEEDED",
 		341: "PERMISSION_DENIED",
 		342: "REVOKED",
+		343: "LOGGED_OUT",
 		350: "BAD_PAYLOAD",
 		351: "INBOX_FULL",
 		352: "TASK_RUNNING",
@@ -427,6 +429,7 @@ var (
 		"QUOTA_EXCEEDED":         340,
 		"PERMISSION_DENIED":      341,
 		"REVOKED":                342,
+		"LOGGED_OUT":             343,
 		"BAD_PAYLOAD":            350,
 		"INBOX_FULL":             351,
 		"TASK_RUNNING":           352,
@@ -476,7 +479,7 @@ var File_wire_code_proto protoreflect.FileDescriptor
 
 const file_wire_code_proto_rawDesc = "" +
 	"\n" +
-	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xeb\x13\n" +
+	"\x0fwire/code.proto\x12\rbaton.wire.v1*\xfc\x13\n" +
 	"\x04Code\x12\x06\n" +
 	"\x02OK\x10\x00\x12\x13\n" +
 	"\x0fUNKNOWN_SESSION\x10\x01\x12\x12\n" +
@@ -597,7 +600,9 @@ const file_wire_code_proto_rawDesc = "" +
 	"\x0fREQUEST_TIMEOUT\x10\x89\x03\x12\x13\n" +
 	"\x0eQUOTA_EXCEEDED\x10\xd4\x02\x12\x16\n" +
 	"\x11PERMISSION_DENIED\x10\xd5\x02\x12\f\n" +
-	"\aREVOKED\x10\xd6\x02\x12\x10\n" +
+	"\aREVOKED\x10\xd6\x02\x12\x0f\n" +
+	"\n" +
+	"LOGGED_OUT\x10\xd7\x02\x12\x10\n" +
 	"\vBAD_PAYLOAD\x10\xde\x02\x12\x0f\n" +
 	"\n" +
 	"INBOX_FULL\x10\xdf\x02\x12\x11\n" +

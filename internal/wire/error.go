@@ -123,7 +123,7 @@ func CodeNamed(label string) (c Code, ok bool) {
 func (c Code) EndsSession() bool {
 	switch c {
 	case Code_UNKNOWN_SESSION, Code_SESSION_CLOSED, Code_SESSION_EXPIRED, Code_BAD_SECRET, Code_CLIENT_GONE, Code_DISPLACED, Code_REVOKED,
-		Code_STATE_TOO_NEW:
+		Code_LOGGED_OUT, Code_STATE_TOO_NEW:
 		return true
 	}
 	return false

@@ -26,6 +26,17 @@ func TabID(identity string, secret []byte) string {
 	return tabMark + hex.EncodeToString(sum[:12])
 }
 
+// IdentityTagBytes is the length of an IdentityTag.
+const IdentityTagBytes = 32
+
+// IdentityTag returns the text by which a client refers to its identity. Credentials are opaque to the client, so it repeats
+// the tag of its first admission, and the node compares. The tag is no secret, and grants nothing. Unlike the identity, it
+// fits an HTTP header, and is not empty for an anonymous client.
+func IdentityTag(identity string) string {
+	sum := sha256.Sum256([]byte("baton identity " + identity))
+	return hex.EncodeToString(sum[:IdentityTagBytes/2])
+}
+
 // Tab is one client handle of a session, as a node has authenticated it. The zero Tab is a back end, or any other
 // reader that gets no private push.
 type Tab struct {

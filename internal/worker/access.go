@@ -37,6 +37,7 @@ func (a *access) addClient(s *session, att *attachment) {
 		att.expiry = a.w.cfg.Clock.AfterFunc(time.UnixMicro(us).Sub(a.w.cfg.Wall()), func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
+			att.hasExpired = true
 			s.disconnectClient(att, errGrantExpired)
 		})
 	}

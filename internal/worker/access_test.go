@@ -49,3 +49,36 @@ func TestListenerOfAFormerSession(t *testing.T) {
 	s.mu.Unlock()
 	listener.bye(wire.Code_MOVED)
 }
+
+// A member whose grant has expired keeps its presence for longer than one that has only lost its connection.
+func TestPresenceOutlastsARenewal(t *testing.T) {
+	w := newWorld(t, "a")
+	secret := w.open("a", "s", true).secret
+	c := w.newClient("s", secret)
+	c.who.Grant = &wire.Grant{ExpiresUs: w.clock.Wall().Add(time.Second).UnixMicro()}
+	c.attach("a", true)
+	c.attached()
+	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Signal{Signal: &wire.Signal{Payload: []byte("1")}}})
+	c.taken()
+	w.clock.advance(time.Second)
+	c.bye(wire.Code_TOKEN_EXPIRED)
+	w.idle("a", "s") // the grace begins after the Bye
+
+	w.clock.advance(RenewalGrace - time.Second)
+	other := w.newClient("s", secret)
+	other.attach("a", true)
+	other.attached()
+	other.send(&wire.ClientFrame{Kind: &wire.ClientFrame_SignalsWanted{SignalsWanted: &wire.SignalsWanted{}}})
+	other.taken()
+	nextSignals := func() []*wire.Signal {
+		w.clock.advance(100 * time.Millisecond) // for the room's next flush
+		return other.until("signals", func(f *wire.ServerFrame) bool { return f.GetSignals() != nil }).GetSignals().GetSignals()
+	}
+	if present := nextSignals(); len(present) != 1 || string(present[0].GetPayload()) != "1" {
+		t.Fatalf("the presence during the renewal is %v", present)
+	}
+	w.clock.advance(time.Second)
+	if changes := nextSignals(); len(changes) != 1 || len(changes[0].GetPayload()) != 0 {
+		t.Errorf("the presence after the grace is %v", changes)
+	}
+}

@@ -404,6 +404,7 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 		FrameLimit: wire.FrameBytesMax, ClusterId: s.w.cfg.ClusterID(), Gap: gap,
 		StreamToken: att.streamToken, Successor: successor, SpreadUs: spreadUS, Pass: pass, Permission: att.permission, Tab: att.tab,
 		StandBySoon: s.w.successors.mayStandBySoon(att),
+		IdentityTag: wire.IdentityTag(att.grant.GetIdentity()),
 		Recovery:    s.act.life.Recovery, LastPush: wire.PushCursor{Life: s.act.life, Seq: s.act.outbox.next - 1}.String(),
 	}}})
 }
@@ -416,13 +417,13 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.leaveRoom(att, ReconnectGrace)
+	s.leaveRoom(att, att.reconnectGrace())
 	// Cancel the client's running queries: their responses cannot be delivered.
 	for _, r := range att.queries {
 		r.caller.abandon(errGaveUp)
 	}
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens && !q.leaving && s.act != nil {
-		s.act.awaitReturn(handler.MemberOfTab(att.authenticatedTab()), w.cfg.Clock.Now()+ReconnectGrace)
+		s.act.awaitReturn(handler.MemberOfTab(att.authenticatedTab()), w.cfg.Clock.Now()+att.reconnectGrace())
 	}
 	if !s.keepAttachment(att) {
 		s.enqueueOp(detachOp(att, false))
@@ -448,7 +449,7 @@ func (s *session) expelClient(att *attachment, why *wire.Error) {
 func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	att.link.Bye(why.Code, why.Message)
 	att.streamToken = nil
-	s.leaveRoom(att, ReconnectGrace)
+	s.leaveRoom(att, att.reconnectGrace())
 	if q := s.queues[att.name]; q != nil && q.att == att && !att.listens {
 		s.w.streams.DisconnectLinks(s.id, att.name, wire.Code_RETRY, why.Message)
 	}

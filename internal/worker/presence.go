@@ -26,11 +26,22 @@ const (
 	ReturnGrace = 15 * time.Second
 	// ReconnectGrace is how long a member has to return after it has lost its connection, as a page does when it changes its node.
 	ReconnectGrace = 3 * time.Second
+	// RenewalGrace replaces ReconnectGrace for a member whose credentials have expired, and who must first ask their issuer.
+	RenewalGrace = 15 * time.Second
 	// appAwayPoll is how often a session with members checks whether its app is still expected to return.
 	appAwayPoll = 10 * time.Second
 	// savePoll is how often the leave hooks of an empty room check whether its app has saved the memory.
 	savePoll = 10 * time.Millisecond
 )
+
+// reconnectGrace returns how long a client whose stream has ended keeps its presence and its membership. The session's
+// mutex is held.
+func (att *attachment) reconnectGrace() time.Duration {
+	if att.hasExpired {
+		return RenewalGrace
+	}
+	return ReconnectGrace
+}
 
 func compareMembers(a, b handler.Member) int { return cmp.Compare(a.ID, b.ID) }
 

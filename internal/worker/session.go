@@ -106,6 +106,7 @@ type attachment struct {
 	grant      *wire.Grant
 	permission wire.Permission
 	expiry     env.Timer // ends the stream when the grant expires; nil: it does not
+	hasExpired bool      // the timer has fired
 	// streamToken proves that a byte stream belongs to this attachment.
 	streamToken []byte
 	// The successor and the reconnect window that were last sent to the client.

@@ -46,9 +46,6 @@ type JWT struct {
 	// session's type allows that. Resuming a session requires its secret, but no
 	// matching pattern. Below feature level 3, every user may open generated ids.
 	Sessions []string
-	// Expire makes clients present a new token when theirs expires. By default a client that was
-	// admitted keeps its session, as long as its token has a valid signature.
-	Expire bool
 	// Log receives errors from reading or fetching keys, and warnings. It may be nil.
 	Log *slog.Logger
 }
@@ -61,7 +58,8 @@ const clockSkew = 30 * time.Second
 var methods = []string{"RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA"}
 
 // Authorize returns a server.Config.Authorize that checks tokens. A client's identity has the
-// name in UserClaim, the claim iat as IssuedAt, and all claims as Claims. The key set is kept up to date until ctx ends.
+// name in UserClaim, the claim iat as IssuedAt, and all claims as Claims. It expires 30 seconds after the claim exp, which
+// allows for the skew of clocks; the client then needs a new token. The key set is kept up to date until ctx ends.
 func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
 	verify, err := j.openKeys(ctx)
 	if err != nil {
@@ -80,7 +78,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		if len(r.Credentials) == 0 {
 			return server.Identity{}, notAuthorised("log in first: a JSON Web Token is needed to open a session")
 		}
-		claims := claims{ignoreExpiry: r.Previous != nil && !j.Expire}
+		var claims claims
 		err := verify(ctx, r, func(keys jwt.Keyfunc) error { return claims.parse(r, keys, options) })
 		if err != nil {
 			return server.Identity{}, refusalOf(err)
@@ -92,12 +90,9 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 		if err := opens.check(r, user, claims.Sessions); err != nil {
 			return server.Identity{}, err
 		}
-		id := server.Identity{Name: user, Claims: claims.text}
+		id := server.Identity{Name: user, Claims: claims.text, Expires: claims.ExpiresAt.Add(clockSkew)}
 		if claims.IssuedAt != nil {
 			id.IssuedAt = claims.IssuedAt.Time
-		}
-		if j.Expire {
-			id.Expires = claims.ExpiresAt.Add(clockSkew)
 		}
 		return id, nil
 	}, nil
@@ -108,17 +103,7 @@ func (j JWT) Authorize(ctx context.Context) (func(context.Context, server.AuthRe
 type claims struct {
 	jwt.RegisteredClaims
 	Sessions jwt.ClaimStrings `json:"baton_sessions"`
-	// ignoreExpiry makes the token valid after its expiry.
-	ignoreExpiry bool
-	text         json.RawMessage // all claims, as the issuer has signed them
-}
-
-// GetExpirationTime implements jwt.Claims.
-func (c *claims) GetExpirationTime() (*jwt.NumericDate, error) {
-	if c.ignoreExpiry && c.ExpiresAt != nil {
-		return jwt.NewNumericDate(c.ExpiresAt.AddDate(1000, 0, 0)), nil
-	}
-	return c.ExpiresAt, nil
+	text     json.RawMessage  // all claims, as the issuer has signed them
 }
 
 // parse verifies the token of a request, and fills in c.

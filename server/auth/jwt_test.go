@@ -169,26 +169,28 @@ func TestSessionIDs(t *testing.T) {
 	}
 }
 
-// TestReturningClient: its token may have expired, unless Expire is set, but needs a valid signature.
+// TestReturningClient: it needs a token that is valid now, like any other client.
 func TestReturningClient(t *testing.T) {
 	key := newKey(t)
 	issued := time.Now().Truncate(time.Second)
-	text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["iat"] = issued.Unix() })
+	end := issued.Add(time.Hour)
+	text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) {
+		m["iat"] = issued.Unix()
+		m["exp"] = end.Unix()
+	})
 	r := server.AuthRequest{Credentials: []byte(text), Resume: true}
-	strict := withKeyFile(t, JWT{Expire: true}, key)
-	id, err := strict(t.Context(), r)
-	if err != nil || !id.IssuedAt.Equal(issued) || id.Expires.Before(issued.Add(time.Hour)) {
+	authorize := withKeyFile(t, JWT{}, key)
+	id, err := authorize(t.Context(), r)
+	if err != nil || !id.IssuedAt.Equal(issued) || !id.Expires.Equal(end.Add(clockSkew)) {
 		t.Fatalf("%+v, %v", id, err)
 	}
-	r.Previous, r.Now = &id, issued.Add(24*time.Hour)
-	if _, err := strict(t.Context(), r); wire.CodeOf(err) != wire.Code_TOKEN_EXPIRED {
-		t.Errorf("with Expire: %v", err)
-	}
-	if id, err := withKeyFile(t, JWT{}, key)(t.Context(), r); err != nil || !id.Expires.IsZero() {
-		t.Errorf("by default: %+v, %v", id, err)
-	}
+	r.Previous = &id
 	if _, err := withKeyFile(t, JWT{}, newKey(t))(t.Context(), r); wire.CodeOf(err) != wire.Code_NOT_AUTHORISED {
 		t.Errorf("after its key was removed: %v", err)
+	}
+	r.Now = id.Expires
+	if _, err := authorize(t.Context(), r); wire.CodeOf(err) != wire.Code_TOKEN_EXPIRED {
+		t.Errorf("after the token's end: %v", err)
 	}
 }
 

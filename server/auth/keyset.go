@@ -149,7 +149,7 @@ func (s *keySet) verify(ctx context.Context, r server.AuthRequest, parse func(jw
 	hasKeys := false // otherwise the token has failed before its signature was checked
 	keys := func(t *jwt.Token) (any, error) {
 		id, _ := t.Header["kid"].(string)
-		set, err := s.withKey(ctx, r, id, arrived)
+		set, err := s.withKey(ctx, id, isReturning(r, t), arrived, requestClock(r)())
 		if err != nil {
 			return nil, err
 		}
@@ -170,19 +170,29 @@ func (s *keySet) verify(ctx context.Context, r server.AuthRequest, parse func(jw
 	return parse(keys)
 }
 
+// isReturning reports whether a client returns with a token that is no newer than its last one. The key of a renewed token
+// may be as new as that of a new client.
+func isReturning(r server.AuthRequest, t *jwt.Token) bool {
+	if r.Previous == nil {
+		return false
+	}
+	issued, _ := t.Claims.GetIssuedAt() // not verified yet, so it only chooses between two refusals
+	return issued == nil || !issued.After(r.Previous.IssuedAt)
+}
+
 // withKey returns a set that has a key with this id.
-func (s *keySet) withKey(ctx context.Context, r server.AuthRequest, id string, arrived time.Time) (*jwks, error) {
+func (s *keySet) withKey(ctx context.Context, id string, returning bool, arrived, now time.Time) (*jwks, error) {
 	if last := s.last.Load(); last.has(id) {
 		return last.jwks, nil
 	}
 	// The refusal of a returning client is final, so it needs a fresh set.
-	err := s.refetch(ctx, arrived, r.Previous != nil)
+	err := s.refetch(ctx, arrived, returning)
 	switch last := s.last.Load(); {
 	case last.has(id):
 		return last.jwks, nil
 	case last.failed || len(last.keys) == 0:
 		return nil, errNoKeys
-	case err != nil, r.Previous == nil && s.mayAppear(id, requestClock(r)()): // a returning client's unknown key is retired, not new
+	case err != nil, !returning && s.mayAppear(id, now): // a returning client's unknown key is retired, not new
 		return nil, errKeyIsNew
 	}
 	return nil, errKeyNotInSet

@@ -111,6 +111,25 @@ func TestNewKeyIsFound(t *testing.T) {
 	}
 }
 
+// TestRenewedTokenWaitsForItsKey: a returning client is refused for an unknown key only if its token is an old one.
+func TestRenewedTokenWaitsForItsKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		i := startIssuer(t, "", jwk(t, "old", newKey(t)))
+		previous := &server.Identity{IssuedAt: time.Now().Add(-time.Minute)}
+		for issued, want := range map[time.Time]wire.Code{previous.IssuedAt: wire.Code_NOT_AUTHORISED, time.Now(): wire.Code_UNAVAILABLE} {
+			text := token(t, newKey(t), jwt.SigningMethodES256, func(h map[string]any, m jwt.MapClaims) {
+				h["kid"] = "unknown"
+				m["iat"] = issued.Unix()
+			})
+			r := server.AuthRequest{Credentials: []byte(text), Previous: previous}
+			err := i.set.verify(t.Context(), r, func(keys jwt.Keyfunc) error { return new(claims).parse(r, keys, nil) })
+			if err = refusalOf(err); wire.CodeOf(err) != want {
+				t.Errorf("a token of %v: %v, want %v", issued, err, want)
+			}
+		}
+	})
+}
+
 func TestForgedTokensCauseFewFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		key, forged := newKey(t), newKey(t)

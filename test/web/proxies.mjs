@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
-import { connect } from './baton.mjs'
+import { backEnd } from '../../sdk/typescript/dist/backend.js'
 import { launch } from './clients.mjs'
 import { Cluster } from './cluster.mjs'
 import { proxyNames, ReverseProxy } from './proxy.mjs'
@@ -52,7 +52,7 @@ async function follow(node, ticket, eventSourceCode) {
 class BackEnds {
   sent = 0
 
-  constructor(proxies, token) { this.sessions = proxies.map(p => ({ count: 0, session: connect({ nodes: p.url, token, timeoutMs: 60_000 }).session('room') })) }
+  constructor(proxies, token) { this.sessions = proxies.map(p => ({ count: 0, session: backEnd({ nodes: p.url, token, timeoutMs: 60_000 }).session('room') })) }
 
   pushUpTo(count) {
     return Promise.all(this.sessions.map(async (writer, i) => {
@@ -78,7 +78,7 @@ async function awaitReaders(readers, count) {
 async function test(cluster, browser, readers) {
   const proxies = [], token = await cluster.baton('token', 'create', 'shop')
   for (const name of proxyNames) for (const settings of ['defaults', 'recipe']) proxies.push(await ReverseProxy.start(name, cluster, settings))
-  const ticket = await (site.session = connect({ nodes: cluster.urls(), token }).session('room')).open({ shared: true })
+  const ticket = await (site.session = backEnd({ nodes: cluster.urls(), token }).session('room')).open({ shared: true })
   for (const proxy of proxies) {
     for (const [client, code] of [['/baton.js'], ['EventSource', eventSourceCode]]) {
       const page = await (await browser.createBrowserContext()).newPage() // in a window of its own, so that it is not hidden

@@ -45,7 +45,7 @@ test-react: build sdk ## the code of the React guide in Chromium, through mounts
 	node test/web/react/guide.mjs
 
 .PHONY: test-proxies
-test-proxies: build ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
+test-proxies: build sdk ## pages get 10,000 pushes behind nginx, HAProxy, Caddy and Traefik, while nodes and proxies restart and die; installs what it needs
 	test/web/setup.sh chromium
 	test/web/setup-proxies.sh
 	node test/web/proxies.mjs

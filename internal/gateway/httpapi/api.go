@@ -33,6 +33,7 @@ var openAPI []byte
 // Client describes a request of a page, for Users.
 type Client struct {
 	Credentials []byte // from the header Baton-Credentials
+	IdentityTag string // from the header Baton-Identity-Tag
 	Remote      string // host:port
 	Session     string
 	Permission  wire.Permission // that the client requests

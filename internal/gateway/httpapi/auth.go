@@ -302,9 +302,14 @@ func (a authenticator) checkSecret(ctx context.Context, t ticket) error {
 	return nil
 }
 
+// headerIdentityTag carries a page's wire.IdentityTag. A page that repeats the header of an earlier response never acts as
+// another user.
+const headerIdentityTag = "Baton-Identity-Tag"
+
 // authorizePage runs the node's authorization on the credentials in r.
 func (a authenticator) authorizePage(ctx context.Context, r *http.Request, c Client) (worker.Admission, error) {
 	c.Credentials, c.Remote = []byte(r.Header.Get("Baton-Credentials")), r.RemoteAddr
+	c.IdentityTag = r.Header.Get(headerIdentityTag)
 	if len(c.Credentials) > wire.CredentialsBytesMax {
 		return worker.Admission{}, wire.Errorf(wire.Code_BAD_REQUEST, "Baton-Credentials has at most %d bytes", wire.CredentialsBytesMax)
 	}

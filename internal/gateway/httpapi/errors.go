@@ -28,7 +28,7 @@ func statusOf(code wire.Code) int {
 	switch code {
 	case wire.Code_BAD_REQUEST, wire.Code_BAD_PAYLOAD, wire.Code_BAD_SESSION_ID, wire.Code_BAD_KEY, wire.Code_NOT_READ_ONLY:
 		return http.StatusBadRequest
-	case wire.Code_NOT_AUTHORISED, wire.Code_BAD_SECRET, wire.Code_REVOKED, wire.Code_TOKEN_UNKNOWN, wire.Code_TOKEN_USED,
+	case wire.Code_NOT_AUTHORISED, wire.Code_BAD_SECRET, wire.Code_REVOKED, wire.Code_LOGGED_OUT, wire.Code_TOKEN_UNKNOWN, wire.Code_TOKEN_USED,
 		wire.Code_TOKEN_EXPIRED, wire.Code_TOKEN_REVOKED, wire.Code_TOKEN_WRONG_SESSION, wire.Code_TOKEN_WRONG_CLUSTER, wire.Code_KEY_UNKNOWN:
 		return http.StatusUnauthorized
 	case wire.Code_PERMISSION_DENIED:

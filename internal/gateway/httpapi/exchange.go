@@ -87,6 +87,9 @@ func (x *exchange) serveWithCredentials() (err error) {
 		return err
 	}
 	x.who.bindTab(x.tab)
+	if x.who.grant != nil && !x.who.listens {
+		x.w.Header().Set(headerIdentityTag, wire.IdentityTag(x.who.grant.GetIdentity()))
+	}
 	if x.who.grant.GetLogin() != nil && !x.who.listens {
 		x.w.Header().Set(headerLife, wire.PushCursor{Life: x.known}.String())
 	}
@@ -160,14 +163,14 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 			return true, wire.Errorf(wire.Code_PERMISSION_DENIED, "pages of this origin may not use the API: start the node with --web-origin")
 		}
 		h.Set("Access-Control-Allow-Origin", origin)
-		h.Set("Access-Control-Expose-Headers", "Idempotent-Replayed, Baton-Last-Push, Baton-Life, Retry-After")
+		h.Set("Access-Control-Expose-Headers", "Idempotent-Replayed, Baton-Identity-Tag, Baton-Last-Push, Baton-Life, Retry-After")
 		h.Set("Vary", "Origin")
 	}
 	switch {
 	case x.r.Method == http.MethodOptions:
 		x.route.label = "preflight"
 		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
-		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Life, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate")
+		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Identity-Tag, Baton-Life, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate")
 		h.Set("Access-Control-Max-Age", "7200")
 		x.paceStranger()
 		x.write(http.StatusNoContent, nil, nil)

@@ -51,6 +51,11 @@ func testLogins(t *testing.T, b client) {
 	life := ada.expect("200 1", "POST doc:1/calls/add?open", "").header.Get("Baton-Life")
 	eve.expect(`200 "eve"`, "POST doc:1/calls/whoami", "")
 	eve.expect("403 permission_denied", "DELETE doc:1", "")
+	tag := ada.expect(`200 "ada"`, "POST doc:1/calls/whoami", "").header.Get("Baton-Identity-Tag")
+	ada.with("Baton-Identity-Tag", tag).expect(`200 "ada"`, "POST doc:1/calls/whoami", "")
+	for _, request := range []string{"POST doc:1/calls/add", "GET doc:1/pushes", "PUT other"} {
+		eve.with("Baton-Identity-Tag", tag).expect("401 logged_out", request, "")
+	}
 	ada.expect("403 permission_denied", "POST doc:1/calls/secret", "")
 	ada.expect("403 permission_denied", "POST doc:1/open-tokens", "")
 	ada.expect("403 permission_denied", "POST doc:1/revocations", `{"identity":"eve"}`)

@@ -133,6 +133,9 @@ func (x *exchange) authorizeOpen() (o backend.SessionOptions, page worker.Admiss
 		err = wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end opens a session for another identity")
 	}
 	o.Identity = page.Grant.GetIdentity()
+	if err == nil {
+		x.w.Header().Set(headerIdentityTag, wire.IdentityTag(o.Identity))
+	}
 	return o, page, err
 }
 

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"math"
 	"runtime/debug"
 	"time"
 	"unicode/utf8"
@@ -44,6 +45,10 @@ type AuthRequest struct {
 	GeneratedID       bool
 	FeatureLevel      uint32
 	Now               time.Time
+
+	// IdentityTag is the wire.IdentityTag that the client has got at its first admission, or empty. Config.Authorize does
+	// not see it.
+	IdentityTag string
 }
 
 // Identity has the fields of server.Identity, which documents them.
@@ -76,6 +81,9 @@ func timeOf(us int64) time.Time {
 func unixMicro(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
+	}
+	if t.Unix() >= math.MaxInt64/1_000_000 { // some issuers write "never" as a huge number
+		return math.MaxInt64
 	}
 	return t.UnixMicro()
 }
@@ -115,11 +123,13 @@ func (a *Authorizer) Admit(st *rpcnet.Stream, first *wire.ClientFrame) (who work
 	case open != nil:
 		r.Credentials, r.Session, r.Permission = open.GetCredentials(), open.GetSession(), baton.PermitClose
 		r.Shared, r.GeneratedID = open.GetShared(), r.Session == wire.GeneratedID(open.GetNonce())
+		r.IdentityTag = open.GetIdentityTag()
 		r.TTL = time.Duration(min(open.GetTtlUs(), wire.TTLNeverUS)) * time.Microsecond
 		open.Credentials = nil // the frame stays in memory as long as the stream
 		who, err = a.AdmitNew(st.Context(), r)
 	case attach != nil:
 		r.Credentials, r.Session, r.Resume, r.Login = attach.GetCredentials(), attach.GetSession(), true, attach.GetLogin()
+		r.IdentityTag = attach.GetIdentityTag()
 		who, err = a.admitAttach(st.Context(), r, attach)
 		attach.Credentials, attach.Pass = nil, nil
 	default: // a byte stream is authorized by its attachment's token
@@ -184,7 +194,7 @@ func (a *Authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 		if err != nil {
 			return nil, err
 		}
-		if g = who.Grant; g.GetIdentity() != last.GetIdentity() {
+		if g = who.Grant; g.GetIdentity() != last.GetIdentity() { // the client has sent no IdentityTag
 			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the credentials are of another user than before: resume the session as a new client")
 		}
 	}
@@ -246,11 +256,17 @@ func (a *Authorizer) CheckCredentials(ctx context.Context, r AuthRequest) (who w
 	} else {
 		who.Grant, err = a.callAuthorize(ctx, r)
 	}
-	if err == nil {
-		who.Grant.Address, who.Grant.LockOut = admission.Address(r.Remote), lockOut
+	if err != nil {
+		return who, err
 	}
-	return who, err
+	if r.IdentityTag != "" && r.IdentityTag != wire.IdentityTag(who.Grant.GetIdentity()) {
+		return worker.Admission{}, errOtherIdentity
+	}
+	who.Grant.Address, who.Grant.LockOut = admission.Address(r.Remote), lockOut
+	return who, nil
 }
+
+var errOtherIdentity = wire.Errorf(wire.Code_LOGGED_OUT, "the credentials name another user than before: log in anew")
 
 var errAuthorizeFailed = wire.Errorf(wire.Code_NOT_AUTHORISED, "the authorization failed; the node's log has the reason")
 

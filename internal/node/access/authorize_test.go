@@ -3,6 +3,7 @@ package access
 import (
 	"context"
 	"errors"
+	"math"
 	"strings"
 	"testing"
 	"time"
@@ -73,6 +74,33 @@ func TestReturningClientIsAuthorizedAgain(t *testing.T) {
 	wantCode(t, err, wire.Code_NOT_AUTHORISED)
 	_, err = newTestAuthorizer(t, refuse).renew(t.Context(), AuthRequest{}, &wire.Grant{Identity: "ada", ByToken: true})
 	wantCode(t, err, wire.Code_OK)
+}
+
+// TestClientKeepsItsIdentity: a client that names its identity is admitted as no other, with or without a pass.
+func TestClientKeepsItsIdentity(t *testing.T) {
+	a := newTestAuthorizer(t, func(_ context.Context, r AuthRequest) (Identity, error) {
+		return Identity{Name: string(r.Credentials)}, nil
+	})
+	for _, first := range []string{"", "ada"} {
+		for _, later := range []string{"", "ada", "bob"} {
+			want := wire.Code_LOGGED_OUT
+			if later == first {
+				want = wire.Code_OK
+			}
+			r := AuthRequest{Credentials: []byte(later), Remote: "192.0.2.1:1", IdentityTag: wire.IdentityTag(first)}
+			_, err := a.AdmitNew(t.Context(), r)
+			wantCode(t, err, want)
+			_, err = a.renew(t.Context(), r, &wire.Grant{Identity: first})
+			wantCode(t, err, want)
+		}
+	}
+}
+
+func TestDistantExpiryDoesNotOverflow(t *testing.T) {
+	who, err := newTestAuthorizer(t, returns(Identity{Expires: time.Unix(1<<53, 0)}, nil)).CheckCredentials(t.Context(), AuthRequest{})
+	if err != nil || who.Grant.GetExpiresUs() != math.MaxInt64 {
+		t.Errorf("the grant is %v: %v", who.Grant, err)
+	}
 }
 
 // A refused client moves with an expired grant. While the authorization is unavailable, a client keeps its grant.

@@ -119,13 +119,18 @@ def loop():
 
 @pytest.fixture(params=["sync", "async"])
 def connect(request, cluster, loop):
-    """Creates clients, by default for all nodes."""
+    """Creates clients, by default for all nodes: that of a user with `credentials`, and otherwise that of a back end."""
     with ExitStack() as stack:
 
-        def connect(nodes=cluster.urls, token=cluster.token, **options):
+        def connect(nodes=cluster.urls, **options):
+            if "credentials" in options:
+                blocking, awaitable = baton.Client, baton.AsyncClient
+            else:
+                blocking, awaitable = baton.BackEnd, baton.AsyncBackEnd
+                options.setdefault("token", cluster.token)
             if request.param == "sync":
-                return stack.enter_context(baton.Client(nodes, token, **options))
-            client = Blocking(baton.AsyncClient(nodes, token, **options), loop)
+                return stack.enter_context(blocking(nodes, **options))
+            client = Blocking(awaitable(nodes, **options), loop)
             stack.callback(client.aclose)
             return client
 

@@ -40,7 +40,7 @@ def start_agent(cluster, tmp_path):
 
 @pytest.fixture
 def chat(cluster, start_agent, request):
-    with baton.Client(cluster.urls, cluster.token, timeout=60) as client:
+    with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         agent = start_agent()
         chat = Chat(client.session(f"chat:{request.node.originalname}"))
         chat.agent = agent
@@ -106,7 +106,7 @@ def test_large_result_of_a_tool(chat):
 
 
 def test_agent_through_a_kill_a_large_result_and_a_deletion(chat, cluster, start_agent, tmp_path):
-    with baton.Client(cluster.urls, cluster.token, timeout=60) as client:
+    with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         session = client.session("turns:1")
         session.open()
         pushes = session.pushes(after=0)

@@ -34,7 +34,7 @@ def test_programs_have_strict_types_and_pass_their_tests(programs):
 
 def test_quick_start_is_reloaded(programs):
     with running([BATON, "dev", "--port", "0", "--json", "--", sys.executable, "app.py"], cwd=programs, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as dev:
-        with baton.Client(json.loads(dev.stdout.readline())["urls"], "dev", timeout=60) as client:
+        with baton.BackEnd(json.loads(dev.stdout.readline())["urls"], "dev", timeout=60) as client:
             counter, app = client.session("counter:1"), programs / "app.py"
             assert counter.call("add", 5, open=True) == 5
             app.write_text(app.read_text().replace("+= n", "+= 10 * n"))

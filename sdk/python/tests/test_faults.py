@@ -45,13 +45,18 @@ def test_lost_responses(cluster, connect, lossy_node, session_id):
 
 
 def test_retry_of_a_close_spares_the_next_session(cluster, session_id):
-    with baton.Client(cluster.urls, cluster.token) as client:
+    with baton.BackEnd(cluster.urls, cluster.token) as client:
         session, http = client.session(session_id), client._connections.acquire()
+
+        def send(request):
+            client._cluster.access.authorize(request)
+            http.send(request)
+
         session.call("add", 5, open=True)
         retries = session._operations.close()
-        http.send(next(retries).request)
+        send(next(retries).request)
         session.call("add", 1, open=True)
-        http.send(retries.send(httpx.ReadError("the response is lost")).request)
+        send(retries.send(httpx.ReadError("the response is lost")).request)
         assert session.query("count") == 1
 
 

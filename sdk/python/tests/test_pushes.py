@@ -5,6 +5,7 @@ from itertools import islice
 import pytest
 
 import baton
+from baton._access import TokenAccess
 from baton._cluster import Cluster
 from baton._pushes import PushReader
 from baton._starts import Starts
@@ -66,7 +67,7 @@ def test_connection_ends_at_any_byte():
     ]
     stream = b"".join(blocks)
     for cut in range(len(blocks[0]), len(stream)):
-        reader = PushReader(Cluster("http://node", "token", 1, 1), "/v1/sessions/s", after=None)
+        reader = PushReader(Cluster("http://node", TokenAccess("token"), 1, 1), "/v1/sessions/s", after=None)
         assert "Last-Event-ID" not in reader.begin_connection().headers
         events = [event for i in range(cut) for event in reader.feed(stream[i : i + 1])]
         after = int(reader.begin_connection().headers["Last-Event-ID"])
@@ -76,7 +77,7 @@ def test_connection_ends_at_any_byte():
 
 def test_stream_gets_the_push_of_the_next_call(cluster, session_id):
     async def run():
-        async with baton.AsyncClient(cluster.urls, cluster.token) as client:
+        async with baton.AsyncBackEnd(cluster.urls, cluster.token) as client:
             session = client.session(session_id)
             await session.open()
             for count in range(1, 40, 2):

@@ -88,11 +88,11 @@ def test_invalid_arguments(session):
 def test_settings(cluster, monkeypatch, session_id):
     monkeypatch.setenv("BATON_NODES", " , ".join(cluster.urls) + "/,")
     monkeypatch.setenv("BATON_TOKEN", cluster.token + "\n")
-    with baton.Client() as client:
+    with baton.BackEnd() as client:
         assert client.session(session_id).incr("n", open=True) == 1
-    for settings in [{"nodes": []}, {"nodes": "127.0.0.1:7400"}, {"nodes": "http://host:port"}, {"token": ""}, {"token": "a\nb"}]:
+    for settings in [{"nodes": []}, {"nodes": "127.0.0.1:7400"}, {"nodes": "http://host:port"}, {"token": ""}, {"token": None}, {"token": "a\nb"}]:
         with pytest.raises(ValueError):
-            baton.Client(**settings)
+            baton.BackEnd(**settings)
 
 
 def test_forked_process_has_its_own_connections(cluster, session_id):
@@ -100,7 +100,7 @@ def test_forked_process_has_its_own_connections(cluster, session_id):
         response = client._connections.acquire().get(cluster.urls[0] + "/v1/openapi.json")
         return response.extensions["network_stream"].get_extra_info("client_addr")[1]
 
-    with baton.Client(cluster.urls[0], cluster.token) as client:
+    with baton.BackEnd(cluster.urls[0], cluster.token) as client:
         session = client.session(session_id)
         session.call("add", 1, open=True)
         pushes = session.pushes(after=0)

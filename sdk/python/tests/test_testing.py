@@ -22,7 +22,7 @@ async def test_library_in_memory():
 
 
 async def test_library_on_nodes(cluster):
-    async with baton.AsyncClient(cluster.urls, cluster.token) as client:
+    async with baton.AsyncBackEnd(cluster.urls, cluster.token) as client:
         session = client.session("library:1")
         await session.open()
 

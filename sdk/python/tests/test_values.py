@@ -473,7 +473,7 @@ def test_client_refuses_before_it_sends():
     class Order(BaseModel):
         item: Item
 
-    with baton.Client("http://127.0.0.1:1", "token", timeout=0.01) as client:
+    with baton.BackEnd("http://127.0.0.1:1", "token", timeout=0.01) as client:
         session = client.session("s:1")
         for request in [lambda: session.call("add", Order(item=Noted(sku="a"))), lambda: session.call("add", {1: 1, "1": 2}),
                         lambda: session.put("key", SecretStr(KEY)), lambda: session.cas("key", 1, (1, 2))]:

@@ -95,7 +95,7 @@ def test_nodes_migrate_once_and_keep_the_session_from_the_older_app(cluster):
     def deploy(version):
         return cluster.running([sys.executable, "-c", APP], env={"VERSION": str(version)})
 
-    with baton.Client(cluster.urls, cluster.token, timeout=60) as client:
+    with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         session = client.session("price:1")
         with deploy(0):
             assert session.call("add", 2, open=True) == 2

@@ -1,7 +1,7 @@
 // A chat for the AI SDK (ai-sdk.dev); see docs/guides/ai-sdk.md, and ai/DESIGN.md.
 import type { StopCondition, ToolSet } from 'ai'
 import type { Piece } from './ai/files.js'
-import { endAnswer, serveQueueUnlessWaiting } from './ai/session/answers.js'
+import { deferEnd, endAnswer, serveQueueUnlessWaiting } from './ai/session/answers.js'
 import { addPiece, discardFiles } from './ai/session/files.js'
 import { queries } from './ai/session/queries.js'
 import { Requests, type UserRequest } from './ai/session/requests.js'
@@ -28,7 +28,7 @@ export interface ChatOptions<S, C, Calls, Queries> extends LoginHooks<ChatState<
   history?: number
   /** The tools, if one of them has `toModelOutput`. */
   tools?: ToolSet
-  /** An answer fails if no tool returns and the answer does not end for so long. The default is ten minutes. */
+  /** An answer fails if no tool returns and the answer does not end for so long, with its wait for memory. The default is ten minutes. */
   timeoutMs?: number
   /** Your own fields, collections and handlers, as in `defineSession`. */
   state?: S
@@ -129,6 +129,7 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     // A kept failure of the task would block all further answers. `done` fails if the chat is full.
     onFailure(tx: ChatTx, failure: FailedWork) {
       if (failure.kind === 'task') {
+        deferEnd(tx)
         tx.state.error = errorTextOf(failure.error)
         tx.push('changed')
       } else if (failure.kind === 'message' && onFailure) {

@@ -22,7 +22,7 @@ export interface ServeOptions {
    * them is an https URL, the app connects to no http URL but those in this list.
    */
   nodes?: string | readonly string[]
-  /** An API token with the role `app`. The default is BATON_APP_TOKEN. */
+  /** An API token with the role `app`. Without this option it is BATON_APP_TOKEN; `undefined` is an error. */
   token?: string
   /** Shown to operators. The default is the name of the working directory. */
   name?: string
@@ -57,9 +57,9 @@ export interface App {
 export async function serve(types: Record<string, SessionType>, options: ServeOptions = {}): Promise<App> {
   const nodes = options.nodes ?? process.env.BATON_NODES ?? ''
   const seeds = (typeof nodes === 'string' ? nodes.split(',') : nodes).map(normalizeURL).filter(Boolean)
-  const token = (options.token ?? process.env.BATON_APP_TOKEN)?.trim()
+  const token = ('token' in options ? options.token : process.env.BATON_APP_TOKEN)?.trim()
   if (seeds.length === 0) throw new TypeError('no nodes: set BATON_NODES, or run the app with `baton dev -- node app.js`')
-  if (!token) throw new TypeError('no token: set BATON_APP_TOKEN to a token from `baton token create NAME --role app`')
+  if (!token) throw new TypeError(`no token: set ${'token' in options ? 'token' : 'BATON_APP_TOKEN'} to a token from \`baton token create NAME --role app\``)
   for (const url of seeds) {
     if (!isNodeURL(url)) throw new TypeError(`invalid node URL "${url}": expected http://HOST:PORT or https://HOST:PORT`)
   }

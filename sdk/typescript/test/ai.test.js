@@ -7,6 +7,7 @@ import { AppError, call, defineSession, list, map } from 'baton-sdk'
 import { defineChat, exportChat, importChat } from 'baton-sdk/ai'
 import { testCluster, testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
+import { FairPool, promptBudget, smallPromptBytes } from '../dist/ai/task/budget.js'
 import { splitMessage, toPassiveURL, upload } from '../dist/ai/files.js'
 import { barrier, scriptedChat, summarize } from './model.js'
 
@@ -357,4 +358,84 @@ test('only its user may use a chat, and only with messages of a user', async () 
     await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
   }
   await assert.rejects(ada.call('append', { id: 'a', role: 'system', from: 0, items: [] }), { code: 'permission_denied' })
+})
+
+test('what a page says about a chat never makes a stopped tool run again', async () => {
+  const c = startChat()
+  c.execute = barrier()
+  await c.send('q', [[{ tool: 'look' }], ['b']])
+  await c.execute.reached
+  await c.session.call('stop', { isFull: true })
+  c.execute = () => 'done'
+  const [, { id }] = await c.messages(), seen = c.session.state.length
+  await assert.rejects(c.session.call('continue', { id, seen: String(seen) }), { code: 'bad_payload' })
+  await c.session.call('continue', { id, seen })
+  await c.session.runTasks()
+  assert.deepEqual([await c.lines(), c.runs], [['q', '|<look output-error>|b'], ['call1']])
+})
+
+test('an answer that was stopped without its end takes no approval', async () => {
+  const c = startChat()
+  c.execute = barrier()
+  await c.send('q', [[{ tool: 'pay' }, { tool: 'look' }]])
+  await c.execute.reached
+  await c.session.call('stop', { isFull: true })
+  const [, { id }] = await c.messages()
+  await assert.rejects(c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] }), { appCode: 'not_waiting' })
+})
+
+test('users take turns at a pool, and none holds more than half of it', async () => {
+  const pool = new FairPool(100), leases = new Map(), stopped = new AbortController()
+  const ask = (name, bytes, signal = new AbortController().signal) => pool.acquire(name[0], bytes, signal).then(lease => leases.set(name, lease))
+  const holders = () => sleep(0).then(() => [...leases.keys()].join(' '))
+  const release = name => {
+    leases.get(name).release()
+    leases.delete(name)
+  }
+  for (const name of ['e1', 'e2', 'e3', 'a1']) void ask(name, 40)
+  const given = ask('x1', 50, stopped.signal)
+  void ask('b1', 30)
+  void ask('c1', 10) // it would fit, but must not pass the larger ones
+  assert.equal(await holders(), 'e1 a1')
+  stopped.abort(new Error('stopped'))
+  await assert.rejects(given, /stopped/)
+  release('e1')
+  assert.equal(await holders(), 'a1 e2')
+  release('e2')
+  assert.equal(await holders(), 'a1 b1 c1')
+  leases.get('a1').shrink(20)
+  assert.equal(await holders(), 'a1 b1 c1 e3')
+})
+
+test("a large prompt waits for its user's share, and holds up no other user", async t => {
+  const [ada, bob] = ['ada', 'bob'].map(identity => startChat({}, chat => testSession(chat, { id: `chat:${identity}:2`, identity })))
+  const share = await promptBudget.acquire('user ada', promptBudget.promptBytesMax, new AbortController().signal)
+  t.after(() => share.release())
+  const acquire = t.mock.method(promptBudget, 'acquire')
+  for (const c of [ada, bob]) {
+    c.steps.push(['a'])
+    await c.submit('q', [photo(smallPromptBytes)])
+    c.answered = c.session.runTasks()
+  }
+  await bob.answered
+  while (acquire.mock.callCount() < 4) await sleep(5)
+  assert.deepEqual([ada.prompts.length, bob.prompts.length], [0, 1])
+  share.release()
+  await ada.answered
+  assert.equal((await ada.lines()).at(-1), '|a')
+})
+
+test('a prompt that can never fit fails only its own answer', async t => {
+  t.mock.getter(promptBudget, 'promptBytesMax', () => 1 << 20)
+  t.mock.method(console, 'warn', () => {})
+  const manyValues = { type: 'data-list', data: Array(50_000).fill({}) }
+  for (const parts of [Array(20).fill(photo(64 << 10)), [manyValues]]) {
+    const c = startChat()
+    await c.submit('q', parts)
+    await c.session.runTasks()
+    assert.match(c.session.state.error, /too large for an answer/)
+    await c.session.call('clear')
+    await c.turn('r', [['a']])
+    assert.deepEqual(c.prompts, [['r']])
+  }
 })

@@ -239,6 +239,7 @@ test('invalid arguments are refused', async () => {
   await assert.rejects(serve({ s }, { ...options, nodes: '' }), /no nodes/)
   await assert.rejects(serve({ s }, { ...options, nodes: 'host:7400' }), /invalid node URL/)
   await assert.rejects(serve({ s }, { ...options, token: '' }), /no token/)
+  await assert.rejects(serve({ s }, { ...options, token: undefined }), /no token: set token/)
   await assert.rejects(serve(s, options), /serve\(\{ cart \}\)/)
   await assert.rejects(serve({ 'a:b': s }, options), /invalid session type/)
   assert.throws(() => defineSession({ calls: { all }, queries: { all } }), /both a call and a query/)

@@ -5,7 +5,8 @@ import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
-import { connect } from 'baton-sdk/client'
+import { backEnd } from 'baton-sdk/backend'
+import { BatonError, connect } from 'baton-sdk/client'
 
 /** Starts three servers. The nth request, at whichever server, gets the nth response; the last is repeated. */
 async function script(t, responses, options) {
@@ -19,7 +20,7 @@ async function script(t, responses, options) {
     t.after(() => server.close().closeAllConnections())
     nodes.push(`http://127.0.0.1:${server.address().port}`)
   }
-  return { requests, session: connect({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options }).session('cart:a/b') }
+  return { requests, nodes, session: backEnd({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options }).session('cart:a/b') }
 }
 
 const json = (status, body) => response => response.writeHead(status).end(JSON.stringify(body))
@@ -97,4 +98,22 @@ test('pushes resume after the last whole event, and report gaps', async t => {
 
 test('the client is one file without imports', () => {
   assert.doesNotMatch(readFileSync(new URL('../dist/client.js', import.meta.url), 'utf8'), /^import |\brequire\(/m)
+})
+
+test('a missing value never gives more rights', async t => {
+  const { requests, nodes, session } = await script(t, [response => response.writeHead(401).end('{"code":"not_authorised"}')])
+  Object.assign(process.env, { BATON_TOKEN: 'of the environment', BATON_NODES: nodes.join() })
+  t.after(() => ['BATON_TOKEN', 'BATON_NODES'].forEach(name => delete process.env[name]))
+  for (const missing of [undefined, null, '']) {
+    await assert.rejects(connect({ nodes, credentials: missing }).session('s').query('q'), { code: 'not_authorised' })
+    assert.throws(() => backEnd({ token: missing }), /set token to/)
+    assert.throws(() => backEnd({ credentials: missing }), /takes no credentials/)
+    assert.throws(() => connect({ nodes, token: missing }), /takes no token/)
+    await assert.rejects(backEnd().list('cart', { identity: missing }).next(), /identity is empty/)
+    await assert.rejects(session.open({ identity: missing }), /identity is empty/)
+    await assert.rejects(session.openToken({ identity: 'ada', permission: missing }), /permission is empty/)
+  }
+  assert.throws(() => connect(), /set nodes/)
+  await assert.rejects(backEnd().session('s').query('q'), BatonError)
+  assert.deepEqual(requests.map(({ headers }) => headers.authorization), [undefined, undefined, undefined, 'Bearer of the environment'])
 })

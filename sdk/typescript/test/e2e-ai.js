@@ -6,6 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { serve } from 'baton-sdk'
 import { BatonChat } from 'baton-sdk/ai/react'
+import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { barrier, scriptedChat, summarize } from './model.js'
 
@@ -25,7 +26,7 @@ async function show(tabs, status, ...lines) {
 /** `baton` runs a command against the cluster, and `logBytes` resolves to the size of all entries of its log. */
 export async function checkChats(t, nodes, baton, logBytes) {
   const script = scriptedChat({ authorize: ({ user }) => ({ ada: 'call', bob: 'listen', cy: 'call', di: 'call' })[user], calls: { ban: (tx, user) => tx.expel(user) } })
-  const backEnd = connect({ nodes, token: 'dev' })
+  const backEnd = connectBackEnd({ nodes, token: 'dev' })
   const token = baton('token', 'create', 'chats', '--role', 'app', '--prefix', 'chat:')
   const app = await serve({ chat: script.chat }, { nodes, token, handleSignals: false, graceMs: 0, log: { info() {}, error() {} } })
   t.after(() => app.close())

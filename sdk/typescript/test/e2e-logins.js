@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { AppError, defineSession, list, serve } from 'baton-sdk'
+import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { useMembership, usePresence, useQuery } from 'baton-sdk/react'
 import { createElement, StrictMode } from 'react'
@@ -66,7 +67,7 @@ export async function checkLogins(t, cluster, baton) {
   const nodes = cluster.urls, token = baton('token', 'create', 'docs', '--role', 'app', '--prefix', 'doc:')
   const app = await serve({ doc }, { nodes, token, handleSignals: false, log: { info() {}, error() {} } })
   t.after(() => app.close())
-  const as = user => connect({ nodes, credentials: user }), backEnd = connect({ nodes, token: 'dev' })
+  const as = user => connect({ nodes, credentials: user }), backEnd = connectBackEnd({ nodes, token: 'dev' })
   const handle = (t, user, id) => {
     const session = as(user).session(id)
     t.after(() => session.detach())

@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { AppError, defineSession, serve } from 'baton-sdk'
+import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 
 const note = (tx, ...line) => { tx.state.journal.push(line) }
@@ -51,7 +52,7 @@ async function readUpTo(pushes, last) {
 /** `baton` runs a command against the cluster, which has the API token `dev`. */
 export async function checkMembers(t, nodes, baton) {
   const token = baton('token', 'create', 'rooms', '--role', 'app', '--prefix', 'room:', '--sessions', '2')
-  const backEnd = connect({ nodes, token: 'dev' }), stop = new AbortController()
+  const backEnd = connectBackEnd({ nodes, token: 'dev' }), stop = new AbortController()
   let app
   /** Starts an app, and ends the former when the new one has reached all nodes. */
   async function deploy(definition) {

@@ -8,6 +8,7 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { GameModel } from './memory-model.js'
 
@@ -95,7 +96,7 @@ class Game {
   constructor(id, nodes) {
     this.id = id
     this.nodes = nodes
-    this.backEnd = connect({ nodes, token: 'dev', timeoutMs }).session(id)
+    this.backEnd = connectBackEnd({ nodes, token: 'dev', timeoutMs }).session(id)
   }
 
   async newPage() {

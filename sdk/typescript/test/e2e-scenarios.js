@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { serve } from 'baton-sdk'
+import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 import { types } from './scenario-app.js'
 import { runSteps, scenarios } from './scenario-steps.js'
@@ -31,7 +32,7 @@ async function startCluster(t) {
 }
 
 async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSeconds, slow, steps }) {
-  const backEnd = connect({ nodes, token: 'dev' }).session(id), tabs = {}, pushes = {}, stop = new AbortController()
+  const backEnd = connectBackEnd({ nodes, token: 'dev' }).session(id), tabs = {}, pushes = {}, stop = new AbortController()
   t.after(() => {
     stop.abort()
     return Promise.all(Object.values(tabs).map(tab => tab.detach()))

@@ -3,6 +3,7 @@ import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { defineSession, list, serve, task } from 'baton-sdk'
+import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 
 async function until(what, condition) {
@@ -12,7 +13,7 @@ async function until(what, condition) {
 /** `baton` runs a command against the cluster, which has the API token `dev`. */
 export async function checkVersions(t, nodes, baton) {
   const token = baton('token', 'create', 'prices', '--role', 'app', '--prefix', 'price:')
-  const backEnd = connect({ nodes, token: 'dev' }), page = connect({ nodes, credentials: 'ada' }), apps = [], migrated = []
+  const backEnd = connectBackEnd({ nodes, token: 'dev' }), page = connect({ nodes, credentials: 'ada' }), apps = [], migrated = []
   const attached = page.session('price:page'), late = page.session('price:login')
   t.after(() => Promise.all([attached.detach(), late.detach(), ...apps.map(app => app.close())]))
   function faults() {

@@ -73,13 +73,14 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   for (const name of ['counter.js', 'library.js', 'e2e-app.js']) cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
   run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', '--no-fund', join(dir, archive))
   const { connect } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/client.js')))
+  const { backEnd } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/backend.js')))
 
   const metrics = await freeAddress()
   const dev = start(bin, ['dev', '--json', '--http', metrics, '--dir', join(dir, 'data'), '--', 'node', 'app.js'], { cwd: folder })
   children.push(dev)
   const cluster = JSON.parse((await dev.until(/^\{.*\}$|^\{$[^]*?^\}$/m))[0])
   const nodes = cluster.urls
-  const client = connect({ nodes, token: 'dev' })
+  const client = backEnd({ nodes, token: 'dev' })
   const baton = (...args) => run(dir, bin, ...args, '--addr', cluster.nodes[0].mgmt_addr, '--pki', cluster.pki)
   const curl = (path, ...args) => run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
 

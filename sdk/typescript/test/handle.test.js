@@ -255,3 +255,10 @@ test('an integer that a number would round is a bigint', async () => {
   }
   await assert.rejects(session.incr('n', 2 ** 53), TypeError)
 })
+
+test('a client ends if its first two attaches are admitted as different users', async () => {
+  const first = logIn(id => id === 's' ? 'ada' : 'bob'), calls = [first.call('m'), client.session('t').call('m')]
+  const channels = [await accept(ATTACH), await accept(ATTACH)]
+  channels.forEach(channel => channel.send({ 2: { ...attached[2], 43: `tag of ${tokenOf(channel)}` } }))
+  await Promise.all(calls.map(call => assert.rejects(call, { code: 'logged_out' })))
+})

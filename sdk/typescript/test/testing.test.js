@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { runInNewContext } from 'node:vm'
 import { call, defineSession, list, shape, task } from 'baton-sdk'
-import { connect } from 'baton-sdk/client'
+import { backEnd } from 'baton-sdk/backend'
 import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 import { counter } from './counter.js'
@@ -130,7 +130,7 @@ test('a value that would not come back as it is, is refused everywhere', async (
     await session.call('start')
     await session.runTasks()
     assert.deepEqual(session.pushes.map(push => /is not JSON/.test(push.value)), [true, true, true])
-    if (!Array.isArray(value) || value.length > 0) await assert.rejects(connect({ nodes: 'http://127.0.0.1:1', token: 't' }).session('s:1').call('a', value), TypeError)
+    if (!Array.isArray(value) || value.length > 0) await assert.rejects(backEnd({ nodes: 'http://127.0.0.1:1', token: 't' }).session('s:1').call('a', value), TypeError)
   }
   const plain = [{ a: undefined, b: [null, -1.5, '\ud800', false] }, Object.create(null), runInNewContext('({ a: [{}] })')]
   const session = testSession(defineSession({ calls: { reply: () => plain, date: () => ({ list: [{ at: new Date() }] }) } }))

@@ -797,3 +797,17 @@ test('a format that was changed in place is stored only if it is set again', asy
   for (const call of ['begin', 'edit']) await session.call(call)
   assert.deepEqual(await session.query('ids'), [null, [2, 1], [1, 2]])
 })
+
+test('reads of a document with deleted content build it once, and follow its edits', async t => {
+  const session = testSession(type), doc = new Y.Doc()
+  const write = change => session.call('yjs.write', base64(updateOf(change, doc)))
+  const read = async () => Buffer.from((await session.query('yjs.read')).pieces[0].data, 'base64')
+  await write(doc => doc.getText().insert(0, 'first second third'))
+  await write(doc => doc.getText().delete(0, 6))
+  const on = t.mock.method(Y.Doc.prototype, 'on')
+  const builds = () => on.mock.calls.filter(call => call.arguments[0] === 'afterTransaction').length
+  for (const update of await Promise.all([read(), read(), read()])) assert.match(update.toString(), /^(?!.*first).*second third/s)
+  await write(doc => doc.getText().delete(0, 7))
+  assert.deepEqual(await read(), Buffer.from(Y.encodeStateAsUpdate(doc)))
+  assert.equal(builds(), 1)
+})

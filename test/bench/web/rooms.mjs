@@ -4,6 +4,7 @@ import { spawn } from 'node:child_process'
 import { readdirSync, readFileSync } from 'node:fs'
 import { io } from 'socket.io-client'
 import { connect } from '../../../internal/gateway/web/jsclient/baton.mjs'
+import { backEnd } from '../../../sdk/typescript/dist/backend.js'
 import { Cluster } from '../../web/cluster.mjs'
 import { sleep, SocketIO } from './peers.mjs'
 
@@ -41,7 +42,7 @@ async function startBaton(size) {
   const app = spawn(process.execPath, [new URL('rooms-app.mjs', import.meta.url).pathname],
     { env: { BATON_NODES: cluster.urls().join(), BATON_APP_TOKEN: await token('app') }, stdio: 'inherit' })
   process.once('exit', () => app.kill('SIGKILL'))
-  const backend = connect({ nodes: cluster.urls(), token: await token('bench') })
+  const backend = backEnd({ nodes: cluster.urls(), token: await token('bench') })
   let opened = 0
   return {
     pids: [app.pid, ...cluster.nodes.map(n => n.proc.pid)],

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { buildSync } from 'esbuild'
-import { connect } from '../baton.mjs'
+import { backEnd as connectBackEnd } from '../../../sdk/typescript/dist/backend.js'
 import { launch } from '../clients.mjs'
 
 const here = path => new URL(path, import.meta.url).pathname
@@ -68,7 +68,7 @@ class Tab {
 }
 
 async function test(browser, urls) {
-  const backEnd = connect({ nodes: urls, token: 'dev', timeoutMs: 60_000 })
+  const backEnd = connectBackEnd({ nodes: urls, token: 'dev', timeoutMs: 60_000 })
   const hasMembers = (id, ...want) => until(() => backEnd.session(id).query('here'), got => got.sort().join() === want.join())
   const [ada, bob, viewer] = await Promise.all(['ada', 'bob', 'viewer'].map(user => Tab.open(browser, urls[0], user)))
 

@@ -2,6 +2,7 @@
 //
 //   make test-yjs
 import assert from 'node:assert/strict'
+import { backEnd } from 'baton-sdk/backend'
 import { connect, narrow } from 'baton-sdk/client'
 import { BatonProvider } from 'baton-sdk/yjs/provider'
 import * as Y from 'yjs'
@@ -77,7 +78,7 @@ async function fill(dev) {
 }
 
 async function crowd(dev) {
-  const ticket = await connect({ nodes: dev.cluster.urls, token: 'dev' }).session('doc:crowd').open({ shared: true }), writers = []
+  const ticket = await backEnd({ nodes: dev.cluster.urls, token: 'dev' }).session('doc:crowd').open({ shared: true }), writers = []
   const viewer = await open(dev, { ticket: await narrow(ticket, 'listen') })
   while (writers.length < 66) writers.push(await open(dev, { ticket }))
   await Promise.all(writers.map(writer => save(writer, text => text.insert(0, 'w'))))

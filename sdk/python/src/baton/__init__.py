@@ -1,11 +1,11 @@
 """Handlers for Baton's sessions (see SessionType and serve), and a client of its HTTP API.
 
-    with baton.Client() as client:  # reads BATON_NODES and BATON_TOKEN
+    with baton.BackEnd() as client:  # reads BATON_NODES and BATON_TOKEN
         count = client.session("cart:7").call("add", {"sku": "tea"}, open=True)
 """
 
 from ._app import App, serve
-from ._client import AsyncClient, AsyncSession, Client, Session
+from ._client import AsyncBackEnd, AsyncClient, AsyncSession, BackEnd, Client, Session
 from ._collections import List, Map
 from ._context import Applicant, Fence, Login, NewSession, Output, Page, Reader, Task, TaskProgress, Tx, View
 from ._errors import (
@@ -31,8 +31,10 @@ __all__ = [
     "AppError",
     "Applicant",
     "ApplicationError",
+    "AsyncBackEnd",
     "AsyncClient",
     "AsyncSession",
+    "BackEnd",
     "BatonError",
     "Caller",
     "Client",

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import os
-import re
 import signal
 import ssl
 import uuid
@@ -12,6 +11,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+from ._access import NOT_GIVEN, read_token
 from ._cluster import log, parse_nodes
 from ._dispatcher import Runtime
 from ._json import encode_plain
@@ -22,14 +22,14 @@ from ._session_type import SessionType
 class App:
     """The result of `serve`. It connects to every node, and reconnects until it stops. Failures go to the logger "baton"."""
 
-    def __init__(self, *types: SessionType[Any], nodes: str | Sequence[str] | None = None, token: str | None = None,
+    def __init__(self, *types: SessionType[Any], nodes: str | Sequence[str] | None = None, token: str = NOT_GIVEN,
                  name: str | None = None, version: str = "", grace: float = 90, cache_bytes: int = 128 << 20,
                  verify: ssl.SSLContext | None = None) -> None:
         """Prepares an app for some session types. Call its `run`, pass it to FastAPI as `lifespan`, or use it in `async with`.
 
         nodes: the URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. If one of them is
             an https URL, the app connects to no http URL but those in this list.
-        token: an API token with the role `app`. The default is BATON_APP_TOKEN.
+        token: an API token with the role `app`. Without this argument it is BATON_APP_TOKEN; None is an error.
         name, version: shown to operators. The default name is that of the working directory.
         grace: the seconds for which a leaving app lets its runs and tasks finish.
         cache_bytes: bounds the cache of states.
@@ -61,9 +61,7 @@ class App:
         if self._nodes is None and not os.environ.get("BATON_NODES"):
             raise ValueError("no nodes: set BATON_NODES, or run the app with `baton dev -- python app.py`")
         seeds = parse_nodes(os.environ["BATON_NODES"] if self._nodes is None else self._nodes)
-        token = (os.environ.get("BATON_APP_TOKEN", "") if self._token is None else self._token).strip()
-        if not re.fullmatch("[!-~]+", token):
-            raise ValueError("set token or BATON_APP_TOKEN to a token from `baton token create NAME --role app`")
+        token = read_token(self._token, "BATON_APP_TOKEN", "baton token create NAME --role app")
         hello = {
             "type": "hello", "name": self._name or Path.cwd().name, "version": self._version,
             "process": str(uuid.uuid4()),  # chosen here, because a server may fork its workers after the import

@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import os
 import ssl
 import time
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator, Sequence
@@ -10,6 +11,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
 import httpx
 
+from ._access import NOT_GIVEN, Access, Credentials, TokenAccess, UserAccess
 from ._cluster import Cluster, Operation, Outcome
 from ._connections import HTTP, Connections, borrow, borrow_async
 from ._errors import BatonError, error_from_response
@@ -23,22 +25,44 @@ T = TypeVar("T")
 class _ClientBase(Generic[HTTP]):
     _http_class: type[HTTP]
 
-    def __init__(self, nodes: str | Sequence[str] | None = None, token: str | None = None, *, timeout: float = 15,
-                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True, credentials: str | None = None) -> None:
+    def __init__(self, cluster: Cluster, verify: ssl.SSLContext | bool) -> None:
+        self._cluster = cluster
+        self._connections: Connections[HTTP] = Connections(self._http_class, verify)
+
+
+class _User(_ClientBase[HTTP]):
+    def __init__(self, nodes: str | Sequence[str] = "", credentials: Credentials = None, *, timeout: float = 15,
+                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True) -> None:
+        """Checks the settings, and raises ValueError if one is invalid. It opens no connection, and reads no BATON_ variable.
+
+        nodes: the URLs of the nodes, as a list or separated by commas.
+        credentials: a function without arguments that returns the user's token, such as a JWT, or else a fixed token.
+            None and "" mean an anonymous user. The client calls the function for its first request, when a node has
+            refused the token, and after a pause if the function has failed. If a token names another user than the
+            first, all requests fail with `logged_out` from then on.
+        timeout, attempt_timeout, verify: as for BackEnd.
+        """
+        if not nodes:
+            raise ValueError("pass the URLs of the nodes: a user's client does not read BATON_NODES, and a back end uses baton.BackEnd")
+        super().__init__(Cluster(nodes, UserAccess(credentials), timeout, attempt_timeout), verify)
+
+
+class _BackEnd(_ClientBase[HTTP]):
+    def __init__(self, nodes: str | Sequence[str] | None = None, token: str = NOT_GIVEN, *, timeout: float = 15,
+                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True) -> None:
         """Checks the settings, and raises ValueError if one is invalid. It opens no connection.
 
         nodes: the URLs of the nodes, as a list or separated by commas. The default is BATON_NODES.
-        token: a back end's API token. The default is BATON_TOKEN.
+        token: an API token with the role `backend`. Without this argument it is BATON_TOKEN; None is an error.
         timeout: the seconds that a request may take with all its retries, at most 300. Each method
             has an argument that overrides it.
         attempt_timeout: the seconds without a response after which a request is retried at the next
             node. Each such retry waits four times as long. Set it above the time of your slowest handler.
         verify: the TLS settings, as in httpx.
-        credentials: a user's login, such as a JWT, instead of a token. The `authorize` of a session's type
-            then decides what the client may do, and its `authorizeOpen` whether `open=True` opens a session.
         """
-        self._cluster = Cluster(nodes, token, timeout, attempt_timeout, credentials)
-        self._connections: Connections[HTTP] = Connections(self._http_class, verify)
+        if not (nodes := os.environ.get("BATON_NODES") if nodes is None else nodes):
+            raise ValueError("set nodes or BATON_NODES to URLs such as http://127.0.0.1:7400")
+        super().__init__(Cluster(nodes, TokenAccess(token), timeout, attempt_timeout), verify)
 
 
 class _SessionBase(Generic[HTTP]):
@@ -54,16 +78,17 @@ class _SessionBase(Generic[HTTP]):
             yield PushReader(cluster, self._operations.path, after, self._operations.headers, started)
 
 
-def _run(connections: Connections[httpx.Client], operation: Operation[T]) -> T:
+def _run(connections: Connections[httpx.Client], access: Access, operation: Operation[T]) -> T:
     try:
         delay, request = next(operation)
         while True:
             if delay:
                 time.sleep(delay)
             try:
+                access.authorize(request)
                 with borrow(connections) as http:
                     outcome: Outcome = http.send(request)
-            except httpx.RequestError as error:
+            except (BatonError, httpx.RequestError) as error:
                 outcome = error
             delay, request = operation.send(outcome)
     except StopIteration as done:
@@ -71,16 +96,17 @@ def _run(connections: Connections[httpx.Client], operation: Operation[T]) -> T:
         return result
 
 
-async def _run_async(connections: Connections[httpx.AsyncClient], operation: Operation[T]) -> T:
+async def _run_async(connections: Connections[httpx.AsyncClient], access: Access, operation: Operation[T]) -> T:
     try:
         delay, request = next(operation)
         while True:
             if delay:
                 await asyncio.sleep(delay)
             try:
+                await access.authorize_async(request)
                 async with borrow_async(connections) as http:
                     outcome: Outcome = await http.send(request)
-            except httpx.RequestError as error:
+            except (BatonError, httpx.RequestError) as error:
                 outcome = error
             delay, request = operation.send(outcome)
     except StopIteration as done:
@@ -95,7 +121,7 @@ def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) 
     def run(session: "Session", /, *args: P.args, **kwargs: P.kwargs) -> T:
         cluster = session._operations.cluster
         cluster.starts.wait(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
-        return _run(session._connections, begin(session._operations, *args, **kwargs))
+        return _run(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
 
     return run
 
@@ -109,7 +135,7 @@ def _awaitable(
     async def run(session: "AsyncSession", /, *args: P.args, **kwargs: P.kwargs) -> T:
         cluster = session._operations.cluster
         await cluster.starts.wait_async(session.id, cluster.time_limit(cast(float | None, kwargs.get("timeout"))))
-        return await _run_async(session._connections, begin(session._operations, *args, **kwargs))
+        return await _run_async(session._connections, cluster.access, begin(session._operations, *args, **kwargs))
 
     return run
 
@@ -144,10 +170,13 @@ class Session(_SessionBase[httpx.Client]):
             while delay is not None:
                 time.sleep(delay)
                 try:
-                    with borrow(self._connections) as http, closing(http.send(reader.begin_connection(), stream=True)) as response:
+                    request = reader.begin_connection()
+                    self._operations.cluster.access.authorize(request)
+                    with borrow(self._connections) as http, closing(http.send(request, stream=True)) as response:
                         if not is_event_stream(response):
                             response.read()
                             raise error_from_response(response)
+                        reader.note_admission(response)
                         for chunk in response.iter_bytes():
                             yield from reader.feed(chunk)
                             if not self._connections.has(http):
@@ -182,10 +211,13 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
             while delay is not None:
                 await asyncio.sleep(delay)
                 try:
-                    async with borrow_async(self._connections) as http, aclosing(await http.send(reader.begin_connection(), stream=True)) as response:
+                    request = reader.begin_connection()
+                    await self._operations.cluster.access.authorize_async(request)
+                    async with borrow_async(self._connections) as http, aclosing(await http.send(request, stream=True)) as response:
                         if not is_event_stream(response):
                             await response.aread()
                             raise error_from_response(response)
+                        reader.note_admission(response)
                         async for chunk in response.aiter_bytes():
                             for event in reader.feed(chunk):
                                 yield event
@@ -195,25 +227,77 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
                     delay = reader.end_connection(None)
 
 
-class Client(_ClientBase[httpx.Client]):
-    """A pool of connections to a cluster. Threads may share it, and a forked process opens its own connections."""
-
+class _Blocking(_ClientBase[httpx.Client]):
     _http_class = httpx.Client
 
     def session(self, id: str) -> Session:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return Session(self._connections, self._cluster, id)
 
-    def list(self, type: str = "", *, identity: str = "", after: str = "", timeout: float | None = None) -> Generator[str, None, None]:
-        """Yields, in order, the ids that the token covers or, with credentials, those that were opened with the user's identity.
+    def list(self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None) -> Generator[str, None, None]:
+        """Yields, in order, the ids that were opened with the user's identity or, for a back end, those that its token covers.
 
-        `type` is a session type, or a prefix of ids that has a colon. Only a token may name an `identity`.
+        `type` is a session type, or a prefix of ids that has a colon. Only a back end may name an `identity`, and it must not be empty.
         """
         while True:
-            ids, after = _run(self._connections, list_page(self._cluster, type, identity, after, timeout))
+            ids, after = _run(self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout))
             yield from ids
             if not after:
                 return
+
+    def close(self) -> None:
+        """Closes the connections. Sessions are not affected."""
+        for http in self._connections.all():
+            http.close()
+
+    def __enter__(self: T) -> T:
+        return self
+
+    def __exit__(self, *exc_info: object) -> None:
+        self.close()
+
+
+class _Async(_ClientBase[httpx.AsyncClient]):
+    _http_class = httpx.AsyncClient
+
+    def session(self, id: str) -> AsyncSession:
+        """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
+        return AsyncSession(self._connections, self._cluster, id)
+
+    async def list(self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None) -> AsyncGenerator[str, None]:
+        """Is Client.list for `async for`."""
+        while True:
+            ids, after = await _run_async(self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout))
+            for id in ids:
+                yield id
+            if not after:
+                return
+
+    async def aclose(self) -> None:
+        """Closes the connections. Sessions are not affected."""
+        for http in self._connections.all():
+            await http.aclose()
+
+    async def __aenter__(self: T) -> T:
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        await self.aclose()
+
+
+class Client(_User[httpx.Client], _Blocking):
+    """The client of one user. The `authorize` of a session's type decides what it may do, and `authorize_open` what it opens.
+
+    Threads may share it, and a forked process opens its own connections.
+    """
+
+
+class AsyncClient(_User[httpx.AsyncClient], _Async):
+    """Is Client for asyncio. The tasks of one event loop may share it, and its function for credentials may be async."""
+
+
+class BackEnd(_BackEnd[httpx.Client], _Blocking):
+    """A client with the rights of an API token. Threads may share it, and a forked process opens its own connections."""
 
     def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
         """Disconnects a user from all sessions, and refuses the user's credentials that were issued until now.
@@ -221,49 +305,12 @@ class Client(_ClientBase[httpx.Client]):
         The revocation is kept for `duration` seconds, which should be at least the life of your credentials. By default
         an operator must lift it. The API token needs the permission `close`, and must have no prefix.
         """
-        return _run(self._connections, revoke(self._cluster, "/v1", identity, duration, timeout))
-
-    def close(self) -> None:
-        """Closes the connections. Sessions are not affected."""
-        for http in self._connections.all():
-            http.close()
-
-    def __enter__(self) -> "Client":
-        return self
-
-    def __exit__(self, *exc_info: object) -> None:
-        self.close()
+        return _run(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))
 
 
-class AsyncClient(_ClientBase[httpx.AsyncClient]):
-    """Is Client for asyncio. The tasks of one event loop may share it."""
-
-    _http_class = httpx.AsyncClient
-
-    def session(self, id: str) -> AsyncSession:
-        """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
-        return AsyncSession(self._connections, self._cluster, id)
-
-    async def list(self, type: str = "", *, identity: str = "", after: str = "", timeout: float | None = None) -> AsyncGenerator[str, None]:
-        """Is Client.list for `async for`."""
-        while True:
-            ids, after = await _run_async(self._connections, list_page(self._cluster, type, identity, after, timeout))
-            for id in ids:
-                yield id
-            if not after:
-                return
+class AsyncBackEnd(_BackEnd[httpx.AsyncClient], _Async):
+    """Is BackEnd for asyncio. The tasks of one event loop may share it."""
 
     async def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
-        """Is Client.revoke for asyncio."""
-        return await _run_async(self._connections, revoke(self._cluster, "/v1", identity, duration, timeout))
-
-    async def aclose(self) -> None:
-        """Closes the connections. Sessions are not affected."""
-        for http in self._connections.all():
-            await http.aclose()
-
-    async def __aenter__(self) -> "AsyncClient":
-        return self
-
-    async def __aexit__(self, *exc_info: object) -> None:
-        await self.aclose()
+        """Is BackEnd.revoke for asyncio."""
+        return await _run_async(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))

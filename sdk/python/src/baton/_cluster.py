@@ -5,16 +5,15 @@ outcome, so the blocking client and the asyncio client share all logic.
 """
 
 import logging
-import os
 import random
-import re
 import time
 from collections.abc import Generator, Sequence
 from typing import NamedTuple, TypeVar
 
 import httpx
 
-from ._errors import BatonError, RetryableError, error_from_network, error_from_response
+from ._access import Access
+from ._errors import AccessError, BatonError, RetryableError, error_from_network, error_from_response
 from ._starts import Starts
 
 log = logging.getLogger("baton")
@@ -33,17 +32,17 @@ class Attempt(NamedTuple):
 
 
 T = TypeVar("T")
-Outcome = httpx.Response | httpx.RequestError
+#: A BatonError is from Access.authorize: the request was not sent.
+Outcome = httpx.Response | httpx.RequestError | BatonError
 Operation = Generator[Attempt, Outcome, T]
 
 
 class Cluster:
     """Holds a client's settings and its current node. Threads may share it: a race only changes the choice of node."""
 
-    def __init__(self, nodes: str | Sequence[str] | None, token: str | None, timeout: float, attempt_timeout: float,
-                 credentials: str | None = None) -> None:
-        self._nodes = parse_nodes(os.environ.get("BATON_NODES", "") if nodes is None else nodes)
-        self._access = _access_headers(token, credentials)
+    def __init__(self, nodes: str | Sequence[str], access: Access, timeout: float, attempt_timeout: float) -> None:
+        self._nodes = parse_nodes(nodes)
+        self.access = access
         self._timeout = _check_timeout("timeout", timeout)
         self.attempt_timeout = _check_timeout("attempt_timeout", attempt_timeout)
         self.starts = Starts()
@@ -65,16 +64,24 @@ class Cluster:
         excess = failures - len(self._nodes)
         return 0.0 if excess < 0 else min(0.02 * 1.5 ** min(excess, 10), 0.5) * random.uniform(0.5, 1)
 
+    def plan_retry(self, node: str, error: BatonError, failures: int) -> float:
+        """Returns the seconds to wait after a failure. It leaves the node, unless the credentials are at fault."""
+        if isinstance(error, AccessError) or error.code == "no_credentials":
+            log.info("renewing the credentials: %s", error)
+            return 0.0 if failures == 1 else min(0.1 * 2.0 ** min(failures - 2, 6), 5) * random.uniform(0.5, 1)
+        self.avoid(node, error)
+        return self.retry_delay(failures)
+
     def build_request(self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float) -> httpx.Request:
         timeouts = httpx.Timeout(timeout, connect=min(timeout, self.attempt_timeout))
-        headers = {**self._access, **headers}
         return httpx.Request(method, url, headers=headers, content=body, extensions={"timeout": timeouts.as_dict()})
 
     def send(self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None) -> Operation[tuple[str, httpx.Response]]:
         """Repeats a request until it succeeds, fails permanently or times out. Returns the node and its response."""
         deadline = time.monotonic() + self.time_limit(timeout)
         attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
-        reported = RetryableError("deadline_exceeded", "the deadline has passed")
+        was_renewed = False
+        reported: BatonError = RetryableError("deadline_exceeded", "the deadline has passed")
         while (remaining := deadline - time.monotonic() - delay) > 0:
             node, limit = self.node, min(attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
             # The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
@@ -83,36 +90,33 @@ class Cluster:
 
             outcome = yield Attempt(delay, request)
             if isinstance(outcome, httpx.Response) and outcome.is_success:
+                self.access.note_admission(outcome)
                 return node, outcome
-            error = error_from_response(outcome) if isinstance(outcome, httpx.Response) else error_from_network(outcome, node)
-            if not isinstance(error, RetryableError):
+            error = _error_of(outcome, node)
+            if self.access.note_refusal(request, error, was_renewed):
+                was_renewed = True
+            elif not isinstance(error, RetryableError):
                 raise error
 
             if error.code == "deadline_exceeded":
                 attempt_timeout *= 4  # the handler may merely be slow
             if not reported.status or (error.status and error.code != "deadline_exceeded"):
                 reported = error  # a node's reason is more useful than a later timeout or network error
-            self.avoid(node, error)
             failures += 1
-            delay = self.retry_delay(failures)
+            delay = self.plan_retry(node, error, failures)
         raise reported
 
 
-def _access_headers(token: str | None, credentials: str | None) -> dict[str, str]:
-    if credentials is not None:
-        if token is not None or not re.fullmatch("[!-~]([ -~]*[!-~])?", credentials):
-            raise ValueError("credentials are printable ASCII, and replace the token")
-        return {"Baton-Credentials": credentials}
-    token = (os.environ.get("BATON_TOKEN", "") if token is None else token).strip()
-    if not re.fullmatch("[!-~]+", token):
-        raise ValueError("set token or BATON_TOKEN to a token from `baton token create NAME`")
-    return {"Authorization": f"Bearer {token}"}
+def _error_of(outcome: Outcome, node: str) -> BatonError:
+    if isinstance(outcome, httpx.Response):
+        return error_from_response(outcome)
+    return outcome if isinstance(outcome, BatonError) else error_from_network(outcome, node)
 
 
 def parse_nodes(nodes: str | Sequence[str]) -> list[str]:
     urls = [url.strip().rstrip("/") for url in (nodes.split(",") if isinstance(nodes, str) else nodes) if url.strip()]
     if not urls or not all(map(is_node_url, urls)):
-        raise ValueError("set nodes or BATON_NODES to URLs such as http://127.0.0.1:7400")
+        raise ValueError("set nodes to URLs such as http://127.0.0.1:7400")
     return list(dict.fromkeys(urls))
 
 

@@ -55,7 +55,7 @@ class SessionExistsError(BatonError):
 
 
 class AccessError(BatonError):
-    """The token is wrong, expired or revoked, or does not allow the request."""
+    """The token is wrong, expired or revoked, names another user than before, or does not allow the request."""
 
 
 class InvalidRequestError(BatonError):
@@ -73,7 +73,7 @@ _CLASS_BY_CODE = {
         HandlerError: "handler_error handler_panic handler_timeout app_crashed upgrade_failed",
         UnknownSessionError: "unknown_session session_closed session_expired",
         SessionExistsError: "session_exists",
-        AccessError: "not_authorised permission_denied bad_secret revoked key_unknown token_unknown token_used"
+        AccessError: "not_authorised permission_denied bad_secret revoked logged_out key_unknown token_unknown token_used"
         " token_expired token_revoked token_wrong_session token_wrong_cluster",
         InvalidRequestError: "bad_request bad_payload bad_session_id bad_key not_read_only unknown_method"
         " request_too_large value_too_large state_too_large frame_too_large collections_full too_many_items",

@@ -10,6 +10,7 @@ from urllib.parse import quote, urlencode
 
 import httpx
 
+from ._access import NOT_GIVEN, restriction
 from ._cluster import Cluster, Operation
 from ._codec import Codec, dump_input
 from ._errors import BatonError, SessionExistsError, UnknownSessionError
@@ -62,7 +63,7 @@ def revoke(cluster: Cluster, path: str, identity: str, duration: int | None, tim
 
 def list_page(cluster: Cluster, type: str, identity: str, after: str, timeout: float | None) -> Operation[tuple[list[str], str]]:
     """Returns a page of ids, and the `after` of the next page, which is empty at the end."""
-    query = urlencode({"prefix": f"{type}:" if type and ":" not in type else type, "identity": identity, "after": after})
+    query = urlencode({"prefix": f"{type}:" if type and ":" not in type else type, "identity": restriction("identity", identity) or "", "after": after})
     _, response = yield from cluster.send("GET", f"/v1/sessions?{query}", {}, b"", timeout)
     page = _decode(response)
     return [session["id"] for session in page["sessions"]], page.get("next") or ""
@@ -77,7 +78,7 @@ class SessionOperations:
         #: Of every request. A login's Baton-Life keeps the handle from reaching or opening a later session with this id.
         self.headers: dict[str, str] = {}
 
-    def open(self, *, ttl: int | Literal["never"] | None = None, shared: bool = False, identity: str | None = None,
+    def open(self, *, ttl: int | Literal["never"] | None = None, shared: bool = False, identity: str = NOT_GIVEN,
              secret: bytes | None = None, timeout: float | None = None) -> Operation[str]:
         """Creates the session and returns its ticket, which gives a page access to it.
 
@@ -87,7 +88,7 @@ class SessionOperations:
         ticket again for the same secret, and otherwise raises SessionExistsError.
         """
         secret_text = base64.b64encode(secrets.token_bytes(32) if secret is None else secret).decode()
-        body = _encode_options(ttl_s=ttl, shared=shared, identity=identity, secret=secret_text)
+        body = _encode_options(ttl_s=ttl, shared=shared, identity=restriction("identity", identity), secret=secret_text)
         _, response = yield from self._send("PUT", "", body, timeout, secrets.token_hex(16))
         ticket: str | None = _decode(response).get("ticket")
         if not ticket:
@@ -129,19 +130,20 @@ class SessionOperations:
         issued = _decode(response)
         return ListenToken(issued["token"], issued["url"], node, issued["expires_in_s"])
 
-    def open_token(self, *, identity: str | None = None, permission: Literal["listen", "call", "close", "internal"] | None = None,
+    def open_token(self, *, identity: str = NOT_GIVEN, permission: Literal["listen", "call", "close", "internal"] = NOT_GIVEN,
                    ttl: int | None = None, timeout: float | None = None) -> Operation[str]:
         """Returns credentials for a page: they name `identity` in this session, and let the page open it once.
 
         They last `ttl` seconds: 600 by default, a day at most. The API token needs the permission
         `close`, and at least `permission`.
         """
-        _, response = yield from self._send("POST", "/open-tokens", _encode_options(identity=identity, permission=permission, ttl_s=ttl), timeout)
+        body = _encode_options(identity=restriction("identity", identity), permission=restriction("permission", permission), ttl_s=ttl)
+        _, response = yield from self._send("POST", "/open-tokens", body, timeout)
         token: str = _decode(response)["token"]
         return token
 
     def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Operation[Revoked]:
-        """Is Client.revoke for this id alone. The API token needs the permission `close`."""
+        """Is BackEnd.revoke for this id alone. The API token needs the permission `close`."""
         return revoke(self.cluster, self.path, identity, duration, timeout)
 
     def get(self, key: str, default: Any = None, *, timeout: float | None = None) -> Operation[Any]:

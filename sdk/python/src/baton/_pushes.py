@@ -52,6 +52,7 @@ class PushReader:
         self._path = session_path
         self._after = after
         self._failures = 0
+        self._was_renewed = False
         self._node = cluster.node
         self._partial_line = b""
         self._fields: dict[bytes, bytes] = {}
@@ -60,7 +61,13 @@ class PushReader:
         """Discards the incomplete event of the previous connection, and returns the request that resumes."""
         self._node, self._partial_line, self._fields = self._cluster.node, b"", {}
         headers = self._headers if self._after is None else {**self._headers, "Last-Event-ID": str(self._after)}
-        return self._cluster.build_request("GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT)
+        self._request = self._cluster.build_request("GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT)
+        return self._request
+
+    def note_admission(self, response: httpx.Response) -> None:
+        """Takes the response with which the stream begins."""
+        self._cluster.access.note_admission(response)
+        self._was_renewed = False
 
     def end_connection(self, cause: BatonError | httpx.RequestError | None) -> float | None:
         """Returns the seconds to wait before the next connection, or None if the session was closed.
@@ -71,18 +78,22 @@ class PushReader:
             cause = error_from_network(cause, self._node)
         elif cause is None:
             cause = RetryableError("unavailable", "the node has ended the stream")
+        if cause.code == "token_expired" and not cause.status:  # the end of a stream that was served
+            self._failures = 0
         if cause.code == "session_closed":
             return None
-        if not isinstance(cause, RetryableError):
+        if self._cluster.access.note_refusal(self._request, cause, self._was_renewed):
+            self._was_renewed = True
+        elif not isinstance(cause, RetryableError):
             raise cause
-        self._cluster.avoid(self._node, cause)
         self._failures += 1
-        return self._cluster.retry_delay(self._failures)
+        return self._cluster.plan_retry(self._node, cause, self._failures)
 
     def feed(self, chunk: bytes) -> Iterator[Push | Gap]:
         """Yields the events that `chunk` completes, and raises the error of an end event."""
         # Lines are split as bytes. str.splitlines, and so httpx's iter_lines, also splits at U+0085,
         # U+2028 and U+2029, which JSON strings may contain.
+        self._cluster.access.check()
         *lines, self._partial_line = (self._partial_line + chunk).split(b"\n")
         for line in lines:
             if line := line.removesuffix(b"\r"):

@@ -18,7 +18,7 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
   readonly clear: ChatController['clear']
   readonly errorOf: ChatController['errorOf']
 
-  constructor(client: Client, id: string, options: BatonChatOptions<M> = {}) {
+  constructor(client: Pick<Client, 'session'>, id: string, options: BatonChatOptions<M> = {}) {
     super({ id, generateId: options.generateId })
     const unsupported = ['messages', 'transport'].find(name => name in options)
     if (unsupported) throw new TypeError(`a chat of Baton has no option "${unsupported}": its messages come from the session`)
@@ -37,7 +37,7 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
 }
 
 /** Returns the chat of a session for `useChat({ chat })`. It calls the callbacks of the latest render, and reads the other options once. */
-export function useBatonChat<M extends UIMessage = UIMessage>(client: Client, id: string, options?: BatonChatOptions<M>): BatonChat<M> {
+export function useBatonChat<M extends UIMessage = UIMessage>(client: Pick<Client, 'session'>, id: string, options?: BatonChatOptions<M>): BatonChat<M> {
   const latest = useRef(options)
   useEffect(() => { latest.current = options })
   const chat = useMemo(() => new BatonChat<M>(client, id, {

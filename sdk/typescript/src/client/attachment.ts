@@ -153,6 +153,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   /** Handles the errors that end the session or the instance, and reports whether `error` is one. */
   protected handleFinal(error: BatonError): boolean {
     if (error.code === 'revoked') this.access.tokens.forget()
+    if (error.code === 'logged_out') this.access.tokens.login.endForOtherUser()
     if (endCodes.includes(error.code)) this.end(error)
     else if (goneCodes.includes(error.code)) this.#replaceInstance(error)
     else return false
@@ -244,7 +245,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     const { clusterId, recovery, pass } = this.attached ?? {}
     return {
       version: 1, session: this.access.id, instance: this.#instance, tab: this.access.tab, credentials: this.#token.value, relay: true,
-      fresh: !this.attached, epoch: this.epoch, clusterId, recovery, pass, ...this.role(),
+      identityTag: this.access.tokens.login.identityTag, fresh: !this.attached, epoch: this.epoch, clusterId, recovery, pass, ...this.role(),
     }
   }
 
@@ -288,6 +289,9 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   }
 
   #onAttached(channel: Channel, frame: Frame<'attached'>): void {
+    const { login } = this.access.tokens
+    login.noteAdmission(frame.identityTag)
+    if (frame.identityTag && frame.identityTag !== login.identityTag) return this.end(login.ended!.error)
     const isWarm = channel === this.#warm?.channel
     if (frame.epoch < this.epoch) return isWarm ? this.#dropWarm() : this.#trying?.settle()
     const hasRequests = isWarm && this.#frozenAt !== undefined // the target has kept what it got since the freeze

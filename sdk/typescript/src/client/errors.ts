@@ -37,7 +37,7 @@ const codes: Record<number, string> = {
   147: 'wrong_version name_in_use not_authorised',
   160: 'unavailable not_leader retry shutting_down overloaded deadline_exceeded internal',
   223: 'connection_full',
-  340: 'quota_exceeded permission_denied revoked',
+  340: 'quota_exceeded permission_denied revoked logged_out',
   350: 'bad_payload inbox_full task_running task_superseded task_lost handler_timeout',
   361: 'state_too_new upgrade_failed',
   381: 'too_many_keys',
@@ -47,7 +47,7 @@ const codes: Record<number, string> = {
 const names = new Map(Object.entries(codes).flatMap(([first, run]) => run.split(' ').map((name, i) => [Number(first) + i, name] as const)))
 
 /** The session has ended for the client. */
-export const endCodes = ['unknown_session', 'session_closed', 'session_expired', 'bad_secret', 'revoked', 'state_too_new']
+export const endCodes = ['unknown_session', 'session_closed', 'session_expired', 'bad_secret', 'revoked', 'logged_out', 'state_too_new']
 /** A node does not accept the token. */
 export const tokenCodes = ['token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised']
 /** A node or the application refuses the user. */

@@ -4,10 +4,10 @@ import { join, noBytes, Reader, toBytes, toText, varint } from './bytes.js'
 /** Each kind of frame has its field number in ClientFrame, and the numbers of its fields. */
 const clientFrames = {
   hello: [1, { version: 1 }],
-  open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, guest: 526, tab: 540 }],
+  open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, identityTag: 64, guest: 526, tab: 540 }],
   attach: [3, {
     version: 1, clusterId: 2, session: 3, instance: 4, secret: 5, token: 6, migration: 7, fresh: 8, epoch: 9, pushAck: 10,
-    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, listen: 130, guest: 136, login: 142, open: 143, known: 144, tab: 150,
+    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, identityTag: 64, listen: 130, guest: 136, login: 142, open: 143, known: 144, tab: 150,
   }],
   request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, timeoutUs: 6, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
   cancel: [5, { seq: 1, prev: 2, ack: 3 }],
@@ -60,6 +60,7 @@ const serverFrames = {
   2: (m: Message) => ({
     kind: 'attached' as const, epoch: m.number(2), node: node(m.messages(4)[0]), pivoted: m.number(8) > 0, clusterId: m.bytes(10),
     gap: m.number(11) > 0, pushFirst: m.number(21), pass: m.bytes(22), permission: m.number(23), recovery: m.number(24), lastPush: m.text(30), tab: m.text(41),
+    identityTag: m.text(43),
   }),
   3: (m: Message) => ({ kind: 'redirect' as const, owner: node(m.messages(1)[0]) }),
   4: (m: Message) => ({

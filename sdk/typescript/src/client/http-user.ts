@@ -29,9 +29,10 @@ export class HTTPUser {
           const pending = this.#headers(token, request.headers)
           const headers = await (this.tokens.canRenew ? wait(pending) : pending)
           const answer = await this.shared.http.send(path, { ...request, headers }, left())
-          token.accept()
+          this.#accept(token, answer.headers)
           return answer
         } catch (error) {
+          if (hasCode(error, 'logged_out')) this.shared.login.endForOtherUser()
           const hasNoToken = hasCode(error, 'no_credentials', 'token_expired') && (error as BatonError).retryable
           if (hasNoToken) failure = error as BatonError
           // A handler's AppError has the same code as that of `authorize`, and the handler must not run again.
@@ -50,17 +51,27 @@ export class HTTPUser {
     const owner = {
       headers: () => this.#headers(token),
       renews: (error: unknown) => token.renews(error),
-      started() {
-        token.accept()
+      started: (headers: Headers) => {
+        this.#accept(token, headers)
         started()
       },
     }
     try {
       yield* this.shared.http.pushes(path, owner, after, signal)
       if (!given?.aborted) this.shared.login.check()
+    } catch (error) {
+      if (hasCode(error, 'logged_out')) this.shared.login.endForOtherUser()
+      throw error
     } finally {
       end()
     }
+  }
+
+  /** Notes that a node has admitted the request. It throws if that was as another user. */
+  #accept(token: TokenUse, headers: Headers): void {
+    this.shared.login.noteAdmission(headers.get('baton-identity-tag'))
+    this.shared.login.check()
+    token.accept()
   }
 
   /** Returns a use of the handle's tokens, and a signal that aborts with `given` and at a logout. */
@@ -82,6 +93,8 @@ export class HTTPUser {
     const headers = new Headers(given), credentials = await token.get(this.id, !bearer)
     if (bearer) headers.set('authorization', `Bearer ${bearer}`)
     if (credentials) headers.set('baton-credentials', credentials)
+    const { identityTag } = this.shared.login
+    if (identityTag) headers.set('baton-identity-tag', identityTag)
     if (access) headers.set('baton-tab', toHex(access.tab))
     if (access?.known) headers.set('baton-life', access.known)
     return headers

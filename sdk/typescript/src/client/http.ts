@@ -9,8 +9,8 @@ export interface Answer { body: Uint8Array; headers: Headers; node: string }
 /** What an event stream needs from its handle. */
 export interface StreamOwner {
   headers(): Promise<Headers>
-  /** Is called when a node serves the stream, and the stream has its position. */
-  started(): void
+  /** Is called when a node serves the stream, and the stream has its position. It gets the headers of the response. */
+  started(headers: Headers): void
   /** Reports whether new headers may help after an error. */
   renews(error: unknown): boolean
 }
@@ -169,7 +169,7 @@ const streamOpenTimeoutMs = 5000
 const streamSilenceMs = 10_000
 
 // Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
-async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined, started: () => void): AsyncGenerator<PushEvent, void> {
+async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined, started: StreamOwner['started']): AsyncGenerator<PushEvent, void> {
   const stream = new AbortController()
   const abort = () => stream.abort()
   const within = <V>(ms: number, promise: Promise<V>) => {
@@ -199,7 +199,7 @@ async function* readPushes(sessionURL: string, headers: Headers, position: { aft
         }
         if (id === undefined) continue
         position.after = id
-        started()
+        started(response.headers)
         if (event === 'gap') yield { type: 'gap', id, missed: parseJSON(data).missed }
         else if (data && !event) yield { ...parseJSON(data), type: 'push', id }
       }

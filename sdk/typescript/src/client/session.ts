@@ -12,7 +12,7 @@ import type { Starts } from './starts.js'
 import type { Limit } from './time.js'
 import { Tokens } from './tokens.js'
 import type { AnyType, Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals } from './types.js'
-import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, readTicket, type Ticket, unpackValue, writeTicket } from './values.js'
+import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, readTicket, refuseEmpty, type Ticket, unpackValue, writeTicket } from './values.js'
 
 export interface RequestOptions {
   /** The time limit, with all retries. The default is the client's. */
@@ -213,10 +213,11 @@ export class Session<T extends AnyType = AnyType> {
    * seconds by default, and at most a day. It needs an API token with the permission `close`, and at least `permission`.
    */
   async openToken(options: RequestOptions & { identity?: string; permission?: 'listen' | 'call' | 'close' | 'internal'; ttlSeconds?: number } = {}): Promise<string> {
+    refuseEmpty(options, 'identity', 'permission')
     return (await this.#ask('/open-tokens', options, { identity: options.identity, permission: options.permission, ttl_s: options.ttlSeconds })).token
   }
 
-  /** Is `client.revoke` for this id alone. It needs an API token with the permission `close`. */
+  /** Is the back end's `revoke` for this id alone. It needs an API token with the permission `close`. */
   revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> { return this.#ask('/revocations', options, { identity, for_s: options.forSeconds }) }
 
   /**
@@ -293,6 +294,7 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   async #open(options: OpenOptions, nonce: Uint8Array, isNamed: boolean): Promise<string> {
+    refuseEmpty(options, 'identity')
     const { ttlSeconds, shared, identity, secret, disposable = !this.#token && !shared && ttlSeconds === undefined } = options
     if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0)) throw new TypeError("ttlSeconds is a whole number, or 'never'")
     if (this.#token || this.#ticket || secret || identity) { // only HTTP has these options

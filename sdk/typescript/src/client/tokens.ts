@@ -48,7 +48,7 @@ export class Tokens {
   async get(id: string, isRequired: boolean): Promise<Token> {
     const { login } = this
     login.check()
-    if (!this.canRenew) return { value: login.credentials as string | undefined, id, serial: 0, isSecondTry: true }
+    if (!this.canRenew) return { value: login.credentials as string || undefined, id, serial: 0, isSecondTry: true }
     try {
       return this.#token ?? await (this.#fetching ??= this.#fetch(id, isRequired).finally(() => { this.#fetching = undefined }))
     } finally {

@@ -91,3 +91,8 @@ export async function narrow(ticket: string, permission: 'listen' | 'call' | 'cl
   for (let has = secret.length > 32 ? secret[0]! : 3; has > want; has--) secret = join([[has - 1], await sha256('narrow', secret)])
   return writeTicket({ id, secret })
 }
+
+/** Throws a TypeError if an option that narrows a right is present, but empty. A missing value must not lift the restriction. */
+export function refuseEmpty<Options extends object>(options: Options, ...names: (keyof Options & string)[]): void {
+  for (const name of names) if (name in options && !options[name]) throw new TypeError(`${name} is empty: pass a value, or leave the option out`)
+}

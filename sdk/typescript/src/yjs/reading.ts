@@ -1,15 +1,21 @@
 // The query with which pages read a document.
-import * as Y from 'yjs'
 import { AppError } from '../index.js'
-import { closeGaps } from './gaps.js'
 import { hasDueWork } from './plans.js'
-import { type Cursor, type Part, pieceBytes, type ReadRequest, toBase64 } from './protocol.js'
-import { buildDoc, lengthOf } from './replica.js'
+import { type Cursor, type Part, pieceBytes, type ReadRequest } from './protocol.js'
 import { keepsDeleted, minSchemaOf, type Rules } from './rules.js'
-import { bytesOf, type DocView, keyOf, pieceCount, readStored, readTail } from './storage.js'
+import { Snapshots } from './snapshots.js'
+import { bytesOf, type DocView, keyOf, pieceCount, readTail } from './storage.js'
 
 /** A reply has room for so much of the blobs, and for the tail. */
 const partBytes = 512 << 10
+/** An update without structs and deletions has two counts of 0. */
+const emptyUpdateBytes = 2
+
+/** All types of documents share its bounds. */
+const snapshots = new Snapshots()
+
+/** The function of protocol.ts also runs in pages, and is much slower. */
+const toBase64 = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64')
 
 export async function read(view: DocView, request: ReadRequest | undefined, rules: Rules): Promise<Part> {
   const { state } = view, terms = { minSchemaVersion: minSchemaOf(rules, state), keepsDeleted: keepsDeleted(rules, state) }
@@ -21,11 +27,8 @@ export async function read(view: DocView, request: ReadRequest | undefined, rule
 
 /** Returns a small document as a compaction would store it now. No blob has the id, so the reader's next read begins anew. */
 async function readWithoutDeleted(view: DocView): Promise<Part | undefined> {
-  const { blobs, tail } = await readStored(view)
-  if (lengthOf(blobs) + lengthOf(tail) === 0) return { pieces: [], tail: [] }
-  const doc = buildDoc(blobs, tail, false)
-  closeGaps(doc)
-  const update = Y.encodeStateAsUpdate(doc)
+  const update = await snapshots.read(view)
+  if (update.length <= emptyUpdateBytes) return { pieces: [], tail: [] }
   return update.length > 1.25 * partBytes ? undefined : { pieces: [{ blob: 'whole', piece: 0, isLast: true, data: toBase64(update) }], tail: [] }
 }
 

@@ -122,8 +122,13 @@ export function buildDoc(blobs: readonly Uint8Array[], tail: readonly Uint8Array
   const doc = new Y.Doc({ gc: !keepsDeleted })
   doc.on('afterTransaction', transaction => { transaction._needFormattingCleanup = false }) // Yjs would delete marks; pages do that
   for (const update of blobs) Y.applyUpdate(doc, update)
-  doc.transact(() => tail.forEach(update => Y.applyUpdate(doc, update)))
+  applyAll(doc, tail)
   return doc
+}
+
+/** Applies updates in one transaction. */
+export function applyAll(doc: Y.Doc, updates: readonly Uint8Array[]): void {
+  doc.transact(() => updates.forEach(update => Y.applyUpdate(doc, update)))
 }
 
 export function hasChanges({ doc, deleteSet, beforeState }: Y.Transaction): boolean {

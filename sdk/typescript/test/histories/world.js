@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { defineSession, relay, serve } from 'baton-sdk'
-import { connect } from 'baton-sdk/client'
+import { backEnd } from 'baton-sdk/backend'
 import { WebSocket } from 'ws'
 import { Cluster } from '../../../../test/web/cluster.mjs'
 
@@ -50,10 +50,10 @@ export class World {
   async start(...args) {
     const keys = join(this.#dir, 'keys.pem')
     writeFileSync(keys, this.#keys.publicKey.export({ type: 'spki', format: 'pem' }))
-    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', '--auth-expire', ...args] })
+    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', ...args] })
     this.nodes = this.cluster.urls()
     const createToken = role => this.cluster.baton('token', 'create', role, '--role', role, '-q')
-    this.backEnd = connect({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })
+    this.backEnd = backEnd({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })
     this.appToken = await createToken('app')
     await this.deploy()
   }

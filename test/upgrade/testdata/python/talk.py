@@ -28,7 +28,8 @@ def check_thread(session: baton.Session, rounds: int) -> None:
     assert thread == {"messages": messages[:-1], "questions": [f"send draft mail {rounds + 1}?"]}, thread
 
 
-with baton.Client(timeout=60) as client:
+BackEnd = getattr(baton, "BackEnd", baton.Client)  # the SDK of 0.3 has one class for both
+with BackEnd(timeout=60) as client:
     session = client.session("agent:ada")
     if earlier == 0:
         session.open(ttl=3600)

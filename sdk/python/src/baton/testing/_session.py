@@ -162,6 +162,8 @@ class TestSession(_Requests, Generic[S]):
 
     async def login(self, user: str, claims: Mapping[str, Any] | None = None) -> "TestTab":
         """Attaches a tab of a user who has no ticket. Raises AccessError unless `authorize` admits the user."""
+        if not user:
+            raise ValueError("a login needs the name of a user")
         text = json.dumps(dict(claims or {}))
         return await self._attach(TestTab(self._stored, self._tabs, user, await self._authorize(user, text), claims=text))
 

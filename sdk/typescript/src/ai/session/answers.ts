@@ -2,7 +2,7 @@
 import { generateId } from 'ai'
 import { abandon, isWaiting } from '../calls.js'
 import type { Chunk } from '../chunks.js'
-import { addChunks, addMessage, knownOpenCalls, readContent, readTail } from './history.js'
+import { addChunks, addMessage, knownOpenCalls, readContent, readOpenCalls, readTail } from './history.js'
 import { dequeue } from './queue.js'
 import type { ChatTx, Submission } from './schema.js'
 import { planSweep } from './sweep.js'
@@ -50,6 +50,17 @@ export async function endAnswer(tx: ChatTx, error: string | null): Promise<void>
 
 export async function stopAnswer(tx: ChatTx): Promise<void> {
   if (tx.cancelTask('answer')) await cutAnswer(tx, { type: 'finish', isAbort: true })
+}
+
+/** Notes that the last answer has ended, without adding to the history, which may have no room. */
+export function deferEnd({ state }: ChatTx): void { state.unstoredEndAt = `${state.last}:${state.length}` }
+
+/** Stores the end that `deferEnd` has put off, if there is one. It must precede whatever lets the answer go on. */
+export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
+  const { state } = tx
+  if (state.unstoredEndAt !== `${state.last}:${state.length}`) return
+  state.unstoredEndAt = ''
+  await addChunks(tx, [...abandon(await readOpenCalls(tx)), { type: 'finish', isAbort: true }])
 }
 
 /** Keeps what the task has emitted and not saved. No call stays open, because a page could give any result to those of the app's tools. */

@@ -30,9 +30,13 @@ export async function addPiece(tx: ChatTx, piece: Piece): Promise<void> {
 
 function unknownFile(): AppError { return new AppError('unknown_file', 'the chat does not have this file, or only a part of it: upload it again') }
 
+export function readPieceBytes(files: ChatReaders, id: string, index: number): Promise<Uint8Array | undefined> {
+  return files.filePieces.get(pieceKey(id, index))
+}
+
 /** Resolves to the base64 of a piece. */
 export async function readPiece(files: ChatReaders, id: string, index: number): Promise<string | undefined> {
-  const bytes = await files.filePieces.get(pieceKey(id, index))
+  const bytes = await readPieceBytes(files, id, index)
   return bytes && Buffer.from(bytes).toString('base64')
 }
 

@@ -4,7 +4,7 @@ import { AppError } from '../../index.js'
 import { chunkForResponse, isWaiting, type ToolResponse } from '../calls.js'
 import type { Chunk, Entry } from '../chunks.js'
 import { bytesOf, filesOf, type HasFiles, isAllowedURL, isPlaceholder, itemBytesMax, placeholderOf } from '../files.js'
-import { abandonCalls, accept, addAnswer, resumeAnswer, serveQueue, serveQueueUnlessWaiting, stopAnswer } from './answers.js'
+import { abandonCalls, accept, addAnswer, deferEnd, resumeAnswer, serveQueue, serveQueueUnlessWaiting, stopAnswer, storeDeferredEnd } from './answers.js'
 import { checkFileRefs } from './files.js'
 import { addChunks, changeEntry, contentKey, readContent, readEntries, readOpenCalls, setOpenCalls } from './history.js'
 import { enqueue, isQueued, unqueue } from './queue.js'
@@ -47,7 +47,7 @@ export interface RespondInput {
 export interface StopInput {
   number?: number | undefined
   next?: string | undefined
-  /** The chat has no room for the end of the answer, so only its task ends. */
+  /** Asks to store the end of the answer later, as a full chat needs. Nothing checks that, so the answer must end all the same. */
   isFull?: boolean
 }
 
@@ -100,6 +100,8 @@ export class Requests {
 
   /** Lets the model add to the last answer. `seen` is the number of its chunks, so a second request for the same does nothing. */
   async continue(tx: ChatTx, { id, seen, body }: { id: string; seen: number; body?: unknown }): Promise<number> {
+    // The text '5' would find the same content as 5, and then count as another length.
+    if (!Number.isSafeInteger(seen)) throw new AppError('bad_payload', 'seen is the number of chunks that the page has')
     const { last } = tx.state
     const entry = await readLastAnswer(tx, id)
     const isWhole = await tx.content.get(contentKey(last, seen)) && (await readContent(tx, last, seen)).items.length === 0
@@ -108,6 +110,7 @@ export class Requests {
       tx.state.length = seen
       setOpenCalls(tx, [])
     }
+    await storeDeferredEnd(tx)
     if ((await readOpenCalls(tx)).some(isWaiting)) throw new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
     await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
     await resumeAnswer(tx, checkBody(body))
@@ -119,6 +122,7 @@ export class Requests {
     const { last, length } = tx.state
     await readLastAnswer(tx, id)
     if (tx.task('answer')) return last
+    await storeDeferredEnd(tx)
     // A call that the page has not seen may have the id of one that it has.
     const chunks = (await readOpenCalls(tx)).filter(call => call.at < seen).flatMap((call): Chunk[] => {
       const response = Array.isArray(responses) ? responses.find(response => response?.toolCallId === call.id) : undefined
@@ -142,7 +146,7 @@ export class Requests {
     if ((input?.number ?? last) !== last) return last
     tx.push('changed')
     if (input?.isFull) {
-      tx.cancelTask('answer')
+      if (tx.cancelTask('answer')) deferEnd(tx)
       return last
     }
     tx.state.queue = [...queue.filter(item => item.id === input?.next), ...queue.filter(item => item.id !== input?.next)]

@@ -53,6 +53,8 @@ export const state = {
   started: [] as string[],
   /** The number of chunks that the last answer had when it last went on, after responses or to continue. */
   resumedAt: 0,
+  /** The `last` and `length` of an answer that has ended without storing its end. Its open calls must neither run nor get a response. */
+  unstoredEndAt: '',
   /** Who has made the last request for an answer, and its `body`. */
   asker: '',
   body: null as unknown,

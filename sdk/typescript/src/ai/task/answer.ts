@@ -3,11 +3,12 @@ import { convertToModelMessages, type ModelMessage, type StopCondition, type Too
 import { AppError, type TaskContext } from '../../index.js'
 import { abandon, isWaiting, keyOf, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
 import { type Chunk, type Entry, isResult } from '../chunks.js'
-import { readAllContent, readTail } from '../session/history.js'
+import { readTail } from '../session/history.js'
 import type { collections, state } from '../session/schema.js'
 import { BrokenResponseError, failedText, isNetworkError, toPermanent, TransientError } from './failures.js'
+import { type Material, reserveMaterial, type StoredMessage } from './material.js'
 import { Pass, type Resumption } from './pass.js'
-import { approveInterrupted, readEarlier, readMessage } from './prompt.js'
+import { approveInterrupted, readMessage } from './prompt.js'
 import { Recorder } from './recorder.js'
 import { countRewinds, endOpenParts, findFinish, keep, type Kept, ownChunks, partsOfTools } from './resume.js'
 import { StepBudget } from './steps.js'
@@ -55,14 +56,37 @@ const triesMax = 3
 
 /** Runs one attempt. It resolves to the text of the model's error, or to null. */
 export async function writeAnswer(task: AnswerTask, identity: string, options: AnswerOptions): Promise<string | null> {
-  const state = await task.state()
-  const entry = { number: state.last, ...(await task.messages.get(state.last))! }
-  const saved: Chunk[] = await readAllContent(task, entry.number)
+  const deadline = performance.now() + options.timeoutMs
+  const { material, lease } = await awaitBudget(task, identity, options)
+  try {
+    return await runAttempt(task, identity, material, { ...options, timeoutMs: deadline - performance.now() })
+  } finally {
+    lease.release()
+  }
+}
+
+/** Waits for the memory of the prompt, for up to the answer's time limit. Each chat without a user counts as a user. */
+async function awaitBudget(task: AnswerTask, identity: string, { history, timeoutMs }: AnswerOptions): ReturnType<typeof reserveMaterial> {
+  const waiting = new AbortController()
+  const abort = () => waiting.abort(task.signal.reason)
+  const timer = setTimeout(() => waiting.abort(new AppError('app_busy', 'Too many answers are being written. Try again later.', { permanent: true })), timeoutMs).unref()
+  task.signal.addEventListener('abort', abort)
+  try {
+    task.signal.throwIfAborted()
+    return await reserveMaterial(task, identity ? `user ${identity}` : `chat ${task.session}`, history, waiting.signal)
+  } finally {
+    clearTimeout(timer)
+    task.signal.removeEventListener('abort', abort)
+  }
+}
+
+async function runAttempt(task: AnswerTask, identity: string, material: Material, options: AnswerOptions): Promise<string | null> {
+  const { state, entry, saved, earlier } = material
   const emitted = task.attempt > 1 ? await readTail(task.output('answer'), saved.length) : []
   const recorder = new Recorder(task, entry.number, saved, emitted)
   const request = { session: task.session, identity, body: state.body ?? undefined, state, call: task.call }
   try {
-    return await new Attempt(task, entry, recorder, request, options).run()
+    return await new Attempt(task, entry, earlier, recorder, request, options).run()
   } catch (error) {
     await recorder.save().catch(() => {}) // the text so far stays, if it can
     const isBroken = error instanceof BrokenResponseError || !(error instanceof TransientError) && isNetworkError(error)
@@ -82,6 +106,7 @@ class Attempt {
   constructor(
     private readonly task: AnswerTask,
     private readonly entry: Entry,
+    private readonly stored: readonly StoredMessage[],
     private readonly recorder: Recorder,
     private readonly request: Omit<ChatRequest<typeof state>, 'messages'>,
     private readonly options: AnswerOptions,
@@ -166,7 +191,7 @@ class Attempt {
 
   async #readMessages(resumed: readonly OpenCall[]): Promise<UIMessage[]> {
     try {
-      this.#earlier ??= await readEarlier(this.task, this.entry, this.options.history)
+      this.#earlier ??= await Promise.all(this.stored.map(({ entry, items }) => readMessage(this.task, entry, items)))
       const answer = await readMessage(this.task, this.entry, this.recorder.chunks)
       approveInterrupted(answer, resumed)
       return [...this.#earlier, answer]

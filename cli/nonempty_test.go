@@ -1,0 +1,14 @@
+package cli
+
+import "testing"
+
+// An unset variable of a script must not make a token with more rights.
+func TestEmptyRestrictionIsRefused(t *testing.T) {
+	t.Parallel()
+	for _, command := range []string{
+		"token create shop --prefix=", "token create shop --permission=", "token create shop --role=",
+		"open-token cart --identity=", "open-token cart --permission=",
+	} {
+		machine{}.expect(t, exitUsage, command, "it is empty")
+	}
+}

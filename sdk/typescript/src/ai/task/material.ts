@@ -1,0 +1,128 @@
+// Reads what an answer's prompt is built from, within the app's budget.
+import { AppError } from '../../index.js'
+import type { Chunk, Entry } from '../chunks.js'
+import { type FileRef, filesOf, type HasFiles, piecesIn } from '../files.js'
+import { readPieceBytes } from '../session/files.js'
+import { readContent, readEntries } from '../session/history.js'
+import type { AnswerTask } from './answer.js'
+import { type Lease, promptBudget, smallPromptBytes } from './budget.js'
+
+/** Older messages are left out once the newer ones have so many bytes, with their files. The last question is always there. */
+const historyBytesMax = 128 << 20
+/** What a parsed JSON value holds beside its text. Without it, a list of empty objects would cost twenty times its share. */
+const valueOverheadBytes = 24
+
+/** A message, with placeholders for its files. */
+export interface StoredMessage { entry: Entry; items: HasFiles[] }
+
+export interface Material {
+  state: Awaited<ReturnType<AnswerTask['state']>>
+  /** The answer, and its saved chunks. */
+  entry: Entry
+  saved: Chunk[]
+  /** The messages that precede the answer, oldest first. If older ones are left out, the first is no answer. */
+  earlier: StoredMessage[]
+}
+
+/**
+ * Waits until the budget has room for the prompt of the chat's last answer, with up to `count` earlier messages. The caller
+ * releases the lease. It throws `prompt_too_large`, or the reason of the signal.
+ */
+export async function reserveMaterial(task: AnswerTask, user: string, count: number, signal: AbortSignal): Promise<{ material: Material; lease: Lease }> {
+  // Most prompts are small, and are read once. Of any other prompt, the first read only learns the cost.
+  for (let allowed = smallPromptBytes; ;) {
+    const lease = await promptBudget.acquire(user, allowed, signal)
+    const reader = new MaterialReader(task, allowed)
+    const material = await reader.read(count).catch(error => {
+      lease.release()
+      throw error
+    })
+    if (material) {
+      lease.shrink(reader.cost)
+      return { material, lease }
+    }
+    lease.release()
+    allowed = reader.cost
+    if (allowed > promptBudget.promptBytesMax) throw tooLarge(task.session, allowed)
+  }
+}
+
+function tooLarge(session: string, cost: number): AppError {
+  console.warn(`baton: a prompt of ${JSON.stringify(session)} needs ${cost} bytes or more, and this app's heap allows ${promptBudget.promptBytesMax}: raise --max-old-space-size, or lower history`)
+  return new AppError('prompt_too_large', 'The chat is too large for an answer. Remove messages or files, or begin a new chat.', { permanent: true })
+}
+
+/** Adds up the cost of a prompt, and keeps its material only while that cost is allowed. */
+class MaterialReader {
+  /** The bytes of the budget that the prompt needs. */
+  cost = 0
+  readonly #fileCosts = new Map<string, number>()
+
+  constructor(private readonly task: AnswerTask, private readonly allowed: number) {}
+
+  /** Resolves to undefined if the cost is not allowed. */
+  async read(count: number): Promise<Material | undefined> {
+    const { task } = this
+    const state = await task.state()
+    const entry = { number: state.last, ...(await task.messages.get(state.last))! }
+    this.cost += costOf(JSON.stringify(state))
+    const saved = (await this.#readMessage(entry, Infinity))!.items as Chunk[]
+    const earlier = await this.#readEarlier(entry, count)
+    return this.cost > this.allowed ? undefined : { state, entry, saved, earlier }
+  }
+
+  async #readEarlier(answer: Entry, count: number): Promise<StoredMessage[]> {
+    const taken: StoredMessage[] = []
+    let bytes = 0
+    for (const entry of (await readEntries(this.task, answer.prev, count)).reverse()) {
+      if (this.cost > promptBudget.promptBytesMax) break
+      const message = await this.#readMessage(entry, bytes === 0 ? Infinity : historyBytesMax - bytes)
+      if (!message) break
+      bytes += message.bytes
+      if (message.items.length > 0) taken.unshift({ entry, items: message.items })
+    }
+    while (taken.length > 1 && taken[0]!.entry.role === 'assistant' && taken[0]!.entry.prev > 0) taken.shift()
+    return taken
+  }
+
+  /** Adds a message to the cost. If it has more than `bytesMax` with its files, it adds nothing, and resolves to undefined. */
+  async #readMessage(entry: Entry, bytesMax: number): Promise<{ items: HasFiles[]; bytes: number } | undefined> {
+    let items: HasFiles[] = []
+    let bytes = 0
+    let cost = this.cost
+    for (let from = 0, more = true; more && cost <= promptBudget.promptBytesMax;) {
+      const page = await readContent(this.task, entry.number, from)
+      const text = page.items.length > 0 ? JSON.stringify(page.items) : ''
+      const files = page.items.flatMap(filesOf)
+      bytes += files.reduce((sum, ref) => sum + ref.size, text.length)
+      if (bytes > bytesMax) return undefined
+      cost += costOf(text)
+      for (const ref of files) cost += await this.#costOfFile(ref)
+      items = cost > this.allowed ? [] : items.concat(page.items)
+      from += page.items.length
+      more = page.more
+    }
+    this.cost = cost
+    return { items, bytes }
+  }
+
+  /** Each reference counts, because a provider encodes the file for each. */
+  async #costOfFile({ id, size, isJSON }: FileRef): Promise<number> {
+    if (!isJSON) return size
+    if (!this.#fileCosts.has(id)) {
+      let cost = 0
+      for (let index = 0; index < piecesIn(size); index++) {
+        cost += costOf(Buffer.from(await readPieceBytes(this.task, id, index) ?? []).toString('latin1'))
+      }
+      this.#fileCosts.set(id, cost)
+    }
+    return this.#fileCosts.get(id)!
+  }
+}
+
+/** Estimates the memory of a JSON text that was parsed. */
+function costOf(json: string): number {
+  let values = 0
+  for (const marks = /[,[{]/g; marks.test(json);) values++
+  return json.length + values * valueOverheadBytes
+}

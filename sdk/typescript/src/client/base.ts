@@ -1,0 +1,66 @@
+import { Connection } from './connection.js'
+import { HTTPTransport } from './http.js'
+import { type Credentials, Login } from './login.js'
+import { type OpenOptions, type RequestOptions, Session, type Shared } from './session.js'
+import { Starts } from './starts.js'
+import type { AnyType } from './types.js'
+import { refuseEmpty } from './values.js'
+
+export interface ClientOptions {
+  /** The time limit of a request, with all retries. The default is 15 seconds. */
+  timeoutMs?: number
+  /** After this time without a response, a request over HTTP is also sent to the next node. It then doubles. The default is one second. */
+  attemptTimeoutMs?: number
+}
+
+/** What the client of a user and that of a back end have in common. */
+export abstract class BaseClient {
+  protected shared: Shared
+  readonly #token: string | undefined
+
+  /** `who` has a user's credentials, or a back end's API token. */
+  constructor(
+    nodes: string | readonly string[], who: { credentials: Credentials | undefined; token?: never } | { token: string; credentials?: never },
+    { timeoutMs = 15_000, attemptTimeoutMs = 1000 }: ClientOptions,
+  ) {
+    const urls = (typeof nodes === 'string' ? nodes.split(',') : nodes).map(url => url.trim().replace(/\/+$/, '')).filter(Boolean)
+    if (urls.length === 0 || !urls.every(url => /^https?:\/\/./.test(url))) throw new TypeError('set nodes to URLs such as http://127.0.0.1:7400')
+    const http = new HTTPTransport(urls, attemptTimeoutMs)
+    this.shared = { http, connection: new Connection(urls, url => http.prefer(url)), timeoutMs, starts: new Starts(), login: new Login(who.credentials) }
+    this.#token = who.token
+  }
+
+  get [Symbol.toStringTag](): string { return 'Client' }
+
+  /**
+   * Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`.
+   *
+   * With `credentials` the handle is a login: the `authorize` of the session's type decides what it may do. Its first use
+   * opens a missing session if the type's `authorizeOpen` allows that, unless `open` is false. Once it has reached a
+   * session, it never opens the id again, and never reaches a later session of that id.
+   */
+  session<T extends AnyType = AnyType>(id: string, { open = true } = {}): Session<T> { return new Session(this.shared, id, { token: this.#token, open }) }
+
+  /**
+   * Yields the sessions that were opened with the user's identity or, for a back end, those that its token covers, in the
+   * order of their ids. `type` is a session type, or a prefix of ids that has a colon. Only back ends may name an `identity`.
+   * It throws a TypeError if that option is present and empty.
+   */
+  async *list(type = '', options: RequestOptions & { identity?: string; after?: string } = {}): AsyncGenerator<{ id: string }, void> {
+    refuseEmpty(options, 'identity')
+    let { identity = '', after = '' } = options
+    const { shared } = this
+    do {
+      const query = new URLSearchParams({ prefix: type.replace(/^[^:]+$/, '$&:'), identity, after })
+      const page = await Session.request(shared, this.#token, `/v1/sessions?${query}`, options)
+      for (const session of page.sessions) {
+        shared.login.check()
+        yield session
+      }
+      after = page.next
+    } while (after)
+  }
+
+  /** Opens a session with a generated id, as `session.open` does, and returns its handle. */
+  open<T extends AnyType = AnyType>(options: OpenOptions = {}): Promise<Session<T>> { return Session.openUnnamed(this.shared, this.#token, options) }
+}
