@@ -240,7 +240,7 @@ func (st *Stream) Bye(code wire.Code, message string) {
 // ByeFrame is like Bye, but the frame can carry an epoch or a retry delay.
 func (st *Stream) ByeFrame(bye *wire.Bye) {
 	if isAccessDenied(bye.GetCode()) {
-		st.srv.recordRefusal(st.conn, bye.GetCode())
+		st.srv.recordRefusal(st, bye.GetCode())
 	}
 	_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bye{Bye: bye}})
 }

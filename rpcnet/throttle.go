@@ -52,19 +52,19 @@ func (s *Server) AccessDenialCounts() map[wire.Code]uint64 {
 	return maps.Clone(s.denials)
 }
 
-// recordRefusal counts a refusal on c. A relay is never throttled, because it
+// recordRefusal counts a refusal of st. A relay is never throttled, because it
 // carries many clients.
-func (s *Server) recordRefusal(c *serverConn, code wire.Code) {
+func (s *Server) recordRefusal(st *Stream, code wire.Code) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.denials == nil {
 		s.denials = map[wire.Code]uint64{}
 	}
 	s.denials[code]++
-	if code == wire.Code_TOKEN_EXPIRED && c.trusted.Load() {
+	if code == wire.Code_TOKEN_EXPIRED && st.isAuthenticated.Load() {
 		return // all streams of a client expire together, and their renewal must not wait
 	}
-	if !c.relayed && !s.refusalRate.takeToken(s.cfg.Clock.Now()) {
+	if c := st.conn; !c.relayed && !s.refusalRate.takeToken(s.cfg.Clock.Now()) {
 		c.slowed.Add(1)
 	}
 }
