@@ -111,6 +111,7 @@ type handshake struct {
 	slot             uint64
 	waiting, pending atomic.Bool // waiting: it holds an admission slot; pending: it has not finished
 	holding          *connlimit.Holding
+	unread           *unreadFrames   // set by traceUnreadFrames
 	evicted          context.Context // ends when the budget has evicted the connection
 }
 

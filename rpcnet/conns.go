@@ -35,6 +35,7 @@ type serverConn struct {
 
 	holding *connlimit.Holding // the connection's part of ServerConfig.Budget
 	unsent  *unsentBytes       // nil unless this is a client's QUIC connection
+	unread  *unreadFrames      // likewise
 	// untilLogin ends at the connection's first login, or with the connection.
 	untilLogin   context.Context
 	endLoginWait context.CancelFunc

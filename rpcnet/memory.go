@@ -9,7 +9,6 @@ import (
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
-	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // What connections and streams count in ServerConfig.Budget, beside their buffers. The figures are estimates that include
@@ -19,8 +18,6 @@ const (
 	streamBytes        = 12 << 10
 	waitingStreamBytes = 2 << 10  // a stream in the lobby
 	relayBytes         = 12 << 10 // in addition, for a stream that this node relays
-	callBytes          = 1 << 10  // a call without a response, beside its payload
-	queryBytes         = 6 << 10  // likewise; a query has a goroutine
 )
 
 // shedConn closes a connection for which the budget has no room.
@@ -28,51 +25,12 @@ func shedConn(mc MuxConn) {
 	_ = mc.CloseWithError(quic.ApplicationErrorCode(connlimit.ErrNoRoom.Code), connlimit.ErrNoRoom.Message)
 }
 
-// pendingRequests counts the requests of a stream from their arrival to their response. The zero value is ready to use.
-type pendingRequests struct {
-	mu    sync.Mutex
-	bySeq map[uint64]pendingCopies
-}
-
-// pendingCopies are the requests with one seq.
-type pendingCopies struct{ count, bytes int }
-
-// add returns how many bytes more are pending with r. An owner keeps one copy of a call, but runs each copy of a query.
-func (p *pendingRequests) add(r *wire.Request) (bytes int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	copies := p.bySeq[r.GetSeq()]
-	switch {
-	case r.GetReadOnly():
-		bytes = queryBytes + len(r.GetPayload())
-	case copies.count == 0:
-		bytes = callBytes + len(r.GetPayload())
-	default:
-		return 0
-	}
-	if p.bySeq == nil {
-		p.bySeq = map[uint64]pendingCopies{}
-	}
-	p.bySeq[r.GetSeq()] = pendingCopies{copies.count + 1, copies.bytes + bytes}
-	return bytes
-}
-
-// remove returns how many bytes are no longer pending after a response.
-func (p *pendingRequests) remove(seq uint64) (bytes int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	copies := p.bySeq[seq]
-	if copies.count <= 1 {
-		delete(p.bySeq, seq)
-		return copies.bytes
-	}
-	bytes = copies.bytes / copies.count
-	p.bySeq[seq] = pendingCopies{copies.count - 1, copies.bytes - bytes}
-	return bytes
-}
+// CountMemory adds bytes to what the node holds for the stream's client, or takes them away if they are negative. It is
+// for the requests that ServerConfig.Serve keeps. The end of the stream takes all away.
+func (st *Stream) CountMemory(bytes int) { st.holding.Grow(bytes) }
 
 // quic-go does not say how much memory it holds for a connection. The rest of this file bounds it from the connection's
-// counters.
+// counters. See also unreadFrames.
 
 const (
 	// A stranger's QUIC connection counts receivedByteCost for each byte that has arrived beyond handshakeBytes, because

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"io"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,8 +20,8 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// newSmallNode returns a node whose pools have 4 MiB each. It logs in every stream, and reads its frames. It responds to the
-// method "large" with 512 KiB, and to no other.
+// newSmallNode returns a node whose pools have 4 MiB each. It logs in every stream, and reads its frames. It keeps a call of
+// the method "keep", stops reading after "pause", and responds to "large" with 512 KiB.
 func newSmallNode(t *testing.T) (*fakeNode, *connlimit.Budget) {
 	limits := connlimit.Limits{Bytes: 4 << 20}
 	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)})
@@ -32,7 +34,12 @@ func newSmallNode(t *testing.T) (*fakeNode, *connlimit.Budget) {
 				if err != nil {
 					return
 				}
-				if r := f.GetRequest(); r.GetMethod() == "large" {
+				switch r := f.GetRequest(); r.GetMethod() {
+				case "keep":
+					st.CountMemory(len(r.GetPayload()))
+				case "pause":
+					<-st.Context().Done()
+				case "large":
 					_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: r.GetSeq(), Payload: make([]byte, 512<<10)}}})
 				}
 			}
@@ -42,14 +49,10 @@ func newSmallNode(t *testing.T) (*fakeNode, *connlimit.Budget) {
 
 // P9: each way to make a node hold memory is counted, and ends at the sum, although no stream exceeds a limit of its own.
 func TestUsersHaveASum(t *testing.T) {
-	request := func(r *wire.Request) []byte {
-		return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: r}})
-	}
 	for name, abuse := range map[string][]byte{
-		"unfinished frames":  append(binary.BigEndian.AppendUint32(nil, wire.FrameBytesMax), make([]byte, 512<<10)...),
-		"unanswered calls":   request(&wire.Request{Seq: 1, Method: "slow", Payload: make([]byte, 512<<10)}),
-		"unanswered queries": bytes.Repeat(request(&wire.Request{Seq: 1, Method: "slow", ReadOnly: true}), 100),
-		"unread responses":   bytes.Repeat(request(&wire.Request{Seq: 1, Method: "large"}), 2),
+		"unfinished frames": append(binary.BigEndian.AppendUint32(nil, wire.FrameBytesMax), make([]byte, 512<<10)...),
+		"kept calls":        requestBytes(t, &wire.Request{Seq: 1, Method: "keep", Payload: make([]byte, 512<<10)}),
+		"unread responses":  bytes.Repeat(requestBytes(t, &wire.Request{Seq: 1, Method: "large"}), 2),
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, budget := newSmallNode(t)
@@ -72,17 +75,53 @@ func TestUsersHaveASum(t *testing.T) {
 	}
 }
 
-func TestPendingRequests(t *testing.T) {
-	var p pendingRequests
-	call := &wire.Request{Seq: 1, Payload: make([]byte, 100)}
-	query := &wire.Request{Seq: 2, ReadOnly: true}
-	sum := p.add(call) + p.add(call) + p.add(query) + p.add(query)
-	if want := callBytes + 100 + 2*queryBytes; sum != want {
-		t.Errorf("two copies each of a call and a query count %d bytes, want %d", sum, want)
+// A connection that has sent much, on streams that have ended in each way, counts no more than a new one.
+func TestFinishedStreamsLeaveNoFrames(t *testing.T) {
+	n, budget := newSmallNode(t)
+	qc := rawConn(t, n)
+	frames := append(openBytes(t, "s"), bytes.Repeat(requestBytes(t, &wire.Request{Seq: 1, Method: "ignored", Payload: make([]byte, 1000)}), 50)...)
+	rawStream(t, qc, append(frames, invalidFrame...))
+	for range 10 {
+		for _, end := range []func(*quic.Stream){
+			func(qs *quic.Stream) { _ = qs.Close() },
+			func(qs *quic.Stream) { qs.CancelWrite(0) },
+			func(qs *quic.Stream) {
+				_, _ = qs.Write(append(invalidFrame, frames...))
+				_ = qs.Close()
+			},
+		} {
+			qs, err := qc.OpenStream()
+			rig.Must(t, err)
+			_, err = qs.Write(frames)
+			rig.Must(t, err)
+			end(qs)
+			_, _ = io.Copy(io.Discard, qs) // until the node has ended the stream too
+		}
 	}
-	if sum -= p.remove(1) + p.remove(1) + p.remove(2) + p.remove(2); sum != 0 || len(p.bySeq) != 0 {
-		t.Errorf("%d bytes and %d requests stay after their responses", sum, len(p.bySeq))
-	}
+	rig.ShortTimeout.Eventually(t, "only the connection counts", func() bool {
+		_, users := budget.Stats()
+		return users.Bytes < quicConnBytes+streamBytes
+	})
+}
+
+// P9: frames that wait in QUIC count with their memory, although flow control has kept their data small.
+func TestUnreadFramesAreCounted(t *testing.T) {
+	n, budget := newSmallNode(t)
+	qs, err := rawConn(t, n).OpenStream()
+	rig.Must(t, err)
+	const unreadBytes = 48 << 10
+	_, err = qs.Write(slices.Concat(openBytes(t, "s"), requestBytes(t, &wire.Request{Seq: 1, Method: "pause"}), make([]byte, unreadBytes)))
+	rig.Must(t, err)
+	rig.ShortTimeout.Eventually(t, "the frames count", func() bool {
+		strangers, users := budget.Stats()
+		return strangers.Bytes == 0 && users.Bytes > quicConnBytes+streamBytes+unreadBytes
+	})
+}
+
+var invalidFrame = []byte{0, 0, 0, 1, 0xff}
+
+func requestBytes(t *testing.T, r *wire.Request) []byte {
+	return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: r}})
 }
 
 // loginClock ends the wait for a first login when the test says so.

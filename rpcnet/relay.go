@@ -59,13 +59,23 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	// too.
 	stop := context.AfterFunc(ctx, func() { up.Reset(wire.Code_MOVED) })
 
+	// An owner reads no further frame while an attach waits. Such frames would use up the flow control window of all
+	// clients that share the connection to the owner, so they wait here for its response.
+	mayWait := first.GetAttach() != nil && first.GetAttach().GetMigration() == 0
+	response := firstRead{Reader: qs, done: make(chan struct{})}
+	beforeSend := func() {
+		if mayWait {
+			<-response.done
+		}
+		expectAck()
+	}
 	var clientDone atomic.Bool
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		relayToOwner(st, up, expectAck)
+		relayToOwner(st, up, beforeSend)
 		clientDone.Store(true)
 	})
-	err = relayToClient(ctx, qs, st, first.GetAttach().GetMigration() != 0)
+	err = relayToClient(ctx, &response, st, first.GetAttach().GetMigration() != 0)
 	if err == nil {
 		stop() // the client reads the last frame first, and then finishes
 	}
@@ -83,6 +93,18 @@ func (s *Server) Relay(ctx context.Context, st *Stream, first *wire.ClientFrame,
 	}
 	wg.Wait()
 	return err
+}
+
+// firstRead is a reader that closes done when its first Read has returned.
+type firstRead struct {
+	io.Reader
+	done chan struct{}
+	once sync.Once
+}
+
+func (r *firstRead) Read(b []byte) (int, error) {
+	defer r.once.Do(func() { close(r.done) })
+	return r.Reader.Read(b)
 }
 
 // forwardedFrame returns a relayed stream's first frame for the owner. The
@@ -119,8 +141,8 @@ func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 		}
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
+		buffer.Set(st.holding, cap(frame))
 		if room := up.BacklogDrained(); room != nil {
-			buffer.Set(st.holding, cap(frame))
 			<-room
 		}
 		beforeSend()
@@ -135,7 +157,7 @@ func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 
 // relayToClient forwards the owner's frames to the client, up to the last frame. If
 // retry is set, a failure before the first frame has the code RETRY.
-func relayToClient(ctx context.Context, qs MuxStream, st *Stream, retry bool) error {
+func relayToClient(ctx context.Context, qs io.Reader, st *Stream, retry bool) error {
 	r := bufio.NewReaderSize(qs, StreamReadBytes)
 	var buf, frame []byte
 	var buffers connlimit.Gauge

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/test/rig"
 )
 
 // TestRelayedClientThatDoesNotReadHoldsUpNobody: the sessions that are relayed between two
@@ -39,23 +40,55 @@ func TestRelayedClientThatDoesNotReadHoldsUpNobody(t *testing.T) {
 		}
 	})
 	nodes.Store(cl)
-	attach := func(id string) []byte {
-		return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-			Version: wire.Version, Session: id, Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes), Relay: true,
-		}}})
-	}
 	raw := rawConn(t, cl.nodes[0])
 	for range cap(sent) { // together more than the window of the connection between the nodes
 		qs, err := raw.OpenStreamSync(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := qs.Write(attach("does not")); err != nil {
+		if _, err := qs.Write(relayedAttachBytes(t, "does not")); err != nil {
 			t.Fatal(err)
 		}
 		<-sent
 	}
-	if frames := rawStream(t, rawConn(t, cl.nodes[0]), attach("reads")); len(frames) != 17 {
+	if frames := rawStream(t, rawConn(t, cl.nodes[0]), relayedAttachBytes(t, "reads")); len(frames) != 17 {
 		t.Errorf("a client that reads got %d frames", len(frames))
 	}
+}
+
+func TestRelayedAttachThatWaitsHoldsUpNobody(t *testing.T) {
+	var nodes atomic.Pointer[fakeCluster]
+	waiting := make(chan struct{}, 1)
+	cl := newFakeCluster(t, 2, func(c *ServerConfig) {
+		c.Serve = func(st *Stream, first *wire.ClientFrame) {
+			switch a, cl := first.GetAttach(), nodes.Load(); {
+			case a.GetRelay():
+				_ = cl.nodes[0].srv.Relay(context.Background(), st, first, RelayTarget{Addrs: []string{cl.nodes[1].addr()}, TLS: cl.nodes[0].relay})
+			case a.GetSession() == "waits":
+				waiting <- struct{}{}
+				<-st.Context().Done()
+			default:
+				st.Bye(wire.Code_UNKNOWN_SESSION, "it has arrived")
+			}
+		}
+	})
+	nodes.Store(cl)
+	call := requestBytes(t, &wire.Request{Seq: 1, Method: "m", Payload: make([]byte, 512<<10)})
+	for range 8 { // together more than the window of the connection between the nodes
+		qs, err := rawConn(t, cl.nodes[0]).OpenStream()
+		rig.Must(t, err)
+		_, err = qs.Write(append(relayedAttachBytes(t, "waits"), call...))
+		rig.Must(t, err)
+		rig.ShortTimeout.Eventually(t, "the attach arrives at the owner", func() bool { return len(waiting) > 0 })
+		<-waiting
+	}
+	if frames := rawStream(t, rawConn(t, cl.nodes[0]), relayedAttachBytes(t, "other")); len(frames) != 1 || frames[0].GetBye().GetCode() != wire.Code_UNKNOWN_SESSION {
+		t.Errorf("another client got %v", frames)
+	}
+}
+
+func relayedAttachBytes(t *testing.T, session string) []byte {
+	return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+		Version: wire.Version, Session: session, Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes), Relay: true,
+	}}})
 }

@@ -180,6 +180,7 @@ func (s *Server) serveConn(qc MuxConn) {
 		c.endLoginWait()
 	} else if conn, ok := qc.(quicConn); ok {
 		c.unsent = &unsentBytes{conn: conn}
+		c.unread = handshakeOf(qc).unread
 		s.workers.Go(func() { countReceived(c.untilLogin, conn, holding) })
 	}
 	s.serveStreams(c, &c.writer)
@@ -245,7 +246,7 @@ func closeConn(mc MuxConn) {
 // addStream wraps a connection's stream in a Stream and registers it. If the budget has no room for the stream, it closes the
 // connection and returns nil. That cannot happen to a relay.
 func (s *Server) addStream(c *serverConn, qs MuxStream, w writer) *Stream {
-	st, ok := newStream(s, c, qs, w)
+	st, ok := newStream(s, c, c.unread.track(qs), w)
 	if !ok {
 		shedConn(c.qc)
 		return nil

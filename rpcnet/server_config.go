@@ -200,6 +200,7 @@ func quicServerConfig(c ServerConfig) *quic.Config {
 		MaxIncomingStreams:             int64(c.StreamsPerConnMax),
 		Allow0RTT:                      true,
 		MaxIncomingUniStreams:          -1,
+		Tracer:                         traceUnreadFrames,
 	}
 }
 

@@ -40,11 +40,10 @@ type Stream struct {
 	listens bool
 	meter   Meter // nil: none
 
-	// holding is the stream's part of ServerConfig.Budget. It includes input, the size of buf, and the pending requests.
+	// holding is the stream's part of ServerConfig.Budget. It includes input, the size of buf.
 	holding         *connlimit.Holding
 	input           connlimit.Gauge
-	frameBytes      int // what has arrived of the current frame
-	pending         pendingRequests
+	frameBytes      int         // what has arrived of the current frame
 	grant           *wire.Grant // see SetGrant
 	isAuthenticated atomic.Bool
 
@@ -105,11 +104,10 @@ func (st *Stream) Recv() (*wire.ClientFrame, error) {
 		st.Bye(wire.CodeOf(err), wire.AsError(err).Message)
 		return nil, err
 	}
-	if r := f.GetRequest(); r != nil && st.holding.IsCounted() {
-		st.holding.Grow(st.pending.add(r))
-	}
 	if st.meter != nil {
+		st.holding.Grow(len(b)) // f has a copy
 		err = st.meter.AwaitFrame(st.ctx, f)
+		st.holding.Grow(-len(b))
 	}
 	return f, err
 }
@@ -187,8 +185,8 @@ func (st *Stream) Send(f *wire.ServerFrame) error {
 	if f.GetAttached() != nil {
 		st.markAttached()
 	}
-	if r := f.GetResponse(); r != nil {
-		st.countResponse(r)
+	if r := f.GetResponse(); r != nil && st.meter != nil {
+		st.meter.ChargeResponse(len(r.GetPayload()))
 	}
 	if last {
 		st.mu.Lock()
@@ -205,15 +203,6 @@ func (st *Stream) Send(f *wire.ServerFrame) error {
 		st.endLocked()
 	}
 	return err
-}
-
-func (st *Stream) countResponse(r *wire.Response) {
-	if st.holding.IsCounted() {
-		st.holding.Grow(-st.pending.remove(r.GetSeq()))
-	}
-	if st.meter != nil {
-		st.meter.ChargeResponse(len(r.GetPayload()))
-	}
 }
 
 // sendRaw is Send for an encoded frame with its header.

@@ -82,6 +82,7 @@ func (s *session) recordTurn(q *queue) {
 func (q *queue) remove(r *request) {
 	delete(q.waiting, r.prev)
 	delete(q.bySeq, r.seq)
+	q.att.release(r)
 }
 
 // hasQueuedWrite reports whether a write waits for a later batch.

@@ -59,7 +59,10 @@ type fakeLink struct {
 	shaking *handshake
 	// pushed, if set, is called for each push.
 	pushed func()
+	memory atomic.Int64 // see CountMemory
 }
+
+func (l *fakeLink) CountMemory(bytes int) { l.memory.Add(int64(bytes)) }
 
 // handshake is one that the test completes.
 type handshake struct{ asked, done chan struct{} }

@@ -56,6 +56,7 @@ func (s *session) admitQuery(q *queue, r *request) *read {
 		return nil
 	}
 	q.att.pendingQueries++
+	q.att.hold(r, heldQueryBytes)
 	if s.isBehindWrite(q, r) || s.stale || s.upgrade.isPending(s) {
 		q.reads = append(q.reads, r)
 		return nil
@@ -132,6 +133,7 @@ func (rd *read) bind(w *Worker, c contents, fence handler.Fence) {
 // held.
 func (rd *read) removeFromPending() {
 	rd.att.pendingQueries--
+	rd.att.release(rd.req)
 	if rd.att.queries[rd.req.seq] == rd.req {
 		delete(rd.att.queries, rd.req.seq)
 	}

@@ -190,6 +190,7 @@ func (s *session) admitWrite(q *queue, r *request) {
 		return
 	}
 	q.bySeq[r.seq], q.waiting[r.prev] = r, r
+	q.att.hold(r, heldCallBytes)
 	s.wakeActor()
 }
 

@@ -187,6 +187,7 @@ type request struct {
 	report      *wire.AttemptRef // the attempt whose output the last run has applied
 	traceparent string           // of the caller's span; see trace.go
 	att         *attachment      // of a client's request, once it runs
+	heldBytes   int              // see attachment.hold
 }
 
 // event holds the fields of a Call that only messages, tasks and hooks have.

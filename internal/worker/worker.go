@@ -53,6 +53,8 @@ type Link interface {
 	// AwaitHandshake waits until the stream's first frame is known not to be a 0-RTT
 	// replay. It fails if the stream ends first.
 	AwaitHandshake() error
+	// CountMemory adds bytes to what the node holds for the client, or takes them away if they are negative.
+	CountMemory(bytes int)
 }
 
 // Log commits commands. done is called once, with one result for each command,

@@ -105,6 +105,8 @@ func (l *link) ConnectionInfo() *wire.Connection { return &wire.Connection{Alpn:
 // AwaitHandshake implements worker.Link: a handshake is behind every stream here.
 func (l *link) AwaitHandshake() error { return nil }
 
+func (l *link) CountMemory(int) {}
+
 // send puts a client's frame on its way.
 func (l *link) send(f *wire.ClientFrame) { l.up.put(clone(f)) }
 

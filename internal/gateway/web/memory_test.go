@@ -108,7 +108,7 @@ func TestRequestsOfHTTP2HaveASum(t *testing.T) {
 		}()
 	}
 	n.awaitStrangers(t, "the node sheds the stranger", hasShed)
-	_ = conn.Close()
+	// The client could keep refusals waiting too, so the node must close the connection.
 	n.awaitStrangers(t, "all memory is given back", isEmpty)
 }
 

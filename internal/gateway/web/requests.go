@@ -38,8 +38,14 @@ type requestCounter struct {
 
 func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s := r.Context().Value(socketKey{}).(*socket)
-	ctx, evict := context.WithCancel(r.Context())
-	defer evict()
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	// A client of HTTP/2 can keep any number of responses waiting, also refusals. Only the end of its connection frees them.
+	endsConn := r.ProtoMajor == 2 && !s.isProxy
+	evict := cancel
+	if endsConn {
+		evict = func() { _ = s.Conn.Close() }
+	}
 	client := c.proxies.Client(r)
 	holding, ok := s.addRequest(r, connlimit.AddressOf(client), evict)
 	if r.ProtoMajor == 2 {
@@ -52,6 +58,9 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer holding.Release()
 	}
 	if !ok {
+		if endsConn {
+			evict()
+		}
 		refuseForMemory(w, r)
 		return
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+	"golang.org/x/net/http2/hpack"
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/gateway/web"
@@ -55,6 +56,7 @@ var floods = map[string]flood{
 	"web-channels":         {userPort, sendAndWait(dialChannels, fillChannels(1))},
 	"web-buffers":          {userPort, sendAndWait(dialChannels, fillChannels(4000))},
 	"http2-requests":       {userPort, sendUnfinishedRequests},
+	"http2-responses":      {userPort, sendAndWait(dialHTTP2, blockedResponses)},
 	"quic-handshakes":      {userPort, beginQUICHandshake},
 	"quic-streams":         {userPort, fillQUICStreams},
 	"management-hellos":    {managementPort, sendAndWait(dialTCP, unfinishedHello)},
@@ -62,6 +64,7 @@ var floods = map[string]flood{
 	"redis-commands":       {redisPort, sendAndWait(dialTCP, unfinishedRedisCommands)},
 	"monitor-headers":      {httpPort, sendAndWait(dialTCP, unfinishedHeader)},
 	"users-frames":         {userPort, asUser(sendUnfinishedFrame)},
+	"users-calls":          {userPort, asUser(leaveCallsWaiting)},
 	"users-replies":        {userPort, asUser(leaveRepliesUnread)},
 }
 
@@ -97,8 +100,9 @@ func beFlood(ctx context.Context) error {
 
 type dialFunc func(context.Context, source) (net.Conn, error)
 
-func dialTCP(ctx context.Context, s source) (net.Conn, error)  { return s.dial(ctx) }
-func dialHTTP(ctx context.Context, s source) (net.Conn, error) { return s.dialWeb(ctx, "http/1.1") }
+func dialTCP(ctx context.Context, s source) (net.Conn, error)   { return s.dial(ctx) }
+func dialHTTP(ctx context.Context, s source) (net.Conn, error)  { return s.dialWeb(ctx, "http/1.1") }
+func dialHTTP2(ctx context.Context, s source) (net.Conn, error) { return s.dialWeb(ctx, "h2") }
 
 func dialChannels(ctx context.Context, s source) (net.Conn, error) {
 	return s.dialWebSocket(ctx, web.SubprotocolMux)
@@ -198,6 +202,30 @@ func sendUnfinishedRequests(ctx context.Context, s source) error {
 	return nil
 }
 
+// blockedResponses has the requests of a connection of HTTP/2 that has no room for a response (RFC 9113, section 6.9.2).
+// Each has the longest header that the node accepts.
+var blockedResponses = func() []byte {
+	const headers, settings, endStreamAndHeaders, initialWindowSize = 1, 4, 5, 4
+	frames := []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+	add := func(kind, flags byte, stream uint32, body []byte) {
+		frames = endian.BigEndian.AppendUint32(frames, uint32(len(body))<<8|uint32(kind))
+		frames = append(endian.BigEndian.AppendUint32(append(frames, flags), stream), body...)
+	}
+	add(settings, 0, 0, []byte{0, initialWindowSize, 0, 0, 0, 0})
+	var block bytes.Buffer
+	encoder := hpack.NewEncoder(&block)
+	fields := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: "/"}, {Name: ":authority", Value: "n"}}
+	fields = append(fields, slices.Repeat([]hpack.HeaderField{{Name: "cookie", Value: strings.Repeat("x", 1000)}}, 15)...)
+	for i := range uint32(128) {
+		block.Reset()
+		for _, f := range fields {
+			_ = encoder.WriteField(f) // a Buffer does not fail
+		}
+		add(headers, endStreamAndHeaders, 2*i+1, block.Bytes())
+	}
+	return frames
+}()
+
 // dialQUIC makes a connection from a socket of its own, which wrap may change.
 func dialQUIC(ctx context.Context, s source, wrap func(net.PacketConn) net.PacketConn) (*quic.Conn, error) {
 	socket, err := net.ListenPacket("udp", s.host+":0")
@@ -278,6 +306,17 @@ var almostLargestFrame = unfinishedFrame(wire.FrameBytesMax, wire.FrameBytesMax-
 func sendUnfinishedFrame(p page) error {
 	_, err := p.Write(almostLargestFrame)
 	return err
+}
+
+// leaveCallsWaiting sends large calls that each follow one that is never sent.
+func leaveCallsWaiting(p page) error {
+	for i := range uint64(100) {
+		r := &wire.Request{Seq: 2*i + 2, Prev: 2*i + 1, Attempt: 1, Method: kv.MethodPut, Traceparent: string(large)}
+		if err := p.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: r}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func leaveRepliesUnread(p page) error {

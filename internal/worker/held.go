@@ -1,0 +1,16 @@
+package worker
+
+// The memory of a client's request that has no response yet, beside its fields. A query has a goroutine.
+const (
+	heldCallBytes  = 1 << 10
+	heldQueryBytes = 6 << 10
+)
+
+// hold counts a request that the session keeps towards its client's memory (P9), until release or the end of the stream.
+func (a *attachment) hold(r *request, overheadBytes int) {
+	r.heldBytes = overheadBytes + len(r.method) + len(r.payload) + len(r.traceparent)
+	a.link.CountMemory(r.heldBytes)
+}
+
+// release undoes hold.
+func (a *attachment) release(r *request) { a.link.CountMemory(-r.heldBytes) }
