@@ -32,6 +32,8 @@ func (x *exchange) serveList() (err error) {
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "only a back end lists the sessions of another identity")
 	case token == nil:
 		o.Identity = user
+	case o.Identity == "" && x.params.Has("identity") && x.api.featureLevel() >= 3: // the SDKs of 0.3 always send it
+		return wire.Errorf(wire.Code_BAD_REQUEST, "the parameter identity is empty: name a user, or leave it out to list the sessions of all")
 	case strings.HasPrefix(token.GetPrefix(), o.Prefix):
 		o.Prefix = token.GetPrefix()
 	case !token.Covers(o.Prefix):
@@ -59,6 +61,12 @@ func (x *exchange) serveList() (err error) {
 	return nil
 }
 
+// featureLevel returns the cluster's level, as this node knows it.
+func (a *API) featureLevel() (level uint32) {
+	a.cfg.Views.local.View(func(st *store.Reader) { level = st.FeatureLevel() })
+	return level
+}
+
 func errNotCovered(t *wire.APIToken) error {
 	return wire.Errorf(wire.Code_PERMISSION_DENIED, "this token covers only sessions whose ids begin with %q", t.GetPrefix())
 }
@@ -78,17 +86,17 @@ func (x *exchange) checkBackend() error {
 
 func (x *exchange) serveOpenToken() error {
 	var o struct {
-		Identity   string `json:"identity"`
-		Permission string `json:"permission"`
-		TTL        uint32 `json:"ttl_s"`
+		Identity   restriction `json:"identity"`
+		Permission restriction `json:"permission"`
+		TTL        uint32      `json:"ttl_s"`
 	}
 	if err := cmp.Or(x.checkBackend(), decodeOptions(x.body, &o)); err != nil {
 		return err
 	}
-	if wire.Permission(wire.Permission_value["PERMISSION_"+strings.ToUpper(o.Permission)]) > x.who.permission {
+	if wire.Permission(wire.Permission_value["PERMISSION_"+strings.ToUpper(string(o.Permission))]) > x.who.permission {
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "an open token cannot give more than its API token's permission, which is %s", x.who.permission.Label())
 	}
-	req := admin.OpenTokenRequest{Session: x.session, Identity: o.Identity, Permission: o.Permission, LifeUS: int64(o.TTL) * time.Second.Microseconds()}
+	req := admin.OpenTokenRequest{Session: x.session, Identity: string(o.Identity), Permission: string(o.Permission), LifeUS: int64(o.TTL) * time.Second.Microseconds()}
 	t, err := x.api.cfg.CreateOpenToken(x.ctx, x.who.token.GetName(), req)
 	if err == nil {
 		x.writeJSON(http.StatusOK, struct {

@@ -301,6 +301,17 @@ func decodeOptions(body []byte, v any) error {
 	return nil
 }
 
+// restriction is an option that gives more rights if it is left out. It may not be empty or null, because that is how a
+// missing value of the caller arrives.
+type restriction string
+
+func (r *restriction) UnmarshalJSON(text []byte) error {
+	if err := json.Unmarshal(text, (*string)(r)); err != nil || *r != "" {
+		return err
+	}
+	return errors.New("an identity or a permission is empty: give it a value, or leave it out")
+}
+
 // Header values that responses share.
 var (
 	typeJSON     = []string{"application/json"}

@@ -97,11 +97,14 @@ func testLists(t *testing.T, b client) {
 	notes.expect(`200 {"sessions":[{"id":"note:3"},{"id":"note:4"}]}`, "GET /v1/sessions?after=note:2", "")
 	notes.expect(`200 {"sessions":[{"id":"note:4"}]}`, "GET /v1/sessions?identity=lister2", "")
 	notes.expect("403 permission_denied", "GET /v1/sessions?prefix=other:", "")
+	notes.expect("400 bad_request", "GET /v1/sessions?identity=", "")
+	notes.expect("400 bad_request", "PUT note:5", `{"identity":""}`)
 }
 
 func testOpenTokens(t *testing.T, b client) {
 	shop := b.as(b.c.createToken(t, admin.APITokenRequest{Name: "issuer", Prefix: "doc:", Permission: "close"}))
 	shop.expect("403 permission_denied", "POST cart:1/open-tokens", "")
+	shop.expect("400 bad_request", "POST doc:2/open-tokens", `{"identity":"bob","permission":null}`)
 	shop.expect("403 permission_denied", "POST doc:2/open-tokens", `{"permission":"internal"}`)
 	page := b.user(shop.expect("200", "POST doc:2/open-tokens", `{"identity":"bob"}`).field("token"))
 	page.expect("401 token_wrong_session", "GET /v1/sessions", "")

@@ -36,11 +36,11 @@ func (t *ttlOption) UnmarshalJSON(text []byte) error {
 // parseOpenOptions decodes the body of PUT /v1/sessions/ID.
 func parseOpenOptions(session string, body []byte) (backend.SessionOptions, error) {
 	var o struct {
-		TTL        ttlOption `json:"ttl_s"`
-		Shared     bool      `json:"shared"`
-		Disposable bool      `json:"disposable"`
-		Identity   string    `json:"identity"`
-		Secret     []byte    `json:"secret"`
+		TTL        ttlOption   `json:"ttl_s"`
+		Shared     bool        `json:"shared"`
+		Disposable bool        `json:"disposable"`
+		Identity   restriction `json:"identity"`
+		Secret     []byte      `json:"secret"`
 	}
 	err := decodeOptions(body, &o)
 	switch {
@@ -52,7 +52,7 @@ func parseOpenOptions(session string, body []byte) (backend.SessionOptions, erro
 	case o.Secret != nil && len(o.Secret) != wire.SecretBytes:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
 	}
-	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL), Shared: o.Shared, Disposable: o.Disposable, Identity: o.Identity}, err
+	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL), Shared: o.Shared, Disposable: o.Disposable, Identity: string(o.Identity)}, err
 }
 
 func (x *exchange) serveOpen() error {

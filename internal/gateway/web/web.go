@@ -256,6 +256,7 @@ func (l *listener) admit(c net.Conn) *socket {
 		release()
 		return nil
 	}
+	limitUnsent(c)
 	s.release = sync.OnceFunc(release)
 	s.input.holding = s.holding
 	return s

@@ -93,9 +93,8 @@ class Dispatcher:
     def _start(self, work: Message, exchange: Exchange, base: State) -> None:
         execute = self._execute_isolated if work.get("isolate") else self._execute
         run = execute(work, exchange, base)
-        if "account" in work:
-            run = self._usage.measure(work["account"], run)
-        self._active[exchange.id] = exchange, self._loop.create_task(run)
+        task = self._usage.start(work["account"], run) if "account" in work else self._loop.create_task(run)
+        self._active[exchange.id] = exchange, task
         self.idle.clear()
 
     async def _execute_isolated(self, work: Message, exchange: Exchange, base: State) -> None:

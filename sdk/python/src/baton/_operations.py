@@ -63,7 +63,8 @@ def revoke(cluster: Cluster, path: str, identity: str, duration: int | None, tim
 
 def list_page(cluster: Cluster, type: str, identity: str, after: str, timeout: float | None) -> Operation[tuple[list[str], str]]:
     """Returns a page of ids, and the `after` of the next page, which is empty at the end."""
-    query = urlencode({"prefix": f"{type}:" if type and ":" not in type else type, "identity": restriction("identity", identity) or "", "after": after})
+    parameters = {"prefix": f"{type}:" if type and ":" not in type else type, "identity": restriction("identity", identity), "after": after}
+    query = urlencode({name: value for name, value in parameters.items() if value})
     _, response = yield from cluster.send("GET", f"/v1/sessions?{query}", {}, b"", timeout)
     page = _decode(response)
     return [session["id"] for session in page["sessions"]], page.get("next") or ""

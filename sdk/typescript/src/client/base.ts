@@ -48,10 +48,10 @@ export abstract class BaseClient {
    */
   async *list(type = '', options: RequestOptions & { identity?: string; after?: string } = {}): AsyncGenerator<{ id: string }, void> {
     refuseEmpty(options, 'identity')
-    let { identity = '', after = '' } = options
+    let { identity, after = '' } = options
     const { shared } = this
     do {
-      const query = new URLSearchParams({ prefix: type.replace(/^[^:]+$/, '$&:'), identity, after })
+      const query = new URLSearchParams({ prefix: type.replace(/^[^:]+$/, '$&:'), after, ...identity && { identity } })
       const page = await Session.request(shared, this.#token, `/v1/sessions?${query}`, options)
       for (const session of page.sessions) {
         shared.login.check()
