@@ -41,10 +41,13 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	// A client of HTTP/2 can keep any number of responses waiting, also refusals. Only the end of its connection frees them.
-	endsConn := r.ProtoMajor == 2 && !s.isProxy
+	endsConn := s.http2 != nil && !s.isProxy
 	evict := cancel
 	if endsConn {
-		evict = func() { _ = s.Conn.Close() }
+		evict = s.abort
+	}
+	if s.http2 != nil {
+		s.http2.startRequest()
 	}
 	client := c.proxies.Client(r)
 	holding, ok := s.addRequest(r, connlimit.AddressOf(client), evict)

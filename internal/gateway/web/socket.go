@@ -26,6 +26,7 @@ type socket struct {
 	since   time.Time // when it was accepted
 	holding *connlimit.Holding
 	input   serverInput
+	http2   *http2Conn // nil unless the client has chosen HTTP/2
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -46,6 +47,9 @@ func (s *socket) Close() error {
 	s.holding.Release()
 	return s.Conn.Close()
 }
+
+// abort breaks the connection. Its server then calls Close.
+func (s *socket) abort() { _ = s.Conn.Close() }
 
 // startBufferedWrites switches to buffered writes. It must be called before other
 // goroutines write.

@@ -82,6 +82,7 @@ type Gateway struct {
 	origins origins
 	cert    func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	http    *http.Server
+	http2   *http.Server
 	server  *rpcnet.Server
 
 	workers sync.WaitGroup // every goroutine of the gateway
@@ -101,14 +102,16 @@ func New(cfg Config) (*Gateway, error) {
 			return nil, err
 		}
 	}
+	handler := g.withHandlers(g.handler())
+	if cfg.OwnHostOnly {
+		handler = httphost.RequireTrustedHost(handler, cfg.Host)
+	}
 	g.http = &http.Server{
-		Handler: requestCounter{cfg.Proxies, g.withHandlers(g.handler())}, ConnContext: withSocket, HTTP2: http2Config(),
+		Handler: requestCounter{cfg.Proxies, handler}, ConnContext: withSocket,
 		MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
-	if cfg.OwnHostOnly {
-		g.http.Handler = httphost.RequireTrustedHost(g.http.Handler, cfg.Host)
-	}
+	g.http2 = newHTTP2Server(g.http)
 	return g, nil
 }
 
@@ -134,7 +137,12 @@ func (g *Gateway) Serve(server *rpcnet.Server, l net.Listener) {
 
 // Drain closes the TCP port, and waits until the running HTTP requests have finished or ctx ends.
 // Open WebSockets are not affected.
-func (g *Gateway) Drain(ctx context.Context) { _ = g.http.Shutdown(ctx) }
+func (g *Gateway) Drain(ctx context.Context) {
+	var servers sync.WaitGroup
+	servers.Go(func() { _ = g.http2.Shutdown(ctx) })
+	_ = g.http.Shutdown(ctx)
+	servers.Wait()
+}
 
 // StopAccepting refuses new WebSockets. Open WebSockets are not affected.
 func (g *Gateway) StopAccepting() { _ = g.http.Close() }
@@ -245,7 +253,7 @@ func (l *listener) admit(c net.Conn) *socket {
 	if !ok {
 		return nil
 	}
-	conn := connlimit.Conn{Address: connlimit.AddressOf(remote), Bytes: connBytes, HasFile: true, Evict: func() { _ = c.Close() }}
+	conn := connlimit.Conn{Address: connlimit.AddressOf(remote), Bytes: connBytes, HasFile: true, Evict: s.abort}
 	if s.isProxy {
 		conn.Address = remote // each stands for another client, which its request will name
 	}
