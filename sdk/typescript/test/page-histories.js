@@ -68,10 +68,11 @@ test('a client ends when its credentials name another user', { concurrency: true
   'in an open': ({ client }) => client.open(),
   'over HTTP': ({ client, id }) => client.session(id).call('say', 1, { idempotencyKey: 'k' }),
   'in a list': ({ client }) => client.list('room').next(),
-}).map(([name, use], i) => t.test(name, async () => {
+}).map(([name, use], i) => t.test(name, async t => {
   let user = 'ada'
   const id = `room:identity-${i}`
   const client = connect({ nodes: world.nodes, timeoutMs: 60_000, credentials: () => world.token(user, i === 0 ? 2 : 3600) })
+  t.after(() => client.logOut())
   const room = client.session(id)
   await room.attach()
   user = 'bob'
