@@ -210,9 +210,15 @@ func checkSessionIdentifiers(session string, instance, cluster []byte) *wire.Err
 	return checkCluster(cluster)
 }
 
+// traceparentBytesMax leaves room for later versions of W3C Trace Context.
+const traceparentBytesMax = 256
+
 func checkRequest(r *wire.Request) *wire.Error {
 	if err := CheckMethod(r.GetMethod()); err != nil {
 		return err
+	}
+	if len(r.GetTraceparent()) > traceparentBytesMax {
+		return badRequest("a traceparent must have at most %d bytes, got %d", traceparentBytesMax, len(r.GetTraceparent()))
 	}
 	return checkSeq(r.GetSeq(), r.GetPrev(), r.GetAck())
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
@@ -10,6 +11,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
 	"github.com/baton-cluster/baton/rpcnet"
+	"github.com/baton-cluster/baton/store"
 )
 
 // UserRateDefault is the default of Config.UserRate, in bytes a second.
@@ -28,5 +30,15 @@ func (n *Node) openGate(context.Context) error {
 	})
 	n.callers.RegisterPeerCalls(n.services)
 	n.spawn(func() { n.callers.Run(n.ctx) })
+	n.spawn(n.resizeUserPool)
 	return nil
+}
+
+// resizeUserPool takes the memory of awake sessions off the users' pool, once a second until the node stops.
+func (n *Node) resizeUserPool() {
+	for env.Sleep(n.ctx, n.cfg.Clock, time.Second) == nil {
+		var awakeBytes uint64
+		n.cluster.FSM().View(func(st *store.Reader) { awakeBytes, _ = st.ByteBudget() })
+		n.budget.SetUserBytes(n.cfg.memory().UserBytes(awakeBytes))
+	}
 }

@@ -428,6 +428,9 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	if !s.keepAttachment(att) {
 		s.enqueueOp(detachOp(att, false))
 	}
+	if q := s.queues[att.name]; q != nil && q.att == att {
+		q.dropUnstarted()
+	}
 }
 
 // expelClient ends a client's stream and its byte streams with an error. s.mu is held.

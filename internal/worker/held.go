@@ -14,3 +14,18 @@ func (a *attachment) hold(r *request, overheadBytes int) {
 
 // release undoes hold.
 func (a *attachment) release(r *request) { a.link.CountMemory(-r.heldBytes) }
+
+// dropUnstarted drops the requests that have not started, because their stream has ended and no longer counts them. The
+// client sends them again when it returns. s.mu is held.
+func (q *queue) dropUnstarted() {
+	for _, r := range q.bySeq {
+		if !r.running {
+			q.remove(r)
+		}
+	}
+	for _, r := range q.reads {
+		q.att.pendingQueries--
+		q.att.release(r)
+	}
+	q.reads = nil
+}

@@ -27,3 +27,23 @@ func TestKeptRequestsAreCounted(t *testing.T) {
 	c.ok(2, "k")
 	rig.ShortTimeout.Eventually(t, "nothing counts", func() bool { return c.link.memory.Load() == 0 })
 }
+
+// P9: requests that wait behind a running one do not outlast their stream, which has counted them.
+func TestWaitingRequestsEndWithTheirStream(t *testing.T) {
+	w := newWorld(t, "a")
+	c := w.open("a", "s", false)
+	g := w.log.Hold(isWrite)
+	c.write("put", "k=1")
+	running := g.Next(t)
+	bytes := c.link.memory.Load()
+	c.write("put", "k=2")
+	c.query("get", "k")
+	c.taken()
+	c.hangUp()
+	<-c.served
+	if now := c.link.memory.Load(); now != bytes {
+		t.Errorf("the session keeps %d bytes, and the running call has %d", now, bytes)
+	}
+	g.Lift()
+	running.Apply().Answer()
+}

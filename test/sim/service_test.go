@@ -10,6 +10,7 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -143,6 +144,9 @@ func (j *jury) writeUntil(end time.Time, path writePath, wit witness) (longest t
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), j.w.serviceTime())
 		err = path.write(ctx, wit)
+		if wire.CodeOf(err) == wire.Code_CLIENT_GONE { // the fault has fenced the caller's node, and it may call again
+			err = path.write(ctx, wit)
+		}
 		cancel()
 		if err != nil {
 			break

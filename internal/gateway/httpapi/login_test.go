@@ -98,6 +98,7 @@ func testLists(t *testing.T, b client) {
 	notes.expect(`200 {"sessions":[{"id":"note:4"}]}`, "GET /v1/sessions?identity=lister2", "")
 	notes.expect("403 permission_denied", "GET /v1/sessions?prefix=other:", "")
 	notes.expect("400 bad_request", "GET /v1/sessions?identity=", "")
+	notes.expect("400 bad_request", "GET /v1/sessions?limit=1"+strings.Repeat("&after=", 16), "")
 	notes.expect("400 bad_request", "PUT note:5", `{"identity":""}`)
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -207,6 +208,7 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 	if len(pushes) == 0 {
 		p.skipTo(next)
 	}
+	defer countIfSlow(p.x.holding, pushes)()
 	for i, push := range pushes {
 		p.skipTo(push.GetSeq())
 		p.last.Seq = push.GetSeq()
@@ -217,6 +219,25 @@ func (p *pushStream) sendFrom(view *wire.SessionView) (more bool, err error) {
 		}
 	}
 	return p.last.Seq+1 < next, err
+}
+
+// countIfSlow makes large pushes count towards a client's memory once it has been slow to take them, until done is called.
+// All listeners share them at first, but a slow one keeps them after the history has dropped them (P9).
+func countIfSlow(h *connlimit.Holding, pushes []*wire.Push) (done func()) {
+	const freeBytes, patience = 8 << 10, 500 * time.Millisecond
+	bytes := 0
+	for _, push := range pushes {
+		bytes += len(push.GetPayload())
+	}
+	if bytes <= freeBytes {
+		return func() {}
+	}
+	timer := time.AfterFunc(patience, func() { h.Grow(bytes) })
+	return func() {
+		if !timer.Stop() {
+			h.Grow(-bytes)
+		}
+	}
 }
 
 // checkLife returns an error unless the stream's position is one of the given life.

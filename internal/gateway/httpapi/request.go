@@ -86,10 +86,16 @@ type request struct {
 
 var errUnknownRoute = wire.Errorf(wire.Code_UNKNOWN_ROUTE, "the API has no such route: see /v1/openapi.json, and write a / in an id or a key as %%2F")
 
+// paramsMax bounds the parameters of a query string, because each takes far more memory than its text.
+const paramsMax = 16
+
 // parse fills in q from r. It does not read the body.
 func (q *request) parse(r *http.Request) (err error) {
 	if err := q.parsePath(r.Method, r.URL.EscapedPath()); err != nil {
 		return err
+	}
+	if strings.Count(r.URL.RawQuery, "&") >= paramsMax {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a query string has at most %d parameters", paramsMax)
 	}
 	if r.URL.RawQuery != "" {
 		if q.params, err = url.ParseQuery(r.URL.RawQuery); err != nil {

@@ -3,6 +3,7 @@ package web
 import (
 	"context"
 	"crypto/tls"
+	"encoding/binary"
 	"net"
 	"net/http"
 	"sync"
@@ -16,6 +17,7 @@ const (
 	prefaceBytes     = 24
 	http2HeaderBytes = 9
 	frameTypeHeaders = 1
+	streamIDMask     = 1<<31 - 1
 )
 
 // unstartedRequestBytes is the most that a request holds before its handler counts it. A few bytes of compressed header
@@ -77,8 +79,9 @@ type http2Conn struct {
 	closed   chan struct{}
 
 	// Only Read uses these.
-	skip   int    // bytes before the next frame
-	header []byte // what has arrived of that frame's header
+	skip       int    // bytes before the next frame
+	header     []byte // what has arrived of that frame's header
+	lastStream uint32 // a header with no higher id is a trailer
 
 	mu        sync.Mutex
 	unstarted []*connlimit.Holding
@@ -99,9 +102,12 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 			break
 		}
 		c.skip = int(c.header[0])<<16 | int(c.header[1])<<8 | int(c.header[2])
-		if c.header[3] == frameTypeHeaders && !c.addRequest() {
-			c.socket.abort()
-			return 0, connlimit.ErrNoRoom
+		if stream := binary.BigEndian.Uint32(c.header[5:]) & streamIDMask; c.header[3] == frameTypeHeaders && stream > c.lastStream {
+			c.lastStream = stream
+			if !c.addRequest() {
+				c.socket.abort()
+				return 0, connlimit.ErrNoRoom
+			}
 		}
 		c.header = c.header[:0]
 	}

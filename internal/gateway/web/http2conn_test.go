@@ -26,12 +26,17 @@ func (c inputConn) Close() error               { return nil }
 // P9: the server gets no more headers than the budget has room for, although no handler has run.
 func TestRequestsCountBeforeTheyAreDecoded(t *testing.T) {
 	const room = 3
-	headers := []byte{0, 0, 2, frameTypeHeaders, 0, 0, 0, 0, 1, 0x82, 0x87}
-	data := append([]byte{0, 0, byte(len(headers)), 0, 0, 0, 0, 0, 1}, headers...)
-	request := slices.Concat(headers, data)
+	frames := make([]byte, prefaceBytes)
+	var request []byte
+	for i := range byte(10) {
+		headers := []byte{0, 0, 2, frameTypeHeaders, 0, 0, 0, 0, 2*i + 1, 0x82, 0x87}
+		data := []byte{0, 0, http2HeaderBytes, 0, 0, 0, 0, 0, 2*i + 1, 0, 0, 0, frameTypeHeaders, 0, 0, 0, 0, 99}
+		request = slices.Concat(headers, data, headers) // with a trailer
+		frames = append(frames, request...)
+	}
 	limits := connlimit.Limits{Bytes: room*unstartedRequestBytes + connBytes}
 	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)})
-	input := inputConn{input: iotest.OneByteReader(bytes.NewReader(append(make([]byte, prefaceBytes), bytes.Repeat(request, 10)...)))}
+	input := inputConn{input: iotest.OneByteReader(bytes.NewReader(frames))}
 	s := &socket{Conn: input}
 	s.holding, _ = budget.Add(connlimit.Conn{Address: "a", Bytes: connBytes, Evict: s.abort})
 	c := &http2Conn{Conn: input, socket: s, skip: prefaceBytes, closed: make(chan struct{})}

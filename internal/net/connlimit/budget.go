@@ -93,6 +93,13 @@ func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 // AddExempt returns a holding that is not counted, for a connection of another node. Its parts count from their logins.
 func (b *Budget) AddExempt() *Holding { return &Holding{budget: b, evict: func() {}} }
 
+// SetUserBytes changes the limit of the users' pool. If it holds more, its holders give way when the next one needs room.
+func (b *Budget) SetUserBytes(bytes int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.users.limits.Bytes = bytes
+}
+
 // IsCrowded reports whether strangers hold more than half of their pool.
 func (b *Budget) IsCrowded() bool {
 	b.mu.Lock()

@@ -43,8 +43,15 @@ func (m Memory) orAssumed() int { return int(cmp.Or(m, 4<<30)) }
 // 0. An eighth of those stays for the management port, the database and back ends.
 func (m Memory) ClientLimits(files int) (strangers, users connlimit.Limits) {
 	strangers = connlimit.Limits{Bytes: min(m.orAssumed()/8, 256<<20), Files: files / 8}
-	users = connlimit.Limits{Bytes: m.orAssumed() / 2, Files: files / 4 * 3}
+	users = connlimit.Limits{Bytes: m.UserBytes(0), Files: files / 4 * 3}
 	return strangers, users
+}
+
+// UserBytes returns what users may make the node hold while awakeBytes of the byte budget are in use. Both share half of
+// the memory, and users keep at least an eighth.
+func (m Memory) UserBytes(awakeBytes uint64) int {
+	half := m.orAssumed() / 2
+	return half - int(min(awakeBytes, uint64(half/4*3)))
 }
 
 // RedisBytes returns what the clients of the Redis port may hold for commands, replies and subscriptions.

@@ -51,6 +51,7 @@ type conn struct {
 	left    chan struct{} // closed when leaving is set
 	fullAt  atomic.Int64  // when the app last refused a room, in Unix nanoseconds
 	pulse   pulse
+	pinger  pinger
 	turns   turns
 
 	mu      sync.Mutex

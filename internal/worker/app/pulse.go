@@ -3,6 +3,7 @@ package app
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -41,18 +42,53 @@ func (c *conn) checkPulse() {
 	c.ping()
 }
 
-// ping sends a ping, and returns a channel that is closed by its pong.
+// ping returns a channel that is closed by the pong of a ping that is sent from now on.
 func (c *conn) ping() <-chan struct{} {
-	pong := make(chan struct{})
-	go func() {
+	return c.pinger.ping(func() bool {
 		// Ping returns when the WebSocket closes. A context that ended during its write would close the WebSocket
 		// before the app has got its error.
-		if c.ws.Ping(context.Background()) == nil {
-			c.pulse.hear()
-			close(pong)
+		if c.ws.Ping(context.Background()) != nil {
+			return false
 		}
-	}()
-	return pong
+		c.pulse.hear()
+		return true
+	})
+}
+
+// pinger keeps one ping in flight at most, and lets all callers that come meanwhile share the next. The npm package ws
+// 8.23 ends a connection on which it has 60 pongs to send. The zero value is ready to use.
+type pinger struct {
+	mu        sync.Mutex
+	isPinging bool
+	next      chan struct{} // of the ping that is yet to be sent, or nil
+}
+
+// ping returns a channel that is closed when a later call of send has returned true. Once send has failed, no channel is closed.
+func (p *pinger) ping(send func() bool) <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.next == nil {
+		p.next = make(chan struct{})
+	}
+	if !p.isPinging {
+		p.isPinging = true
+		go func() {
+			for pong := p.takeNext(); pong != nil && send(); pong = p.takeNext() {
+				close(pong)
+			}
+		}()
+	}
+	return p.next
+}
+
+// takeNext returns the channel of the next ping, or nil if nobody wants one.
+func (p *pinger) takeNext() chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	next := p.next
+	p.next = nil
+	p.isPinging = next != nil
+	return next
 }
 
 // wasResponsive reports whether the app responds now, and has not been silent since pulse.silences had a value.

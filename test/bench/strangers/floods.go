@@ -311,7 +311,7 @@ func sendUnfinishedFrame(p page) error {
 // leaveCallsWaiting sends large calls that each follow one that is never sent.
 func leaveCallsWaiting(p page) error {
 	for i := range uint64(100) {
-		r := &wire.Request{Seq: 2*i + 2, Prev: 2*i + 1, Attempt: 1, Method: kv.MethodPut, Traceparent: string(large)}
+		r := &wire.Request{Seq: 2*i + 2, Prev: 2*i + 1, Attempt: 1, Method: kv.MethodPut, Payload: large}
 		if err := p.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: r}}); err != nil {
 			return err
 		}

@@ -8,7 +8,7 @@ import { parseArgs } from 'node:util'
 import { connect } from '../../../sdk/typescript/dist/client.js'
 import { defineSession, serve } from '../../../sdk/typescript/dist/index.js'
 import { Cluster } from '../../web/cluster.mjs'
-import { startIssuer } from './issuer.mjs'
+import { createIssuer } from './issuer.mjs'
 
 const { values: options } = parseArgs({
   options: { 'slow-ms': { type: 'string', default: '30' }, seconds: { type: 'string', default: '10' }, 'app-for': { type: 'string' } },
@@ -42,7 +42,7 @@ async function timeCalls(session, seconds) {
 }
 
 async function measure(slowMs, seconds) {
-  const issuer = await startIssuer()
+  const issuer = createIssuer()
   const cluster = await Cluster.start(3, { args: issuer.flags })
   const env = { ...process.env, BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q') }
   await once(fork(new URL(import.meta.url), ['--app-for', cluster.urls()[0]], { env }), 'message')
