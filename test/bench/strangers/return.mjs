@@ -6,6 +6,7 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import net from 'node:net'
+import { setPriority } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { connect } from '../../../sdk/typescript/dist/client.js'
@@ -62,6 +63,7 @@ function openPage(url, user, token) {
 /** Opens a page for each user that the parent sends. At its next message all pages call, and it gets their errors. */
 async function bePages(url) {
   process.on('disconnect', () => process.exit())
+  setPriority(19) // real pages take no processor time from a node
   process.send('listening')
   const [users] = await once(process, 'message')
   const pages = []
@@ -92,7 +94,7 @@ async function ask(child, message) {
 
 async function measure(count) {
   const issuer = createIssuer()
-  const args = [...issuer.flags, '--memory-limit', `${limitMiB}MiB`]
+  const args = [...issuer.flags, '--profile', 'lan', '--memory-limit', `${limitMiB}MiB`]
   const cluster = await Cluster.start(1, { args: options.proxy ? [...args, '--trusted-proxies', '127.0.0.1'] : args })
   const [node] = cluster.nodes
   await startChild('--app-for', cluster.urls()[0], { ...process.env, BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q') })
