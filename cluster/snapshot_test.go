@@ -77,7 +77,6 @@ func TestOwnSnapshotDoesNotEndAfterANewerOne(t *testing.T) {
 	}
 	rig.Must(t, leader.c.TakeSnapshot())
 	rig.Must(t, leader.c.log.TrimBeforeSnapshot())
-	end := leader.c.group.SnapshotEnd()
 	late.c.group.Transport().SetIsolated(false)
 	rig.Eventually(t, "a response to the leader's snapshot", func() bool {
 		err := sendSnapshot(t, leader, late)
@@ -86,9 +85,18 @@ func TestOwnSnapshotDoesNotEndAfterANewerOne(t *testing.T) {
 	close(hang)
 	rig.Must(t, <-taken)
 
+	// After a change of leader the follower may get entries instead of the snapshot. Either way its newest snapshot must
+	// reach its log.
+	leader, _ = leaderOf(t, nodes)
+	rig.Must(t, leader.c.Barrier(testCtx(t)))
 	sameState(t, nodes)
-	want := strconv.FormatUint(end.Index, 10)
-	rig.Eventually(t, "the leader's snapshot as the newest", func() bool { return late.c.group.Raft().Stats()["last_snapshot_index"] == want })
+	first, err := late.c.log.FirstIndex()
+	rig.Must(t, err)
+	newest, err := strconv.ParseUint(late.c.group.Raft().Stats()["last_snapshot_index"], 10, 64)
+	rig.Must(t, err)
+	if newest+1 < first {
+		t.Errorf("the newest snapshot ends at %d, and the log begins at %d", newest, first)
+	}
 }
 
 // sendSnapshot sends the leader's newest snapshot, as raft does.
