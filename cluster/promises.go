@@ -237,7 +237,8 @@ func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 func (c *Cluster) FenceElectorate() lease.Electorate {
 	v := c.group.VoterConfigs()
 	earlier, complete := c.formerVoters.setsBefore(env.BootTime(c.cfg.Clock), v.Applied.Index)
-	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: v.NoChangePending() && complete}
+	mayFence := v.NoChangePending() && complete && !c.group.Contact().Status().MayHandOver
+	return lease.Electorate{Config: v.Applied.Index, Voters: v.Applied.Voters, Earlier: earlier, MayFence: mayFence}
 }
 
 func (c *Cluster) serveRenew(_ context.Context, req *wire.RenewReq) (*wire.RenewResp, error) {

@@ -333,7 +333,9 @@ func (m *sessionMachine) handleBye(now time.Duration, r *route, b *wire.Bye) {
 	case isIncompatible(err):
 		m.failAttemptOrSession(now, r, err)
 	default:
-		if b.GetCode() == wire.Code_SHUTTING_DOWN {
+		// A node that took seconds to refuse would take as long again.
+		refusedLate := b.GetCode() == wire.Code_UNAVAILABLE && r.extensions > 0
+		if b.GetCode() == wire.Code_SHUTTING_DOWN || refusedLate {
 			m.suspect(now, r.addr)
 		}
 		if r.relay && b.GetCode() == wire.Code_UNAVAILABLE {

@@ -30,6 +30,7 @@ type lookup struct {
 	nextAt  time.Duration  // when to begin the next attempt
 	callAt  time.Duration  // replaces nextAt when a call arrives; see scheduleLookup
 	round   int            // failures so far
+	expired int            // the failures among them in which a node did not respond in time
 	hops    int            // redirects followed since the last failure
 	hint    *wire.NodeInfo // the probable owner, usually from the last redirect
 	via     string         // the node that sent that redirect

@@ -174,9 +174,11 @@ func (m *sessionMachine) planHedge(now time.Duration, r *route) {
 	}
 }
 
-// attemptTimeout returns how long an opened attempt waits for a response.
+// attemptTimeout returns how long an opened attempt waits for a response. Only
+// earlier timeouts lengthen it. During an election all nodes refuse at once, and
+// that is no reason to wait longer for the one node that is silent.
 func (m *sessionMachine) attemptTimeout(now time.Duration, r *route) time.Duration {
-	timeout := m.cfg.responseTimeout << min(m.lookup.round, timeoutDoublingsMax)
+	timeout := m.cfg.responseTimeout << min(m.lookup.expired, timeoutDoublingsMax)
 	if m.storm.window(now) > 0 {
 		timeout = max(timeout, slowTimeouts*m.cfg.responseTimeout)
 	}
@@ -201,6 +203,7 @@ func (m *sessionMachine) tickAttempt(now time.Duration) {
 		m.out.wakeAt(r.deadline)
 	default:
 		r.silent = true
+		m.lookup.expired++
 		m.failUnanswered(now, wire.Errorf(wire.Code_UNAVAILABLE, "%s did not answer in time", r.addr))
 	}
 }

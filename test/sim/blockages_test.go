@@ -78,6 +78,19 @@ func TestServiceDuringEachBlockage(t *testing.T) {
 	}
 }
 
+// With a lease that is short for its profile, the followers stop renewing before the leader has noticed that nobody can
+// dial it.
+func TestUnreachableLeaderFencesNobody(t *testing.T) {
+	for _, lease := range []time.Duration{250 * time.Millisecond, time.Second} {
+		g := lightLAN
+		g.profiles = []string{"wan"}
+		g.leases = []time.Duration{lease}
+		gradedSceneOfVoters(t, g, 3, func(s *stage) {
+			s.checkBlockage(s.newJury(s.c), blockage{node: s.leader(), dir: inbound, ports: bothPorts})
+		})
+	}
+}
+
 // sceneOfVoters is a scene with the given number of voters, and one node that never votes.
 func sceneOfVoters(t *testing.T, voters int, play func(s *stage)) {
 	g := lightLAN
@@ -85,6 +98,10 @@ func sceneOfVoters(t *testing.T, voters int, play func(s *stage)) {
 		g.light = grades[name].light
 	}
 	g.profiles = []string{setting("BATON_SIM_PROFILE", "lan")}
+	gradedSceneOfVoters(t, g, voters, play)
+}
+
+func gradedSceneOfVoters(t *testing.T, g grade, voters int, play func(s *stage)) {
 	preparedScene(t, 1, g, func(w *world) {
 		for i := len(w.machines); i <= voters; i++ {
 			w.addMachine(&machine{w: w, name: fmt.Sprintf("n%d", i+1), ip: fmt.Sprintf("127.0.1.%d", i+1)})

@@ -277,3 +277,25 @@ func TestBrokenLinkBetweenCellsFencesNobody(t *testing.T) {
 		}
 	})
 }
+
+// Each message to and from the leader takes 3 s. Until a new leader is elected, the other nodes send their clients
+// away. A client that then tries the slow node must not stay with it.
+func TestServiceBesideSlowLeader(t *testing.T) {
+	g := lightLAN
+	g.profiles = []string{"wan"}
+	g.leases = []time.Duration{time.Second}
+	gradedSceneOfVoters(t, g, 3, func(s *stage) {
+		j := s.newJury(s.c)
+		for range 10 {
+			rig.Must(t, j.seat(s.admin))
+			leader, follower := s.leader(), s.followers()[0]
+			release := newNemesis(s.world, nil).hold(leader)
+			failures, _ := j.demandService(pathsVia(follower), s.serviceTime())
+			for _, failure := range failures {
+				t.Error(failure)
+			}
+			release()
+			s.healthy()
+		}
+	})
+}

@@ -108,6 +108,19 @@ func (n *nemesis) isolate(in, out bool) func() {
 	return func() { n.between(m, hosts, in, out, false) }
 }
 
+// hold delays everything to and from m by 3 s, as if its process had been stopped but its timers still ran.
+func (n *nemesis) hold(m *machine) (release func()) {
+	n.w.note("hold what goes to and from %s", m.name)
+	setDelay := func(delay time.Duration) {
+		for _, h := range n.hosts(m) {
+			n.w.net.shape(h, m.ip, func(l *link) { l.delay = delay })
+			n.w.net.shape(m.ip, h, func(l *link) { l.delay = delay })
+		}
+	}
+	setDelay(3 * time.Second)
+	return func() { setDelay(0) }
+}
+
 var faults = []fault{
 	{"closed-port", func(n *nemesis) func() { return n.closePort() }},
 	{"cut-node", func(n *nemesis) func() { return n.isolate(true, true) }},
@@ -173,22 +186,7 @@ var faults = []fault{
 	{"twice", func(n *nemesis) func() {
 		return n.shapeAll("duplicating", func(l *link) { l.dup, l.jitter = 0.3*n.rng.Float64(), 5*time.Millisecond })
 	}},
-	{"held", func(n *nemesis) func() {
-		// Everything to and from one node waits, and then comes at once: as if
-		// its process had been stopped, but for its timers.
-		m := n.machine()
-		n.w.note("hold what goes to and from %s", m.name)
-		for _, h := range n.hosts(m) {
-			n.w.net.shape(h, m.ip, func(l *link) { l.delay = 3 * time.Second })
-			n.w.net.shape(m.ip, h, func(l *link) { l.delay = 3 * time.Second })
-		}
-		return func() {
-			for _, h := range n.hosts(m) {
-				n.w.net.shape(h, m.ip, func(l *link) { l.delay = 0 })
-				n.w.net.shape(m.ip, h, func(l *link) { l.delay = 0 })
-			}
-		}
-	}},
+	{"held", func(n *nemesis) func() { return n.hold(n.machine()) }},
 	{"false-silence", func(n *nemesis) func() { return n.falseSilence() }},
 	{"late-copies", func(n *nemesis) func() { return n.lateCopies() }},
 	{"late-copies-tight-budget", func(n *nemesis) func() {

@@ -13,7 +13,8 @@
 //     them whether there is one. In an election or an outage no leader is sound, so nobody is cut off. A follower that
 //     hears a leader but can dial no majority cannot ask, and is cut off too.
 //  3. A leader that is not sound hands its office to a voter that exchanges pings with a majority. If there is no such
-//     voter, no other leader would do better, and the leader stays. So the office never goes round in a circle.
+//     voter, no other leader would do better, and the leader stays. So the office never goes round in a circle. Until
+//     that is decided, the leader fences nobody: the renewals that it misses may be its own fault.
 //
 // All waits count rounds and not time, so a process that was paused does not blame the network. The findings are hints:
 // a wrong one costs a fence or an election, which are safe at any time.
@@ -108,6 +109,8 @@ type Status struct {
 	HasMajority bool
 	// Successors is set on a leader that must hand over its office. It lists the voters that can take it.
 	Successors []string
+	// MayHandOver is true on a leader that has Successors, or that was sound a moment ago and may have some soon.
+	MayHandOver bool
 }
 
 // received is a message, and the round in which it arrived.
@@ -132,6 +135,8 @@ type Tracker struct {
 	// strikes counts the rounds of the term strikesTerm in which this server was at fault.
 	strikes     int
 	strikesTerm uint64
+	// lastSoundTerm is the last term in which this server was a sound leader.
+	lastSoundTerm uint64
 }
 
 // NewTracker returns the Tracker of the server with the id self.
@@ -204,17 +209,20 @@ func (t *Tracker) judgeLeader() Status {
 	t.starvedRounds = 0
 	if t.soundTerm() != 0 {
 		t.strikes = 0
+		t.lastSoundTerm = t.facts.Term
 		return Status{HasMajority: true}
 	}
-	var status Status
-	if t.addStrike(t.facts.Term) >= strikesMax {
-		for _, id := range t.facts.Voters {
-			if t.pongs[id].message.HasMajority {
-				status.Successors = append(status.Successors, id)
-			}
+	if t.addStrike(t.facts.Term) < strikesMax {
+		// A new leader is not sound yet either, and must fence its lost predecessor without delay.
+		return Status{MayHandOver: t.lastSoundTerm == t.facts.Term}
+	}
+	var successors []string
+	for _, id := range t.facts.Voters {
+		if t.pongs[id].message.HasMajority {
+			successors = append(successors, id)
 		}
 	}
-	return status
+	return Status{Successors: successors, MayHandOver: len(successors) > 0}
 }
 
 // judgeFollower judges a server that does not lead. hasStored is true if its log has changed in the last round.

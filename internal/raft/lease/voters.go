@@ -12,7 +12,8 @@ type Electorate struct {
 	Voters []string
 	// Earlier are former sets of voters that may still support a lease.
 	Earlier [][]string
-	// MayFence is true if Earlier is complete and no change of voters is pending.
+	// MayFence is true if Earlier is complete, no change of voters is pending, and the leader is not about to hand over
+	// its office.
 	MayFence bool
 }
 
