@@ -7,8 +7,7 @@ import (
 )
 
 // Scenarios are the counterexamples to earlier drafts of the rules, played
-// against the store that ships. Each has a mutant that removes its rule and
-// makes it fail (see ledger_test.go).
+// against the store that ships.
 
 // tale is one scenario's log.
 type tale struct {

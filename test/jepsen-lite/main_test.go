@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -20,20 +19,11 @@ import (
 )
 
 // tryMutant runs jepsen-lite on a binary and returns its exit code and report.
-// self, where set, is another build of jepsen-lite to do it with.
-func tryMutant(t *testing.T, self, bin, faults, seed, duration string, more ...string) (int, report) {
+func tryMutant(t *testing.T, bin, faults, seed, duration string, more ...string) (int, report) {
 	t.Helper()
 	var out, errs bytes.Buffer
 	args := append([]string{"--node", bin, "--faults", faults, "--seed", seed, "--duration", duration, "--json", "--report", filepath.Join(t.TempDir(), "report.html")}, more...)
-	var code int
-	if self == "" {
-		code = program(t.Context(), args, &out, &errs)
-	} else {
-		cmd := exec.CommandContext(t.Context(), self, args...)
-		cmd.Stdout, cmd.Stderr = &out, &errs
-		_ = cmd.Run() // its exit code says how it went
-		code = cmd.ProcessState.ExitCode()
-	}
+	code := program(t.Context(), args, &out, &errs)
 	var r report
 	if code != exitOK && code != exitViolation && code != exitUndecided {
 		t.Fatalf("exit %d: %s", code, errs.String())
@@ -53,18 +43,18 @@ const seedsMax = 3
 // TestMutants: the product as it is passes, and the same source with one rule
 // taken out does not.
 func TestMutants(t *testing.T) {
-	if os.Getenv("BATON_MUTANTS") == "" || raceDetector {
-		t.Skip("builds and runs clusters for minutes: make mutants")
+	if os.Getenv(mutants.EnvRun) == "" || raceDetector {
+		t.Skip("builds and runs clusters for minutes: make mutants-jepsen")
 	}
 	root, err := proc.Root()
 	if err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	var all []string
+	all := []string{staleCache.Nemesis}
 	var visible []mutants.Mutant
 	for _, m := range mutants.All {
-		if m.Nemesis != "" {
+		if m.Nemesis != "" && m.IsSelected() {
 			visible = append(visible, m)
 			all = append(all, m.Nemesis)
 		}
@@ -73,7 +63,7 @@ func TestMutants(t *testing.T) {
 	if err := buildNode(t.Context(), root, good, ""); err != nil {
 		t.Fatal(err)
 	}
-	code, r := tryMutant(t, "", good, strings.Join(all, ","), "1", "20s")
+	code, r := tryMutant(t, good, strings.Join(all, ","), "1", "20s")
 	if code != exitOK {
 		t.Fatalf("the product itself: %v", slices.Concat(r.Violations, r.Undecided))
 	}
@@ -83,28 +73,24 @@ func TestMutants(t *testing.T) {
 			if strings.Contains(m.Nemesis, "app-") {
 				requireSDK(t)
 			}
-			overlay := plant(t, root, m)
-			self, bin := "", filepath.Join(dir, "mutant")
-			if m.Client {
-				self, bin = filepath.Join(dir, "jepsen"), good
-				err = proc.BuildProgram(t.Context(), ".", ".", self, overlay)
-			} else {
-				err = buildNode(t.Context(), root, bin, overlay)
-			}
-			if err != nil {
+			bin := filepath.Join(dir, "mutant")
+			if err := buildNode(t.Context(), root, bin, plant(t, root, m)); err != nil {
 				t.Fatal(err)
 			}
-			catchMutant(t, m, self, bin)
+			catchMutant(t, m, bin)
 		})
 	}
-	t.Run(staleCache.Name, func(t *testing.T) { catchMutant(t, staleCache, "", good, "--sdk", mutateSDK(t, staleCache.Edits)) })
+	if staleCache.IsSelected() {
+		t.Run(staleCache.Name, func(t *testing.T) {
+			catchMutant(t, staleCache, good, "--sdk", mutateSDK(t, staleCache.Edits))
+		})
+	}
 }
 
-// TestCellMutants: a run with cells finds each mutant of their invariants. BATON_MUTANTS is 1, or lists names.
+// TestCellMutants: a run with cells finds each mutant of their invariants.
 func TestCellMutants(t *testing.T) {
-	names := os.Getenv("BATON_MUTANTS")
-	if names == "" || raceDetector {
-		t.Skip("builds and runs clusters for minutes: make mutants")
+	if os.Getenv(mutants.EnvRun) == "" || raceDetector {
+		t.Skip("builds and runs clusters for minutes: make mutants-jepsen")
 	}
 	root, err := proc.Root()
 	if err != nil {
@@ -112,7 +98,7 @@ func TestCellMutants(t *testing.T) {
 	}
 	bin := filepath.Join(t.TempDir(), "mutant")
 	for _, m := range mutants.All {
-		if !m.Cells || names != "1" && !slices.Contains(strings.Split(names, ","), m.Name) {
+		if !m.Cells || !m.IsSelected() {
 			continue
 		}
 		t.Run(m.Name, func(t *testing.T) {
@@ -120,7 +106,7 @@ func TestCellMutants(t *testing.T) {
 				t.Fatal(err)
 			}
 			m.Nemesis = "all"
-			catchMutant(t, m, "", bin, "--cells", "3")
+			catchMutant(t, m, bin, "--cells", "3")
 		})
 	}
 }
@@ -139,10 +125,10 @@ func plant(t *testing.T, root string, m mutants.Mutant) (overlay string) {
 }
 
 // catchMutant fails unless a run with one of seedsMax seeds fails. A mutant that makes the cluster hang leaves the run undecided.
-func catchMutant(t *testing.T, m mutants.Mutant, self, bin string, more ...string) {
+func catchMutant(t *testing.T, m mutants.Mutant, bin string, more ...string) {
 	t.Helper()
 	for seed := 1; seed <= seedsMax; seed++ {
-		code, r := tryMutant(t, self, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
+		code, r := tryMutant(t, bin, m.Nemesis, strconv.Itoa(seed), "15s", more...)
 		if code != exitOK {
 			t.Logf("%s: caught with seed %d, %s: %v", m.Fault, seed, r.Conclusion(), slices.Concat(r.Violations, r.Undecided)[0])
 			_ = os.RemoveAll(r.Dir)

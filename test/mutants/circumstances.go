@@ -14,11 +14,6 @@ var (
 			"\tif err == nil && answers.Add(1)%50 == 0 {\n\t\tresults, err = nil, wire.Errorf(wire.Code_UNAVAILABLE, \"the answer is lost\")\n\t}\n\tif err == nil && len(results) != b.commands {",
 		},
 	}
-	// RepeatedImports: the response to each ImportSessions of a handoff's leader is lost once.
-	RepeatedImports = []Edit{{
-		"internal/leader/cells/import.go", "\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
-		"\t_, _ = p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
-	}}
 	// LateNews: a node without a lease, as one that woke up, hears of its own fence,
 	// and of all that is in the log, a second later.
 	LateNews = []Edit{

@@ -1,6 +1,9 @@
-// Package mutants plants single faults in the product's source, with
-// `go build -overlay`, so that no switch for them lives in the product. A
-// checker that passes a mutant proves nothing about the rest.
+// Package mutants tests the checkers: the explorer, the simulation and jepsen-lite. It plants single faults in the
+// product's source with `go build -overlay`, so that no switch for them lives in the product.
+//
+// A mutant quotes the product's code, so each one makes a later change more expensive. Add one only for a new invariant
+// that a checker guards, or for a fault that has lost data. To show that an ordinary test can fail, break the code once
+// when you write the test, and keep no patch.
 package mutants
 
 import (
@@ -8,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -19,28 +23,35 @@ type Edit struct {
 	Old, New string
 }
 
-// Mutant is a fault: one rule taken out, wherever it is kept.
+// Mutant is a fault that a checker must find. It takes one rule out at each place that keeps the rule, because a
+// guard whose twin stands would only show that the twin works.
+//
+// Test, Storm, Nemesis and Cells name the checkers. At least one is set, and each that is set must find the fault.
 type Mutant struct {
-	Name  string
-	Fault string // what is taken out
-	// Package is whose own tests should notice, "" where only a whole cluster can.
-	// Tests, where set, are those that see the fault without fail.
-	Package, Tests string
-	// Nemesis has the kinds of jepsen-lite's faults that bring it to light; ""
-	// where they are not known to. Client: the fault is in the client library, so
-	// it is jepsen-lite itself that is built with it, not the nodes.
-	Nemesis string
-	Client  bool
-	// Storm has the kinds of the simulation's faults that bring it to light, "" where
-	// they are not known.
+	Name      string
+	Invariant string // the promise or invariant that the fault breaks, by its number in ARCHITECTURE.md
+	Fault     string // what goes wrong
+	// Test is a scenario of the explorer or of the simulation, in the form of go test -run. Package is its folder.
+	Package, Test string
+	// Storm lists the simulation's random faults under which the fault shows, separated by commas.
 	Storm string
-	// Cells: a cluster that grows and shrinks by cells shows the fault.
+	// Nemesis lists the faults of jepsen-lite under which the fault shows, separated by commas.
+	Nemesis string
+	// Cells is true if the fault shows while a cluster grows and shrinks by cells, in the simulation and in jepsen-lite.
 	Cells bool
-	// OwnBuild keeps the mutant out of the shared build. Set it if the fault is in a process that does not inherit EnvActive.
-	OwnBuild bool
-	// Scenario of test/paths shows the fault on every path of the Clients, which are separated by spaces.
-	Scenario, Clients string
-	Edits             []Edit
+	Edits []Edit
+}
+
+// All lists the mutants.
+var All = slices.Concat(sessionMutants, clusterMutants, regressions)
+
+// EnvRun is the environment variable that selects mutants: "1" for all, or a list of names with commas.
+const EnvRun = "BATON_MUTANTS"
+
+// IsSelected reports whether EnvRun selects m.
+func (m Mutant) IsSelected() bool {
+	names := os.Getenv(EnvRun)
+	return names == "1" || slices.Contains(strings.Split(names, ","), m.Name)
 }
 
 // Overlay writes the changed files and the overlay file under dir, and returns

@@ -42,8 +42,11 @@ func TestUpToDate(t *testing.T) {
 				t.Errorf("%s changes nothing in %s: %v %v", m.Name, src, errA, errB)
 			}
 		}
-		if m.Tests != "" && !declared(t, filepath.Join(root, m.Package), m.Tests) {
-			t.Errorf("%s: package %s has no %s", m.Name, m.Package, m.Tests)
+		if m.Test == "" && m.Storm == "" && m.Nemesis == "" && !m.Cells {
+			t.Errorf("%s names no checker", m.Name)
+		}
+		if m.Test != "" && !declared(t, filepath.Join(root, m.Package), m.Test) {
+			t.Errorf("%s: package %s has no %s", m.Name, m.Package, m.Test)
 		}
 		for f := range strings.SplitSeq(m.Storm, ",") {
 			if m.Storm != "" && !strings.Contains(storms, "\n\t{\""+f+"\", func(") {

@@ -46,19 +46,19 @@ func TestNegative(t *testing.T) { if sum(true, -1) != 0 { t.Fail() } }`)},
 		t.Fatal(err)
 	}
 	list := []Mutant{
-		{Name: "method", Tests: "--- FAIL: TestReset", Edits: []Edit{{"m.go", "c.n = first", ""}}},
-		{Name: "sign", Tests: "--- FAIL: TestSum", Edits: []Edit{{"m.go", "n += v", "n -= v"}}},
-		{Name: "condition", Tests: "--- FAIL: TestNegative", Edits: []Edit{{"m.go", "v < 0", "false"}}},
+		{Name: "method", Test: "--- FAIL: TestReset", Edits: []Edit{{"m.go", "c.n = first", ""}}},
+		{Name: "sign", Test: "--- FAIL: TestSum", Edits: []Edit{{"m.go", "n += v", "n -= v"}}},
+		{Name: "condition", Test: "--- FAIL: TestNegative", Edits: []Edit{{"m.go", "v < 0", "false"}}},
 		{Name: "harmless", Edits: []Edit{{"m.go", "v < 0", "v <= 0"}}},
-		{Name: "constant", Tests: "--- FAIL: TestReset", Edits: []Edit{{"m.go", "first = 0", "first = 1"}}},
+		{Name: "constant", Test: "--- FAIL: TestReset", Edits: []Edit{{"m.go", "first = 0", "first = 1"}}},
 	}
 	r, err := NewRunner(root, t.TempDir(), list)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, m := range list {
-		if failure, _, err := r.Test(m, "", nil); failure != m.Tests || err != nil || r.shared[m.Name] != (m.Name != "constant") {
-			t.Errorf("%s: got %q, %v, want %q; in the shared build: %v", m.Name, failure, err, m.Tests, r.shared[m.Name])
+		if failure, _, err := r.Test(m, "", nil); failure != m.Test || err != nil || r.shared[m.Name] != (m.Name != "constant") {
+			t.Errorf("%s: got %q, %v, want %q; in the shared build: %v", m.Name, failure, err, m.Test, r.shared[m.Name])
 		}
 	}
 }

@@ -26,7 +26,7 @@ type schema map[string]map[int]string
 // add adds a mutant, and reports whether that was possible: the mutant must change nothing but the bodies of functions.
 func (s schema) add(root string, m Mutant) (bool, error) {
 	changed, err := m.apply(root)
-	if err != nil || m.OwnBuild {
+	if err != nil {
 		return false, err
 	}
 	added := schema{}

@@ -1,14 +1,13 @@
-SOAK += mutants
-mutants.needs = node npm python3
+SOAK += mutants mutants-jepsen
+mutants-jepsen.needs = node npm
 
-.PHONY: mutants mutants-listed mutants-checkers
-mutants: mutants-listed mutants-checkers ## the tests on the product with one rule taken out at a time: some layer must notice
+MUTANTS ?= 1
 
-mutants-listed: sdk ## the mutants of test/mutants; PIECE=2/3 runs the second of three pieces
-	sdk/python/tests/setup.sh
-	BATON_MUTANTS=1 BATON_MUTANTS_PIECE=$(PIECE) $(GOTEST) -count=1 -parallel 4 -timeout 8h -run 'TestCaught(OnEveryPath)?$$' -v ./test/mutants
+.PHONY: mutants
+mutants: ## the explorer and the simulation must find each planted fault, or those in MUTANTS=dedup,unsynced
+	BATON_MUTANTS=$(MUTANTS) $(GOTEST) -count=1 -timeout 2h -run TestCaught -v ./test/mutants
 
-mutants-checkers: sdk ## the mutants that the checkers of the explorer, the demo and jepsen-lite must notice
-	BATON_MUTANTS=1 $(GOTEST) -count=1 -timeout 1h -run TestLedgerMutants -v ./test/explore
+.PHONY: mutants-jepsen
+mutants-jepsen: sdk ## jepsen-lite and the demo must find the planted faults too
 	BATON_MUTANTS=1 $(GOTEST) -count=1 -timeout 1h -run TestDemoFindsMutants -v ./internal/lab/demo
-	cd test/jepsen-lite && BATON_MUTANTS=1 $(GOTEST) -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .
+	cd test/jepsen-lite && BATON_MUTANTS=$(MUTANTS) $(GOTEST) -count=1 -timeout 1h -run 'Test(Cell)?Mutants' -v .

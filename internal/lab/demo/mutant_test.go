@@ -57,8 +57,8 @@ func runDemo(t *testing.T, bin string) Result {
 // taken out where it is needed often, for what the demo breaks hits by chance; with
 // the rule the demo passes there, and as the product is, it passes in `make demo`.
 func TestDemoFindsMutants(t *testing.T) {
-	if os.Getenv("BATON_MUTANTS") == "" || raceDetector {
-		t.Skip("builds and runs clusters for minutes: make mutants")
+	if os.Getenv(mutants.EnvRun) == "" || raceDetector {
+		t.Skip("builds and runs clusters for minutes: make mutants-jepsen")
 	}
 	for name, circumstance := range map[string][]mutants.Edit{"dedup": mutants.LostAnswers, "stale-owner": mutants.LateNews} {
 		t.Run(name, func(t *testing.T) {

@@ -1,0 +1,249 @@
+package mutants
+
+// clusterMutants break the rules of leases, of the disk, of backups and of cells.
+var clusterMutants = []Mutant{
+	{
+		Name:      "promise-after-withdrawal",
+		Invariant: "L2",
+		Fault:     "a server promises what it has agreed to fence",
+		Package:   "internal/raft/lease",
+		Test:      "TestExplore",
+		Edits: []Edit{
+			{
+				"internal/raft/lease/server.go",
+				"\tcase s.withdrawn[r.Incarnation]:\n\t\treturn wire.Code_LEASE_WITHDRAWN\n",
+				"",
+			},
+		},
+	},
+	{
+		Name:      "restart-withdraws",
+		Invariant: "L3",
+		Fault:     "a server that has restarted withdraws at once",
+		Package:   "internal/raft/lease",
+		Test:      "TestExplore",
+		Edits: []Edit{
+			{"internal/raft/lease/server.go", "quiet: now + bound, bound: bound}", "quiet: now, bound: bound}"},
+		},
+	},
+	{
+		Name:      "former-voters-forgotten",
+		Invariant: "L4",
+		Fault:     "a worker is fenced while it holds a lease from former voters",
+		Package:   "internal/raft/lease",
+		Test:      "TestExplore/voters_change_under_a_lease",
+		Edits: []Edit{
+			{
+				"internal/raft/lease/poll.go",
+				"\t\tif p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n",
+				"\t\tif false && p.countMatchingVoters(voters, match) < blockingMinority(len(voters)) {\n",
+			},
+		},
+	},
+	{
+		Name:      "suspicion-is-proof",
+		Invariant: "L7",
+		Fault:     "an owner that only the leader has lost is fenced while it holds its lease",
+		Package:   "test/sim",
+		Test:      "TestOwnerThatOnlyTheLeaderLostReadsNothingStale",
+		Storm:     "closed-port",
+		Nemesis:   "estrange",
+		Edits: []Edit{
+			{
+				"internal/leader/director/detect.go",
+				"\tif sus.ended {\n\t\tr.proposeFence(",
+				"\tif sus.ended || sus.why != \"\" {\n\t\tr.proposeFence(",
+			},
+		},
+	},
+	{
+		Name:      "unsynced",
+		Invariant: "P2",
+		Fault:     "the log is not synced before it is answered",
+		Storm:     "power-cut,power-cut-in-sync",
+		Edits: []Edit{
+			{
+				"internal/raft/raftlog/waldisk.go",
+				"segment.NewFiler(path, l.files)",
+				"segment.NewFiler(path, unsyncedFiles{l.files})",
+			},
+			{
+				"internal/raft/raftlog/waldisk.go",
+				"// walLog adds integrity checks, deferred syncs and the mark to the library's log.",
+				"type unsyncedFiles struct{ types.VFS }\n\nfunc (f unsyncedFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {\n\tw, err := f.VFS.Create(dir, name, size)\n\treturn unsyncedFile{w}, err\n}\n\nfunc (f unsyncedFiles) OpenWriter(dir, name string) (types.WritableFile, error) {\n\tw, err := f.VFS.OpenWriter(dir, name)\n\treturn unsyncedFile{w}, err\n}\n\ntype unsyncedFile struct{ types.WritableFile }\n\nfunc (unsyncedFile) Sync() error { return nil }\n\n// walLog adds integrity checks, deferred syncs and the mark to the library's log.",
+			},
+		},
+	},
+	{
+		Name:      "alarm-does-not-wake",
+		Invariant: "D6",
+		Fault:     "the alarm of a sleeping session does not run",
+		Package:   "test/sim",
+		Test:      "TestSleepingSessionsWake",
+		Edits: []Edit{
+			{"store/state/sleep.go", "if us > nowUS+WakeAheadUS ||", "if us > DueAlwaysUS ||"},
+		},
+	},
+	{
+		Name:      "a1-no-configurations",
+		Invariant: "A1",
+		Fault:     "a segment lacks the changes of the voters",
+		Package:   "test/sim",
+		Test:      "TestArchiveReplaysToAnyIndex",
+		Edits: []Edit{
+			{"fsm/segment_file.go", "e.Voters = VotersOf(raft.DecodeConfiguration(l.Data))", "e.Voters = nil"},
+		},
+	},
+	{
+		Name:      "a2-failed-upload-counts",
+		Invariant: "A2",
+		Fault:     "the progress passes a segment that was not stored",
+		Package:   "test/sim",
+		Test:      "TestArchiveOutlastsAnOutage",
+		Edits: []Edit{
+			{
+				"internal/leader/archiver/shipper.go",
+				"return name == file.Name() })\n\t\t}\n\t\treturn err",
+				"return name == file.Name() })\n\t\t}\n\t\treturn nil",
+			},
+		},
+	},
+	{
+		Name:      "a3-erasure-does-not-wait",
+		Invariant: "A3",
+		Fault:     "an erasure trims the log before it is shipped",
+		Package:   "test/sim",
+		Test:      "TestErasureAndArchive",
+		Edits: []Edit{
+			{"cluster/group/compact.go", "if !hasWaited {", "if !hasWaited && false {"},
+		},
+	},
+	{
+		Name:      "a4-lost-files-unnoticed",
+		Invariant: "A4",
+		Fault:     "the leader goes on with a chain whose files are gone",
+		Package:   "test/sim",
+		Test:      "TestArchiveIsKept",
+		Edits: []Edit{
+			{"internal/leader/archiver/keeper.go", "if !missedBefore {", "if !missedBefore || true {"},
+		},
+	},
+	{
+		Name:      "c1-expect-again",
+		Invariant: "C1",
+		Fault:     "a delayed ExpectSlots makes the slots arrive again",
+		Package:   "test/explore/handoff",
+		Test:      "TestHandoff",
+		Edits: []Edit{
+			{
+				"store/slots.go",
+				"case h.GetGeneration() <= cells.Link(h.GetSource()).GetExpected(), isAbandoned(cells, h):",
+				"case false:",
+			},
+		},
+	},
+	{
+		Name:      "c2-idle-export-without-owner",
+		Invariant: "C2",
+		Fault:     "sessions without a client are exported behind their owner's back",
+		Cells:     true,
+		Edits: []Edit{
+			{
+				"internal/leader/director/job_idle.go",
+				"\tb.send(ctx, r)\n\treturn b.notIdle",
+				"\tb.cmd.Number = d.cfg.NowUS()\n\t_, b.err = d.propose(ctx, &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: b.cmd}})\n\treturn b.notIdle",
+			},
+		},
+	},
+	{
+		Name:      "c3-open-beside-parcel",
+		Invariant: "C3",
+		Fault:     "the source opens the id of an exported session, and reports it as unknown",
+		Package:   "store",
+		Test:      "TestRandomCells",
+		Cells:     true,
+		Edits: []Edit{
+			{"store/state/cell.go", "c.HasExported(session) || ", ""},
+		},
+	},
+	{
+		Name:      "c4-import-replaces-row",
+		Invariant: "C4",
+		Fault:     "a repeated import replaces the session",
+		Package:   "store",
+		Test:      "TestRandomCells",
+		Cells:     true,
+		Edits: []Edit{
+			{"store/parcel.go", "!cells.HasImported(page.GetSession())", "true"},
+			{"store/parcel.go", "!cells.HasImported(s.ID) && ", ""},
+			{
+				"internal/leader/cells/import.go",
+				"\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
+				"\t_, _ = p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n\tres, err := p.client.commit(p.ctx, p.handoff.GetTarget(), cmd)\n",
+			},
+		},
+	},
+	{
+		Name:      "c5-import-keeps-counter",
+		Invariant: "C5",
+		Fault:     "an import does not raise the epoch counter",
+		Package:   "store",
+		Test:      "TestRandomCells",
+		Cells:     true,
+		Edits: []Edit{
+			{"store/parcel.go", "\ttx.RaiseEpochs(p.GetEpochs())\n", ""},
+		},
+	},
+	{
+		Name:      "c6-ttl-restarts",
+		Invariant: "C6",
+		Fault:     "a TTL begins again in a cell whose log is younger than the TTL",
+		Package:   "test/explore/handoff",
+		Test:      "TestHandoff",
+		Edits: []Edit{
+			{"store/state/sessions.go", "\t\treturn s.ExpiresUS\n", "\t\treturn s.TTLUS * min(s.ExpiresUS, 1)\n"},
+		},
+	},
+	{
+		Name:      "c7-clock-of-cede",
+		Invariant: "C7",
+		Fault:     "OwnSlots has the open clock of CedeSlots, although closed records have expired since",
+		Package:   "test/explore/handoff",
+		Test:      "TestHandoff",
+		Edits: []Edit{
+			{"store/state/parcel_pages.go", "ClockUs: c.OpenClockUS()}", "ClockUs: ceded.GetClockUs()}"},
+		},
+	},
+	{
+		Name:      "c8-foreign-window-dropped",
+		Invariant: "C8",
+		Fault:     "the window of a valid foreign node is dropped",
+		Package:   "store",
+		Test:      "TestRandomCells",
+		Cells:     true,
+		Edits: []Edit{
+			{"store/state/replies.go", "return r.IsValidCaller(Owner{", "return r.IsValid(Owner{"},
+		},
+	},
+	{
+		Name:      "c10-serves-clients",
+		Invariant: "C10",
+		Fault:     "a recovering cell judges clients by its backup",
+		Package:   "test/sim",
+		Test:      "TestCellIsRestored",
+		Edits: []Edit{
+			{"internal/node/access/authorize.go", "err = s.Cells().CheckServing()", "_ = s"},
+			{"internal/leader/cells/client.go", "err = cells.CheckServing()", "_ = cells"},
+		},
+	},
+	{
+		Name:      "c11-unannounced-open",
+		Invariant: "C11",
+		Fault:     "a message to a session that was just opened returns",
+		Package:   "test/sim",
+		Test:      "TestMessagesAndReusedIDs",
+		Edits: []Edit{
+			{"internal/worker/locate/open.go", "version != 0 && r.cfg.Cells != nil", "version != 0 && false"},
+		},
+	},
+}

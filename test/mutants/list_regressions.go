@@ -1,0 +1,116 @@
+package mutants
+
+// regressions bring back faults that Baton has had. docs/testing.md lists them.
+var regressions = []Mutant{
+	{
+		Name:      "late-write-overwrites",
+		Invariant: "R1",
+		Fault:     "a late copy of a client's refused Write replaces an acknowledged write",
+		Storm:     "late-copies",
+		Edits: []Edit{
+			{"cluster/group/forward.go", "if round < from.round {", "if false {"},
+			{
+				"store/write.go",
+				"return s.Change == c.GetSeen()",
+				"return s.Change == c.GetSeen() || c.GetClient() != nil",
+			},
+		},
+	},
+	{
+		Name:      "node-refusal-not-recorded",
+		Invariant: "R2",
+		Fault:     "a late copy of a node's refused call takes effect",
+		Storm:     "late-copies",
+		Edits: []Edit{
+			{"internal/worker/node_call.go", "r.policy = &resentPolicy", "r.policy = &nodePolicy"},
+		},
+	},
+	{
+		Name:      "released-call-runs-again",
+		Invariant: "P3",
+		Fault:     "a late copy of a call whose reply was released runs again",
+		Package:   "test/sim",
+		Test:      "TestReleasedCallsOfPages",
+		Edits: []Edit{
+			{
+				"internal/worker/requests.go",
+				"\tif r.seq <= win.last || r.seq < win.ack {",
+				"\tif r.seq < win.ack {\n\t\tr.prev = win.last\n\t} else if r.seq <= win.last {",
+			},
+			{"store/call.go", "case seq < w.Ack:", "case false:"},
+			{"store/call.go", "case seq <= w.Last:", "case false:"},
+		},
+	},
+	{
+		Name:      "node-call-repeats-in-next-life",
+		Invariant: "S14",
+		Fault:     "a node's retry runs again in the next session of its id",
+		Package:   "test/sim",
+		Test:      "TestRetriedNodeCallSkipsLaterSession",
+		Edits: []Edit{
+			{"internal/worker/backend/call.go", "cl.life = life\n", "_ = cl\n"},
+		},
+	},
+	{
+		Name:      "lost-log-end-unnoticed",
+		Invariant: "P2",
+		Fault:     "a voter that has lost the end of its log votes",
+		Package:   "test/sim",
+		Test:      "TestDamagedVoter/newest_segment/missing/dli",
+		Nemesis:   "lose-file",
+		Edits: []Edit{
+			{"internal/raft/raftlog/walmark.go", "has < had {", "has < had && false {"},
+		},
+	},
+	{
+		Name:      "uncommitted-entries-stay",
+		Invariant: "P2",
+		Fault:     "a log with another term at the snapshot's index stays",
+		Storm:     "deposed-leaders,damaged-database",
+		Edits: []Edit{
+			{"internal/raft/raftlog/align.go", "return entry.Term == end.Term, err", "return true, err"},
+		},
+	},
+	{
+		Name:      "operator-ignores-lease",
+		Invariant: "S3",
+		Fault:     "an owner answers from a session that an operator has replaced",
+		Package:   "test/sim",
+		Test:      "TestOperatorWaitsForTheLease",
+		Edits: []Edit{
+			{"internal/operator/release.go", "if st.IsValidOwner(owner) {", "if false {"},
+		},
+	},
+	{
+		Name:      "c12-receipts-stay",
+		Invariant: "C12",
+		Fault:     "a message between two healthy cells runs twice after a third is restored",
+		Package:   "test/sim",
+		Test:      "TestCellIsRestored",
+		Edits: []Edit{
+			{"store/parcel.go", "\tpublishReceipts(tx, s.ID)\n", ""},
+		},
+	},
+	{
+		Name:      "cut-off-node-keeps-sessions",
+		Invariant: "P11",
+		Fault:     "a node that no leader can dial goes on renewing its lease",
+		Storm:     "closed-port",
+		Edits: []Edit{
+			{
+				"internal/raft/contact/contact.go",
+				"CutOff: t.strikes >= strikesMax || t.starvedRounds >= starvedRoundsMax}",
+				"CutOff: false}",
+			},
+		},
+	},
+	{
+		Name:      "undialable-leader-stays",
+		Invariant: "P11",
+		Fault:     "a leader that nobody can dial keeps its office",
+		Storm:     "closed-port",
+		Edits: []Edit{
+			{"internal/raft/contact/contact.go", "if t.addStrike(t.facts.Term) < strikesMax {", "if true {"},
+		},
+	},
+}

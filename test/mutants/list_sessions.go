@@ -1,0 +1,253 @@
+package mutants
+
+// sessionMutants break the rules of ownership, of calls and of moves.
+var sessionMutants = []Mutant{
+	{
+		Name:      "dedup",
+		Invariant: "P3",
+		Fault:     "a seq that is settled is applied again",
+		Package:   "test/explore",
+		Test:      "TestScenarios/the_window_first",
+		Nemesis:   "sever,move-leader",
+		Edits: []Edit{
+			{"store/call.go", "case p != nil:", "case p != nil && seq == 0:"},
+			{"store/call.go", "case seq < w.Ack:", "case false:"},
+			{"store/call.go", "case seq <= w.Last:", "case false:"},
+			{"store/call.go", "case prev != w.Last:", "case false:"},
+			{
+				"store/write.go",
+				"return s.Change == c.GetSeen()",
+				"return s.Change == c.GetSeen() || c.GetClient() != nil",
+			},
+		},
+	},
+	{
+		Name:      "stale-owner",
+		Invariant: "P1",
+		Fault:     "epoch, incarnation and previous seq are not checked",
+		Nemesis:   "fence-late",
+		Edits: []Edit{
+			{"store/session.go", "case s.Epoch != c.GetEpoch():", "case false:"},
+			{
+				"store/session.go",
+				"case s.Owner != state.OwnerOf(c.GetOwner()) || !r.IsValid(s.Owner):",
+				"case false:",
+			},
+			{"store/state/workers.go", "if !r.IsValidOwner(m.GetOwner()) {", "if false {"},
+			{"store/call.go", "case prev != w.Last:", "case false:"},
+			{
+				"store/write.go",
+				"return s.Change == c.GetSeen()",
+				"return s.Change == c.GetSeen() || c.GetClient() != nil",
+			},
+		},
+	},
+	{
+		Name:      "early-clock",
+		Invariant: "P4",
+		Fault:     "the lease's clock is read before the query arrives",
+		Nemesis:   "oversleep",
+		Edits: []Edit{
+			{
+				"internal/worker/requests.go",
+				"\t\tf, err := att.link.Recv()\n",
+				"\t\tatt.left, att.holds = w.leaseLeft(w.Incarnation())\n\t\tf, err := att.link.Recv()\n",
+			},
+			{
+				"internal/worker/read.go",
+				"\tleft, ok := s.w.leaseLeft(rd.act.owner.GetIncarnation())",
+				"\tleft, ok := rd.att.left, rd.att.holds",
+			},
+			{
+				"internal/worker/session.go",
+				"\tlink           Link\n",
+				"\tlink           Link\n\tleft   time.Duration\n\tholds  bool\n",
+			},
+		},
+	},
+	{
+		Name:      "revocation-ends-with-epoch",
+		Invariant: "P7",
+		Fault:     "a revocation is forgotten when the session gets another owner",
+		Nemesis:   "migrate,kill",
+		Edits: []Edit{
+			{
+				"store/state/owner_history.go",
+				"\ts.Owner, s.Epoch = to, c.Epoch\n",
+				"\ts.Owner, s.Epoch = to, c.Epoch\n\tfor _, v := range tx.SessionRevocations(s.ID) {\n\t\ttx.LiftRevocation(s.ID, v.GetIdentity())\n\t}\n",
+			},
+		},
+	},
+	{
+		Name:      "epoch-of-index",
+		Invariant: "S1",
+		Fault:     "an epoch is the index of its entry",
+		Package:   "test/explore",
+		Test:      "TestScenarios/one_entry_makes_two_epochs",
+		Edits: []Edit{
+			{
+				"store/state/progress.go",
+				"tx.progress.epochs++",
+				"tx.progress.epochs = max(tx.progress.epochs, tx.Index())",
+			},
+		},
+	},
+	{
+		Name:      "assign-over-owner",
+		Invariant: "S2",
+		Fault:     "a session that has a valid owner is given another",
+		Package:   "test/explore",
+		Test:      "TestScenarios/a_late_Assign",
+		Edits: []Edit{
+			{"store/session.go", "case tx.IsValid(s.Owner):", "case false:"},
+		},
+	},
+	{
+		Name:      "wall-clock",
+		Invariant: "S4",
+		Fault:     "log time comes from the leader's wall clock",
+		Package:   "test/sim",
+		Test:      "TestWallClockSteps",
+		Edits: []Edit{
+			{
+				"cluster/group/lead.go",
+				"TimeUs:   r.LogTimeUS(g.cfg.Clock),",
+				"TimeUs:   uint64(g.cfg.Clock.Wall().UnixMicro()),",
+			},
+		},
+	},
+	{
+		Name:      "delayed-attach",
+		Invariant: "S7",
+		Fault:     "a delayed Attach undoes a later Detach",
+		Package:   "test/explore",
+		Test:      "TestScenarios/late_Attach_and_Detach",
+		Edits: []Edit{
+			{"store/attach.go", "case c.GetNumber() > s.AttachHigh:", "case true:"},
+		},
+	},
+	{
+		Name:      "jump-by-one-clock",
+		Invariant: "S12",
+		Fault:     "log time follows a single wall clock",
+		Package:   "test/sim",
+		Test:      "TestOneWrongClockExpiresNothing",
+		Edits: []Edit{
+			{"cluster/timekeeper.go", "findAgreement(offsets, len(voters)/2+1)", "findAgreement(offsets, 1)"},
+		},
+	},
+	{
+		Name:      "query-before-upgrade",
+		Invariant: "S13",
+		Fault:     "a query reads state that is not upgraded yet",
+		Package:   "test/sim",
+		Test:      "TestCanaryIsRolledBack",
+		Edits: []Edit{
+			{
+				"internal/worker/read.go",
+				"s.isBehindWrite(q, r) || s.stale || s.upgrade.isPending(s)",
+				"s.isBehindWrite(q, r) || s.stale",
+			},
+		},
+	},
+	{
+		Name:      "key-not-recorded",
+		Invariant: "I1",
+		Fault:     "a call's idempotency key gets no record",
+		Nemesis:   "app-kill,kill,drain",
+		Edits: []Edit{
+			{"internal/worker/external.go", "\t\tfrom.Record = x.keyed\n", ""},
+		},
+	},
+	{
+		Name:      "private-push-stored-for-all",
+		Invariant: "I4",
+		Fault:     "a private push that the next owner reads from the replica reaches all clients",
+		Storm:     "crash",
+		Edits: []Edit{
+			{"store/write.go", "tx.Push(s, payload, c.RecipientOf(i))", "tx.Push(s, payload, c.RecipientOf(i)[:0])"},
+		},
+	},
+	{
+		Name:      "message-twice",
+		Invariant: "M1",
+		Fault:     "a delivered message stays in the inbox",
+		Package:   "test/sim",
+		Test:      "TestBankThroughFaults",
+		Nemesis:   "kill",
+		Edits: []Edit{
+			{"store/message.go", "\t\tstate.Messages.Delete(tx, m)\n\t\tif d.", "\t\tif d."},
+			{"store/message.go", "case m.Id < d.GetId():", "case false:"},
+		},
+	},
+	{
+		Name:      "report-of-former-attempt",
+		Invariant: "T1",
+		Fault:     "the log takes the output of a cancelled attempt",
+		Package:   "test/sim",
+		Test:      "TestBankThroughFaults",
+		Nemesis:   "slow",
+		Edits: []Edit{
+			{"store/state/timers.go", " && attempt.GetToken() == ref.GetToken()", ""},
+		},
+	},
+	{
+		Name:      "not-attested",
+		Invariant: "H1",
+		Fault:     "a pivot is taken without the source's freeze",
+		Package:   "test/explore",
+		Test:      "TestScenarios/attested_for_another_move",
+		Edits: []Edit{
+			{"store/migration.go", "case tx.IsValidOwner(m.Source) && c.GetAttested() != m.Id:", "case false:"},
+		},
+	},
+	{
+		Name:      "stale-snapshot",
+		Invariant: "H2",
+		Fault:     "a pivot is taken though the row changed behind the snapshot",
+		Package:   "test/explore",
+		Test:      "TestScenarios/a_row_that_changed",
+		Edits: []Edit{
+			{"store/migration.go", "code != wire.Code_TARGET_STALE && c.GetChange() != s.Change", "false"},
+		},
+	},
+	{
+		Name:      "pivot-after-abort",
+		Invariant: "H3",
+		Fault:     "an aborted migration can pivot",
+		Package:   "test/explore",
+		Test:      "TestScenarios/a_pivot_after_the_abort",
+		Edits: []Edit{
+			{
+				"store/migration.go",
+				"case m.Phase == wire.Phase_PHASE_BEGUN:\n\t\tif res.Code = checkPivot",
+				"case !hasPivoted(m):\n\t\tif res.Code = checkPivot",
+			},
+		},
+	},
+	{
+		Name:      "assign-leaves-migration",
+		Invariant: "H5",
+		Fault:     "a reassigned session's migration lives on",
+		Package:   "test/explore",
+		Test:      "TestScenarios/assigning_ends_the_move",
+		Edits: []Edit{
+			{"store/session.go", "\tabortMigrationOf(tx, s, \"session reassigned\")\n", ""},
+		},
+	},
+	{
+		Name:      "idle-batch-takes-active",
+		Invariant: "H9",
+		Fault:     "a batch moves a session that has a listener",
+		Package:   "test/sim",
+		Test:      "TestDrainOfIdleSessions",
+		Edits: []Edit{
+			{
+				"internal/worker/move_idle.go",
+				"return src.w.findSession(m.GetSession()) == nil && !src.hasStateToCarry(m)",
+				"return true",
+			},
+			{"internal/worker/move_idle.go", "return s, s != nil && !src.hasStateToCarry(m)", "return s, true"},
+		},
+	},
+}
