@@ -135,9 +135,13 @@ lint: ## staticcheck in all modules, in the version that tools/go.mod pins; go v
 lint-workflow: ## actionlint on the GitHub Actions workflow; not part of make check
 	$(GO) run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
+.PHONY: fmt
+fmt: ## format all code with golines, prettier and ruff, or only LANGUAGES="go javascript python"; installs what it needs
+	TOOLS=$(TOOLS) tools/format.sh
+
 .PHONY: fmt-check
 fmt-check: ## fail if a file is not formatted
-	@out=$$(gofmt -l .); if [ -n "$$out" ]; then echo "run gofmt -w on:"; echo "$$out"; exit 1; fi
+	TOOLS=$(TOOLS) tools/format.sh check
 
 .PHONY: generate
 generate: ## write the protobuf code again
