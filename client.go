@@ -93,8 +93,18 @@ func Dial(ctx context.Context, cfg ClientConfig) (*Client, error) {
 		hooks.OnAttempt = func(a client.Attempt) { cfg.OnAttempt(Attempt(a)) }
 	}
 	c, err := client.Dial(ctx, client.ClientConfig{
-		Addrs: cfg.Addrs, TLS: conf, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log, Relay: cfg.RelayOnly, Standby: !cfg.NoStandby, ConfirmedReads: cfg.ConfirmedReads,
-		Credentials: cfg.Credentials, RequestTimeout: cfg.RequestTimeout, ResponseTimeout: cfg.ResponseTimeout, Hooks: hooks,
+		Addrs:           cfg.Addrs,
+		TLS:             conf,
+		Network:         cfg.Network,
+		Clock:           cfg.Clock,
+		Log:             cfg.Log,
+		Relay:           cfg.RelayOnly,
+		Standby:         !cfg.NoStandby,
+		ConfirmedReads:  cfg.ConfirmedReads,
+		Credentials:     cfg.Credentials,
+		RequestTimeout:  cfg.RequestTimeout,
+		ResponseTimeout: cfg.ResponseTimeout,
+		Hooks:           hooks,
 	})
 	if err != nil {
 		return nil, err

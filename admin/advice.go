@@ -19,7 +19,10 @@ func (st *Status) Advice() (out []string) {
 		takes = "sessions only while no other node does"
 	}
 	if n := st.Sessions.Unreadable; n > 0 {
-		out = append(out, fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n))
+		out = append(
+			out,
+			fmt.Sprintf("%d sessions have no owner, because no active node can read their state version: start a build that can", n),
+		)
 	}
 	if st.FeatureLevel != 0 && st.BuildFeatureLevel > st.FeatureLevel {
 		out = append(out, "the upgrade is not final, so the previous build can return and new features are off: baton upgrade finalize")
@@ -29,7 +32,10 @@ func (st *Status) Advice() (out []string) {
 		out = append(out, jumpAdvice(us, st.Cell))
 	}
 	if st.ShortOfDisk {
-		out = append(out, "too few voters have room on their disks, so sessions cannot grow, and large writes are refused: enlarge the disks, or close sessions")
+		out = append(
+			out,
+			"too few voters have room on their disks, so sessions cannot grow, and large writes are refused: enlarge the disks, or close sessions",
+		)
 	}
 	if len(st.Cells) == 0 {
 		out = slices.Concat(out, st.ByteBudget.advice("byte", ""), st.DiskBudget.advice("disk", ""))
@@ -42,19 +48,42 @@ func (st *Status) Advice() (out []string) {
 	}
 	for _, n := range st.Nodes {
 		if n.DrainedBy != "" && n.Sessions > 0 {
-			out = append(out, fmt.Sprintf("%s takes %s, because %s began to drain it, and it still has %d: baton undrain %s", n.Name, takes, n.DrainedBy, n.Sessions, n.Name))
+			out = append(
+				out,
+				fmt.Sprintf(
+					"%s takes %s, because %s began to drain it, and it still has %d: baton undrain %s",
+					n.Name,
+					takes,
+					n.DrainedBy,
+					n.Sessions,
+					n.Name,
+				),
+			)
 		} else if n.DrainedBy != "" {
-			out = append(out, fmt.Sprintf("%s takes %s, because it was drained by %s: baton undrain %s", n.Name, takes, n.DrainedBy, n.Name))
+			out = append(
+				out,
+				fmt.Sprintf("%s takes %s, because it was drained by %s: baton undrain %s", n.Name, takes, n.DrainedBy, n.Name),
+			)
 		}
 		if !n.CertificateEnd.IsZero() && time.Until(n.CertificateEnd) < certWarning {
-			out = append(out, fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)))
+			out = append(
+				out,
+				fmt.Sprintf("the certificate of %s ends on %s: baton pki renew", n.Name, n.CertificateEnd.Format(time.DateOnly)),
+			)
 		}
 		for _, dir := range n.SetAside {
 			out = append(out, setAsideAdvice(n.Name, dir))
 		}
 		out = append(out, n.Storage.advice(n.Name)...)
 		if n.ClockAheadUS != 0 {
-			out = append(out, fmt.Sprintf("the clock of %s differs from those of most nodes by %s: set it right", n.Name, (time.Duration(n.ClockAheadUS)*time.Microsecond).Round(time.Second)))
+			out = append(
+				out,
+				fmt.Sprintf(
+					"the clock of %s differs from those of most nodes by %s: set it right",
+					n.Name,
+					(time.Duration(n.ClockAheadUS)*time.Microsecond).Round(time.Second),
+				),
+			)
 		}
 	}
 	return out
@@ -83,12 +112,22 @@ func (b ByteBudget) advice(kind, cell string) []string {
 	if cell != "" {
 		cell = " of cell " + cell
 	}
-	return []string{fmt.Sprintf("the %s budget%s is %.0f%% full, and sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton limits set %[1]s-budget SIZE", kind, cell, percent)}
+	return []string{
+		fmt.Sprintf(
+			"the %s budget%s is %.0f%% full, and sessions cannot grow beyond it: close sessions, add a cell, or raise it with baton limits set %[1]s-budget SIZE",
+			kind,
+			cell,
+			percent,
+		),
+	}
 }
 
 // jumpAdvice describes the pending jump of a cell's log time. cell may be empty.
 func jumpAdvice(us uint64, cell string) string {
-	text := fmt.Sprintf("log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm", (time.Duration(us) * time.Microsecond).Round(time.Second))
+	text := fmt.Sprintf(
+		"log time is %s behind the voters' clocks, so alarms are late: if the clocks are right, baton time-jump confirm",
+		(time.Duration(us) * time.Microsecond).Round(time.Second),
+	)
 	if cell != "" {
 		text += " --cell " + cell
 	}
@@ -97,7 +136,11 @@ func jumpAdvice(us uint64, cell string) string {
 
 func setAsideAdvice(node, dir string) string {
 	if wire.IsOutvotedDir(dir) {
-		return fmt.Sprintf("%s had another state than most voters, and has set it aside: check that no data is missing, report it, then delete %s", node, dir)
+		return fmt.Sprintf(
+			"%s had another state than most voters, and has set it aside: check that no data is missing, report it, then delete %s",
+			node,
+			dir,
+		)
 	}
 	return fmt.Sprintf("%s had damaged files, and has replaced them: check its disk, then delete %s", node, dir)
 }

@@ -21,8 +21,11 @@ func TestAdviceOnDrainedNodes(t *testing.T) {
 }
 
 func TestNodeWithSessionsIsNotCalledDrained(t *testing.T) {
-	st := admin.Status{Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann", Sessions: 7}, {Name: "n2", State: "active"}}}
-	if got := st.Advice(); len(got) != 1 || got[0] != "n1 takes no sessions, because ann began to drain it, and it still has 7: baton undrain n1" {
+	st := admin.Status{
+		Nodes: []admin.NodeStatus{{Name: "n1", State: "draining", DrainedBy: "ann", Sessions: 7}, {Name: "n2", State: "active"}},
+	}
+	if got := st.Advice(); len(got) != 1 ||
+		got[0] != "n1 takes no sessions, because ann began to drain it, and it still has 7: baton undrain n1" {
 		t.Errorf("%q", got)
 	}
 }

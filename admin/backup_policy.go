@@ -42,7 +42,10 @@ func (p BackupPause) String() string {
 	if p.NeedsKeys {
 		parts = append(parts, "encrypt-to=…")
 	}
-	return "a lock-out has paused the backups: check `baton snapshot policy`, and run `baton snapshot policy set " + strings.Join(parts, " ") + "`"
+	return "a lock-out has paused the backups: check `baton snapshot policy`, and run `baton snapshot policy set " + strings.Join(
+		parts,
+		" ",
+	) + "`"
 }
 
 // BackupPolicyChange holds new values for the fields of a [BackupPolicy]. A nil field keeps its value, except that a new

@@ -65,7 +65,12 @@ func Dial(_ context.Context, cfg Config) (*Client, error) {
 	if cfg.Clock == nil {
 		cfg.Clock = env.OSClock{}
 	}
-	return &Client{cfg: cfg, id: id, last: new(atomic.Value), http: peer.NewHTTPClient(cfg.Network, cfg.Clock, id.PeerClient(rpcnet.ALPNAdmin))}, nil
+	return &Client{
+		cfg:  cfg,
+		id:   id,
+		last: new(atomic.Value),
+		http: peer.NewHTTPClient(cfg.Network, cfg.Clock, id.PeerClient(rpcnet.ALPNAdmin)),
+	}, nil
 }
 
 // Close closes the connections, and fails pending calls.
@@ -288,7 +293,11 @@ func (a *Client) RemoveServer(ctx context.Context, node string) (ServerChange, e
 // must have a single address, and the node there leaves. See server.Node.Leave.
 func (a *Client) Leave(ctx context.Context, node string) (ServerChange, error) {
 	if node == "" && len(a.cfg.Addrs) > 1 {
-		return ServerChange{}, wire.Errorf(wire.Code_BAD_REQUEST, "name the node that is to leave: there are %d addresses, and another node might receive the request", len(a.cfg.Addrs))
+		return ServerChange{}, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"name the node that is to leave: there are %d addresses, and another node might receive the request",
+			len(a.cfg.Addrs),
+		)
 	}
 	return call(ctx, a, MethodLeave, NodeRef{Node: node})
 }

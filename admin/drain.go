@@ -94,7 +94,13 @@ func (a *Client) FollowJob(ctx context.Context, job uint64, progress func(DrainR
 		}
 		if env.Sleep(ctx, a.cfg.Clock, jobPoll) != nil {
 			if r.Ended() {
-				return r, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "job %d is %s, but the cluster does not say whether anything was lost (`baton verify` does): %v", job, r.State, err)
+				return r, wire.Errorf(
+					wire.Code_DEADLINE_EXCEEDED,
+					"job %d is %s, but the cluster does not say whether anything was lost (`baton verify` does): %v",
+					job,
+					r.State,
+					err,
+				)
 			}
 			return r, wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "job %d goes on: %d sessions are still to be moved", job, r.Remaining)
 		}

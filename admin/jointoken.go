@@ -70,11 +70,20 @@ func (a *Client) CreateJoinToken(ctx context.Context, req JoinTokenRequest) (tex
 		return "", info, wire.Errorf(wire.Code_BAD_REQUEST, "a join token lives from 1s to %v, not %v", JoinTokenLifeMax, req.Life)
 	}
 	if req.Nodes < 0 || req.Nodes > JoinTokenNodesMax || req.Nodes > 1 && req.Name != "" {
-		return "", info, wire.Errorf(wire.Code_BAD_REQUEST, "a join token admits 1 to %d nodes, and only one if it has a name", JoinTokenNodesMax)
+		return "", info, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"a join token admits 1 to %d nodes, and only one if it has a name",
+			JoinTokenNodesMax,
+		)
 	}
 	token := a.id.NewJoinToken()
 	resp, err := call(ctx, a, MethodCreateJoinToken, JoinTokenReq{
-		ID: token.ID[:], SecretHash: token.SecretHash(), LifeUS: uint64(req.Life.Microseconds()), Name: req.Name, Nodes: uint32(req.Nodes), By: req.By,
+		ID:         token.ID[:],
+		SecretHash: token.SecretHash(),
+		LifeUS:     uint64(req.Life.Microseconds()),
+		Name:       req.Name,
+		Nodes:      uint32(req.Nodes),
+		By:         req.By,
 	})
 	if err != nil {
 		return "", info, err

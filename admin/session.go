@@ -97,7 +97,11 @@ func collect(listing iter.Seq2[SessionInfo, error]) ([]SessionInfo, error) {
 }
 
 // sessionPages calls a method that lists sessions, page by page, until the list ends.
-func (a *Client) sessionPages(ctx context.Context, method Method[SessionFilter, []SessionInfo], f SessionFilter) iter.Seq2[SessionInfo, error] {
+func (a *Client) sessionPages(
+	ctx context.Context,
+	method Method[SessionFilter, []SessionInfo],
+	f SessionFilter,
+) iter.Seq2[SessionInfo, error] {
 	return func(yield func(SessionInfo, error) bool) {
 		for left := f.Limit; ; {
 			page := f

@@ -29,11 +29,25 @@ type Storage struct {
 // advice returns what an operator should do about the node with the given name.
 func (s Storage) advice(node string) (out []string) {
 	if e := s.Erasure; e.Overdue {
-		out = append(out, fmt.Sprintf("%s may still have data that was deleted before the deadline erase-within: %s", node, cmp.Or(e.Problem, "it is being erased")))
+		out = append(
+			out,
+			fmt.Sprintf(
+				"%s may still have data that was deleted before the deadline erase-within: %s",
+				node,
+				cmp.Or(e.Problem, "it is being erased"),
+			),
+		)
 	}
 	if s.MemoryBytes != 0 && s.MemoryBytes < s.MemoryNeededBytes {
-		out = append(out, fmt.Sprintf("%s has %d MiB of memory, and may need %d MiB when the byte budget is full: give it more, or see baton limits set byte-budget",
-			node, s.MemoryBytes>>20, s.MemoryNeededBytes>>20))
+		out = append(
+			out,
+			fmt.Sprintf(
+				"%s has %d MiB of memory, and may need %d MiB when the byte budget is full: give it more, or see baton limits set byte-budget",
+				node,
+				s.MemoryBytes>>20,
+				s.MemoryNeededBytes>>20,
+			),
+		)
 	}
 	if s.Damage != "" {
 		out = append(out, fmt.Sprintf("the database of %s is damaged, and not repaired (%s): see its log", node, s.Damage))

@@ -112,7 +112,10 @@ func (c *Cluster) Owner(session string) string {
 func (c *Cluster) Move(session string) {
 	c.t.Helper()
 	target := nodeName((c.ownerIndex(session) + 1) % len(c.world.nodes))
-	_, err := c.world.director.Migrate(context.Background(), migrate.Request{Session: session, Target: target, Reason: wire.Reason_REASON_USER_REQUESTED})
+	_, err := c.world.director.Migrate(
+		context.Background(),
+		migrate.Request{Session: session, Target: target, Reason: wire.Reason_REASON_USER_REQUESTED},
+	)
 	c.must("move "+session, err)
 	c.Settle()
 }

@@ -87,7 +87,18 @@ func newNode(w *world, index int, parts muxparts.Parts) (*node, error) {
 			return pass
 		},
 	})
-	n.backend = backend.New(n.ctx, backend.Config{ID: name, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: ownerCalls{w, name}, Clock: w.clock, Rand: rand.Reader, Log: log})
+	n.backend = backend.New(
+		n.ctx,
+		backend.Config{
+			ID:     name,
+			Worker: n.worker.Backend(),
+			Router: n.worker.Router(),
+			Peers:  ownerCalls{w, name},
+			Clock:  w.clock,
+			Rand:   rand.Reader,
+			Log:    log,
+		},
+	)
 	n.replica.Subscribe(func(events []store.Event) {
 		if len(events) > 0 && n.ctx.Err() == nil {
 			n.worker.Observe(events)

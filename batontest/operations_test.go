@@ -137,7 +137,11 @@ func (s *scene) append() int {
 func (s *scene) callWithKeys() int {
 	for _, id := range s.ids {
 		_, err := s.Backend().Caller().CallAs(s.t.Context(), backend.Request{
-			Session: id, Method: "set", Payload: []byte(workValue), Key: rand.Text(), Caller: &wire.ExternalCaller{Credential: "shop", Backend: true},
+			Session: id,
+			Method:  "set",
+			Payload: []byte(workValue),
+			Key:     rand.Text(),
+			Caller:  &wire.ExternalCaller{Credential: "shop", Backend: true},
 		})
 		rig.Must(s.t, err)
 	}

@@ -22,7 +22,13 @@ import (
 type work struct{ logBytes, allocations, rowOperations, pebbleReads float64 }
 
 func (w work) String() string {
-	return fmt.Sprintf("{logBytes: %.0f, allocations: %.1f, rowOperations: %.1f, pebbleReads: %.2f}", w.logBytes, w.allocations, w.rowOperations, w.pebbleReads)
+	return fmt.Sprintf(
+		"{logBytes: %.0f, allocations: %.1f, rowOperations: %.1f, pebbleReads: %.2f}",
+		w.logBytes,
+		w.allocations,
+		w.rowOperations,
+		w.pebbleReads,
+	)
 }
 
 // A count is well below its budget if it lacks more than the part slackPart of it, and more than slackMin.

@@ -38,20 +38,34 @@ type world struct {
 }
 
 func newWorld(newMux func() *server.Mux, output io.Writer) *world {
-	w := &world{id: []byte(rand.Text()[:wire.IDBytes]), newMux: newMux, logger: slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+	w := &world{
+		id:     []byte(rand.Text()[:wire.IDBytes]),
+		newMux: newMux,
+		logger: slog.New(slog.NewTextHandler(output, &slog.HandlerOptions{Level: slog.LevelWarn})),
+	}
 	w.clock = &nodeClock{bubbleClock: bubbleClock{time.Now()}, activity: make(chan struct{}, 1)}
 	w.log = newLog(w.clock)
 	w.director = director.NewDirector(director.DirectorConfig{
-		View: w.log.View, Propose: w.log.Propose, NowUS: w.clock.logTimeUS, Clock: w.clock, Rand: rand.Reader, ClusterID: w.clusterID, Self: "director",
-		Alive: func(id string) (alive, known bool) { return !w.hasCrashed(id), true },
-		Call:  w.directorCalls(), Fencing: fencing{w}, ExpiryHook: muxparts.Of(newMux()).App.Hooks().Expiry,
+		View:       w.log.View,
+		Propose:    w.log.Propose,
+		NowUS:      w.clock.logTimeUS,
+		Clock:      w.clock,
+		Rand:       rand.Reader,
+		ClusterID:  w.clusterID,
+		Self:       "director",
+		Alive:      func(id string) (alive, known bool) { return !w.hasCrashed(id), true },
+		Call:       w.directorCalls(),
+		Fencing:    fencing{w},
+		ExpiryHook: muxparts.Of(newMux()).App.Hooks().Expiry,
 	})
 	w.log.Subscribe(func(events []store.Event) {
 		if len(events) > 0 {
 			w.director.RequestScan()
 		}
 	})
-	_, _ = w.commit(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: w.id, FeatureLevel: wire.FeatureLevel}}})
+	_, _ = w.commit(
+		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: w.id, FeatureLevel: wire.FeatureLevel}}},
+	)
 	ctx, cancel := context.WithCancel(context.Background())
 	w.cancel = cancel
 	w.jobs.Go(func() { w.director.Run(ctx) })

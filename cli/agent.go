@@ -37,7 +37,12 @@ func newAgentCmd(con *console) *cobra.Command {
 	f.StringVar(&a.listen, "redis", "127.0.0.1:6379", "where the application connects")
 	f.StringSliceVar(&a.nodes, "nodes", nil, "the addresses that the cluster's nodes have from baton start --redis")
 	f.StringVar(&a.user, "redis-user", "default", "a user of the nodes' --redis-users; the application may give the same name")
-	f.StringVar(&a.passwordFile, "redis-password-file", "", "file with the password of the nodes, which the application gives, too (default: BATON_REDIS_PASSWORD)")
+	f.StringVar(
+		&a.passwordFile,
+		"redis-password-file",
+		"",
+		"file with the password of the nodes, which the application gives, too (default: BATON_REDIS_PASSWORD)",
+	)
 	f.StringVar(&a.ca, "nodes-ca", "", "file with the authority of the nodes' certificates, in PEM, where their port speaks TLS")
 	f.StringVar(&a.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error { return runAgent(ctx, con, a) })
@@ -85,13 +90,24 @@ func runAgent(ctx context.Context, con *console, a agentFlags) error {
 // checkAgentExposure refuses a listen address outside loopback unless a password is set.
 func checkAgentExposure(addr, password string) error {
 	if password == "" && !httphost.IsLoopback(addr) {
-		return usageError{errors.New("--redis is not a loopback address: set a password, or anyone who can connect could read all keys"), "baton agent"}
+		return usageError{
+			errors.New("--redis is not a loopback address: set a password, or anyone who can connect could read all keys"),
+			"baton agent",
+		}
 	}
 	return nil
 }
 
 // serveAgent serves Redis clients on l until ctx ends.
-func serveAgent(ctx context.Context, con *console, l net.Listener, a agentFlags, nodes []redis.Remote, password string, level slog.Level) error {
+func serveAgent(
+	ctx context.Context,
+	con *console,
+	l net.Listener,
+	a agentFlags,
+	nodes []redis.Remote,
+	password string,
+	level slog.Level,
+) error {
 	log := con.newServerLog(level)
 	backend := redis.NewAgent(nodes, log)
 	config := redis.Config{Backend: backend, Password: password, Log: log}

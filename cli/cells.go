@@ -34,7 +34,13 @@ func newCellsCmd(con *console) *cobra.Command {
 		}, func(ctx context.Context, a *admin.Client, _ []string) (admin.CellsStatus, error) { return a.Cells(ctx) }, printCells),
 		newCellsBalanceCmd(con),
 		newCellsRemoveCmd(con),
-		newCellsPauseCmd(con, "pause", "Begin no further handoff of slots", "no further handoff begins; those under way run to their end", true),
+		newCellsPauseCmd(
+			con,
+			"pause",
+			"Begin no further handoff of slots",
+			"no further handoff begins; those under way run to their end",
+			true,
+		),
 		newCellsPauseCmd(con, "resume", "Let handoffs of slots begin again", "handoffs may begin again", false),
 	)
 	return cmd
@@ -227,7 +233,10 @@ func printCellsTable(w io.Writer, s admin.CellsStatus) {
 		if c.State == admin.CellNew {
 			fresh = append(fresh, c.Name)
 		}
-		rows = append(rows, []string{c.Name, c.State, formatInt(c.Slots), formatInt(c.Share), sessions, leader, strings.Join(c.Nodes, ","), handoff})
+		rows = append(
+			rows,
+			[]string{c.Name, c.State, formatInt(c.Slots), formatInt(c.Share), sessions, leader, strings.Join(c.Nodes, ","), handoff},
+		)
 	}
 	printTable(w, "CELL STATE SLOTS SHARE SESSIONS LEADER NODES HANDOFF", rows)
 	if why := s.Obstacles(); why != "" {

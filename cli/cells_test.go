@@ -162,7 +162,9 @@ func (f *cellsFixture) testBalance(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	env, stderr := f.env("n6"), &watchingWriter{text: "handoffs are paused", found: interrupt}
-	p := &program{console: console{Stdout: io.Discard, Stderr: stderr, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}}
+	p := &program{
+		console: console{Stdout: io.Discard, Stderr: stderr, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }},
+	}
 	if code := p.Run(ctx, []string{"cells", "balance"}); code != exitFailed || !strings.Contains(stderr.String(), "the cells continue") {
 		t.Fatalf("exit code %d: %s", code, stderr)
 	}
@@ -252,7 +254,14 @@ func (f *cellsFixture) testSessions(t *testing.T) {
 // checkPlacement checks that each cell still has its sessions.
 func (f *cellsFixture) checkPlacement(t *testing.T) {
 	t.Helper()
-	f.run(t, "n1", exitOK, "cells list", fmt.Sprintf(`first +active +2048 +2048 +%d `, len(f.sessions["first"])), fmt.Sprintf(`b +active +2048 +2048 +%d `, len(f.sessions["b"])))
+	f.run(
+		t,
+		"n1",
+		exitOK,
+		"cells list",
+		fmt.Sprintf(`first +active +2048 +2048 +%d `, len(f.sessions["first"])),
+		fmt.Sprintf(`b +active +2048 +2048 +%d `, len(f.sessions["b"])),
+	)
 }
 
 func (f *cellsFixture) testNodes(t *testing.T) {
@@ -311,7 +320,14 @@ func (f *cellsFixture) testFirstCellDown(t *testing.T) {
 	for _, n := range f.Nodes[:3] {
 		n.Process.Kill()
 	}
-	f.run(t, "n4", exitNoCluster, "status", "not healthy: cell first: none of its nodes responds", `first +active +2048 +2048 +\? +unreachable`)
+	f.run(
+		t,
+		"n4",
+		exitNoCluster,
+		"status",
+		"not healthy: cell first: none of its nodes responds",
+		`first +active +2048 +2048 +\? +unreachable`,
+	)
 	f.run(t, "n4", exitNoCluster, "verify --json", `"unreachable_cells":\["first"\]`)
 	f.run(t, "n4", exitRefused, "session show --json "+f.sessions["first"][0], `"retryable":true`, "cell first")
 	f.run(t, "n4", exitRefused, "session list", "--cell lists a cell other than first")

@@ -45,7 +45,10 @@ func newClientsListCmd(con *console) *cobra.Command {
 				if c.IdleUS > 0 {
 					idle = (time.Duration(c.IdleUS) * time.Microsecond).Round(time.Second).String()
 				}
-				rows = append(rows, []string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node, c.Via, cmp.Or(c.Token, c.Address), idle})
+				rows = append(
+					rows,
+					[]string{c.Session, cmp.Or(c.Identity, "-"), c.Client, c.Permission, c.Node, c.Via, cmp.Or(c.Token, c.Address), idle},
+				)
 			}
 			printTable(w, "SESSION IDENTITY CLIENT PERMISSION NODE VIA FROM IDLE", rows)
 		})
@@ -148,7 +151,10 @@ func newRevocationsCmd(con *console) *cobra.Command {
 				if r.EndsInUS > 0 {
 					ends = "in " + (time.Duration(r.EndsInUS) * time.Microsecond).Round(time.Second).String()
 				}
-				rows = append(rows, []string{cmp.Or(r.Session, "(all)"), cmp.Or(r.Identity, "(all)"), r.At.Format(time.RFC3339), ends, r.By})
+				rows = append(
+					rows,
+					[]string{cmp.Or(r.Session, "(all)"), cmp.Or(r.Identity, "(all)"), r.At.Format(time.RFC3339), ends, r.By},
+				)
 			}
 			printTable(w, "SESSION IDENTITY AT ENDS BY", rows)
 		})
@@ -217,7 +223,10 @@ func newNarrowSecretCmd(con *console) *cobra.Command {
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		secret, err := con.readSessionSecret(ctx, u.secretFile)
 		if err == nil {
-			printSecret(con, baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]))
+			printSecret(
+				con,
+				baton.NarrowSecret(secret, map[string]baton.Permission{"listen": baton.PermitListen, "call": baton.PermitCall}[args[0]]),
+			)
 		}
 		return err
 	})

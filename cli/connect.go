@@ -39,7 +39,12 @@ func (r *clusterFlags) addFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	r.all = f
 	f.StringSliceVar(&r.addrs, "addr", []string{defaultMgmtAddr}, "management addresses HOST:PORT[,…] of any nodes")
-	f.StringVar(&r.pki, "pki", defaultPKI, "directory with the cluster's certificates; if the default does not exist, --pki and --addr are taken\nfrom this machine's node")
+	f.StringVar(
+		&r.pki,
+		"pki",
+		defaultPKI,
+		"directory with the cluster's certificates; if the default does not exist, --pki and --addr are taken\nfrom this machine's node",
+	)
 	f.DurationVar(&r.timeout, "timeout", defaultTimeout, "timeout of a request")
 }
 
@@ -104,7 +109,12 @@ func (r *clusterFlags) callAdmin(ctx context.Context, fn func(context.Context, *
 
 // bindAdminCall adds the cluster flags to cmd, and makes it call request with an admin client and
 // pass the response to show.
-func bindAdminCall[T any](con *console, cmd *cobra.Command, request func(context.Context, *admin.Client, []string) (T, error), show func(*console, T)) *cobra.Command {
+func bindAdminCall[T any](
+	con *console,
+	cmd *cobra.Command,
+	request func(context.Context, *admin.Client, []string) (T, error),
+	show func(*console, T),
+) *cobra.Command {
 	var r clusterFlags
 	r.addFlags(cmd)
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
@@ -161,12 +171,15 @@ type clientFlags struct {
 
 func (u *clientFlags) addFlags(cmd *cobra.Command) {
 	u.clusterFlags.addFlags(cmd)
-	cmd.Flags().StringSliceVar(&u.userAddrs, "user-addr", nil, "user addresses HOST:PORT[,…] of any nodes (default: from the cluster's status)")
-	cmd.Flags().StringVar(&u.identity, "identity", "", "act as this user, which a session that was opened with an identity requires; takes the operator's certificate")
+	cmd.Flags().
+		StringSliceVar(&u.userAddrs, "user-addr", nil, "user addresses HOST:PORT[,…] of any nodes (default: from the cluster's status)")
+	cmd.Flags().
+		StringVar(&u.identity, "identity", "", "act as this user, which a session that was opened with an identity requires; takes the operator's certificate")
 }
 
 func (u *clientFlags) addSecretFlag(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&u.secretFile, "secret-file", "", "file with the session's secret; - is standard input (default: BATON_SECRET, else standard input)")
+	cmd.Flags().
+		StringVar(&u.secretFile, "secret-file", "", "file with the session's secret; - is standard input (default: BATON_SECRET, else standard input)")
 }
 
 // dial connects a client to the cluster. If node is not empty, it connects only to that node.
@@ -239,11 +252,17 @@ func (con *console) readSessionSecret(ctx context.Context, file string) ([]byte,
 	}
 	text = strings.TrimSpace(text)
 	if text == "" {
-		return nil, usageError{errors.New("a session's secret is required: set BATON_SECRET, or give --secret-file or standard input"), "baton session"}
+		return nil, usageError{
+			errors.New("a session's secret is required: set BATON_SECRET, or give --secret-file or standard input"),
+			"baton session",
+		}
 	}
 	secret, err := hex.DecodeString(text)
 	if err != nil || len(secret) != secretBytes && len(secret) != secretBytes+1 { // a narrowed secret has one more byte
-		return nil, usageError{fmt.Errorf("a secret is %d hexadecimal digits, as `baton session open` prints them", 2*secretBytes), "baton session"}
+		return nil, usageError{
+			fmt.Errorf("a secret is %d hexadecimal digits, as `baton session open` prints them", 2*secretBytes),
+			"baton session",
+		}
 	}
 	return secret, nil
 }

@@ -51,25 +51,43 @@ func newConnectionsCmd(con *console) *cobra.Command {
 }
 
 func printConnections(con *console, list []admin.ConnectionInfo) {
-	printList(con, list, printTable, "NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO", func(c admin.ConnectionInfo) []string {
-		how := "full"
-		switch {
-		case c.Relay:
-			how = "relay"
-		case c.ZeroRTT:
-			how = "0-rtt"
-		case c.Resumed:
-			how = "resumed"
-		}
-		shown := strings.Join(c.Sessions[:min(len(c.Sessions), sessionsShown)], ",")
-		if n := len(c.Sessions) - sessionsShown; n > 0 {
-			shown += fmt.Sprintf(" and %d more", n)
-		}
-		return []string{
-			c.Node, formatInt(c.ID), c.Remote, how, (time.Duration(c.AgeUS) * time.Microsecond).Round(time.Second).String(),
-			formatInt(len(c.Sessions)), formatMicros(int64(c.RTTUS)), formatInt(c.BytesReceived), formatInt(c.BytesSent), formatInt(c.PacketsLost), shown, strings.Join(c.Identities[:min(len(c.Identities), sessionsShown)], ","),
-		}
-	})
+	printList(
+		con,
+		list,
+		printTable,
+		"NODE ID REMOTE HANDSHAKE AGE SESSIONS RTT RECEIVED SENT LOST WHICH WHO",
+		func(c admin.ConnectionInfo) []string {
+			how := "full"
+			switch {
+			case c.Relay:
+				how = "relay"
+			case c.ZeroRTT:
+				how = "0-rtt"
+			case c.Resumed:
+				how = "resumed"
+			}
+			shown := strings.Join(c.Sessions[:min(len(c.Sessions), sessionsShown)], ",")
+			if n := len(c.Sessions) - sessionsShown; n > 0 {
+				shown += fmt.Sprintf(" and %d more", n)
+			}
+			return []string{
+				c.Node,
+				formatInt(c.ID),
+				c.Remote,
+				how,
+				(time.Duration(c.AgeUS) * time.Microsecond).Round(time.Second).String(),
+				formatInt(
+					len(c.Sessions),
+				),
+				formatMicros(int64(c.RTTUS)),
+				formatInt(c.BytesReceived),
+				formatInt(c.BytesSent),
+				formatInt(c.PacketsLost),
+				shown,
+				strings.Join(c.Identities[:min(len(c.Identities), sessionsShown)], ","),
+			}
+		},
+	)
 }
 
 func newMoveConnectionCmd(con *console) *cobra.Command {
@@ -96,7 +114,10 @@ func newMoveConnectionCmd(con *console) *cobra.Command {
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil || node == "" || deadline <= 0 {
-			return usageError{errors.New("want the connection's number, as `baton connections` prints it, its --node, and a positive --deadline"), "baton connections move"}
+			return usageError{
+				errors.New("want the connection's number, as `baton connections` prints it, its --node, and a positive --deadline"),
+				"baton connections move",
+			}
 		}
 		req.DeadlineUS = deadline.Microseconds()
 		a, err := r.dialAdmin(ctx)

@@ -80,7 +80,10 @@ func typed(v any, kind byte) error {
 
 func TestShape(t *testing.T) {
 	var v any
-	if err := json.Unmarshal([]byte(`{"s":"x","i":3,"n":1.5,"b":true,"t":"2026-01-02T03:04:05Z","l":[{"s":"y"}],"o":{"i":1,"o":{"i":2}},"none":[]}`), &v); err != nil {
+	if err := json.Unmarshal(
+		[]byte(`{"s":"x","i":3,"n":1.5,"b":true,"t":"2026-01-02T03:04:05Z","l":[{"s":"y"}],"o":{"i":1,"o":{"i":2}},"none":[]}`),
+		&v,
+	); err != nil {
 		t.Fatal(err)
 	}
 	for _, good := range []string{"s:s i:i n:n b:b t:t l:l o:o", "l(s:s) o(i:i o(i:i)) s:s"} {
@@ -142,7 +145,12 @@ func TestContract(t *testing.T) {
 	check("name:s role:s prefix:s permission:s token:s at:t expires_in_us:i", "token", "create", "shop", "--prefix", "cart:", "--ttl", "1h")
 	check("name:s role:s prefix:s permission:s at:t expires_in_us:i", "token", "list")
 	check("name:s role:s", "token", "revoke", "shop")
-	shown := check("id:s owner:s incarnation:i epoch:i attached:i ttl_s:i expires_in_s:i bytes:i next_seq:i acked_seq:i migration:i state_hash:s", "session", "show", "s")
+	shown := check(
+		"id:s owner:s incarnation:i epoch:i attached:i ttl_s:i expires_in_s:i bytes:i next_seq:i acked_seq:i migration:i state_hash:s",
+		"session",
+		"show",
+		"s",
+	)
 	if left := shown["expires_in_s"].(float64); shown["ttl_s"] != 3600.0 || left <= 0 || left > 3600 {
 		t.Errorf("an hour is %v s, of which %v are left", shown["ttl_s"], left)
 	}
@@ -169,7 +177,22 @@ func TestContract(t *testing.T) {
 	check("", "snapshot", "inspect", filepath.Join(dir, "snap"))
 	ledger := filepath.Join(dir, "ledger")
 	for _, op := range []string{"put", "get", "mixed", "echo"} {
-		paced := check(load+" target:i seed:i", "bench", "--op", op, "--clients", "2", "--duration", "1s", "--target", "20", "--seed", "7", "--ledger", ledger)
+		paced := check(
+			load+" target:i seed:i",
+			"bench",
+			"--op",
+			op,
+			"--clients",
+			"2",
+			"--duration",
+			"1s",
+			"--target",
+			"20",
+			"--seed",
+			"7",
+			"--ledger",
+			ledger,
+		)
 		// A count, not a time: at most what was due in that second.
 		if ops := paced["ops"].(float64); ops < 1 || ops > 20 || paced["target"] != 20.0 || paced["seed"] != 7.0 {
 			t.Errorf("bench --op %s --target 20 made %v calls in a second: %v", op, ops, paced)
@@ -178,7 +201,11 @@ func TestContract(t *testing.T) {
 	check("ok:b lost:i duplicated:i", "verify", "--ledger", ledger)
 
 	refused := runBaton(env, "", "session", "show", "nobody", "--json")
-	if err := shape(map[string]any(refused.fields(t)), "error(code:s message:s retryable:b leader:s)"); err != nil || refused.code != exitRefused {
+	if err := shape(
+		map[string]any(refused.fields(t)),
+		"error(code:s message:s retryable:b leader:s)",
+	); err != nil ||
+		refused.code != exitRefused {
 		t.Errorf("an error: exit code %d, %v", refused.code, err)
 	}
 }

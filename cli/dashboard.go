@@ -34,7 +34,12 @@ func newDashboardCmd(con *console) *cobra.Command {
 			return err
 		}
 		if !httphost.IsLoopback(addr) {
-			return usageError{errors.New("--http is not a loopback address: anyone who can open the page would see all sessions; use ssh -L, or /dashboard/ on the HTTP port of a node"), "baton dashboard"}
+			return usageError{
+				errors.New(
+					"--http is not a loopback address: anyone who can open the page would see all sessions; use ssh -L, or /dashboard/ on the HTTP port of a node",
+				),
+				"baton dashboard",
+			}
 		}
 		a, err := r.dialAdmin(ctx)
 		if err != nil {

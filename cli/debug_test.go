@@ -46,7 +46,8 @@ func TestDebugBundle(t *testing.T) {
 		t.Errorf("log: %s\nmetrics: %.300s", files["n1/log.txt"], files["n1/metrics.txt"])
 	}
 	for name, data := range files {
-		if bytes.Contains(data, []byte(secret)) || bytes.Contains(data, []byte("a value of a session")) || bytes.Contains(data, []byte("PRIVATE KEY")) {
+		if bytes.Contains(data, []byte(secret)) || bytes.Contains(data, []byte("a value of a session")) ||
+			bytes.Contains(data, []byte("PRIVATE KEY")) {
 			t.Errorf("%s holds a secret", name)
 		}
 	}

@@ -63,10 +63,13 @@ func newDevCmd(con *console, app fs.FS, hasHandlers bool) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&dir, "dir", "", "keep data and certificates here (default: a temporary directory)")
-	cmd.Flags().StringVar(&addr, "http", "", "serve the page that shows your application here, and the first node's /livez, /readyz and /metrics\n(default: two ports above --port, or any free port)")
-	cmd.Flags().IntVar(&port, "port", devPort, "the first node's port; the others follow, and 0 takes any free ports (if the default is in use, so does it)")
+	cmd.Flags().
+		StringVar(&addr, "http", "", "serve the page that shows your application here, and the first node's /livez, /readyz and /metrics\n(default: two ports above --port, or any free port)")
+	cmd.Flags().
+		IntVar(&port, "port", devPort, "the first node's port; the others follow, and 0 takes any free ports (if the default is in use, so does it)")
 	cmd.Flags().StringVar(&redisAddr, "redis", "", "serve Redis clients here through an agent, for example 127.0.0.1:6379 (default: none)")
-	cmd.Flags().StringVar(&page, "page", "", "serve this directory on the nodes' web ports (default with an app: ./"+devPageDir+", if it exists)")
+	cmd.Flags().
+		StringVar(&page, "page", "", "serve this directory on the nodes' web ports (default with an app: ./"+devPageDir+", if it exists)")
 	cmd.Flags().IntVar(&cells, "cells", 1, "run this many cells of three nodes, which share the sessions")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, command []string) error {
 		if cells < 1 || cells > devCellsMax {
@@ -134,7 +137,15 @@ func newDevCluster(dir string, cells, basePort int) (*localcluster.Cluster, erro
 	return f, nil
 }
 
-func runDev(ctx context.Context, con *console, f *localcluster.Cluster, view *localcluster.Page, controls *localcluster.Controls, redisAddr string, user devApp) error {
+func runDev(
+	ctx context.Context,
+	con *console,
+	f *localcluster.Cluster,
+	view *localcluster.Page,
+	controls *localcluster.Controls,
+	redisAddr string,
+	user devApp,
+) error {
 	f.AddFlags("--auth", authDevNames)
 	f.SetWebPage(user.page)
 	agent, err := listenDevAgent(con, f, redisAddr)

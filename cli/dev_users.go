@@ -17,10 +17,13 @@ const devNameBytesMax = 256
 // checkDevNames returns an error unless only this machine can reach the node, as far as its flags tell.
 func (s *startFlags) checkDevNames() error {
 	addr, _ := netip.ParseAddrPort(s.userAddr)
-	if addr.Addr().IsLoopback() && s.profile == "local" && len(s.trustedProxies) == 0 && s.advertiseHost+s.advertiseUser+s.webURL+s.webCert == "" {
+	if addr.Addr().IsLoopback() && s.profile == "local" && len(s.trustedProxies) == 0 &&
+		s.advertiseHost+s.advertiseUser+s.webURL+s.webCert == "" {
 		return nil
 	}
-	return errors.New("--auth " + authDevNames + " lets anyone be any user, and is only for the nodes of `baton dev`: use JSON Web Tokens or open tokens")
+	return errors.New(
+		"--auth " + authDevNames + " lets anyone be any user, and is only for the nodes of `baton dev`: use JSON Web Tokens or open tokens",
+	)
 }
 
 // acceptName is a server.Config.Authorize that takes a client's credentials for the name of its user, who has just logged in.

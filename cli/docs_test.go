@@ -26,7 +26,9 @@ var (
 )
 
 // foreignFlags are flags of other programs that the texts mention.
-var foreignFlags = strings.Fields("answers build-arg cacert cert connect-to decrypt fail-with-body for from from-file import interval key max-old-space-size no-build-isolation no-index now port preload python replicas reuse-values rounds set start-period stat system user wait")
+var foreignFlags = strings.Fields(
+	"answers build-arg cacert cert connect-to decrypt fail-with-body for from from-file import interval key max-old-space-size no-build-isolation no-index now port preload python replicas reuse-values rounds set start-period stat system user wait",
+)
 
 // notCommands matches texts that follow the program's name and are no command: a log message, a
 // condition of HAProxy, and the chart after the name of a Helm release.

@@ -125,8 +125,14 @@ func runDrain(ctx context.Context, con *console, r *clusterFlags, node string, j
 		})
 		return nil
 	}
-	return followJob(ctx, con, a.InCell(job.Cell), job.Job, fmt.Sprintf("the drain of %s continues; `baton drain %s --cancel` stops it", node, node),
-		func(d admin.DrainReport) { printDrain(con, d) })
+	return followJob(
+		ctx,
+		con,
+		a.InCell(job.Cell),
+		job.Job,
+		fmt.Sprintf("the drain of %s continues; `baton drain %s --cancel` stops it", node, node),
+		func(d admin.DrainReport) { printDrain(con, d) },
+	)
 }
 
 // troubleAfter is how long a job must make no progress before its latest failed move is printed.
@@ -178,8 +184,21 @@ func printDrain(con *console, d admin.DrainReport) {
 		if name == "" {
 			name = "rebalance"
 		}
-		fmt.Fprintf(w, "%s: %s, moved %d, failed %d, lost %d, duplicated %d, remaining %d in %s; pause p50 %s, p99 %s, max %s\n",
-			name, d.State, d.Moved, d.Failed, d.Lost, d.Duplicated, d.Remaining, formatMicros(d.TookUS), formatMicros(d.PauseUS.P50), formatMicros(d.PauseUS.P99), formatMicros(d.PauseUS.Max))
+		fmt.Fprintf(
+			w,
+			"%s: %s, moved %d, failed %d, lost %d, duplicated %d, remaining %d in %s; pause p50 %s, p99 %s, max %s\n",
+			name,
+			d.State,
+			d.Moved,
+			d.Failed,
+			d.Lost,
+			d.Duplicated,
+			d.Remaining,
+			formatMicros(d.TookUS),
+			formatMicros(d.PauseUS.P50),
+			formatMicros(d.PauseUS.P99),
+			formatMicros(d.PauseUS.Max),
+		)
 		if d.Reason != "" {
 			fmt.Fprintf(w, "because: %s\n", d.Reason)
 		}

@@ -52,7 +52,10 @@ func (e violation) Error() string { return e.msg }
 type unreachableCells []string
 
 func (e unreachableCells) Error() string {
-	return "these cells are unreachable or have no leader, so their sessions are not served: " + strings.Join(e, ", ") + "; start their nodes"
+	return "these cells are unreachable or have no leader, so their sessions are not served: " + strings.Join(
+		e,
+		", ",
+	) + "; start their nodes"
 }
 
 // exitCode returns the process's exit code for the error of a command.

@@ -42,7 +42,13 @@ func (extensionConsole) AddClientFlags(cmd *cobra.Command) func() (cliext.Cluste
 	var u clientFlags
 	u.addFlags(cmd)
 	return func() (cliext.Cluster, error) {
-		return cliext.Cluster{MgmtAddrs: u.addrs, UserAddrs: u.userAddrs, PKI: u.pki, Timeout: u.timeout, Identity: u.identity}, u.checkAddrs()
+		return cliext.Cluster{
+			MgmtAddrs: u.addrs,
+			UserAddrs: u.userAddrs,
+			PKI:       u.pki,
+			Timeout:   u.timeout,
+			Identity:  u.identity,
+		}, u.checkAddrs()
 	}
 }
 

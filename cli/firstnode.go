@@ -22,9 +22,13 @@ const defaultVoters = 3
 // checkFounding calls server.CheckFounding.
 func (s *startFlags) checkFounding(ctx context.Context, con *console) error {
 	backups, _ := s.backup.config() // the flags were validated
-	return server.CheckFounding(ctx, server.Config{Data: s.data, PKI: s.pki, MgmtAddr: s.mgmtAddr, Join: s.join, Backups: backups}, func(d time.Duration) {
-		con.logf("the data directory is empty: listening for %v, in case this machine belongs to a cluster already", d)
-	})
+	return server.CheckFounding(
+		ctx,
+		server.Config{Data: s.data, PKI: s.pki, MgmtAddr: s.mgmtAddr, Join: s.join, Backups: backups},
+		func(d time.Duration) {
+			con.logf("the data directory is empty: listening for %v, in case this machine belongs to a cluster already", d)
+		},
+	)
 }
 
 // obtainCertificate gives a node its certificate at its first start: from a new authority with

@@ -29,7 +29,12 @@ func TestInitBesideALivingCluster(t *testing.T) {
 		t.Helper()
 		data := filepath.Join(t.TempDir(), "n1")
 		// A start that passes the check creates certificates, and then fails at the address for clients, which is not this machine's.
-		r := runBaton(nil, "", append([]string{"start", "--init", "--name", "n1", "--data", data, "--user-addr", "192.0.2.1:0", "--mgmt-addr", addr}, flags...)...)
+		r := runBaton(
+			nil,
+			"",
+			append(
+				[]string{"start", "--init", "--name", "n1", "--data", data, "--user-addr", "192.0.2.1:0", "--mgmt-addr", addr},
+				flags...)...)
 		if r.code != exitRefused || !strings.Contains(r.stderr, want) || !strings.Contains(r.stderr, "join-token create") || isDir(data) {
 			t.Errorf("%+v", r)
 		}

@@ -66,7 +66,10 @@ func TestSignalEndsABlockedRead(t *testing.T) {
 				signals <- os.Interrupt
 			}
 			var out bytes.Buffer
-			p := &program{Signals: signals, console: console{Stdin: stdin, Stdout: &out, Stderr: &out, Env: func(string) (string, bool) { return "", false }}}
+			p := &program{
+				Signals: signals,
+				console: console{Stdin: stdin, Stdout: &out, Stderr: &out, Env: func(string) (string, bool) { return "", false }},
+			}
 			code := p.Run(context.Background(), append(args, "--backup-endpoint", bucket.URL))
 			if _, err := os.Stat(data); code != exitFailed || !strings.Contains(out.String(), "interrupted") || err == nil {
 				t.Errorf("baton %s: exit code %d, %q; the data directory: %v", strings.Join(args, " "), code, &out, err)

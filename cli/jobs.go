@@ -55,18 +55,36 @@ func newJobsCmd(con *console) *cobra.Command {
 }
 
 func printJobs(con *console, list []admin.JobInfo) {
-	printList(con, list, printTableByCell, "JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY", func(j admin.JobInfo) []string {
-		why := j.Reason
-		for _, alt := range []string{j.Waiting, j.Trouble} {
-			if why == "" {
-				why = alt
+	printList(
+		con,
+		list,
+		printTableByCell,
+		"JOB KIND NODE STATE PRIORITY MOVED FAILED LEFT ACTIVE P99 TOOK BY WHY",
+		func(j admin.JobInfo) []string {
+			why := j.Reason
+			for _, alt := range []string{j.Waiting, j.Trouble} {
+				if why == "" {
+					why = alt
+				}
 			}
-		}
-		return []string{
-			j.Cell, formatInt(j.Job), j.Kind, j.Node, j.State, formatInt(j.Priority), formatInt(j.Moved), formatInt(j.Failed), formatInt(j.Remaining), formatInt(j.Active),
-			formatMicros(j.PauseUS.P99), formatMicros(j.TookUS), j.By, why,
-		}
-	})
+			return []string{
+				j.Cell,
+				formatInt(j.Job),
+				j.Kind,
+				j.Node,
+				j.State,
+				formatInt(j.Priority),
+				formatInt(j.Moved),
+				formatInt(j.Failed),
+				formatInt(j.Remaining),
+				formatInt(j.Active),
+				formatMicros(j.PauseUS.P99),
+				formatMicros(j.TookUS),
+				j.By,
+				why,
+			}
+		},
+	)
 }
 
 func newJobActionCmd(con *console, action, short string) *cobra.Command {

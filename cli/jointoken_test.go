@@ -27,8 +27,12 @@ func TestJoinTokenCommands(t *testing.T) {
 		return r
 	}
 	created := run(exitOK, "join-token", "create", "--name", "n4", "--ttl", "5m", "--json").fields(t)
-	if ends, err := time.Parse(time.RFC3339, created["expires_at"].(string)); err != nil || created["state"] != "pending" || created["name"] != "n4" ||
-		created["expires_in_us"].(float64) > 300e6 || ends.After(time.Now().Add(6*time.Minute)) {
+	if ends, err := time.Parse(
+		time.RFC3339,
+		created["expires_at"].(string),
+	); err != nil || created["state"] != "pending" || created["name"] != "n4" ||
+		created["expires_in_us"].(float64) > 300e6 ||
+		ends.After(time.Now().Add(6*time.Minute)) {
 		t.Errorf("created %v: %v", created, err)
 	}
 	file, own := filepath.Join(t.TempDir(), "token"), filepath.Join(t.TempDir(), "pki")
@@ -41,19 +45,45 @@ func TestJoinTokenCommands(t *testing.T) {
 	}
 	start := func(name, certs string, port int) []string {
 		return []string{
-			"start", "--name", name, "--data", filepath.Join(f.Dir, name), "--user-addr", localcluster.HostPort(ports[port].User), "--mgmt-addr", localcluster.HostPort(ports[port].Mgmt),
-			"--pki", certs, "--join", strings.Join(f.MgmtAddrs(), ","), "--profile", "local", "--auth", authAnyone,
+			"start",
+			"--name",
+			name,
+			"--data",
+			filepath.Join(f.Dir, name),
+			"--user-addr",
+			localcluster.HostPort(ports[port].User),
+			"--mgmt-addr",
+			localcluster.HostPort(ports[port].Mgmt),
+			"--pki",
+			certs,
+			"--join",
+			strings.Join(f.MgmtAddrs(), ","),
+			"--profile",
+			"local",
+			"--auth",
+			authAnyone,
 		}
 	}
 	serves := func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" }
-	n := &localcluster.Node{Name: "n4", User: localcluster.HostPort(ports[0].User), Mgmt: localcluster.HostPort(ports[0].Mgmt), Log: filepath.Join(f.Dir, "n4.log")}
+	n := &localcluster.Node{
+		Name: "n4",
+		User: localcluster.HostPort(ports[0].User),
+		Mgmt: localcluster.HostPort(ports[0].Mgmt),
+		Log:  filepath.Join(f.Dir, "n4.log"),
+	}
 	n.Args = append(start("n4", own, 0), "--join-token-file", file)
 	if err := f.StartNode(n); err != nil {
 		t.Fatal(err)
 	}
 	f.Nodes = append(f.Nodes, n)
 	awaitNode(t, f, "n4", "it has joined", serves)
-	if list := run(exitOK, "join-token", "list", "--json").fields(t); list["state"] != "used" || list["used_by"] != "n4" || list["id"] != created["id"] {
+	if list := run(
+		exitOK,
+		"join-token",
+		"list",
+		"--json",
+	).fields(t); list["state"] != "used" || list["used_by"] != "n4" ||
+		list["id"] != created["id"] {
 		t.Errorf("listed %v", list)
 	}
 	if r := run(exitOK, "join-token", "list"); strings.Contains(r.stdout, created["token"].(string)) {

@@ -43,7 +43,8 @@ func newLockOutCmd(con *console) *cobra.Command {
 	}, func(con *console, r admin.LockOutResult) {
 		con.print(r, func(w io.Writer) { printLockOut(w, req, r) })
 	})
-	cmd.Flags().StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators, API tokens, backup targets and backup keys that you know to be yours")
+	cmd.Flags().
+		StringSliceVar(&req.Keep, "keep", nil, "names or ids of machines, operators, API tokens, backup targets and backup keys that you know to be yours")
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "list what would be revoked and kept, and change nothing")
 	return cmd
 }
@@ -86,10 +87,19 @@ func printLockOut(w io.Writer, req admin.LockOutRequest, r admin.LockOutResult) 
 		fmt.Fprintln(w, "The lock-out would pause the backups until you set the policy again.")
 	}
 	for _, item := range r.Replacements {
-		fmt.Fprintf(w, "The newest machine named %s runs, and was taken for the replacement. If it is not: baton lock-out %s\n", item.Name, item.ID)
+		fmt.Fprintf(
+			w,
+			"The newest machine named %s runs, and was taken for the replacement. If it is not: baton lock-out %s\n",
+			item.Name,
+			item.ID,
+		)
 	}
 	if len(r.Pending) > 0 {
-		fmt.Fprintf(w, "NOT CONFIRMED by %s. Such a node accepts the locked-out keys until it reaches another node:\nstart it or lock it out too, and repeat this command.\n", strings.Join(r.Pending, ", "))
+		fmt.Fprintf(
+			w,
+			"NOT CONFIRMED by %s. Such a node accepts the locked-out keys until it reaches another node:\nstart it or lock it out too, and repeat this command.\n",
+			strings.Join(r.Pending, ", "),
+		)
 	}
 	for _, id := range r.NotRemoved {
 		fmt.Fprintf(w, "The cluster still lists the node, which has no access. Replace it, or run: baton raft remove %s\n", id)

@@ -244,7 +244,8 @@ func TestCommandsOnACluster(t *testing.T) {
 	is(run(exitOK, "session", "get", "s1", "n", "--json"), "value", "42")
 
 	rotated := run(exitOK, "keys", "rotate", "--kind", "ticket,seal", "--json").fields(t)["generations"].([]any)
-	if last := rotated[len(rotated)-1].(map[string]any); last["generation"] != 2.0 || last["drops_in_us"] != -1.0 || len(last["in_use"].([]any)) != 2 {
+	if last := rotated[len(rotated)-1].(map[string]any); last["generation"] != 2.0 || last["drops_in_us"] != -1.0 ||
+		len(last["in_use"].([]any)) != 2 {
 		t.Errorf("after a rotation: %v", rotated)
 	}
 	if nodes := run(exitOK, "keys", "show", "--json").fields(t)["nodes"].([]any); len(nodes) != 3 {
@@ -323,7 +324,9 @@ func TestAttachEndsWithItsSession(t *testing.T) {
 	out, in := io.Pipe()
 	code := make(chan int, 1)
 	go func() {
-		p := &program{console: console{Stdout: in, Stderr: io.Discard, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}}
+		p := &program{
+			console: console{Stdout: in, Stderr: io.Discard, Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }},
+		}
 		code <- p.Run(context.Background(), []string{"session", "attach", "s", "--json"})
 		_ = in.Close()
 	}()
@@ -396,7 +399,10 @@ func TestSettingsLayers(t *testing.T) {
 		t.Errorf("all typing mistakes must be named: %s", got)
 	}
 	write("timeout: soon\n")
-	if got := addr(map[string]string{"BATON_WATCH": "perhaps"}); !strings.Contains(got, "timeout") || !strings.Contains(got, "BATON_WATCH") {
+	if got := addr(
+		map[string]string{"BATON_WATCH": "perhaps"},
+	); !strings.Contains(got, "timeout") ||
+		!strings.Contains(got, "BATON_WATCH") {
 		t.Errorf("all faults must be named: %s", got)
 	}
 }
@@ -408,7 +414,9 @@ func TestSecretSources(t *testing.T) {
 		t.Fatal(err)
 	}
 	read := func(env map[string]string, stdin, flag string) error {
-		p := &program{console: console{Stdin: strings.NewReader(stdin), Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }}}
+		p := &program{
+			console: console{Stdin: strings.NewReader(stdin), Env: func(k string) (string, bool) { v, ok := env[k]; return v, ok }},
+		}
 		_, err := p.console.readSessionSecret(t.Context(), flag)
 		return err
 	}

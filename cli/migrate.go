@@ -49,7 +49,12 @@ func newMigrateCmd(con *console) *cobra.Command {
 		wait.timeout += deadline
 		return wait.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			m, err := a.Migrate(ctx, admin.MigrateRequest{
-				Session: args[0], To: to, Reason: reason, DeadlineUS: deadline.Microseconds(), Priority: uint32(priority), Metadata: metadata,
+				Session:    args[0],
+				To:         to,
+				Reason:     reason,
+				DeadlineUS: deadline.Microseconds(),
+				Priority:   uint32(priority),
+				Metadata:   metadata,
 			})
 			if err == nil {
 				printMigration(con, m)
@@ -83,7 +88,17 @@ func checkMigrateFlags(to, reason string, deadline time.Duration, priority int) 
 func printMigration(con *console, m admin.MigrationInfo) {
 	m.Steps = nonNil(m.Steps)
 	con.print(m, func(w io.Writer) {
-		fmt.Fprintf(w, "migration %d: %s from %s to %s, %s, epoch %d, paused %s\n", m.Migration, m.Session, m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS))
+		fmt.Fprintf(
+			w,
+			"migration %d: %s from %s to %s, %s, epoch %d, paused %s\n",
+			m.Migration,
+			m.Session,
+			m.From,
+			m.To,
+			m.State,
+			m.Epoch,
+			formatMicros(m.PauseUS),
+		)
 		if m.Why != "" {
 			fmt.Fprintf(w, "because: %s\n", m.Why)
 		}
@@ -140,9 +155,27 @@ func newMigrationsCmd(con *console) *cobra.Command {
 // differs from the state recorded in seen, oldest first, and updates seen.
 func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen map[string]string) {
 	if !watch {
-		printList(con, list, printTableByCell, "MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY", func(m admin.MigrationInfo) []string {
-			return []string{m.Cell, formatInt(m.Migration), describeMoved(m), m.State, m.From, m.To, formatInt(m.Epoch), formatMicros(m.PauseUS), m.Reason, m.By, m.Why}
-		})
+		printList(
+			con,
+			list,
+			printTableByCell,
+			"MIGRATION SESSION STATE FROM TO EPOCH PAUSE REASON BY WHY",
+			func(m admin.MigrationInfo) []string {
+				return []string{
+					m.Cell,
+					formatInt(m.Migration),
+					describeMoved(m),
+					m.State,
+					m.From,
+					m.To,
+					formatInt(m.Epoch),
+					formatMicros(m.PauseUS),
+					m.Reason,
+					m.By,
+					m.Why,
+				}
+			},
+		)
 		return
 	}
 	for i := len(list) - 1; i >= 0; i-- {
@@ -153,7 +186,18 @@ func printMigrations(con *console, list []admin.MigrationInfo, watch bool, seen 
 		}
 		seen[id] = m.State
 		con.print(m, func(w io.Writer) {
-			fmt.Fprintf(w, "%s  %s  %s -> %s  %s  epoch %d  paused %s  %s\n", id, describeMoved(m), m.From, m.To, m.State, m.Epoch, formatMicros(m.PauseUS), m.Why)
+			fmt.Fprintf(
+				w,
+				"%s  %s  %s -> %s  %s  epoch %d  paused %s  %s\n",
+				id,
+				describeMoved(m),
+				m.From,
+				m.To,
+				m.State,
+				m.Epoch,
+				formatMicros(m.PauseUS),
+				m.Why,
+			)
 		})
 	}
 }
@@ -178,7 +222,10 @@ func newMigrationAbortCmd(con *console) *cobra.Command {
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		id, err := strconv.ParseUint(args[0], 10, 64)
 		if err != nil {
-			return usageError{fmt.Errorf("MIGRATION must be a number, as `baton migrations` prints it, not %q", args[0]), "baton migrations abort"}
+			return usageError{
+				fmt.Errorf("MIGRATION must be a number, as `baton migrations` prints it, not %q", args[0]),
+				"baton migrations abort",
+			}
 		}
 		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			m, err := a.AbortMigration(ctx, id)

@@ -28,8 +28,10 @@ func newOpenTokenCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().DurationVar(&ttl, "ttl", admin.OpenTokenLife, "how long it can be used, 1s to 24h")
-	cmd.Flags().Var((*nonEmpty)(&req.Identity), "identity", "the user that gets the token, for example ada: handlers and session show have it")
-	cmd.Flags().Var((*nonEmpty)(&req.Permission), "permission", "the most that its client may do: listen, call, close or internal; with listen or call it only joins the session")
+	cmd.Flags().
+		Var((*nonEmpty)(&req.Identity), "identity", "the user that gets the token, for example ada: handlers and session show have it")
+	cmd.Flags().
+		Var((*nonEmpty)(&req.Permission), "permission", "the most that its client may do: listen, call, close or internal; with listen or call it only joins the session")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if ttl < time.Second || ttl > admin.OpenTokenLifeMax {
 			return usageError{fmt.Errorf("--ttl must be 1s to %v", admin.OpenTokenLifeMax), "baton open-token"}

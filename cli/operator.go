@@ -46,7 +46,8 @@ func newOperatorCreateCmd(con *console) *cobra.Command {
 		con.logf("move the directory %s to its holder, who passes it as --pki; leave no copy on this machine", req.Out)
 	})
 	cmd.Flags().StringVar((*string)(&req.Role), "role", string(pki.RoleReadOnly), "read-only, backup or admin")
-	cmd.Flags().DurationVar(&req.Life, "ttl", admin.OperatorLife, fmt.Sprintf("how long it is valid, 1s to %.0fh", pki.OperatorLifeMax.Hours()))
+	cmd.Flags().
+		DurationVar(&req.Life, "ttl", admin.OperatorLife, fmt.Sprintf("how long it is valid, 1s to %.0fh", pki.OperatorLifeMax.Hours()))
 	cmd.Flags().StringVar(&req.Out, "out", "", "the directory to write (default: ./NAME)")
 	return cmd
 }
@@ -84,14 +85,18 @@ func newOperatorRevokeCmd(con *console) *cobra.Command {
 		}
 		return a.RevokeOperator(ctx, args[0])
 	}, printOperatorChange)
-	cmd.Flags().BoolVar(&force, "force", false, "revoke an id that the cluster has no record of, such as that of an admin.crt from baton pki")
+	cmd.Flags().
+		BoolVar(&force, "force", false, "revoke an id that the cluster has no record of, such as that of an admin.crt from baton pki")
 	return cmd
 }
 
 func printOperatorChange(con *console, c admin.OperatorChange) {
 	con.print(c, func(w io.Writer) { printOperators(w, c.Credentials) })
 	if len(c.Unreachable) > 0 {
-		con.logf("not confirmed by %s: a node applies the change as soon as it reaches the cluster again", strings.Join(c.Unreachable, ", "))
+		con.logf(
+			"not confirmed by %s: a node applies the change as soon as it reaches the cluster again",
+			strings.Join(c.Unreachable, ", "),
+		)
 	}
 }
 

@@ -47,7 +47,10 @@ func TestPausedWorker(t *testing.T) {
 
 func pauseOwner(t *testing.T, f *localcluster.Cluster, n *localcluster.Node) {
 	before := incarnation(t, f, n.Name)
-	c, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: f.UserAddrs(slices.Index(f.Nodes, n)), PKI: f.PKI}) // n first: no second dial
+	c, err := baton.Dial(
+		t.Context(),
+		baton.ClientConfig{Addrs: f.UserAddrs(slices.Index(f.Nodes, n)), PKI: f.PKI},
+	) // n first: no second dial
 	if err != nil {
 		t.Fatal(err)
 	}

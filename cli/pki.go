@@ -64,7 +64,8 @@ func newPkiIssueCmd(con *console) *cobra.Command {
 		}),
 	}
 	cmd.Flags().StringVar(&name, "name", "", "the node's name; admin, without --host, for the operator's certificate")
-	cmd.Flags().StringVar(&out, "out", "", "leave DIR unchanged, and write all files for the node's machine to this directory, replacing earlier\nfiles: ca.crt, cluster.key, and new certificates for the node and for an operator")
+	cmd.Flags().
+		StringVar(&out, "out", "", "leave DIR unchanged, and write all files for the node's machine to this directory, replacing earlier\nfiles: ca.crt, cluster.key, and new certificates for the node and for an operator")
 	cmd.Flags().StringSliceVar(&hosts, "host", nil, "host names and IP addresses that the node is reached at")
 	return cmd
 }
@@ -151,7 +152,10 @@ func printCerts(con *console, dir string) error {
 	con.print(certsJSON{dir, nonNil(certs)}, func(w io.Writer) {
 		var rows [][]string
 		for _, c := range certs {
-			rows = append(rows, []string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint, c.ID})
+			rows = append(
+				rows,
+				[]string{c.Name, string(c.Role), strings.Join(c.Hosts, ","), c.NotAfter.Format(time.DateOnly), c.Fingerprint, c.ID},
+			)
 		}
 		printTable(w, "NAME ROLE HOSTS NOT_AFTER FINGERPRINT ID", rows)
 		for _, c := range certs {

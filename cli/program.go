@@ -117,7 +117,12 @@ func (p *program) newRootCmd() *cobra.Command {
 		RunE:          requireSubcommand,
 	}
 	f := root.PersistentFlags()
-	f.StringVar(&p.console.global.config, "config", "", "YAML file with flags by name (environment BATON_CONFIG); flags and BATON_* variables win over it")
+	f.StringVar(
+		&p.console.global.config,
+		"config",
+		"",
+		"YAML file with flags by name (environment BATON_CONFIG); flags and BATON_* variables win over it",
+	)
 	f.BoolVar(&p.console.global.json, "json", false, "print JSON: one object, or one a line")
 	f.BoolVarP(&p.console.global.quiet, "quiet", "q", false, "print no progress")
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
@@ -149,10 +154,56 @@ func (p *program) commandGroups() []commandGroup {
 	con := &p.console
 	groups := []commandGroup{
 		{"Run", []*cobra.Command{newDevCmd(con, p.page, p.mux != nil), p.newStartCmd(), newAgentCmd(con), newSuperviseCmd(con)}},
-		{"Watch", []*cobra.Command{newStatusCmd(con), newTopCmd(con), newReportCmd(con), newDashboardCmd(con), newMembersCmd(con), newConnectionsCmd(con), newVerifyCmd(con), newDebugCmd(con)}},
-		{"Sessions and users", []*cobra.Command{newSessionCmd(con), newEraseCmd(con), newClientsCmd(con), newTokenCmd(con), newOpenTokenCmd(con), newLimitsCmd(con), newRedisCmd(con)}},
-		{"Move sessions", []*cobra.Command{newDrainCmd(con), newUndrainCmd(con), newRebalanceCmd(con), newMigrateCmd(con), newMigrationsCmd(con), newJobsCmd(con)}},
-		{"Nodes and certificates", []*cobra.Command{newPkiCmd(con), newJoinTokenCmd(con), newOperatorCmd(con), newLockOutCmd(con), newRaftCmd(con), newCellsCmd(con), newLeaveCmd(con), newUpgradeCmd(con), newKeysCmd(con)}},
+		{
+			"Watch",
+			[]*cobra.Command{
+				newStatusCmd(con),
+				newTopCmd(con),
+				newReportCmd(con),
+				newDashboardCmd(con),
+				newMembersCmd(con),
+				newConnectionsCmd(con),
+				newVerifyCmd(con),
+				newDebugCmd(con),
+			},
+		},
+		{
+			"Sessions and users",
+			[]*cobra.Command{
+				newSessionCmd(con),
+				newEraseCmd(con),
+				newClientsCmd(con),
+				newTokenCmd(con),
+				newOpenTokenCmd(con),
+				newLimitsCmd(con),
+				newRedisCmd(con),
+			},
+		},
+		{
+			"Move sessions",
+			[]*cobra.Command{
+				newDrainCmd(con),
+				newUndrainCmd(con),
+				newRebalanceCmd(con),
+				newMigrateCmd(con),
+				newMigrationsCmd(con),
+				newJobsCmd(con),
+			},
+		},
+		{
+			"Nodes and certificates",
+			[]*cobra.Command{
+				newPkiCmd(con),
+				newJoinTokenCmd(con),
+				newOperatorCmd(con),
+				newLockOutCmd(con),
+				newRaftCmd(con),
+				newCellsCmd(con),
+				newLeaveCmd(con),
+				newUpgradeCmd(con),
+				newKeysCmd(con),
+			},
+		},
 		{"Back up and recover", []*cobra.Command{newSnapshotCmd(con), newRecoverCmd(con), newFenceCmd(con), newTimeJumpCmd(con)}},
 		{"Measure", nil},
 	}

@@ -60,7 +60,10 @@ func TestInterruptedCommands(t *testing.T) {
 		defer typed.Close()
 		signals := make(chan os.Signal)
 		var out, errs bytes.Buffer
-		p := &program{console: console{Stdin: terminal, Stdout: &out, Stderr: &errs, Env: func(string) (string, bool) { return "", false }}, Signals: signals}
+		p := &program{
+			console: console{Stdin: terminal, Stdout: &out, Stderr: &errs, Env: func(string) (string, bool) { return "", false }},
+			Signals: signals,
+		}
 		ended := make(chan int)
 		go func() {
 			ended <- p.Run(t.Context(), append(args, "--json", "--pki", certs, "--addr", mute.Addr().String()))
@@ -68,7 +71,8 @@ func TestInterruptedCommands(t *testing.T) {
 		signals <- os.Interrupt
 		select {
 		case code := <-ended:
-			if code != exitFailed || !strings.Contains(errs.String(), "interrupted") || !strings.Contains(out.String(), `"retryable":false`) {
+			if code != exitFailed || !strings.Contains(errs.String(), "interrupted") ||
+				!strings.Contains(out.String(), `"retryable":false`) {
 				t.Errorf("baton %s: exit code %d, %s%s", strings.Join(args, " "), code, &out, &errs)
 			}
 		case <-time.After(time.Minute):
@@ -88,7 +92,11 @@ func TestUnwrittenResult(t *testing.T) {
 	for err, want := range map[error]int{syscall.ENOSPC: exitFailed, syscall.EPIPE: exitOK} {
 		var errs bytes.Buffer
 		p := &program{console: console{Stdout: failing{err}, Stderr: &errs, Env: os.LookupEnv}}
-		if code := p.Run(t.Context(), []string{"version"}); code != want || want != exitOK && !strings.Contains(errs.String(), err.Error()) {
+		if code := p.Run(
+			t.Context(),
+			[]string{"version"},
+		); code != want ||
+			want != exitOK && !strings.Contains(errs.String(), err.Error()) {
 			t.Errorf("%v: exit code %d, %s", err, code, &errs)
 		}
 	}
@@ -104,7 +112,10 @@ func TestConfigure(t *testing.T) {
 	}
 	var stderr strings.Builder
 	p := &program{console: console{Stdout: io.Discard, Stderr: &stderr, Env: func(string) (string, bool) { return "", false }}}
-	p.options = options{build: "7", configure: func(c *server.Config) error { return fmt.Errorf("refused %s of version %s", c.Name, c.Version) }}
+	p.options = options{
+		build:     "7",
+		configure: func(c *server.Config) error { return fmt.Errorf("refused %s of version %s", c.Name, c.Version) },
+	}
 	code := p.Run(t.Context(), []string{"start", "--name", "n1", "--data", t.TempDir(), "--pki", dir, "--bootstrap-expect", "1"})
 	if code != exitFailed || !strings.Contains(stderr.String(), "refused n1 of version 7") {
 		t.Errorf("exit code %d: %s", code, &stderr)

@@ -46,7 +46,10 @@ func newRaftPeersCmd(con *console) *cobra.Command {
 		for _, n := range st.Nodes {
 			leads := n.Name == st.LeaderOf(n)
 			peers = append(peers, peerJSON{n.ID, n.Name, n.Cell, n.Voter, leads, n.Endpoint})
-			rows = append(rows, []string{n.Cell, n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), formatEndpoint(n.Endpoint)})
+			rows = append(
+				rows,
+				[]string{n.Cell, n.Name, n.ID, strconv.FormatBool(n.Voter), strconv.FormatBool(leads), formatEndpoint(n.Endpoint)},
+			)
 		}
 		con.print(peers, func(w io.Writer) { printTableByCell(w, "NAME ID VOTER LEADER ENDPOINT", rows) })
 	}))
@@ -148,7 +151,10 @@ func newLeaveCmd(con *console) *cobra.Command {
 			if len(args) > 0 {
 				node = args[0]
 			} else if len(r.addrs) > 1 {
-				return admin.ServerChange{}, usageError{errors.New("--addr has several addresses: name the node that is to leave"), "baton leave"}
+				return admin.ServerChange{}, usageError{
+					errors.New("--addr has several addresses: name the node that is to leave"),
+					"baton leave",
+				}
 			}
 			return a.Leave(ctx, node)
 		})

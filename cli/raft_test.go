@@ -22,7 +22,12 @@ func further(t *testing.T, f *localcluster.Cluster, name string, flags ...string
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := &localcluster.Node{Name: name, User: localcluster.HostPort(ports[0].User), Mgmt: localcluster.HostPort(ports[0].Mgmt), Log: filepath.Join(f.Dir, name+".log")}
+	n := &localcluster.Node{
+		Name: name,
+		User: localcluster.HostPort(ports[0].User),
+		Mgmt: localcluster.HostPort(ports[0].Mgmt),
+		Log:  filepath.Join(f.Dir, name+".log"),
+	}
 	n.Args = append([]string{
 		"start", "--name", name, "--data", filepath.Join(f.Dir, name), "--user-addr", n.User, "--mgmt-addr", n.Mgmt,
 		"--pki", f.PKI, "--join", strings.Join(f.MgmtAddrs(), ","), "--profile", "local", "--auth", authAnyone,

@@ -42,7 +42,12 @@ func newRebalanceCmd(con *console) *cobra.Command {
 			return usageError{errors.New("--max-moves must not be negative"), "baton rebalance"}
 		}
 		return runRebalance(ctx, con, &r, j, admin.RebalanceOptions{
-			PaceOptions: j.paceOptions(), DryRun: dryRun, MaxMoves: maxMoves, Deadline: j.deadline, Priority: j.priority, Placement: j.placement,
+			PaceOptions: j.paceOptions(),
+			DryRun:      dryRun,
+			MaxMoves:    maxMoves,
+			Deadline:    j.deadline,
+			Priority:    j.priority,
+			Placement:   j.placement,
 		})
 	})
 	return withCellFlag(cmd)
@@ -83,13 +88,20 @@ func runRebalance(ctx context.Context, con *console, r *clusterFlags, j jobFlags
 	if plan.Cell != "" {
 		job += " --cell " + plan.Cell
 	}
-	return followJob(ctx, con, a, plan.Job, fmt.Sprintf("the rebalance continues; `baton jobs cancel %s` stops it", job), func(d admin.DrainReport) {
-		if con.global.json {
-			con.printJSON(rebalanceJSON{plan, &d, plan.Job})
-			return
-		}
-		printDrain(con, d)
-	})
+	return followJob(
+		ctx,
+		con,
+		a,
+		plan.Job,
+		fmt.Sprintf("the rebalance continues; `baton jobs cancel %s` stops it", job),
+		func(d admin.DrainReport) {
+			if con.global.json {
+				con.printJSON(rebalanceJSON{plan, &d, plan.Job})
+				return
+			}
+			printDrain(con, d)
+		},
+	)
 }
 
 // movesShown is how many of a plan's moves the table lists.

@@ -41,7 +41,9 @@ func newRecoverCmd(con *console) *cobra.Command {
 		})
 		if errors.Is(err, errInterrupted) {
 			fileowner.InheritAll(c.Data)
-			return localError{errors.New("interrupted: run the command again; a node does not start on a directory whose recovery is half done")}
+			return localError{
+				errors.New("interrupted: run the command again; a node does not start on a directory whose recovery is half done"),
+			}
 		}
 		if err != nil {
 			return toOfflineError(err)
@@ -51,21 +53,34 @@ func newRecoverCmd(con *console) *cobra.Command {
 				if out.After.Cell == "" {
 					fmt.Fprintf(w, "node %s is a cluster of one; start it, then wipe and start the others\n", out.Node)
 				} else {
-					fmt.Fprintf(w, "node %s is the only node of its cell; start it with nodes of the other cells in --join, then wipe and start the cell's other nodes\n", out.Node)
+					fmt.Fprintf(
+						w,
+						"node %s is the only node of its cell; start it with nodes of the other cells in --join, then wipe and start the cell's other nodes\n",
+						out.Node,
+					)
 				}
 				printSnapshotText(w, out.After)
 			})
 		} else {
 			fmt.Fprintf(con.Stdout, "node %s holds:\n", out.Node)
 			printSnapshotText(con.Stdout, out.Before)
-			fmt.Fprintf(con.Stdout, "its log ends in term %d at index %d\nits cluster's other servers: %s\n", out.Log.Term, out.Log.Index, strings.Join(out.Lost, ", "))
+			fmt.Fprintf(
+				con.Stdout,
+				"its log ends in term %d at index %d\nits cluster's other servers: %s\n",
+				out.Log.Term,
+				out.Log.Index,
+				strings.Join(out.Lost, ", "),
+			)
 			if out.Damage != "" {
 				fmt.Fprintf(con.Stdout, "entries behind that index may be lost, because %s\n", out.Damage)
 			}
 		}
 		if !yes {
-			return markPrintedIf(con.global.json, localError{errors.New(
-				"nothing was changed: if a majority of these servers is permanently lost, and the log of none of the others ends in a higher term, or in this one at a higher index, run it again with --yes")})
+			return markPrintedIf(con.global.json, localError{
+				errors.New(
+					"nothing was changed: if a majority of these servers is permanently lost, and the log of none of the others ends in a higher term, or in this one at a higher index, run it again with --yes",
+				),
+			})
 		}
 		return nil
 	})

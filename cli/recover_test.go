@@ -96,7 +96,9 @@ func TestLostQuorum(t *testing.T) {
 	d.run(exitOK, "session", "put", "cart", "colour", "red")
 	backup := filepath.Join(d.Dir, "sessions.snap")
 	saved := d.run(exitOK, "snapshot", "save", backup, "--json").fields(t)
-	if again := d.run(exitOK, "snapshot", "inspect", backup, "--json").fields(t); again["state_hash"] != saved["state_hash"] || d.number(again, "sessions") != 1 {
+	if again := d.run(exitOK, "snapshot", "inspect", backup, "--json").
+		fields(t); again["state_hash"] != saved["state_hash"] ||
+		d.number(again, "sessions") != 1 {
 		t.Errorf("the backup holds %v, it was saved as %v", again, saved)
 	}
 	d.checkSaveTargets(backup)
@@ -187,7 +189,13 @@ func (d *disaster) rejoin(survivor *localcluster.Node) {
 		d.t.Fatal(err)
 	}
 	d.SetUnreachable(other.Name, false)
-	awaitNode(d.t, d.Cluster, other.Name, "it votes", func(s admin.NodeStatus) bool { return s.Reachable && s.Voter && s.State == "active" })
+	awaitNode(
+		d.t,
+		d.Cluster,
+		other.Name,
+		"it votes",
+		func(s admin.NodeStatus) bool { return s.Reachable && s.Voter && s.State == "active" },
+	)
 	d.run(exitOK, "verify")
 }
 

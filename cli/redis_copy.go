@@ -100,7 +100,9 @@ func parseRedisURL(con *console, text string) (redis.Remote, error) {
 		return redis.Remote{}, fmt.Errorf("invalid Redis URL %q: want redis://HOST:PORT", text)
 	}
 	if _, has := u.User.Password(); has {
-		return redis.Remote{}, errors.New("the URL contains a password, which others can read in the process list: set REDIS_PASSWORD instead")
+		return redis.Remote{}, errors.New(
+			"the URL contains a password, which others can read in the process list: set REDIS_PASSWORD instead",
+		)
 	}
 	r := redis.Remote{User: u.User.Username(), PasswordIn: "REDIS_PASSWORD"}
 	r.Password, _ = con.Env("REDIS_PASSWORD")

@@ -70,13 +70,28 @@ func printCostReport(w io.Writer, r admin.Report) {
 
 	rows = nil
 	for _, f := range r.Failovers {
-		rows = append(rows, []string{at(f.At), f.Node, formatInt(f.Sessions), formatDuration(f.TookUS), formatDuration(f.ElectionUS), f.Why})
+		rows = append(
+			rows,
+			[]string{at(f.At), f.Node, formatInt(f.Sessions), formatDuration(f.TookUS), formatDuration(f.ElectionUS), f.Why},
+		)
 	}
 	section(fmt.Sprintf("Failovers: %d", len(rows)), "AT NODE SESSIONS TOOK ELECTION WHY", rows)
 
 	rows = nil
 	for _, c := range r.CutOff[max(len(r.CutOff)-reportRows, 0):] {
-		rows = append(rows, []string{at(c.At), c.Node, formatName(c.Session), formatName(c.Identity), formatName(c.Method), c.Kind, formatDuration(c.RanUS), c.Why})
+		rows = append(
+			rows,
+			[]string{
+				at(c.At),
+				c.Node,
+				formatName(c.Session),
+				formatName(c.Identity),
+				formatName(c.Method),
+				c.Kind,
+				formatDuration(c.RanUS),
+				c.Why,
+			},
+		)
 	}
 	section(fmt.Sprintf("Calls cut off: %d", r.CutOffTotal), "AT NODE SESSION IDENTITY METHOD KIND RAN WHY", rows)
 	if len(rows) < len(r.CutOff) {
@@ -101,7 +116,11 @@ func printCostReport(w io.Writer, r admin.Report) {
 
 	printUnreachable(w, r.Unreachable)
 	if len(r.Truncated) > 0 {
-		fmt.Fprintf(w, "\nIncomplete: older records were dropped at %s. Errors are dropped long before the other records.\n", strings.Join(r.Truncated, ", "))
+		fmt.Fprintf(
+			w,
+			"\nIncomplete: older records were dropped at %s. Errors are dropped long before the other records.\n",
+			strings.Join(r.Truncated, ", "),
+		)
 	}
 }
 

@@ -64,7 +64,12 @@ func newSessionOpenCmd(con *console) *cobra.Command {
 	f.Var(&ttl, "ttl", "how long it lives while nobody is attached, or never")
 	f.StringVar(&node, "node", "", "open it on this node")
 	f.BoolVar(&shared, "shared", false, "let several clients attach at once")
-	f.StringVar(&u.secretFile, "secret-file", "", "file with a secret of your own; - is standard input (default: BATON_SECRET, else a random one)")
+	f.StringVar(
+		&u.secretFile,
+		"secret-file",
+		"",
+		"file with a secret of your own; - is standard input (default: BATON_SECRET, else a random one)",
+	)
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		var secret []byte
 		if _, env := con.Env("BATON_SECRET"); env || u.secretFile != "" {
@@ -191,7 +196,8 @@ type getJSON struct {
 
 // addConfirmedFlag adds --confirmed to a command that reads.
 func addConfirmedFlag(cmd *cobra.Command, confirmed *bool) {
-	cmd.Flags().BoolVar(confirmed, "confirmed", false, "have reads confirmed by a majority of the voters, not answered under the owner's lease")
+	cmd.Flags().
+		BoolVar(confirmed, "confirmed", false, "have reads confirmed by a majority of the voters, not answered under the owner's lease")
 }
 
 func queryOptions(confirmed bool) []baton.QueryOption {

@@ -48,7 +48,12 @@ func (s selection) mayMatchBeyond(state *fsm.FSM) bool {
 }
 
 // extractSessions reads the selected sessions from a backup. It fails if there is none.
-func (s *sourceFlags) extractSessions(ctx context.Context, con *console, source string, wanted selection) (extract *restore.Extract, err error) {
+func (s *sourceFlags) extractSessions(
+	ctx context.Context,
+	con *console,
+	source string,
+	wanted selection,
+) (extract *restore.Extract, err error) {
 	a, err := s.openArchive(ctx, source)
 	switch {
 	case err != nil:
@@ -63,7 +68,9 @@ func (s *sourceFlags) extractSessions(ctx context.Context, con *console, source 
 	if err == nil && len(extract.Sessions) == 0 {
 		extract.Close()
 		err = &baton.Error{Code: baton.CodeUnknownSession, Message: fmt.Sprintf(
-			"no session of this backup matches %q: name a moment with --at, or a file, from when the session existed; see `baton snapshot list`", wanted.name)}
+			"no session of this backup matches %q: name a moment with --at, or a file, from when the session existed; see `baton snapshot list`",
+			wanted.name,
+		)}
 	}
 	return extract, err
 }
@@ -107,8 +114,11 @@ func checkIdle(a *openedArchive, ends []archive.EarlyEnd, live admin.Status) err
 	for _, chain := range live.Backup.Chains {
 		i := slices.IndexFunc(ends, func(e archive.EarlyEnd) bool { return e.Cell == chain.Cell })
 		if i >= 0 && !hasEnd(cluster, chain) {
-			return &baton.Error{Code: baton.CodeBadRequest, Message: fmt.Sprintf("the files of cell %s after %s are missing: name a moment up to then, "+
-				"or with --from-cell another cell", chain.Cell, archive.FormatTime(ends[i].Time))}
+			return &baton.Error{
+				Code: baton.CodeBadRequest,
+				Message: fmt.Sprintf("the files of cell %s after %s are missing: name a moment up to then, "+
+					"or with --from-cell another cell", chain.Cell, archive.FormatTime(ends[i].Time)),
+			}
 		}
 	}
 	return nil

@@ -41,7 +41,11 @@ type failureCommand struct {
 	resolved, left  int // numbers of failures
 }
 
-func bindFailureCommand(con *console, cmd *cobra.Command, resolve func(*admin.Client, context.Context, admin.FailureRequest) ([]admin.FailureOutcome, error)) *cobra.Command {
+func bindFailureCommand(
+	con *console,
+	cmd *cobra.Command,
+	resolve func(*admin.Client, context.Context, admin.FailureRequest) ([]admin.FailureOutcome, error),
+) *cobra.Command {
 	c := &failureCommand{con: con, resolve: resolve}
 	c.addFlags(cmd)
 	cmd.Args = cobra.MaximumNArgs(1)
@@ -50,7 +54,10 @@ func bindFailureCommand(con *console, cmd *cobra.Command, resolve func(*admin.Cl
 	cmd.Flags().Var((*nonEmpty)(&c.prefix), "prefix", "with --all, only ids that begin with this")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if c.all == (len(args) == 1) || c.all && c.failure != "" || !c.all && c.prefix != "" {
-			return usageError{errors.New("give either a session's id, perhaps with --failure, or --all, perhaps with --prefix"), cmd.CommandPath()}
+			return usageError{
+				errors.New("give either a session's id, perhaps with --failure, or --all, perhaps with --prefix"),
+				cmd.CommandPath(),
+			}
 		}
 		return c.run(ctx, args)
 	})

@@ -166,7 +166,18 @@ func listSessions(ctx context.Context, con *console, a *admin.Client, timeout ti
 		if con.global.json {
 			con.printJSON(s)
 		} else {
-			rows = append(rows, []string{s.Cell, s.ID, formatOwner(s, ""), formatInt(s.Epoch), formatInt(s.Attached), formatSeconds(s.ExpiresInS), formatSize(s.Bytes)})
+			rows = append(
+				rows,
+				[]string{
+					s.Cell,
+					s.ID,
+					formatOwner(s, ""),
+					formatInt(s.Epoch),
+					formatInt(s.Attached),
+					formatSeconds(s.ExpiresInS),
+					formatSize(s.Bytes),
+				},
+			)
 		}
 	}
 	if !con.global.json {
@@ -209,7 +220,15 @@ func newSessionShowCmd(con *console) *cobra.Command {
 func printSessionText(w io.Writer, s admin.SessionInfo) {
 	fmt.Fprintf(w, "session %s\nowner %s (incarnation %d), epoch %d\nattached %d, ttl %s, expires in %s\n",
 		s.ID, formatOwner(s, "none"), s.Incarnation, s.Epoch, s.Attached, formatSeconds(s.TTLS), formatSeconds(s.ExpiresInS))
-	fmt.Fprintf(w, "%s, next seq %d, acknowledged %d, migration %d, state %s\n", formatSize(s.Bytes), s.NextSeq, s.AckedSeq, s.Migration, s.StateHash)
+	fmt.Fprintf(
+		w,
+		"%s, next seq %d, acknowledged %d, migration %d, state %s\n",
+		formatSize(s.Bytes),
+		s.NextSeq,
+		s.AckedSeq,
+		s.Migration,
+		s.StateHash,
+	)
 	if s.Cell != "" {
 		fmt.Fprintf(w, "in cell %s\n", s.Cell)
 	}
@@ -281,13 +300,35 @@ func newSessionExplainCmd(con *console) *cobra.Command {
 func printExplanationText(w io.Writer, e admin.Explanation) {
 	var rows [][]string
 	for _, c := range e.Changes {
-		rows = append(rows, []string{formatInt(c.Epoch), c.From, c.Owner, formatInt(c.Incarnation), formatInt(c.Index), c.At.Format("15:04:05.000"), c.Reason, c.By, formatInt(c.Migration), formatMicros(c.PauseUS)})
+		rows = append(
+			rows,
+			[]string{
+				formatInt(c.Epoch),
+				c.From,
+				c.Owner,
+				formatInt(c.Incarnation),
+				formatInt(c.Index),
+				c.At.Format("15:04:05.000"),
+				c.Reason,
+				c.By,
+				formatInt(c.Migration),
+				formatMicros(c.PauseUS),
+			},
+		)
 	}
 	printTable(w, "EPOCH FROM OWNER INCARNATION INDEX AT REASON BY MIGRATION PAUSE", rows)
 	if e.Gone != "" {
 		fmt.Fprintf(w, "the session no longer exists: %s\n", e.Gone)
 	}
 	for _, c := range e.Acts {
-		fmt.Fprintf(w, "%s: %s by %s, %d times, without the secret; last at %s\n", c.Act, cmp.Or(c.Detail, e.ID), c.By, c.Times, c.At.Format(time.RFC3339))
+		fmt.Fprintf(
+			w,
+			"%s: %s by %s, %d times, without the secret; last at %s\n",
+			c.Act,
+			cmp.Or(c.Detail, e.ID),
+			c.By,
+			c.Times,
+			c.At.Format(time.RFC3339),
+		)
 	}
 }

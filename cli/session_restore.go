@@ -69,7 +69,12 @@ func newSessionRestoreCmd(con *console) *cobra.Command {
 	f.BoolVar(&c.options.DryRun, "dry-run", false, "only check, and print what would be restored")
 	f.BoolVar(&c.options.Overwrite, "overwrite", false, "replace a session that exists: its present state is deleted")
 	f.BoolVar(&c.noUndo, "no-undo", false, "with --overwrite: go on even if the continuous backup could not bring the present session back")
-	f.BoolVar(&c.options.Timers, "run-alarms-and-tasks", false, "also restore alarms and tasks, with their former idempotency keys; overdue ones run at once")
+	f.BoolVar(
+		&c.options.Timers,
+		"run-alarms-and-tasks",
+		false,
+		"also restore alarms and tasks, with their former idempotency keys; overdue ones run at once",
+	)
 	f.Var((*sizeFlag)(&c.options.Rate), "rate", "send at most this many bytes a second, at least 64KiB")
 	return cmd
 }
@@ -81,7 +86,9 @@ func (c *sessionRestore) validate(args []string) error {
 	case c.from == "" && !c.source.at.isSet():
 		return errors.New("name a moment with --at, or a backup with --from")
 	case c.as != "" && c.options.Timers:
-		return errors.New("--run-alarms-and-tasks cannot be used with --as: idempotency keys depend on the session's id, so other systems would not recognize a repeat")
+		return errors.New(
+			"--run-alarms-and-tasks cannot be used with --as: idempotency keys depend on the session's id, so other systems would not recognize a repeat",
+		)
 	case c.options.Rate < restoreRateMin:
 		return errors.New("--rate must be at least 64KiB")
 	}
@@ -153,7 +160,9 @@ func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted se
 	case c.from == "":
 		c.from, c.source.endpoint = c.policy.Target, cmp.Or(c.source.endpoint, c.policy.Endpoint)
 		if strings.HasPrefix(c.from, "/") && !isDir(c.from) {
-			return nil, localError{fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from)}
+			return nil, localError{
+				fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from),
+			}
 		}
 	}
 	wanted.isAtTarget = c.from == c.policy.Target
@@ -176,7 +185,10 @@ func (c *sessionRestore) checkShipped(wanted selection) error {
 	switch {
 	case !wanted.isBehind:
 	case c.source.at.isSet() && cmp.Or(c.source.fromCluster, own) == own:
-		return &baton.Error{Code: baton.CodeBadRequest, Message: lacking + ". Name an earlier moment, or with --from-cell a cell whose backup works"}
+		return &baton.Error{
+			Code:    baton.CodeBadRequest,
+			Message: lacking + ". Name an earlier moment, or with --from-cell a cell whose backup works",
+		}
 	default:
 		fmt.Fprintln(c.con.Stderr, "warning: "+lacking)
 	}

@@ -95,12 +95,20 @@ func TestRestoreOfCellsPrintsNextCommands(t *testing.T) {
 		return steps[1:]
 	}
 	first, program := newMachine(t), filepath.Base(os.Args[0])+" "
-	steps := restoreAndStart(first, "snapshot restore backups --backup-key-file key --init --name first1 --data first1 --mgmt-addr "+localcluster.HostPort(ports[0].Mgmt))
+	steps := restoreAndStart(
+		first,
+		"snapshot restore backups --backup-key-file key --init --name first1 --data first1 --mgmt-addr "+localcluster.HostPort(
+			ports[0].Mgmt,
+		),
+	)
 	for i, name := range []string{"b1", "c1"} {
 		m := newMachine(t)
 		m["BATON_JOIN_TOKEN"] = strings.TrimSpace(first.expect(t, exitOK, strings.TrimPrefix(steps[0].Command, program)).stdout)
 		_, line, _ := strings.Cut(steps[1+i].Command, program)
-		restoreAndStart(m, strings.NewReplacer("NAME", name, "DIR", name, "HOST:PORT", localcluster.HostPort(ports[1+i].Mgmt)).Replace(line))
+		restoreAndStart(
+			m,
+			strings.NewReplacer("NAME", name, "DIR", name, "HOST:PORT", localcluster.HostPort(ports[1+i].Mgmt)).Replace(line),
+		)
 	}
 	for _, id := range strings.Split("abcdefgh", "") {
 		first.await(t, "session show "+id)

@@ -36,7 +36,11 @@ func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client, repla
 		return nil, err
 	}
 	u := &undo{from: c.policy.Target, before: replaced.live, last: map[string]uint64{}}
-	u.source = sourceFlags{endpoint: cmp.Or(c.policy.Endpoint, c.source.endpoint), keyFile: c.source.keyFile, fromCluster: u.before.ClusterID}
+	u.source = sourceFlags{
+		endpoint:    cmp.Or(c.policy.Endpoint, c.source.endpoint),
+		keyFile:     c.source.keyFile,
+		fromCluster: u.before.ClusterID,
+	}
 	if strings.HasPrefix(u.from, "/") && !isDir(u.from) && isDir(c.from) { // this machine has the directory under another path
 		u.from = c.from
 	}
@@ -95,7 +99,19 @@ func (u *undo) command(out restore.Outcome) string {
 		return ""
 	}
 	u.last[out.UndoCell] = max(u.last[out.UndoCell], out.UndoIndex)
-	args := []string{"session", "restore", out.ID, "--overwrite", "--run-alarms-and-tasks", "--at", fmt.Sprint(out.UndoIndex), "--from", u.from, "--from-cluster", u.before.ClusterID}
+	args := []string{
+		"session",
+		"restore",
+		out.ID,
+		"--overwrite",
+		"--run-alarms-and-tasks",
+		"--at",
+		fmt.Sprint(out.UndoIndex),
+		"--from",
+		u.from,
+		"--from-cluster",
+		u.before.ClusterID,
+	}
 	if out.UndoCell != "" {
 		args = append(args, "--from-cell", out.UndoCell)
 	}
@@ -113,8 +129,12 @@ func (u *undo) await(ctx context.Context, con *console, a *admin.Client) {
 	for cell, index := range u.last {
 		wanted := selection{cell: cell}
 		err := awaitShipped(ctx, con, a, momentFlag{Index: index}, &wanted)
-		if now, before := wanted.live.Backup, u.before.Backup; err != nil || !wanted.isShipped || now.Gaps > before.Gaps || now.Target != before.Target {
-			fmt.Fprintln(con.Stderr, "warning: the backup does not have the replaced state, so the command to undo may fail: see `baton status`")
+		if now, before := wanted.live.Backup, u.before.Backup; err != nil || !wanted.isShipped || now.Gaps > before.Gaps ||
+			now.Target != before.Target {
+			fmt.Fprintln(
+				con.Stderr,
+				"warning: the backup does not have the replaced state, so the command to undo may fail: see `baton status`",
+			)
 			return
 		}
 	}

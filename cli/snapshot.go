@@ -54,8 +54,21 @@ func printSnapshotText(w io.Writer, i server.SnapshotInfo) {
 	if i.Cell != "" {
 		fmt.Fprintf(w, "cell         %s\nslots        %s\n", i.Cell, cmp.Or(strings.Join(i.Slots, ", "), "none"))
 	}
-	fmt.Fprintf(w, "cluster      %s\nindex        %d\nepoch        %d\nsessions     %d, %d attached, %d migrating\nRedis keys   %d\nstate        %s of %s\nworkers      %s\nhash         %s\n",
-		i.ClusterID, i.Index, i.Epoch, i.Sessions, i.Attached, i.Migrations, i.Keys, formatSize(i.DiskBudget.Used), formatSize(i.DiskBudget.Limit), strings.Join(i.Workers, ", "), i.StateHash)
+	fmt.Fprintf(
+		w,
+		"cluster      %s\nindex        %d\nepoch        %d\nsessions     %d, %d attached, %d migrating\nRedis keys   %d\nstate        %s of %s\nworkers      %s\nhash         %s\n",
+		i.ClusterID,
+		i.Index,
+		i.Epoch,
+		i.Sessions,
+		i.Attached,
+		i.Migrations,
+		i.Keys,
+		formatSize(i.DiskBudget.Used),
+		formatSize(i.DiskBudget.Limit),
+		strings.Join(i.Workers, ", "),
+		i.StateHash,
+	)
 	if i.Bytes > 0 {
 		fmt.Fprintf(w, "file         %s\n", formatSize(uint64(i.Bytes)))
 	}
@@ -78,10 +91,14 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	r.setDefaultTimeout(snapshotTimeout)
-	encryptTo := cmd.Flags().StringSlice("encrypt-to", nil, "encrypt the backup to these public keys age1…[,…]; not if the cluster's policy has keys, to which the nodes encrypt it")
+	encryptTo := cmd.Flags().
+		StringSlice("encrypt-to", nil, "encrypt the backup to these public keys age1…[,…]; not if the cluster's policy has keys, to which the nodes encrypt it")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
 		if strings.HasPrefix(args[0], s3.Scheme) {
-			return usageError{errors.New("this command cannot write to a bucket: use `baton snapshot policy set`, or write to - and pipe it"), "baton snapshot save"}
+			return usageError{
+				errors.New("this command cannot write to a bucket: use `baton snapshot policy set`, or write to - and pipe it"),
+				"baton snapshot save",
+			}
 		}
 		keys, err := backup.ParsePublicKeys(*encryptTo...)
 		if err != nil || len(keys) == 0 && cmd.Flags().Changed("encrypt-to") { // an unset variable in a script must not turn encryption off
@@ -153,7 +170,12 @@ func addNewClusterFlags(cmd *cobra.Command, c *server.NewCluster) {
 	f := cmd.Flags()
 	f.StringVar(&c.Data, "data", "", "data directory of the new cluster's first node; no node may run on it")
 	f.StringVar(&c.PKI, "pki", defaultPKI, "directory with the cluster's certificates")
-	f.Uint64Var(&c.EpochFloor, "epoch-floor", 0, "the highest epoch that anything outside has seen, if this machine's clock may be behind: without it the new cluster's epochs begin above the time in microseconds")
+	f.Uint64Var(
+		&c.EpochFloor,
+		"epoch-floor",
+		0,
+		"the highest epoch that anything outside has seen, if this machine's clock may be behind: without it the new cluster's epochs begin above the time in microseconds",
+	)
 	_ = cmd.MarkFlagRequired("data")
 }
 
@@ -185,15 +207,38 @@ func newSnapshotRestoreCmd(con *console) *cobra.Command {
 	f := cmd.Flags()
 	r.source.addFlags(f)
 	r.source.addMomentFlags(f)
-	f.BoolVar(&c.NoBackups, "no-backups", false, "remove the target from the new cluster's backup policy; use it for a copy, such as a rehearsal")
-	f.StringSliceVar(&r.join, "join", nil, "with --cluster-id: management addresses HOST:PORT[,…] of that cluster; with BATON_JOIN_TOKEN, the node\ngets its certificate there")
+	f.BoolVar(
+		&c.NoBackups,
+		"no-backups",
+		false,
+		"remove the target from the new cluster's backup policy; use it for a copy, such as a rehearsal",
+	)
+	f.StringSliceVar(
+		&r.join,
+		"join",
+		nil,
+		"with --cluster-id: management addresses HOST:PORT[,…] of that cluster; with BATON_JOIN_TOKEN, the node\ngets its certificate there",
+	)
 	f.BoolVar(&c.InitPKI, "init", false, "create a new CA, by default in --data, as start --init does; then start the node with --init")
 	f.StringVar(&c.Name, "name", "", "the first node's name; PKI holds NAME.crt and NAME.key")
 	f.StringVar(&c.MgmtAddr, "mgmt-addr", "", "HOST:PORT at which other nodes will reach its management port")
-	f.Var((*sizeFlag)(&c.ByteBudget), "byte-budget", "total size of the new cluster's awake sessions and Redis keys, for example 8GiB (0: as in the backup)")
-	f.Var((*sizeFlag)(&c.DiskBudget), "disk-budget", "total size of all its sessions, items and Redis keys, for example 100GiB (0: as in the backup)")
+	f.Var(
+		(*sizeFlag)(&c.ByteBudget),
+		"byte-budget",
+		"total size of the new cluster's awake sessions and Redis keys, for example 8GiB (0: as in the backup)",
+	)
+	f.Var(
+		(*sizeFlag)(&c.DiskBudget),
+		"disk-budget",
+		"total size of all its sessions, items and Redis keys, for example 100GiB (0: as in the backup)",
+	)
 	f.StringVar(&c.Cell, "cell", "", "the cell to restore, if the cluster has several (default: that of the file, or first)")
-	f.StringVar(&c.ClusterID, "cluster-id", "", "restore a cell into this cluster: the backup's own, in which it replaces the cell, or the new cluster of the first cell")
+	f.StringVar(
+		&c.ClusterID,
+		"cluster-id",
+		"",
+		"restore a cell into this cluster: the backup's own, in which it replaces the cell, or the new cluster of the first cell",
+	)
 	f.BoolVar(&c.Empty, "empty", false, "restore --cell without its sessions, from the backup of another cell")
 	for _, name := range []string{"name", "mgmt-addr"} {
 		_ = cmd.MarkFlagRequired(name)
@@ -232,7 +277,11 @@ func (c *snapshotRestore) restore(ctx context.Context, con *console, source stri
 	}
 	c.cluster.BackupKeys = a.reader.Keys
 	out.Restored, err = server.RestoreAt(ctx, c.cluster, server.Moment{
-		Target: a.reader.Target, Time: c.source.at.Time, Index: c.source.at.Index, FromCluster: c.source.fromCluster, OnProgress: newProgress(con).report,
+		Target:      a.reader.Target,
+		Time:        c.source.at.Time,
+		Index:       c.source.at.Index,
+		FromCluster: c.source.fromCluster,
+		OnProgress:  newProgress(con).report,
 	})
 	out.Next = c.nextSteps(out.SnapshotInfo, func(string) []string {
 		return []string{a.reader.Target.String(), "--from-cluster", out.FromCluster, "--at", archive.FormatTime(out.At)}
@@ -249,7 +298,10 @@ func (c *snapshotRestore) obtainCertificate(ctx context.Context, con *console, h
 	enrols := token != "" && n.ClusterID != "" && !n.InitPKI
 	if exported, _ := con.Env("BATON_PKI"); n.InitPKI && exported == n.PKI && n.PKI != node.ownPKI() {
 		if _, err := os.Stat(filepath.Join(n.PKI, "ca.crt")); err == nil {
-			return usageError{fmt.Errorf("--init makes new certificates, but BATON_PKI names %s, which has those of a cluster: unset BATON_PKI", n.PKI), "baton snapshot restore"}
+			return usageError{
+				fmt.Errorf("--init makes new certificates, but BATON_PKI names %s, which has those of a cluster: unset BATON_PKI", n.PKI),
+				"baton snapshot restore",
+			}
 		}
 	}
 	if (n.InitPKI || enrols) && !hasPKIFlag {

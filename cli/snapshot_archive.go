@@ -73,7 +73,10 @@ func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedAr
 	location, name := splitSnapshotSource(source)
 	if source == standardStream || name != "" {
 		if needsArchive {
-			return nil, usageError{fmt.Errorf("--at and --from-cluster need the directory or the s3:// prefix of a continuous backup, and %s is none", source), "baton snapshot"}
+			return nil, usageError{
+				fmt.Errorf("--at and --from-cluster need the directory or the s3:// prefix of a continuous backup, and %s is none", source),
+				"baton snapshot",
+			}
 		}
 		return nil, nil
 	}
@@ -118,7 +121,12 @@ func (s *sourceFlags) plan(a *openedArchive, own, cell string) (archive.Plan, er
 
 // replayEach replays the cells of a plan into a temporary database, one after the other, and calls use with each until it
 // returns false.
-func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archive.Plan, use func(*archive.Reader, archive.Cut, *fsm.FSM) (more bool, err error)) error {
+func (a *openedArchive) replayEach(
+	ctx context.Context,
+	con *console,
+	plan archive.Plan,
+	use func(*archive.Reader, archive.Cut, *fsm.FSM) (more bool, err error),
+) error {
 	if plan.IsEarlier {
 		fmt.Fprintln(con.Stderr, "warning: "+earlierMomentNote(plan.Time))
 	}
@@ -144,11 +152,17 @@ func (a *openedArchive) replayEach(ctx context.Context, con *console, plan archi
 }
 
 func earlierMomentNote(at time.Time) string {
-	return "slots were moving between the cells, or the newest files of a cell are missing, so the state is that of an earlier moment, up to " + archive.FormatTime(at)
+	return "slots were moving between the cells, or the newest files of a cell are missing, so the state is that of an earlier moment, up to " + archive.FormatTime(
+		at,
+	)
 }
 
 func earlyEndNote(cell string, end time.Time) string {
-	return fmt.Sprintf("the backup of cell %s ends before that moment, at %s. Unless the cell was idle since, its later writes are missing", cell, archive.FormatTime(end))
+	return fmt.Sprintf(
+		"the backup of cell %s ends before that moment, at %s. Unless the cell was idle since, its later writes are missing",
+		cell,
+		archive.FormatTime(end),
+	)
 }
 
 // readAsBackup calls read with a state in the format of a backup file.

@@ -28,25 +28,58 @@ func TestRestoreChoosesACell(t *testing.T) {
 		var file bytes.Buffer
 		part := s.Snapshot().Part()
 		info := backup.Info{Time: time.Unix(at, 0), ClusterID: hex.EncodeToString(id), Index: s.Index(), Cell: part.Cell, Sum: part.Sum}
-		if err := errors.Join(fsm.WriteSnapshot(&file, s.Snapshot()), os.WriteFile(filepath.Join(dir, info.Name()), file.Bytes(), 0o600)); err != nil {
+		if err := errors.Join(
+			fsm.WriteSnapshot(&file, s.Snapshot()),
+			os.WriteFile(filepath.Join(dir, info.Name()), file.Bytes(), 0o600),
+		); err != nil {
 			t.Fatal(err)
 		}
 	}
 	begin := func(cell *wire.NewCell) *wire.Command {
-		return &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, FeatureLevel: wire.FeatureLevel, Cell: cell}}}
+		return &wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, FeatureLevel: wire.FeatureLevel, Cell: cell}},
+		}
 	}
 	first, b := store.New(), store.New()
 	save(first, 1000, begin(nil), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: id}}})
 	save(b, 1000, begin(&wire.NewCell{Id: 1, Name: "b", LogId: id}))
-	save(b, 2000, &wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{Records: []*wire.CellRecord{first.Cells().Record(0)}}}})
+	save(
+		b,
+		2000,
+		&wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{Records: []*wire.CellRecord{first.Cells().Record(0)}}}},
+	)
 
 	d := &disaster{t: t}
-	if out := d.run(exitOK, "snapshot", "inspect", dir).stdout; !strings.Contains(out, "first\nslots        0-4095\n") || !strings.Contains(out, "b\nslots        none\n") ||
+	if out := d.run(
+		exitOK,
+		"snapshot",
+		"inspect",
+		dir,
+	).stdout; !strings.Contains(out, "first\nslots        0-4095\n") ||
+		!strings.Contains(out, "b\nslots        none\n") ||
 		!strings.Contains(out, "is complete: 2 cells") {
 		t.Errorf("inspect prints:\n%s", out)
 	}
 	restore := func(flags ...string) result {
-		return runBaton(nil, "", append([]string{"snapshot", "restore", dir, "--json", "--name", "n1", "--pki", certs, "--data", t.TempDir(), "--mgmt-addr", "127.0.0.1:1"}, flags...)...)
+		return runBaton(
+			nil,
+			"",
+			append(
+				[]string{
+					"snapshot",
+					"restore",
+					dir,
+					"--json",
+					"--name",
+					"n1",
+					"--pki",
+					certs,
+					"--data",
+					t.TempDir(),
+					"--mgmt-addr",
+					"127.0.0.1:1",
+				},
+				flags...)...)
 	}
 	own, restored := hex.EncodeToString(id), restore().fields(t)["cluster_id"].(string)
 	for _, c := range []struct {

@@ -113,7 +113,10 @@ func (l listedJSON) printText(w io.Writer) {
 	var intervals, backups [][]string
 	for _, v := range l.Intervals {
 		indexes := fmt.Sprintf("%d-%d", v.FromIndex, v.ToIndex)
-		intervals = append(intervals, []string{archive.FormatTime(v.From), archive.FormatTime(v.To), indexes, formatSize(uint64(v.Bytes)), v.Cell, v.Cluster, v.Note})
+		intervals = append(
+			intervals,
+			[]string{archive.FormatTime(v.From), archive.FormatTime(v.To), indexes, formatSize(uint64(v.Bytes)), v.Cell, v.Cluster, v.Note},
+		)
 	}
 	for _, b := range l.Backups {
 		backups = append(backups, []string{b.Time.Format(time.RFC3339), formatSize(uint64(b.Bytes)), b.Name})
@@ -128,7 +131,10 @@ func (l listedJSON) printText(w io.Writer) {
 		fmt.Fprintf(w, "  %s*  (%s)\n", c.Prefix, formatSize(uint64(c.Bytes)))
 	}
 	if len(intervals) > 0 && len(backups) > 0 {
-		fmt.Fprintln(w, "\nA cluster with a continuous backup does not delete these full backups. Delete them when you no longer need them:")
+		fmt.Fprintln(
+			w,
+			"\nA cluster with a continuous backup does not delete these full backups. Delete them when you no longer need them:",
+		)
 	}
 	if len(backups) > 0 {
 		printTable(w, "TIME SIZE NAME", backups)

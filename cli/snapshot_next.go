@@ -75,17 +75,41 @@ func (c *snapshotRestore) nextSteps(info server.SnapshotInfo, sourceOf func(cell
 	token, machine := "", []string{"--join", n.MgmtAddr, "--name", "NAME", "--data", "DIR", "--mgmt-addr", "HOST:PORT"}
 	if pki.CanSign(n.PKI) {
 		token = "BATON_JOIN_TOKEN=TOKEN "
-		steps = append(steps, nextStep{"On this machine, create a TOKEN for each further machine", commandLine("join-token", "create", "--addr", n.MgmtAddr, "--pki", n.PKI)})
+		steps = append(
+			steps,
+			nextStep{
+				"On this machine, create a TOKEN for each further machine",
+				commandLine("join-token", "create", "--addr", n.MgmtAddr, "--pki", n.PKI),
+			},
+		)
 	} else {
 		machine = append(machine, "--pki", n.PKI)
 	}
 	for _, other := range info.Cells {
 		if other != info.Cell && n.ClusterID == "" {
-			args := slices.Concat([]string{"snapshot", "restore"}, sourceOf(other), c.source.args(), []string{"--cell", other, "--cluster-id", info.ClusterID}, machine)
-			steps = append(steps, nextStep{"Restore cell " + other + " on its first machine, and follow the steps that this prints", token + commandLine(args...)})
+			args := slices.Concat(
+				[]string{"snapshot", "restore"},
+				sourceOf(other),
+				c.source.args(),
+				[]string{"--cell", other, "--cluster-id", info.ClusterID},
+				machine,
+			)
+			steps = append(
+				steps,
+				nextStep{
+					"Restore cell " + other + " on its first machine, and follow the steps that this prints",
+					token + commandLine(args...),
+				},
+			)
 		}
 	}
-	return append(steps, nextStep{"Start each further node with an empty directory", token + commandLine(slices.Concat([]string{"start"}, cell, machine)...)})
+	return append(
+		steps,
+		nextStep{
+			"Start each further node with an empty directory",
+			token + commandLine(slices.Concat([]string{"start"}, cell, machine)...),
+		},
+	)
 }
 
 func printRestored(w io.Writer, r restoredJSON) {
@@ -104,9 +128,16 @@ func printRestored(w io.Writer, r restoredJSON) {
 		printTakenBack(w, r.TakenBack)
 	}
 	if r.BackupTarget != "" && (r.Cell == "" || r.Cell == firstCell) {
-		fmt.Fprintf(w, "\nThe cluster will write its backups to %s. If it is only a copy, restore it with --no-backups instead.\n", r.BackupTarget)
+		fmt.Fprintf(
+			w,
+			"\nThe cluster will write its backups to %s. If it is only a copy, restore it with --no-backups instead.\n",
+			r.BackupTarget,
+		)
 	}
-	fmt.Fprintln(w, "\nIf this replaces a cluster that still runs, stop its nodes first. Clients that reach them would go on writing there.")
+	fmt.Fprintln(
+		w,
+		"\nIf this replaces a cluster that still runs, stop its nodes first. Clients that reach them would go on writing there.",
+	)
 	fmt.Fprintln(w, "\nNext steps; replace the words in capitals:")
 	for i, step := range r.Next {
 		fmt.Fprintf(w, "\n%d. %s:\n   %s\n", i+1, step.What, step.Command)

@@ -80,7 +80,11 @@ func newSnapshotPolicySetCmd(con *console) *cobra.Command {
 			}
 			printBackupPolicy(con, p)
 			if len(p.Lagging) > 0 {
-				fmt.Fprintf(con.Stderr, "warning: %s did not respond, and will follow the former policy until it does\n", strings.Join(p.Lagging, ", "))
+				fmt.Fprintf(
+					con.Stderr,
+					"warning: %s did not respond, and will follow the former policy until it does\n",
+					strings.Join(p.Lagging, ", "),
+				)
 			}
 			return nil
 		})
@@ -101,7 +105,9 @@ func addPolicyChange(c *admin.BackupPolicyChange, arg string) error {
 	case "to":
 		c.Target = &value
 		if value != "" && !strings.HasPrefix(value, "/") && !strings.HasPrefix(value, s3.Scheme) {
-			return errors.New("to: want the absolute path of a directory on the nodes, or s3://BUCKET/PREFIX; a store's URL belongs in endpoint=")
+			return errors.New(
+				"to: want the absolute path of a directory on the nodes, or s3://BUCKET/PREFIX; a store's URL belongs in endpoint=",
+			)
 		}
 	case "endpoint":
 		c.Endpoint = &value

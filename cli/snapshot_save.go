@@ -54,7 +54,11 @@ func saveSnapshot(ctx context.Context, con *console, d download, path string) er
 
 func printSaved(w io.Writer, saved savedJSON) {
 	if saved.SnapshotInfo == nil {
-		fmt.Fprintf(w, "saved %s, encrypted by the nodes; to verify the content, run `baton snapshot inspect` with --backup-key-file\n", formatSize(uint64(saved.Bytes)))
+		fmt.Fprintf(
+			w,
+			"saved %s, encrypted by the nodes; to verify the content, run `baton snapshot inspect` with --backup-key-file\n",
+			formatSize(uint64(saved.Bytes)),
+		)
 		return
 	}
 	printBackupText(w, *saved.SnapshotInfo)

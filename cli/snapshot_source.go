@@ -73,7 +73,13 @@ func (b openedBackup) sourceOfCell(ctx context.Context, source, cell string) str
 
 // open calls fn with the backup at source; see snapshotSourceHelp. Of a scheduled backup of several cells, fn gets the
 // file that restore needs, or an archive of all files if restore is nil. Reads of the backup fail when ctx ends.
-func (s *sourceFlags) open(ctx context.Context, con *console, source string, restore *server.NewCluster, fn func(openedBackup) error) error {
+func (s *sourceFlags) open(
+	ctx context.Context,
+	con *console,
+	source string,
+	restore *server.NewCluster,
+	fn func(openedBackup) error,
+) error {
 	var b openedBackup
 	var content io.ReadCloser
 	err := untilInterrupted(ctx, func() (err error) { // a named pipe blocks until it has a writer
@@ -101,7 +107,13 @@ func explainInterrupt(ctx context.Context, err error) error {
 }
 
 // openContent returns the bytes of the backup for open. For a single file it describes that file in b.
-func (s *sourceFlags) openContent(ctx context.Context, con *console, source string, restore *server.NewCluster, b *openedBackup) (io.ReadCloser, error) {
+func (s *sourceFlags) openContent(
+	ctx context.Context,
+	con *console,
+	source string,
+	restore *server.NewCluster,
+	b *openedBackup,
+) (io.ReadCloser, error) {
 	if source == standardStream {
 		return io.NopCloser(con.Stdin), nil
 	}

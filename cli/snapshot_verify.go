@@ -36,7 +36,8 @@ func newSnapshotVerifyCmd(con *console) *cobra.Command {
 	c.cluster.addFlags(cmd)
 	c.source.addFlags(cmd.Flags())
 	c.source.addFromClusterFlag(cmd.Flags())
-	cmd.Flags().BoolVar(&c.live, "live", false, "also check that the backup has all that the running cluster has shipped, and that shipping works")
+	cmd.Flags().
+		BoolVar(&c.live, "live", false, "also check that the backup has all that the running cluster has shipped, and that shipping works")
 	return cmd
 }
 
@@ -56,7 +57,11 @@ func (c *snapshotVerify) run(ctx context.Context, args []string) error {
 		return err
 	}
 	if a == nil {
-		return localError{errors.New(args[0] + " is not the location of a continuous backup with a base; to verify a single file, use `baton snapshot inspect`")}
+		return localError{
+			errors.New(
+				args[0] + " is not the location of a continuous backup with a base; to verify a single file, use `baton snapshot inspect`",
+			),
+		}
 	}
 	cluster, err := archive.Choose(a.clusters, archive.Choice{Required: c.source.fromCluster}, c.source.at.Time)
 	if err != nil {
@@ -116,7 +121,14 @@ func checkEnds(cluster *archive.Cluster, status admin.Status) error {
 	}
 	for _, live := range status.Backup.Chains {
 		if !hasEnd(cluster, live) {
-			return violation{fmt.Sprintf("the end of the backup is missing: cell %s has shipped its log up to index %d, of %s", live.Cell, live.Index, archive.FormatTime(live.Time))}
+			return violation{
+				fmt.Sprintf(
+					"the end of the backup is missing: cell %s has shipped its log up to index %d, of %s",
+					live.Cell,
+					live.Index,
+					archive.FormatTime(live.Time),
+				),
+			}
 		}
 	}
 	return nil

@@ -95,42 +95,116 @@ func (s *startFlags) addNodeFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.name, "name", "", "the node's name; PKI holds NAME.crt and NAME.key (default: its name so far, or the host name)")
 	f.StringVar(&s.data, "data", "", "data directory, for this node alone (default: ~/.local/state/baton; for root "+systemDataDir+")")
 	f.StringVar(&s.pki, "pki", "", "directory with the cluster's certificates (default: pki in --data, or ./pki if it has the node's)")
-	f.StringVar(&s.zone, "zone", "", "the machines that may fail together with this one, such as an availability zone; votes are spread over the zones")
+	f.StringVar(
+		&s.zone,
+		"zone",
+		"",
+		"the machines that may fail together with this one, such as an availability zone; votes are spread over the zones",
+	)
 	f.Uint64Var(&s.capacity, "capacity", 0, "relative weight when sessions are placed (0 counts as 1)")
-	f.StringVar(&s.auditLog, "audit-log", "", "append the audit log of admin calls to this file, in JSON (default: the log output, at any level)")
+	f.StringVar(
+		&s.auditLog,
+		"audit-log",
+		"",
+		"append the audit log of admin calls to this file, in JSON (default: the log output, at any level)",
+	)
 	f.StringVar(&s.logLevel, "log-level", "warn", "debug, info, warn or error; with --json the log is in JSON")
 }
 
 func (s *startFlags) addClusterFlags(f *pflag.FlagSet) {
-	f.BoolVar(&s.init, "init", false, "be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster. The first start listens for an existing cluster for ten seconds")
+	f.BoolVar(
+		&s.init,
+		"init",
+		false,
+		"be the first node of a new cluster: create its CA, and print the command with which other machines\njoin; later starts continue that cluster. The first start listens for an existing cluster for ten seconds",
+	)
 	f.StringSliceVar(&s.join, "join", nil, "management addresses of the cluster's nodes, this one's may be among them")
-	f.StringVar(&s.joinTokenFile, "join-token-file", "", "file with the token of baton join-token create, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)")
+	f.StringVar(
+		&s.joinTokenFile,
+		"join-token-file",
+		"",
+		"file with the token of baton join-token create, for a node whose certificate is not in --pki yet;\n- is standard input (default: BATON_JOIN_TOKEN)",
+	)
 	f.IntVar(&s.expect, "bootstrap-expect", 0, "how many empty nodes form a new cluster together (0: only join one)")
-	f.StringVar(&s.cell, "cell", "", "the node's cell, in a cluster that has outgrown one Raft group; --bootstrap-expect empty nodes with a new\nname form a new cell (default: its cell so far, or first)")
+	f.StringVar(
+		&s.cell,
+		"cell",
+		"",
+		"the node's cell, in a cluster that has outgrown one Raft group; --bootstrap-expect empty nodes with a new\nname form a new cell (default: its cell so far, or first)",
+	)
 	f.StringSliceVar(&s.roles, "role", []string{"server", "worker"}, "server,worker: votes and owns sessions; worker: does not vote")
-	f.StringSliceVar(&s.voterNames, "voter-names", nil, "names of the only nodes that may vote, for nodes that share their flags: any other node runs as with\n--role worker and without --bootstrap-expect")
-	f.IntVar(&s.targetVoters, "target-voters", 0, "how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)")
-	f.DurationVar(&s.replaceAfter, "replace-dead-after", 0, "how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)")
+	f.StringSliceVar(
+		&s.voterNames,
+		"voter-names",
+		nil,
+		"names of the only nodes that may vote, for nodes that share their flags: any other node runs as with\n--role worker and without --bootstrap-expect",
+	)
+	f.IntVar(
+		&s.targetVoters,
+		"target-voters",
+		0,
+		"how many servers vote; further ones follow, as spares (0: three, or --bootstrap-expect if that is more)",
+	)
+	f.DurationVar(
+		&s.replaceAfter,
+		"replace-dead-after",
+		0,
+		"how long a node must be dead before a spare gets its vote and the cluster forgets it (0: 5m; negative: never)",
+	)
 }
 
 func (s *startFlags) addAddressFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.userAddr, "user-addr", defaultUserListen, "where clients connect (QUIC, UDP)")
 	f.StringVar(&s.mgmtAddr, "mgmt-addr", defaultMgmtListen, "where nodes and operators connect (TCP and UDP)")
-	f.StringVar(&s.http, "http", "", "HTTP port with /livez, /readyz, /metrics and, on loopback, profiles, for example 127.0.0.1:7402 (default: none)")
-	f.StringVar(&s.advertiseHost, "advertise-host", "", "host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)")
+	f.StringVar(
+		&s.http,
+		"http",
+		"",
+		"HTTP port with /livez, /readyz, /metrics and, on loopback, profiles, for example 127.0.0.1:7402 (default: none)",
+	)
+	f.StringVar(
+		&s.advertiseHost,
+		"advertise-host",
+		"",
+		"host that others reach this node at (default: that of --mgmt-addr, or this machine's as the nodes in --join see it)",
+	)
 	f.StringVar(&s.advertiseUser, "advertise-user-addr", "", "whole user address, for a node behind a forwarder")
 	f.StringVar(&s.advertiseMgmt, "advertise-mgmt-addr", "", "whole management address, for a node behind a forwarder")
 }
 
 func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
-	f.StringVar(&s.auth, "auth", authTokens, "which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL")
+	f.StringVar(
+		&s.auth,
+		"auth",
+		authTokens,
+		"which clients may open sessions: tokens (those with a token of baton open-token), anyone, or those with a\nJSON Web Token that is signed with a key in this PEM file or JWKS URL",
+	)
 	f.StringVar(&s.authIssuer, "auth-issuer", "", "required iss claim of a JSON Web Token")
-	f.StringVar(&s.authAudience, "auth-audience", "", "required aud claim of a JSON Web Token; set it if other applications use the same issuer")
-	f.StringVar(&s.authUserClaim, "auth-user-claim", "", "the claim of a JSON Web Token that names the user (default sub); a change voids revocations")
-	f.StringSliceVar(&s.authSessions, "auth-sessions", nil, "ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate")
+	f.StringVar(
+		&s.authAudience,
+		"auth-audience",
+		"",
+		"required aud claim of a JSON Web Token; set it if other applications use the same issuer",
+	)
+	f.StringVar(
+		&s.authUserClaim,
+		"auth-user-claim",
+		"",
+		"the claim of a JSON Web Token that names the user (default sub); a change voids revocations",
+	)
+	f.StringSliceVar(
+		&s.authSessions,
+		"auth-sessions",
+		nil,
+		"ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate",
+	)
 	f.Bool("auth-expire", false, "has no effect") // the command lines and files of release 0.3 may have it
 	_ = f.MarkHidden("auth-expire")
-	f.Var(&s.userRate, "user-rate", "the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)")
+	f.Var(
+		&s.userRate,
+		"user-rate",
+		"the work that one user, or the anonymous pages of one address, may cause at this node in a second, as bytes of calls, or none (0: 2MiB)",
+	)
 }
 
 func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
@@ -140,31 +214,83 @@ func (s *startFlags) addApplicationFlags(f *pflag.FlagSet, hasOwn bool) {
 		f.StringVar(&s.app, "app", "kv", "application: kv or none")
 	}
 	f.DurationVar(&s.handlerTimeout, "handler-timeout", server.HandlerTimeoutDefault, "time limit of one run of a handler (negative: none)")
-	f.DurationVar(&s.taskGrace, "task-grace", server.TaskGraceDefault, "how long a stopping node lets its tasks finish; keep it 30s below the stop timeout")
+	f.DurationVar(
+		&s.taskGrace,
+		"task-grace",
+		server.TaskGraceDefault,
+		"how long a stopping node lets its tasks finish; keep it 30s below the stop timeout",
+	)
 }
 
 func (s *startFlags) addWebFlags(f *pflag.FlagSet) {
 	f.BoolVar(&s.web, "web", false, "serve browsers, the HTTP API and apps on the TCP port with the number of --user-addr")
 	f.StringVar(&s.webCert, "web-cert", "", "public certificate for browsers, loaded again when it changes (default: plain HTTP)")
 	f.StringVar(&s.webKey, "web-key", "", "private key of --web-cert")
-	f.StringSliceVar(&s.webOrigins, "web-origin", nil, "pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *")
-	f.StringSliceVar(&s.trustedProxies, "trusted-proxies", nil, "addresses or networks of your proxies, such as 10.0.0.0/8, whose header X-Forwarded-For tells pages apart")
+	f.StringSliceVar(
+		&s.webOrigins,
+		"web-origin",
+		nil,
+		"pages that may connect beside those from this node's host, for example https://app.example.com,\nhttps://*.example.com or *",
+	)
+	f.StringSliceVar(
+		&s.trustedProxies,
+		"trusted-proxies",
+		nil,
+		"addresses or networks of your proxies, such as 10.0.0.0/8, whose header X-Forwarded-For tells pages apart",
+	)
 	f.StringVar(&s.webPage, "web-page", "", "directory whose files the web port serves to everyone")
 	f.StringVar(&s.webURL, "advertise-web-url", "", "URL at which apps reach this node through a proxy, such as https://node-1.example.com")
 }
 
 func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 	f.StringVar(&s.profile, "profile", defaultProfile, "timing: local, lan or wan")
-	f.DurationVar(&s.lease, "lease", 0, "how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)")
-	f.Var((*sizeFlag)(&s.byteBudget), "byte-budget", "total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: a quarter of its memory)")
-	f.Var((*sizeFlag)(&s.diskBudget), "disk-budget", "total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: a quarter of its disk)")
-	f.Var((*sizeFlag)(&s.memory), "memory-limit", "the memory that this node may count on, for example 2GiB; its cache and the memory of clients follow from it (0: that of the machine or container)")
-	f.DurationVar(&s.sleepAfter, "sleep-after", server.SleepAfterDefault, "how long a session is idle before it sleeps without an owner (negative: never)")
-	f.BoolVar(&s.confirmedReads, "confirmed-reads", false, "have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node")
-	f.BoolVar(&s.spread, "spread", true, "while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes")
+	f.DurationVar(
+		&s.lease,
+		"lease",
+		0,
+		"how long leases last, 200ms to 5s, set by the first leader; then see baton limits set (0: as the profile has it)",
+	)
+	f.Var(
+		(*sizeFlag)(&s.byteBudget),
+		"byte-budget",
+		"total size of the awake sessions and Redis keys, for example 8GiB, set by the first leader (0: a quarter of its memory)",
+	)
+	f.Var(
+		(*sizeFlag)(&s.diskBudget),
+		"disk-budget",
+		"total size of all sessions, items and Redis keys, for example 100GiB, set by the first leader (0: a quarter of its disk)",
+	)
+	f.Var(
+		(*sizeFlag)(&s.memory),
+		"memory-limit",
+		"the memory that this node may count on, for example 2GiB; its cache and the memory of clients follow from it (0: that of the machine or container)",
+	)
+	f.DurationVar(
+		&s.sleepAfter,
+		"sleep-after",
+		server.SleepAfterDefault,
+		"how long a session is idle before it sleeps without an owner (negative: never)",
+	)
+	f.BoolVar(
+		&s.confirmedReads,
+		"confirmed-reads",
+		false,
+		"have every read confirmed by a majority of the voters: where a hypervisor stops machines without their noticing, on every node",
+	)
+	f.BoolVar(
+		&s.spread,
+		"spread",
+		true,
+		"while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes",
+	)
 	f.Bool("tune-scheduler", false, "has no effect") // the command lines and files of release 0.2 may have it
 	_ = f.MarkHidden("tune-scheduler")
-	f.BoolVar(&s.supervise, "supervise", true, "keep a small process beside this one that reports its end to the other nodes at once (Linux)")
+	f.BoolVar(
+		&s.supervise,
+		"supervise",
+		true,
+		"keep a small process beside this one that reports its end to the other nodes at once (Linux)",
+	)
 }
 
 // appOwn is the value of --app that selects the Mux of Main.
@@ -192,7 +318,10 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		errs = append(errs, errors.New("--web-cert and --web-key must be given together"))
 	}
 	if !s.web && (s.webCert != "" || s.webPage != "" || s.webURL != "" || len(s.webOrigins) > 0 || len(s.trustedProxies) > 0) {
-		errs = append(errs, errors.New("--web-cert, --web-key, --web-page, --web-origin, --trusted-proxies and --advertise-web-url need --web"))
+		errs = append(
+			errs,
+			errors.New("--web-cert, --web-key, --web-page, --web-origin, --trusted-proxies and --advertise-web-url need --web"),
+		)
 	}
 	if err := s.trace.validate(); err != nil {
 		errs = append(errs, err)
@@ -213,7 +342,13 @@ func (s *startFlags) validate(own *server.Mux) (*server.Mux, slog.Level, error) 
 		errs = append(errs, fmt.Errorf("--profile %q: want local, lan or wan", s.profile))
 	}
 	if (s.auth == authTokens || s.auth == authAnyone) && (s.authIssuer+s.authAudience+s.authUserClaim != "" || len(s.authSessions) > 0) {
-		errs = append(errs, fmt.Errorf("--auth-issuer, --auth-audience, --auth-user-claim and --auth-sessions are for JSON Web Tokens, not for --auth %s", s.auth))
+		errs = append(
+			errs,
+			fmt.Errorf(
+				"--auth-issuer, --auth-audience, --auth-user-claim and --auth-sessions are for JSON Web Tokens, not for --auth %s",
+				s.auth,
+			),
+		)
 	}
 	if s.auth == authDevNames {
 		errs = append(errs, s.checkDevNames())
@@ -270,7 +405,14 @@ func (s *startFlags) webConfig(page fs.FS) *server.Web {
 	if s.webPage != "" {
 		page = os.DirFS(s.webPage)
 	}
-	web := &server.Web{CertFile: s.webCert, KeyFile: s.webKey, Origins: s.webOrigins, Page: page, AdvertiseURL: s.webURL, TrustedProxies: s.trustedProxies}
+	web := &server.Web{
+		CertFile:       s.webCert,
+		KeyFile:        s.webKey,
+		Origins:        s.webOrigins,
+		Page:           page,
+		AdvertiseURL:   s.webURL,
+		TrustedProxies: s.trustedProxies,
+	}
 	if s.auth == authDevNames {
 		web.AwaitedToken = devToken
 		web.OwnHostOnly = true // the token is no secret
@@ -299,7 +441,10 @@ func accessWarnings(f *pflag.FlagSet) (warnings []string) {
 
 // newAuthorizer returns the server.Config.Authorize callback for --auth. With nil, the node accepts
 // only open tokens.
-func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
+func (s *startFlags) newAuthorizer(
+	ctx context.Context,
+	log *slog.Logger,
+) (func(context.Context, server.AuthRequest) (server.Identity, error), error) {
 	switch s.auth {
 	case authTokens:
 		return nil, nil
@@ -308,7 +453,16 @@ func (s *startFlags) newAuthorizer(ctx context.Context, log *slog.Logger) (func(
 	case authDevNames:
 		return acceptName, nil
 	}
-	return auth.JWT{Keys: s.auth, Issuer: s.authIssuer, Audience: s.authAudience, UserClaim: s.authUserClaim, Sessions: s.authSessions, Log: log}.Authorize(ctx)
+	return auth.JWT{
+		Keys:      s.auth,
+		Issuer:    s.authIssuer,
+		Audience:  s.authAudience,
+		UserClaim: s.authUserClaim,
+		Sessions:  s.authSessions,
+		Log:       log,
+	}.Authorize(
+		ctx,
+	)
 }
 
 // killedCode is the exit code of a node that a drill kills. A shell reports the same code for
@@ -389,15 +543,39 @@ func (p *program) reloadOnHangup(node *server.Node, hangups <-chan os.Signal) {
 // buildConfig converts the flags to a node's configuration, and applies the option Configure.
 func (p *program) buildConfig(ctx context.Context, s startFlags, mux *server.Mux, log *slog.Logger) (config server.Config, err error) {
 	config = server.Config{
-		Name: s.name, Cell: s.cell, Data: s.data, UserAddr: s.userAddr, MgmtAddr: s.mgmtAddr,
-		AdvertiseHost: s.advertiseHost, AdvertiseUser: s.advertiseUser, AdvertiseMgmt: s.advertiseMgmt, PKI: s.pki, Zone: s.zone, Profile: s.profile,
-		HTTPAddr: s.http, TargetVoters: s.targetVoters, ReplaceDeadAfter: s.replaceAfter, NoSpreading: !s.spread,
-		Join: s.join, Expect: s.expect, Mux: mux, ByteBudget: s.byteBudget, ConfirmedReads: s.confirmedReads, UserRate: int64(s.userRate),
-		Lease: s.lease, HandlerTimeout: s.handlerTimeout, TaskGrace: s.taskGrace, SleepAfter: s.sleepAfter, DiskBudget: s.diskBudget, MemoryLimit: s.memory,
-		Web:      s.webConfig(p.page),
-		OnKill:   func() { os.Exit(killedCode) },
-		NonVoter: !slices.Contains(s.roles, "server"), Capacity: s.capacity, Version: p.version(),
-		Log: log,
+		Name:             s.name,
+		Cell:             s.cell,
+		Data:             s.data,
+		UserAddr:         s.userAddr,
+		MgmtAddr:         s.mgmtAddr,
+		AdvertiseHost:    s.advertiseHost,
+		AdvertiseUser:    s.advertiseUser,
+		AdvertiseMgmt:    s.advertiseMgmt,
+		PKI:              s.pki,
+		Zone:             s.zone,
+		Profile:          s.profile,
+		HTTPAddr:         s.http,
+		TargetVoters:     s.targetVoters,
+		ReplaceDeadAfter: s.replaceAfter,
+		NoSpreading:      !s.spread,
+		Join:             s.join,
+		Expect:           s.expect,
+		Mux:              mux,
+		ByteBudget:       s.byteBudget,
+		ConfirmedReads:   s.confirmedReads,
+		UserRate:         int64(s.userRate),
+		Lease:            s.lease,
+		HandlerTimeout:   s.handlerTimeout,
+		TaskGrace:        s.taskGrace,
+		SleepAfter:       s.sleepAfter,
+		DiskBudget:       s.diskBudget,
+		MemoryLimit:      s.memory,
+		Web:              s.webConfig(p.page),
+		OnKill:           func() { os.Exit(killedCode) },
+		NonVoter:         !slices.Contains(s.roles, "server"),
+		Capacity:         s.capacity,
+		Version:          p.version(),
+		Log:              log,
 	}
 	if s.init {
 		config.Expect, config.ExpectedNodes = 1, cmp.Or(s.targetVoters, defaultVoters)

@@ -26,18 +26,42 @@ type backupFlags struct {
 }
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&b.to, "backup-to", "", "back up continuously to this shared directory, or to s3://BUCKET/PREFIX with the credentials of the AWS_\nvariables, ~/.aws/credentials or the machine's role; it sets the cluster's policy once: see baton snapshot policy")
+	f.StringVar(
+		&b.to,
+		"backup-to",
+		"",
+		"back up continuously to this shared directory, or to s3://BUCKET/PREFIX with the credentials of the AWS_\nvariables, ~/.aws/credentials or the machine's role; it sets the cluster's policy once: see baton snapshot policy",
+	)
 	f.DurationVar(&b.interval, "backup-interval", 0, "with --backup-to: time between two uploads of the log, 1s to 1m (0: 10s)")
-	f.Var(&b.retain, "backup-retain", "with --backup-to: how long each moment can be restored, such as 36h or 30d, or forever (default: 7d)")
-	f.StringSliceVar(&b.encryptTo, "backup-encrypt-to", nil, "encrypt all backups, continuous or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nit sets the cluster's policy once (default: no encryption)")
+	f.Var(
+		&b.retain,
+		"backup-retain",
+		"with --backup-to: how long each moment can be restored, such as 36h or 30d, or forever (default: 7d)",
+	)
+	f.StringSliceVar(
+		&b.encryptTo,
+		"backup-encrypt-to",
+		nil,
+		"encrypt all backups, continuous or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nit sets the cluster's policy once (default: no encryption)",
+	)
 	addBackupEndpointFlag(f, &b.endpoint)
-	f.DurationVar(&b.every, "backup-every", server.BackupEveryDefault, "until an upgrade from 0.2 is final: time between two full backups, at least 1s")
+	f.DurationVar(
+		&b.every,
+		"backup-every",
+		server.BackupEveryDefault,
+		"until an upgrade from 0.2 is final: time between two full backups, at least 1s",
+	)
 	f.IntVar(&b.keep, "backup-keep", server.BackupKeepDefault, "until then: how many full backups to keep (negative: all)")
 	f.DurationVar(&b.timeout, "backup-timeout", server.BackupTimeoutDefault, "until then: time limit of one attempt to write a full backup")
 }
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
-	f.StringVar(endpoint, "backup-endpoint", "", "URL of the S3-compatible store, for example https://storage.example.com:9000\n(default: AWS_ENDPOINT_URL, or Amazon S3)")
+	f.StringVar(
+		endpoint,
+		"backup-endpoint",
+		"",
+		"URL of the S3-compatible store, for example https://storage.example.com:9000\n(default: AWS_ENDPOINT_URL, or Amazon S3)",
+	)
 }
 
 // keys returns the value of server.Config.BackupKeys.
@@ -67,7 +91,14 @@ func (b *backupFlags) config() (*server.Backups, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--backup-to: %w", err)
 	}
-	backups := &server.Backups{To: target, Interval: b.interval, Retain: time.Duration(b.retain), Every: b.every, Keep: b.keep, Timeout: b.timeout}
+	backups := &server.Backups{
+		To:       target,
+		Interval: b.interval,
+		Retain:   time.Duration(b.retain),
+		Every:    b.every,
+		Keep:     b.keep,
+		Timeout:  b.timeout,
+	}
 	if err := backups.Check(); err != nil {
 		return nil, fmt.Errorf("--backup-interval or --backup-retain: %w", err)
 	}

@@ -23,10 +23,30 @@ type redisFlags struct {
 
 func (r *redisFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&r.addr, "redis", "", "where clients of the Redis protocol connect (TCP), for example 127.0.0.1:6379 (default: none)")
-	f.StringVar(&r.advertise, "advertise-redis-addr", "", "whole address that these clients reach the node at (default: the advertised host, and the port)")
-	f.StringVar(&r.passwordFile, "redis-password-file", "", "file with the password that these clients give (default: BATON_REDIS_PASSWORD; without one only loopback addresses are allowed)")
-	f.StringVar(&r.users, "redis-users", "", "file with further users, each with a prefix of keys, in the format of Redis's ACL files; read again when it changes")
-	f.StringVar(&r.tlsCert, "redis-tls-cert", "", "certificate for these clients, in PEM, loaded again when it changes; with --redis-tls-key the port speaks TLS")
+	f.StringVar(
+		&r.advertise,
+		"advertise-redis-addr",
+		"",
+		"whole address that these clients reach the node at (default: the advertised host, and the port)",
+	)
+	f.StringVar(
+		&r.passwordFile,
+		"redis-password-file",
+		"",
+		"file with the password that these clients give (default: BATON_REDIS_PASSWORD; without one only loopback addresses are allowed)",
+	)
+	f.StringVar(
+		&r.users,
+		"redis-users",
+		"",
+		"file with further users, each with a prefix of keys, in the format of Redis's ACL files; read again when it changes",
+	)
+	f.StringVar(
+		&r.tlsCert,
+		"redis-tls-cert",
+		"",
+		"certificate for these clients, in PEM, loaded again when it changes; with --redis-tls-key the port speaks TLS",
+	)
 	f.StringVar(&r.tlsKey, "redis-tls-key", "", "private key of --redis-tls-cert")
 }
 

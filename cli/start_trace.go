@@ -28,7 +28,12 @@ type traceFlags struct {
 }
 
 func (t *traceFlags) register(f *pflag.FlagSet) {
-	f.StringVar(&t.endpoint, "trace-endpoint", "", "send OpenTelemetry traces to this OTLP/HTTP collector, for example http://127.0.0.1:4318 (default: no traces)")
+	f.StringVar(
+		&t.endpoint,
+		"trace-endpoint",
+		"",
+		"send OpenTelemetry traces to this OTLP/HTTP collector, for example http://127.0.0.1:4318 (default: no traces)",
+	)
 	f.Float64Var(&t.ratio, "trace-ratio", 0.01, "share of the requests without a trace context that begin a trace, 0 to 1")
 }
 
@@ -59,11 +64,20 @@ func (t *traceFlags) configure(ctx context.Context, config *server.Config, log *
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { log.Warn("traces were not exported", "err", err) }))
 	// OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence.
 	service, _ := resource.Merge(resource.NewSchemaless(
-		attribute.String("service.name", "baton"), attribute.String("service.version", config.Version), attribute.String("service.instance.id", config.Name),
+		attribute.String(
+			"service.name",
+			"baton",
+		),
+		attribute.String("service.version", config.Version),
+		attribute.String("service.instance.id", config.Name),
 	), resource.Environment()) // fails only for conflicting schemas
 	// The batcher's queue is bounded: it drops spans, and never blocks a request.
 	provider := sdktrace.NewTracerProvider(
-		sdktrace.WithBatcher(exporter), sdktrace.WithResource(service), sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(t.ratio))),
+		sdktrace.WithBatcher(
+			exporter,
+		),
+		sdktrace.WithResource(service),
+		sdktrace.WithSampler(sdktrace.ParentBased(sdktrace.TraceIDRatioBased(t.ratio))),
 	)
 	config.TracerProvider = provider
 	otel.SetTracerProvider(provider)

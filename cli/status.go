@@ -37,8 +37,10 @@ func newStatusCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	cmd.Flags().BoolVar(&watch, "watch", false, "print it again each second, until Ctrl-C")
-	cmd.Flags().DurationVar(&health, "wait-healthy", 0, "wait up to this long until the expected nodes have joined, and every node is reachable and active")
-	cmd.Flags().IntVar(&nodes, "nodes", 0, "how many nodes --wait-healthy expects at least (0: as many as should vote, which is three after start --init)")
+	cmd.Flags().
+		DurationVar(&health, "wait-healthy", 0, "wait up to this long until the expected nodes have joined, and every node is reachable and active")
+	cmd.Flags().
+		IntVar(&nodes, "nodes", 0, "how many nodes --wait-healthy expects at least (0: as many as should vote, which is three after start --init)")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, _ []string) error {
 		if nodes < 0 {
 			return usageError{errors.New("--nodes must not be negative"), "baton status"}
@@ -113,7 +115,12 @@ func waitHealthy(ctx context.Context, r *clusterFlags, limit time.Duration, node
 		case err == nil && st.Healthy && len(st.Nodes) >= expected:
 			return st, nil
 		case err == nil && st.Healthy:
-			last = fmt.Errorf("only %d of %d nodes have joined within %s: start the others, or expect fewer with --nodes", len(st.Nodes), expected, limit)
+			last = fmt.Errorf(
+				"only %d of %d nodes have joined within %s: start the others, or expect fewer with --nodes",
+				len(st.Nodes),
+				expected,
+				limit,
+			)
 		case err == nil:
 			last = fmt.Errorf("not healthy within %s: %s", limit, st.WhyUnhealthy(expected))
 		case !isTransient(err) && baton.CodeOf(err).String() != "unknown_cell" && wait.Err() == nil: // a cell may be forming
@@ -165,10 +172,33 @@ func printStatus(con *console, st admin.Status) {
 			if !n.Reachable {
 				state += "?"
 			}
-			rows = append(rows, []string{n.Cell, n.Name, n.ID, state, strconv.FormatBool(n.Voter), formatInt(n.Incarnation), formatInt(n.Sessions), formatInt(n.Attached),
-				formatInt(n.AppliedIndex), formatMicros(n.LeaseLeftUS), formatMicros(n.FsyncP99US), formatSize(n.Storage.DiskFreeBytes), formatEndpoint(n.Endpoint), formatVersions(n)})
+			rows = append(
+				rows,
+				[]string{
+					n.Cell,
+					n.Name,
+					n.ID,
+					state,
+					strconv.FormatBool(n.Voter),
+					formatInt(n.Incarnation),
+					formatInt(n.Sessions),
+					formatInt(n.Attached),
+					formatInt(
+						n.AppliedIndex,
+					),
+					formatMicros(n.LeaseLeftUS),
+					formatMicros(n.FsyncP99US),
+					formatSize(n.Storage.DiskFreeBytes),
+					formatEndpoint(n.Endpoint),
+					formatVersions(n),
+				},
+			)
 		}
-		printTableByCell(w, "NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE ENDPOINT VERSION", rows)
+		printTableByCell(
+			w,
+			"NAME ID STATE VOTER INCARNATION SESSIONS ATTACHED APPLIED LEASE_LEFT FSYNC_P99 DISK_FREE ENDPOINT VERSION",
+			rows,
+		)
 		for _, a := range st.Advice() {
 			fmt.Fprintln(w, a)
 		}
@@ -181,7 +211,14 @@ func formatRaftStatus(st admin.Status) string {
 	if st.FailureTolerance < 0 {
 		survives = fmt.Sprintf("%d short of it: nothing can be written", -st.FailureTolerance)
 	}
-	return fmt.Sprintf("leader %s, term %d, index %d, quorum %d, %s", cmp.Or(st.Leader, "none"), st.Term, st.AppliedIndex, st.Quorum, survives)
+	return fmt.Sprintf(
+		"leader %s, term %d, index %d, quorum %d, %s",
+		cmp.Or(st.Leader, "none"),
+		st.Term,
+		st.AppliedIndex,
+		st.Quorum,
+		survives,
+	)
 }
 
 // formatLoad returns the line of "status" about the bytes and calls of a cluster or a cell.
@@ -212,7 +249,10 @@ func formatZones(st admin.Status) string {
 	case len(st.CriticalZones) == 0: // a cell has no sound voter
 		return line + ": does not survive the loss of a zone"
 	}
-	return line + ": does not survive the loss of zone " + strings.Join(st.CriticalZones, " or ") + "; that takes healthy voters in three zones"
+	return line + ": does not survive the loss of zone " + strings.Join(
+		st.CriticalZones,
+		" or ",
+	) + "; that takes healthy voters in three zones"
 }
 
 // formatVersions returns a node's build version, and its state version if it declares one.
@@ -242,7 +282,22 @@ func newMembersCmd(con *console) *cobra.Command {
 		con.print(nonNil(list), func(w io.Writer) {
 			var rows [][]string
 			for _, m := range list {
-				rows = append(rows, []string{m.Cell, m.Name, m.ID, m.Gossip, m.State, strconv.FormatBool(m.Voter), formatInt(m.Incarnation), m.Zone, formatMicros(m.LastContactUS), formatEndpoint(m.Endpoint), m.Version})
+				rows = append(
+					rows,
+					[]string{
+						m.Cell,
+						m.Name,
+						m.ID,
+						m.Gossip,
+						m.State,
+						strconv.FormatBool(m.Voter),
+						formatInt(m.Incarnation),
+						m.Zone,
+						formatMicros(m.LastContactUS),
+						formatEndpoint(m.Endpoint),
+						m.Version,
+					},
+				)
 			}
 			printTableByCell(w, "NAME ID GOSSIP STATE VOTER INCARNATION ZONE LAST_CONTACT ENDPOINT VERSION", rows)
 		})

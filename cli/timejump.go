@@ -31,14 +31,16 @@ func newTimeJumpCmd(con *console) *cobra.Command {
 }
 
 func newTimeJumpDecisionCmd(con *console, verb, short string, dismiss bool) *cobra.Command {
-	return withCellFlag(bindAdminCall(con, &cobra.Command{Use: verb, Short: short, Example: "  baton time-jump " + verb, Args: cobra.NoArgs},
-		func(ctx context.Context, a *admin.Client, _ []string) (admin.TimeJump, error) {
-			st, err := a.Status(ctx)
-			if err != nil {
-				return admin.TimeJump{}, err
-			}
-			return a.DecideTimeJump(ctx, admin.TimeJumpDecision{PendingUS: st.TimeJump.PendingUS, Dismiss: dismiss})
-		}, printTimeJump))
+	return withCellFlag(
+		bindAdminCall(con, &cobra.Command{Use: verb, Short: short, Example: "  baton time-jump " + verb, Args: cobra.NoArgs},
+			func(ctx context.Context, a *admin.Client, _ []string) (admin.TimeJump, error) {
+				st, err := a.Status(ctx)
+				if err != nil {
+					return admin.TimeJump{}, err
+				}
+				return a.DecideTimeJump(ctx, admin.TimeJumpDecision{PendingUS: st.TimeJump.PendingUS, Dismiss: dismiss})
+			}, printTimeJump),
+	)
 }
 
 func printTimeJump(con *console, j admin.TimeJump) {

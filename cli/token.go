@@ -55,9 +55,12 @@ func newTokenCreateCmd(con *console) *cobra.Command {
 	cmd.Flags().Var((*nonEmpty)(&req.Role), "role", "backend, app or dashboard")
 	cmd.Flags().Var((*nonEmpty)(&req.Prefix), "prefix", "cover only the sessions whose ids begin with this text (default: all)")
 	cmd.Flags().Var((*nonEmpty)(&req.Permission), "permission", "of a back end: listen, call, close or internal (default: internal)")
-	cmd.Flags().Uint64Var(&req.Limits.Sessions, "sessions", 0, "of a back end or an app: how many sessions it may have opened at a time (0: no limit)")
-	cmd.Flags().Var((*sizeFlag)(&req.Limits.Bytes), "bytes", "of a back end or an app: how much these sessions may hold, such as 10GiB (0: no limit)")
-	cmd.Flags().Var((*sizeFlag)(&req.Limits.Rate), "rate", "of a back end: the work that it may cause at a node in a second, as for start --user-rate (0: no limit)")
+	cmd.Flags().
+		Uint64Var(&req.Limits.Sessions, "sessions", 0, "of a back end or an app: how many sessions it may have opened at a time (0: no limit)")
+	cmd.Flags().
+		Var((*sizeFlag)(&req.Limits.Bytes), "bytes", "of a back end or an app: how much these sessions may hold, such as 10GiB (0: no limit)")
+	cmd.Flags().
+		Var((*sizeFlag)(&req.Limits.Rate), "rate", "of a back end: the work that it may cause at a node in a second, as for start --user-rate (0: no limit)")
 	cmd.Flags().DurationVar(&req.Life, "ttl", 0, "how long it is valid, at least 1s (default: until it is revoked)")
 	return cmd
 }
@@ -84,7 +87,10 @@ func newTokenRevokeCmd(con *console) *cobra.Command {
 	}, func(con *console, c admin.APITokenChange) {
 		con.print(c, func(w io.Writer) { fmt.Fprintf(w, "token %s is revoked\n", c.Name) })
 		if len(c.Unreachable) > 0 {
-			con.logf("not confirmed by %s: a node refuses the token as soon as it reaches the cluster again", strings.Join(c.Unreachable, ", "))
+			con.logf(
+				"not confirmed by %s: a node refuses the token as soon as it reaches the cluster again",
+				strings.Join(c.Unreachable, ", "),
+			)
 		}
 	})
 }
@@ -96,7 +102,16 @@ func printAPITokens(con *console, list []admin.APITokenInfo) {
 		if t.ExpiresInUS != 0 {
 			left = formatDays(t.ExpiresInUS)
 		}
-		return []string{t.Name, t.Role, t.Prefix + "*", t.Permission, formatTokenLimits(t.Limits), left, t.At.Local().Format(time.DateTime), t.By}
+		return []string{
+			t.Name,
+			t.Role,
+			t.Prefix + "*",
+			t.Permission,
+			formatTokenLimits(t.Limits),
+			left,
+			t.At.Local().Format(time.DateTime),
+			t.By,
+		}
 	})
 }
 

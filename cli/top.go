@@ -79,7 +79,10 @@ func printTop(w io.Writer, top admin.Top, req admin.TopRequest) {
 	fmt.Fprintf(w, "Hottest sessions of the last %s, by %s\n", formatDays(top.WindowUS), req.By)
 	var rows [][]string
 	for _, s := range top.Sessions {
-		rows = append(rows, []string{formatName(s.Session), s.Node, formatInt(s.Calls), rate(s.Calls), formatDuration(s.HandlerUS), formatSize(s.Bytes)})
+		rows = append(
+			rows,
+			[]string{formatName(s.Session), s.Node, formatInt(s.Calls), rate(s.Calls), formatDuration(s.HandlerUS), formatSize(s.Bytes)},
+		)
 	}
 	printTable(w, "SESSION NODE CALLS CALLS/S TIME BYTES", rows)
 

@@ -12,7 +12,11 @@ import (
 
 func newUpgradeCmd(con *console) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "upgrade", Short: "Finalize an upgrade of all nodes", Example: "  baton upgrade finalize", Args: cobra.ArbitraryArgs, RunE: requireSubcommand,
+		Use:     "upgrade",
+		Short:   "Finalize an upgrade of all nodes",
+		Example: "  baton upgrade finalize",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    requireSubcommand,
 	}
 	cmd.AddCommand(bindAdminCall(con, &cobra.Command{
 		Use:   "finalize",

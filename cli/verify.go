@@ -139,7 +139,10 @@ func (v *verdictJSON) addAudits(audits []admin.NodeAudit) {
 	v.Audits = audits
 	for _, a := range audits {
 		if a.Problem != "" {
-			v.OK, v.Violations = false, append(v.Violations, fmt.Sprintf("the database of %s is damaged: %s; baton status shows whether it has been repaired", a.Node, a.Problem))
+			v.OK, v.Violations = false, append(
+				v.Violations,
+				fmt.Sprintf("the database of %s is damaged: %s; baton status shows whether it has been repaired", a.Node, a.Problem),
+			)
 		}
 		if a.Unreachable && !slices.Contains(v.Unreachable, a.Node) {
 			v.Unreachable = append(v.Unreachable, a.Node)

@@ -63,7 +63,12 @@ func newVersionCmd(con *console, version string) *cobra.Command {
 		Example: "  baton version --json",
 		Args:    cobra.NoArgs,
 		RunE: con.wrapRun(func(context.Context, []string) error {
-			v := versionJSON{Version: version, Commit: cmp.Or(stampedCommit, readCommit()), FeatureLevel: server.FeatureLevel, Wire: server.WireVersion}
+			v := versionJSON{
+				Version:      version,
+				Commit:       cmp.Or(stampedCommit, readCommit()),
+				FeatureLevel: server.FeatureLevel,
+				Wire:         server.WireVersion,
+			}
 			con.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "baton %s %s (feature level %d, wire %d)\n", v.Version, v.Commit, v.FeatureLevel, v.Wire)
 			})

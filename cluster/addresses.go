@@ -71,7 +71,13 @@ func (c *Cluster) checkReachable(ctx context.Context, req *wire.JoinReq) error {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "node %s cannot be reached at %s: %v", req.GetName(), req.GetAddr(), err)
 	}
 	if there.GetNode() != req.GetNode() {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "node %s answers at %s, where %s claims to be", there.GetNode(), req.GetAddr(), req.GetNode())
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"node %s answers at %s, where %s claims to be",
+			there.GetNode(),
+			req.GetAddr(),
+			req.GetNode(),
+		)
 	}
 	return nil
 }

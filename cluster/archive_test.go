@@ -19,7 +19,10 @@ func TestLogWaitsForTheArchiveWithinItsBound(t *testing.T) {
 		c.log = group.LogLimits{Entries: 8192, Bytes: 1 << 20, Trailing: 1, TrailingBytes: 1 << 20}
 	})[0]
 	policy := &wire.BackupPolicy{Target: "/dead", IntervalUs: uint64(wire.BackupIntervalDefault.Microseconds())}
-	res, err := n.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: policy}}})
+	res, err := n.c.ProposeWait(
+		testCtx(t),
+		&wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: policy}}},
+	)
 	rig.Must(t, err)
 	needed := res[0].GetPosition()>>store.PositionBits + 1
 	w := register(t, n, "worker")

@@ -76,7 +76,11 @@ func (s survey) explainForCell(cell string, expect int, err error) error {
 		return err
 	}
 	if expect == 0 {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the cluster has no cell %s: correct --cell, or start the nodes of a new cell with --bootstrap-expect 3", cell)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the cluster has no cell %s: correct --cell, or start the nodes of a new cell with --bootstrap-expect 3",
+			cell,
+		)
 	}
 	var others []string
 	for _, a := range s.others {
@@ -142,15 +146,28 @@ func foreignNodeNames(cells store.Cells) (names []string) {
 }
 
 func nodeNameError(name string) error {
-	return wire.Errorf(wire.Code_NAME_IN_USE, "the name %q belongs to a node of another cell: choose another name, or take that node out with `baton raft remove %[1]s`", name)
+	return wire.Errorf(
+		wire.Code_NAME_IN_USE,
+		"the name %q belongs to a node of another cell: choose another name, or take that node out with `baton raft remove %[1]s`",
+		name,
+	)
 }
 
 func cellRemovedError(cell, dir string) error {
-	return wire.Errorf(wire.Code_ID_USED, "cell %s has been removed from its cluster: remove the data directory %s; the node then starts as a new node", cell, dir)
+	return wire.Errorf(
+		wire.Code_ID_USED,
+		"cell %s has been removed from its cluster: remove the data directory %s; the node then starts as a new node",
+		cell,
+		dir,
+	)
 }
 
 func cellNameError(cell string) error {
-	return wire.Errorf(wire.Code_NAME_IN_USE, "other nodes have formed a cell named %s: remove this node's data directory, and start it again to join them, or with another --cell", cell)
+	return wire.Errorf(
+		wire.Code_NAME_IN_USE,
+		"other nodes have formed a cell named %s: remove this node's data directory, and start it again to join them, or with another --cell",
+		cell,
+	)
 }
 
 // checkLogs fails if this node's cell has been removed, or if two different logs have its name.
@@ -165,8 +182,13 @@ func (f *cellFinder) checkLogs(s survey) error {
 		case mine == nil:
 			mine, holder = theirs, a.GetAddr()
 		case !slices.Equal(mine, theirs) && slices.Equal(mine[:min(len(mine), wire.IDBytes)], a.GetClusterId()):
-			return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s and %s have different logs of cell %s, which was recovered, or removed and formed again: remove the data directory with the older log",
-				holder, a.GetAddr(), cmp.Or(f.name, wire.FirstCellName))
+			return wire.Errorf(
+				wire.Code_WRONG_CLUSTER,
+				"%s and %s have different logs of cell %s, which was recovered, or removed and formed again: remove the data directory with the older log",
+				holder,
+				a.GetAddr(),
+				cmp.Or(f.name, wire.FirstCellName),
+			)
 		}
 	}
 	return nil
@@ -174,7 +196,8 @@ func (f *cellFinder) checkLogs(s survey) error {
 
 // checkJoin fails if this node has bootstrapped a log that lost the race for the cell's name to the log of found.
 func (f *cellFinder) checkJoin(found *wire.FindResp) error {
-	if servers := f.c.Servers(); f.name != "" && !f.c.record.HasFinalID() && len(servers) > 0 && !slices.Equal(logIDOf(servers), found.GetLogId()) {
+	if servers := f.c.Servers(); f.name != "" && !f.c.record.HasFinalID() && len(servers) > 0 &&
+		!slices.Equal(logIDOf(servers), found.GetLogId()) {
 		return cellNameError(f.name)
 	}
 	return nil
@@ -184,8 +207,13 @@ func (f *cellFinder) checkJoin(found *wire.FindResp) error {
 func (f *cellFinder) checkForm(s survey) error {
 	for _, a := range s.others {
 		if !a.GetEmpty() && (f.name == "" || a.GetCellListed()) {
-			return wire.Errorf(wire.Code_NAME_IN_USE, "the cluster of %s has a cell named %s, but no node with that cell's data responds: start those nodes, "+
-				"or see `baton recover` if their data is lost; a new cell needs another --cell", a.GetAddr(), cmp.Or(f.name, wire.FirstCellName))
+			return wire.Errorf(
+				wire.Code_NAME_IN_USE,
+				"the cluster of %s has a cell named %s, but no node with that cell's data responds: start those nodes, "+
+					"or see `baton recover` if their data is lost; a new cell needs another --cell",
+				a.GetAddr(),
+				cmp.Or(f.name, wire.FirstCellName),
+			)
 		}
 	}
 	if f.name == "" {
@@ -193,12 +221,18 @@ func (f *cellFinder) checkForm(s survey) error {
 	}
 	first := s.firstLeader()
 	if first == nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cell %s can form only in a running cluster, and the leader of its first cell was not found: %s", f.name, describeMissing(s.silent))
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"cell %s can form only in a running cluster, and the leader of its first cell was not found: %s",
+			f.name,
+			describeMissing(s.silent),
+		)
 	}
 	founders := append([]*wire.FindResp{{Name: f.c.cfg.Name}}, s.own...)
 	for _, founder := range founders {
 		name := founder.GetName()
-		if slices.Contains(first.GetNodeNames(), name) || slices.ContainsFunc(s.others, func(a *wire.FindResp) bool { return a.GetName() == name }) {
+		if slices.Contains(first.GetNodeNames(), name) ||
+			slices.ContainsFunc(s.others, func(a *wire.FindResp) bool { return a.GetName() == name }) {
 			return nodeNameError(name)
 		}
 	}

@@ -96,7 +96,14 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	c.group = group.New(c.groupConfig(), machine{c.fsm})
 	c.ctx = c.group.Context()
 	c.Levels = &Levels{cfg: &c.cfg, record: c.record, group: c.group, view: c.fsm.View}
-	c.timeKeeper = &timeKeeper{self: cfg.ID, group: c.group, view: c.fsm.View, clock: cfg.Clock, log: cfg.Log, votersChanged: make(chan struct{}, 1)}
+	c.timeKeeper = &timeKeeper{
+		self:          cfg.ID,
+		group:         c.group,
+		view:          c.fsm.View,
+		clock:         cfg.Clock,
+		log:           cfg.Log,
+		votersChanged: make(chan struct{}, 1),
+	}
 	c.group.WhileLeader(c.timeKeeper.run)
 	c.fsm.Subscribe(c.onApplied)
 	if err := c.openGroup(); err != nil {
@@ -122,7 +129,14 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 // openGroup opens the disk and starts Raft, and then the scrub.
 func (c *Cluster) openGroup() error {
 	repair := &repairer{cfg: &c.cfg, fsm: c.fsm, group: c.group, log: func() *raftlog.Log { return c.log }}
-	c.Scrub = &Scrub{fsm: c.fsm, repair: repair, clock: c.cfg.Clock, log: c.cfg.Log, wake: make(chan struct{}, 1), tokens: map[string]uint64{}}
+	c.Scrub = &Scrub{
+		fsm:    c.fsm,
+		repair: repair,
+		clock:  c.cfg.Clock,
+		log:    c.cfg.Log,
+		wake:   make(chan struct{}, 1),
+		tokens: map[string]uint64{},
+	}
 	c.lender.take, c.lender.clock, c.lender.loans = c.group.TakeSnapshot, c.cfg.Clock, map[string]*loan{}
 	if err := c.group.Open(); err != nil {
 		c.fsm.Close()
@@ -163,12 +177,33 @@ func (c *Cluster) Close() error {
 func (c *Cluster) groupConfig() group.Config {
 	cfg := c.cfg
 	return group.Config{
-		ID: cfg.ID, Advertise: cfg.Advertise, Dir: cfg.Dir, Disk: diskWithDatabase{c}, WasMember: c.record.IsMember(),
-		Timings: cfg.Timings, LogLimits: cfg.log, Room: cfg.Room, Screen: newRation(c.fsm.View, cfg.Clock).screen, ConfirmedReads: cfg.ConfirmedReads,
-		TargetVoters: cfg.TargetVoters, TargetFixed: cfg.targetGiven, ReplaceAfter: cfg.ReplaceAfter,
-		Peers: cfg.Peers, Services: cfg.Services, RaftDial: cfg.RaftDial, Members: c.transportMembers, Find: c.queryPeer, Alive: cfg.Alive,
-		Stopping: c.declines.Load, Track: c.keyspace.TrackWrites, OnIsolated: cfg.OnIsolated, OnFatal: cfg.OnFatal,
-		Clock: cfg.Clock, Log: cfg.Log, Probe: cfg.Probe, OldestUnarchived: c.archiveWait().oldestUnarchived,
+		ID:               cfg.ID,
+		Advertise:        cfg.Advertise,
+		Dir:              cfg.Dir,
+		Disk:             diskWithDatabase{c},
+		WasMember:        c.record.IsMember(),
+		Timings:          cfg.Timings,
+		LogLimits:        cfg.log,
+		Room:             cfg.Room,
+		Screen:           newRation(c.fsm.View, cfg.Clock).screen,
+		ConfirmedReads:   cfg.ConfirmedReads,
+		TargetVoters:     cfg.TargetVoters,
+		TargetFixed:      cfg.targetGiven,
+		ReplaceAfter:     cfg.ReplaceAfter,
+		Peers:            cfg.Peers,
+		Services:         cfg.Services,
+		RaftDial:         cfg.RaftDial,
+		Members:          c.transportMembers,
+		Find:             c.queryPeer,
+		Alive:            cfg.Alive,
+		Stopping:         c.declines.Load,
+		Track:            c.keyspace.TrackWrites,
+		OnIsolated:       cfg.OnIsolated,
+		OnFatal:          cfg.OnFatal,
+		Clock:            cfg.Clock,
+		Log:              cfg.Log,
+		Probe:            cfg.Probe,
+		OldestUnarchived: c.archiveWait().oldestUnarchived,
 		ProbeAfter: func() (after time.Duration) {
 			c.fsm.View(func(st *store.Reader) { after = st.LeaseDuration() / 2 })
 			return after
@@ -206,7 +241,8 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	}
 	c.group.NotifyApplied(index)
 	c.recordVoters(events)
-	if c.cell.name != "" && slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventCells || e.Kind == store.EventRestored }) {
+	if c.cell.name != "" &&
+		slices.ContainsFunc(events, func(e store.Event) bool { return e.Kind == store.EventCells || e.Kind == store.EventRestored }) {
 		if err := c.cell.recordRemoval(); err != nil {
 			c.group.StopOnFatalError(err)
 		}
@@ -240,7 +276,9 @@ func (c *Cluster) recordVoters(events []store.Event) {
 		if e.Kind == store.EventVoters && len(voters) > 1 {
 			c.group.GoUnlessClosing(c.recordPeers)
 		}
-		if err := c.record.RaiseVoters(min(group.OddVoters(len(voters)), VotersMin)); err != nil { // syncs only when the cluster reaches a new size
+		if err := c.record.RaiseVoters(
+			min(group.OddVoters(len(voters)), VotersMin),
+		); err != nil { // syncs only when the cluster reaches a new size
 			c.group.StopOnFatalError(err)
 		}
 	}

@@ -32,7 +32,8 @@ func TestThreeNodesFormOneCluster(t *testing.T) {
 		if !bytes.Equal(n.c.record.ClusterID(), id) {
 			t.Errorf("%s: cluster %x, want %x", n.name, n.c.record.ClusterID(), id)
 		}
-		if got := n.c.Servers(); len(got) != 3 || !slices.IsSortedFunc(got, func(a, b Server) int { return bytes.Compare([]byte(a.ID), []byte(b.ID)) }) {
+		if got := n.c.Servers(); len(got) != 3 ||
+			!slices.IsSortedFunc(got, func(a, b Server) int { return bytes.Compare([]byte(a.ID), []byte(b.ID)) }) {
 			t.Errorf("%s: servers %v", n.name, got)
 		}
 	}
@@ -104,7 +105,11 @@ func TestRefusedProposals(t *testing.T) {
 	if _, err := nodes[0].c.ProposeWait(ctx, &wire.Command{}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("no kind: %v", err)
 	}
-	big := &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Session: "s", Changes: []*wire.Change{{Key: "k", Value: make([]byte, group.CommandBytesMax)}}}}}
+	big := &wire.Command{
+		Kind: &wire.Command_Write{
+			Write: &wire.Write{Session: "s", Changes: []*wire.Change{{Key: "k", Value: make([]byte, group.CommandBytesMax)}}},
+		},
+	}
 	if _, err := nodes[0].c.ProposeWait(ctx, big); wire.CodeOf(err) != wire.Code_FRAME_TOO_LARGE {
 		t.Errorf("too large: %v", err)
 	}

@@ -85,7 +85,8 @@ func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
 // AloneError adds the advice for a node without peers to an error that wraps raftlog.ErrDamaged.
 func AloneError(cause error, dir string) error {
 	return wire.Errorf(wire.CodeOf(cause), "%s; no other node has the data: restore a backup, or keep what can be read with `baton recover --data %s`",
-		wire.AsError(cause).Message, dir).WithCause(cause)
+		wire.AsError(cause).Message, dir).
+		WithCause(cause)
 }
 
 // ClusterID returns the id of the node's cluster, or nil if it is unknown.
@@ -134,7 +135,11 @@ func (d *Damaged) addAddrs(addrs ...string) {
 // damage's code if ctx ends first.
 func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog bool, err error) {
 	if d.keepsLog {
-		d.cfg.Log.Error("this node's database is damaged: it fetches that of another node, and keeps its log and its vote", "err", d.cfg.Cause)
+		d.cfg.Log.Error(
+			"this node's database is damaged: it fetches that of another node, and keeps its log and its vote",
+			"err",
+			d.cfg.Cause,
+		)
 	} else {
 		d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)
 	}
@@ -259,7 +264,12 @@ func (d *Damaged) setAside(leader *wire.FindResp) error {
 		return err
 	}
 	d.mu.Lock()
-	record := datadir.RecordData{ClusterID: hex.EncodeToString(leader.GetClusterId()), LogID: leader.GetLogId(), Cell: leader.GetCell(), Peers: slices.Clone(d.addrs)}
+	record := datadir.RecordData{
+		ClusterID: hex.EncodeToString(leader.GetClusterId()),
+		LogID:     leader.GetLogId(),
+		Cell:      leader.GetCell(),
+		Peers:     slices.Clone(d.addrs),
+	}
 	d.mu.Unlock()
 	if err := datadir.MoveAside(dir, aside, datadir.NodeFile); err != nil {
 		return err

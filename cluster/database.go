@@ -26,7 +26,14 @@ type TunedDisk interface {
 
 // openDatabase gives f a database in the data directory dir, beside the stores that disk has opened. It returns the
 // snapshot store to use in place of snaps.
-func openDatabase(f *fsm.FSM, disk raftlog.Disk, dir string, cfg database.Config, snaps raft.SnapshotStore, onDamage func()) (raft.SnapshotStore, error) {
+func openDatabase(
+	f *fsm.FSM,
+	disk raftlog.Disk,
+	dir string,
+	cfg database.Config,
+	snaps raft.SnapshotStore,
+	onDamage func(),
+) (raft.SnapshotStore, error) {
 	cfg.Path = filepath.Join(dir, database.DirName)
 	if tuner, ok := disk.(TunedDisk); ok {
 		tuner.TuneDatabase(&cfg)
@@ -48,7 +55,9 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 		return nil, nil, nil, nil, err
 	}
 	cfg := database.Config{CacheBytes: c.cfg.CacheBytes, Room: c.cfg.Room, Clock: c.cfg.Clock, Log: c.cfg.Log, OnFailure: func(err error) {
-		c.group.StopOnFatalError(wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err))
+		c.group.StopOnFatalError(
+			wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err),
+		)
 	}}
 	if c.lender.snaps, err = openDatabase(c.fsm, c.cfg.Disk, dir, cfg, snaps, c.Scrub.wakeUp); err == nil {
 		if err = c.fsm.CheckCheckpoint(false); err != nil {
@@ -67,7 +76,14 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 //
 // Log and vote stay, and so do the damaged files until the new ones are verified. The next start discards the log if it
 // does not fit the snapshot. The error wraps raftlog.ErrDamaged if log and vote cannot stay.
-func replaceSnapshot(ctx context.Context, disk raftlog.Disk, room database.Room, dir string, peers *peer.Peers, addrs []string) (from string, err error) {
+func replaceSnapshot(
+	ctx context.Context,
+	disk raftlog.Disk,
+	room database.Room,
+	dir string,
+	peers *peer.Peers,
+	addrs []string,
+) (from string, err error) {
 	logs, stable, snaps, closer, err := disk.Open(dir)
 	if err != nil {
 		return "", err

@@ -145,18 +145,29 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 			continue
 		}
 		if mine := c.record.ClusterID(); mine != nil && !slices.Equal(mine, a.GetClusterId()) {
-			return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s belongs to cluster %x, this node to %x: correct the list of nodes to join, or remove the data directory of the wrong one",
-				a.GetAddr(), a.GetClusterId(), mine)
+			return wire.Errorf(
+				wire.Code_WRONG_CLUSTER,
+				"%s belongs to cluster %x, this node to %x: correct the list of nodes to join, or remove the data directory of the wrong one",
+				a.GetAddr(),
+				a.GetClusterId(),
+				mine,
+			)
 		}
 		if live != nil && !slices.Equal(live.GetClusterId(), a.GetClusterId()) {
-			return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s and %s belong to different clusters: correct the list of nodes to join", live.GetAddr(), a.GetAddr())
+			return wire.Errorf(
+				wire.Code_WRONG_CLUSTER,
+				"%s and %s belong to different clusters: correct the list of nodes to join",
+				live.GetAddr(),
+				a.GetAddr(),
+			)
 		}
 		if live == nil || a.GetLeaderAddr() != "" {
 			live = a
 		}
 	}
 	// Only the leader reports a removal, and it may have joined while this node was away.
-	if at := live.GetLeaderAddr(); at != "" && c.inConfiguration() && !slices.ContainsFunc(answers, func(a *wire.FindResp) bool { return a.GetAddr() == at }) {
+	if at := live.GetLeaderAddr(); at != "" && c.inConfiguration() &&
+		!slices.ContainsFunc(answers, func(a *wire.FindResp) bool { return a.GetAddr() == at }) {
 		call, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 		leader, _ := c.queryPeer(call, at) // the next round retries
 		cancel()
@@ -192,17 +203,27 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 func (c *Cluster) leaderlessError(found survey) error {
 	var lost []string
 	for _, a := range slices.Concat(found.damaged, found.own) {
-		if a.GetDamaged() || a.GetEmpty() && slices.ContainsFunc(c.Servers(), func(s Server) bool { return s.Voter && s.Addr == a.GetAddr() && s.ID != a.GetNode() }) {
+		if a.GetDamaged() ||
+			a.GetEmpty() &&
+				slices.ContainsFunc(c.Servers(), func(s Server) bool { return s.Voter && s.Addr == a.GetAddr() && s.ID != a.GetNode() }) {
 			lost = append(lost, a.GetName())
 		}
 	}
 	if len(lost) > 0 {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the files of %s are damaged or gone; %s", strings.Join(lost, " and "), waitForIntactNodes(found.silent))
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the files of %s are damaged or gone; %s",
+			strings.Join(lost, " and "),
+			waitForIntactNodes(found.silent),
+		)
 	}
 	if silent := found.silent; len(silent) > 0 {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard; without an answer: %s", strings.Join(silent, ", "))
 	}
-	return wire.Errorf(wire.Code_UNAVAILABLE, "no leader was heard, although all nodes answer: are disks or processors slow? See FSYNC_P99 in `baton status`")
+	return wire.Errorf(
+		wire.Code_UNAVAILABLE,
+		"no leader was heard, although all nodes answer: are disks or processors slow? See FSYNC_P99 in `baton status`",
+	)
 }
 
 // commitOwnAddress commits this node's new address while it leads.
@@ -337,9 +358,17 @@ func selectFounders(cfg Config, answers []*wire.FindResp, silent []string) ([]ra
 				a.GetName(), a.GetAddr(), a.GetExpect(), cfg.Expect)
 		}
 		if a.GetName() == cfg.Name {
-			return nil, wire.Errorf(wire.Code_NAME_IN_USE, "the node at %s is named %q too: give each node a name of its own", a.GetAddr(), cfg.Name)
+			return nil, wire.Errorf(
+				wire.Code_NAME_IN_USE,
+				"the node at %s is named %q too: give each node a name of its own",
+				a.GetAddr(),
+				cfg.Name,
+			)
 		}
-		servers = append(servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(a.GetNode()), Address: raft.ServerAddress(a.GetAddr())})
+		servers = append(
+			servers,
+			raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(a.GetNode()), Address: raft.ServerAddress(a.GetAddr())},
+		)
 	}
 	if len(servers) < cfg.Expect {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%d of %d expected nodes are here; missing: %s",
@@ -348,7 +377,11 @@ func selectFounders(cfg Config, answers []*wire.FindResp, silent []string) ([]ra
 	// The unresponsive addresses could be a live cluster, unless the responding
 	// nodes are a majority of all known nodes.
 	if known := len(servers) + len(silent); 2*len(servers) <= known {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "a live cluster might be at the addresses that do not answer: %s", describeMissing(silent))
+		return nil, wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"a live cluster might be at the addresses that do not answer: %s",
+			describeMissing(silent),
+		)
 	}
 	slices.SortFunc(servers, func(a, b raft.Server) int { return strings.Compare(string(a.ID), string(b.ID)) })
 	return servers, nil
@@ -430,14 +463,25 @@ func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	addr := cmp.Or(found.GetLeaderAddr(), found.GetAddr())
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
-	req := &wire.JoinReq{Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Voter: c.cfg.Voter, Fresh: !c.hadState && !c.record.IsMember(), Level: wire.FeatureLevel}
+	req := &wire.JoinReq{
+		Node:  c.cfg.ID,
+		Name:  c.cfg.Name,
+		Addr:  c.cfg.Advertise,
+		Voter: c.cfg.Voter,
+		Fresh: !c.hadState && !c.record.IsMember(),
+		Level: wire.FeatureLevel,
+	}
 	resp, err := methodJoin.Call(ctx, c.cfg.Peers, addr, req)
 	var refusal *wire.Error
 	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader != "" {
 		resp, err = methodJoin.Call(ctx, c.cfg.Peers, refusal.Leader, req)
 	}
 	if errors.As(err, &refusal) && refusal.Code == wire.Code_NOT_LEADER && refusal.Leader == "" {
-		return wire.Errorf(wire.Code_NOT_LEADER, "the cluster at %s has no leader, and waits for a majority of intact voters: start those that are down", addr)
+		return wire.Errorf(
+			wire.Code_NOT_LEADER,
+			"the cluster at %s has no leader, and waits for a majority of intact voters: start those that are down",
+			addr,
+		)
 	}
 	if err != nil {
 		return err

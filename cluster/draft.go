@@ -50,7 +50,12 @@ func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
 	}
 	for _, e := range held {
 		if !slices.Contains([]string{datadir.LockFile, newDiskDir, restoreMarkFile}, e.Name()) && !isAnyOf(besides, e) {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not empty (%s): a backup is restored into a new data directory", d.dir, e.Name())
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"%s is not empty (%s): a backup is restored into a new data directory",
+				d.dir,
+				e.Name(),
+			)
 		}
 	}
 	o.record = datadir.NewRecord(d.dir)
@@ -114,7 +119,12 @@ func (d *Draft) FSM() *fsm.FSM { return d.fsm }
 // Explain returns the error of a failed write in place of err, if there is one.
 func (d *Draft) Explain(err error) error {
 	if failure := d.failure.Load(); failure != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the state cannot be written to %s: %w; make room there, and restore again", d.dir, *failure)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the state cannot be written to %s: %w; make room there, and restore again",
+			d.dir,
+			*failure,
+		)
 	}
 	return err
 }

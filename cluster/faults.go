@@ -16,10 +16,16 @@ func (c *Cluster) Faults() []Fault {
 		out = append(out, Fault{Code: faultJoined, Message: "this node is not in its cluster's configuration"})
 	}
 	if c.fsm.Restoring() {
-		out = append(out, Fault{Code: faultLoading, Message: "this node was far behind, and loads a snapshot: wait before you stop another node"})
+		out = append(
+			out,
+			Fault{Code: faultLoading, Message: "this node was far behind, and loads a snapshot: wait before you stop another node"},
+		)
 	}
 	if !c.complete.Load() {
-		out = append(out, Fault{Code: faultVotes, Message: "this node is new here, and votes are still pending: wait before you stop another node"})
+		out = append(
+			out,
+			Fault{Code: faultVotes, Message: "this node is new here, and votes are still pending: wait before you stop another node"},
+		)
 	}
 	return append(out, c.group.LeaderFaults(c.noLeaderReason())...)
 }

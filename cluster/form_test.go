@@ -15,7 +15,13 @@ import (
 )
 
 func emptyNode(i, expect int) *wire.FindResp {
-	return &wire.FindResp{Node: fmt.Sprintf("%016x", i), Name: fmt.Sprint("n", i), Addr: fmt.Sprint("h:", i), Empty: true, Expect: uint32(expect)}
+	return &wire.FindResp{
+		Node:   fmt.Sprintf("%016x", i),
+		Name:   fmt.Sprint("n", i),
+		Addr:   fmt.Sprint("h:", i),
+		Empty:  true,
+		Expect: uint32(expect),
+	}
 }
 
 func TestFormation(t *testing.T) {
@@ -53,7 +59,8 @@ func TestFormation(t *testing.T) {
 		if err != nil && len(c.silent) > 0 && !strings.Contains(err.Error(), c.silent[0]) {
 			t.Errorf("%s: the error does not name the silent address: %v", c.name, err)
 		}
-		if err == nil && (len(servers) < c.cfg.Expect || !slices.IsSortedFunc(servers, func(a, b raft.Server) int { return strings.Compare(string(a.ID), string(b.ID)) })) {
+		if err == nil &&
+			(len(servers) < c.cfg.Expect || !slices.IsSortedFunc(servers, func(a, b raft.Server) int { return strings.Compare(string(a.ID), string(b.ID)) })) {
 			t.Errorf("%s: %v", c.name, servers)
 		}
 	}
@@ -110,7 +117,12 @@ func TestBootstrapVote(t *testing.T) {
 	if to, _ := c.c.record.BootstrapVote(); to != "" {
 		t.Errorf("still voting for %s", to)
 	}
-	if _, err := c.c.serveBootstrapVote(ctx, &wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID}}); wire.CodeOf(err) != wire.Code_BAD_REQUEST {
+	if _, err := c.c.serveBootstrapVote(
+		ctx,
+		&wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID}},
+	); wire.CodeOf(
+		err,
+	) != wire.Code_BAD_REQUEST {
 		t.Errorf("a vote for servers without us: %v", err)
 	}
 }

@@ -352,8 +352,12 @@ func (w *testWorker) session(t testing.TB, n *testNode, id string) (epoch uint64
 	t.Helper()
 	ctx := testCtx(t)
 	res, err := n.c.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-		Session: id, Nonce: []byte("nonce-" + id + "-0123456789")[:16], SecretHash: make([]byte, 32), TtlUs: uint64(time.Hour.Microseconds()),
-		Owner: w.owner, DeadlineUs: n.c.LogTimeUS() + uint64(time.Hour.Microseconds()),
+		Session:    id,
+		Nonce:      []byte("nonce-" + id + "-0123456789")[:16],
+		SecretHash: make([]byte, 32),
+		TtlUs:      uint64(time.Hour.Microseconds()),
+		Owner:      w.owner,
+		DeadlineUs: n.c.LogTimeUS() + uint64(time.Hour.Microseconds()),
 	}}})
 	if err != nil || res[0].GetCode() != wire.Code_OK {
 		t.Fatalf("open %s: %v %v", id, res, err)

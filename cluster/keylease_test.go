@@ -69,7 +69,11 @@ func TestKeysEndInTime(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 3, nil)
 	write := func(seq uint64, ops ...*wire.KeyOp) *wire.Result {
-		return mustPropose(t, nodes[0], &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: seq, Ops: ops}}})
+		return mustPropose(
+			t,
+			nodes[0],
+			&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: seq, Ops: ops}}},
+		)
 	}
 	write(0)
 	for i, n := range nodes {
@@ -89,7 +93,11 @@ func TestKeysEndInTime(t *testing.T) {
 func TestKeyReadsHaveAcknowledgedWrites(t *testing.T) {
 	nodes := newCluster(t, 3, nil)
 	write := func(seq uint64, ops []*wire.KeyOp) *wire.Result {
-		return mustPropose(t, nodes[0], &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: seq, Ack: seq, Ops: ops}}})
+		return mustPropose(
+			t,
+			nodes[0],
+			&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: seq, Ack: seq, Ops: ops}}},
+		)
 	}
 	write(0, nil)
 	var acknowledged, fromMemory atomic.Int64

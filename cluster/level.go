@@ -122,9 +122,16 @@ func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 		resp, err := methodLevel.Call(ctx, l.cfg.Peers, s.Addr, &wire.LevelReq{Prepare: prepare})
 		cancel()
 		if err != nil || resp.GetNode() != s.ID {
-			return wire.Errorf(wire.Code_UNAVAILABLE, "node %s does not respond, and might return with an older build: start it, or take it out with `baton raft remove %[1]s`", name)
+			return wire.Errorf(
+				wire.Code_UNAVAILABLE,
+				"node %s does not respond, and might return with an older build: start it, or take it out with `baton raft remove %[1]s`",
+				name,
+			)
 		}
-		if err := cmp.Or(checkBuild("node "+name, resp.GetLevel(), wire.FeatureLevel), checkBuild("node "+l.cfg.Name, wire.FeatureLevel, resp.GetLevel())); err != nil {
+		if err := cmp.Or(
+			checkBuild("node "+name, resp.GetLevel(), wire.FeatureLevel),
+			checkBuild("node "+l.cfg.Name, wire.FeatureLevel, resp.GetLevel()),
+		); err != nil {
 			return err
 		}
 	}

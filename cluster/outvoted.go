@@ -29,7 +29,11 @@ func (r *repairer) replaceOutvoted(ctx context.Context, sources []Server) (from 
 	if err != nil {
 		return "", wire.Errorf(wire.Code_UNAVAILABLE, "the database cannot be set aside: %w", err)
 	}
-	r.cfg.Log.Warn("most voters have another state, so this node's database was set aside: keep it until you know which is right", "files", aside)
+	r.cfg.Log.Warn(
+		"most voters have another state, so this node's database was set aside: keep it until you know which is right",
+		"files",
+		aside,
+	)
 	if err := env.Sleep(ctx, r.cfg.Clock, repairPoll); err != nil {
 		return "", err
 	}

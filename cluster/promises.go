@@ -243,7 +243,11 @@ func (c *Cluster) FenceElectorate() lease.Electorate {
 
 func (c *Cluster) serveRenew(_ context.Context, req *wire.RenewReq) (*wire.RenewResp, error) {
 	g := c.GrantRenewal(req.GetWorker(), lease.Renewal{
-		Server: c.cfg.ID, Incarnation: req.GetIncarnation(), Nonce: req.GetNonce(), T: durationOf(req.GetLeaseUs()), Config: req.GetVoterConfig(),
+		Server:      c.cfg.ID,
+		Incarnation: req.GetIncarnation(),
+		Nonce:       req.GetNonce(),
+		T:           durationOf(req.GetLeaseUs()),
+		Config:      req.GetVoterConfig(),
 	})
 	return &wire.RenewResp{Nonce: g.Nonce, Code: g.Code, LeaseUs: req.GetLeaseUs(), Leads: g.Leads}, nil
 }
@@ -265,7 +269,13 @@ func (c *Cluster) SendRenewal(ctx context.Context, worker string, r lease.Renewa
 	resp, err := group.CallServer(ctx, c.group, r.Server, methodRenew, &wire.RenewReq{
 		Worker: worker, Incarnation: r.Incarnation, Nonce: r.Nonce, LeaseUs: uint64(r.T / time.Microsecond), VoterConfig: r.Config,
 	})
-	return lease.Grant{Server: r.Server, Nonce: resp.GetNonce(), T: durationOf(resp.GetLeaseUs()), Code: resp.GetCode(), Leads: resp.GetLeads()}, err
+	return lease.Grant{
+		Server: r.Server,
+		Nonce:  resp.GetNonce(),
+		T:      durationOf(resp.GetLeaseUs()),
+		Code:   resp.GetCode(),
+		Leads:  resp.GetLeads(),
+	}, err
 }
 
 // SendPromiseRequest sends a request for a promise to its server, which may be this node.

@@ -51,7 +51,11 @@ func TestWithdrawalsSurviveARestart(t *testing.T) {
 	if code := c.promises.server.GrantRenewal(0, r, lease.Facts{Current: true, CaughtUp: true}); code != wire.Code_LEASE_WITHDRAWN {
 		t.Errorf("a renewal is answered %v", code)
 	}
-	if p, err := c.ReportOrWithdrawPromise(8, true); err != nil || p.Withdrawn || !p.Quiet || p.Left > lease.TMax || p.Left < lease.TMax-time.Minute {
+	if p, err := c.ReportOrWithdrawPromise(
+		8,
+		true,
+	); err != nil || p.Withdrawn || !p.Quiet || p.Left > lease.TMax ||
+		p.Left < lease.TMax-time.Minute {
 		t.Errorf("right after a restart: %+v, %v", p, err)
 	}
 }
@@ -127,7 +131,11 @@ func TestBoundIsWrittenFirst(t *testing.T) {
 	c := promisesOn(t, failingStable{raft.NewInmemStore()}, &offsetClock{}, false)
 	for range 2 {
 		now := env.BootTime(c.cfg.Clock)
-		code := c.promises.server.GrantRenewal(now, lease.Renewal{Incarnation: 7, T: time.Second}, lease.Facts{Current: true, CaughtUp: true})
+		code := c.promises.server.GrantRenewal(
+			now,
+			lease.Renewal{Incarnation: 7, T: time.Second},
+			lease.Facts{Current: true, CaughtUp: true},
+		)
 		if code != wire.Code_LEASE_BEHIND {
 			t.Fatalf("a renewal is answered %v", code)
 		}

@@ -31,7 +31,11 @@ func FuzzWithdrawals(f *testing.F) {
 			return
 		}
 		for _, incarnation := range c.promises.synced {
-			g := c.promises.server.GrantRenewal(0, lease.Renewal{Incarnation: incarnation, T: lease.TMin}, lease.Facts{Current: true, CaughtUp: true})
+			g := c.promises.server.GrantRenewal(
+				0,
+				lease.Renewal{Incarnation: incarnation, T: lease.TMin},
+				lease.Facts{Current: true, CaughtUp: true},
+			)
 			if g != wire.Code_LEASE_WITHDRAWN {
 				t.Fatalf("incarnation %d, which was withdrawn, is promised something", incarnation)
 			}

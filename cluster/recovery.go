@@ -87,11 +87,20 @@ func (o *Offline) Read() (_ *Survivor, err error) {
 		return nil, err
 	}
 	if o.record.HasLeft() {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the node of %s has left its cluster permanently: it knows nothing of what came after", o.lock.Dir())
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the node of %s has left its cluster permanently: it knows nothing of what came after",
+			o.lock.Dir(),
+		)
 	}
 	var found bool
 	if s.id, found, err = datadir.ReadIdentity(o.lock.Dir()); err != nil || !found {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "%s is not the data directory of a node: %v", o.lock.Dir(), cmp.Or(err, errors.New("it has no "+datadir.NodeFile)))
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"%s is not the data directory of a node: %v",
+			o.lock.Dir(),
+			cmp.Or(err, errors.New("it has no "+datadir.NodeFile)),
+		)
 	}
 	s.Name = s.id.Name
 	conf, err := s.loadIntact(o.disk, o.lock.Dir())
@@ -113,7 +122,12 @@ func (o *Offline) Read() (_ *Survivor, err error) {
 		if s.Damage != nil {
 			return nil, s.lostError()
 		}
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s in %s has never been in a cluster: there is nothing to recover", s.Name, o.lock.Dir())
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"node %s in %s has never been in a cluster: there is nothing to recover",
+			s.Name,
+			o.lock.Dir(),
+		)
 	}
 	return s, nil
 }
@@ -149,7 +163,11 @@ func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configurati
 }
 
 func (s *Survivor) lostError() error {
-	return wire.Errorf(wire.CodeOf(s.Damage), "%s; too little is left to recover: use another node, or restore a backup", wire.AsError(s.Damage).Message)
+	return wire.Errorf(
+		wire.CodeOf(s.Damage),
+		"%s; too little is left to recover: use another node, or restore a backup",
+		wire.AsError(s.Damage).Message,
+	)
 }
 
 // restoreNewest gives s a database with the state of the newest snapshot, if there is one. It checks all files first.
@@ -301,7 +319,13 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	}
 	snaps, err := raftlog.OpenSnapshots(dir)
 	if err == nil {
-		err = writeRecoverySnapshot(snaps, s.Index, s.Term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)}, s.fsm)
+		err = writeRecoverySnapshot(
+			snaps,
+			s.Index,
+			s.Term,
+			raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)},
+			s.fsm,
+		)
 	}
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the state that was read cannot be written: %w", err)
@@ -355,7 +379,13 @@ func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id datadir.Iden
 		return err
 	}
 	if write {
-		err = writeRecoverySnapshot(snaps, index, term, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)}, f)
+		err = writeRecoverySnapshot(
+			snaps,
+			index,
+			term,
+			raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)},
+			f,
+		)
 	}
 	if err == nil {
 		err = clearLog(logs, stable, term)

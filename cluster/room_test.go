@@ -151,13 +151,31 @@ func TestShortCellLogsNoLargeWrites(t *testing.T) {
 	epoch := w.session(t, n, "s")
 	w.put(t, n, epoch, 1, "large", randomBytes(large))
 	w.put(t, n, epoch, 2, "small", randomBytes(10))
-	_, err := n.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: w.owner, Low: true}}})
+	_, err := n.c.ProposeWait(
+		testCtx(t),
+		&wire.Command{Kind: &wire.Command_ReportDisk{ReportDisk: &wire.ReportDisk{Owner: w.owner, Low: true}}},
+	)
 	rig.Must(t, err)
 	before := n.c.Stats().LogBytes
 	if code := w.put(t, n, epoch, 3, "large", randomBytes(large)); code != wire.Code_BUDGET_EXCEEDED || n.c.Stats().LogBytes > before+1000 {
 		t.Fatalf("a large overwrite: %v, and %d bytes of log", code, n.c.Stats().LogBytes-before)
 	}
-	if small, deletion := w.put(t, n, epoch, 3, "small", randomBytes(10)), w.put(t, n, epoch, 4, "large", nil); small != wire.Code_OK || deletion != wire.Code_OK {
+	if small, deletion := w.put(
+		t,
+		n,
+		epoch,
+		3,
+		"small",
+		randomBytes(10),
+	), w.put(
+		t,
+		n,
+		epoch,
+		4,
+		"large",
+		nil,
+	); small != wire.Code_OK ||
+		deletion != wire.Code_OK {
 		t.Errorf("a small overwrite: %v; a deletion: %v", small, deletion)
 	}
 }
@@ -242,7 +260,11 @@ func TestErasure(t *testing.T) {
 		if n == away {
 			n.mustOpen(0, leader.addr)
 		}
-		rig.Eventually(t, "the erasure on "+n.name, func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>store.PositionBits })
+		rig.Eventually(
+			t,
+			"the erasure on "+n.name,
+			func() bool { return n.c.Reclaimer.Status().Erased > res[0].GetPosition()>>store.PositionBits },
+		)
 		if left := append(filesWith(n, short), filesWith(n, long)...); len(left) > 0 {
 			t.Errorf("%s has deleted values in %v", n.name, left)
 		}

@@ -405,7 +405,10 @@ func TestRemovedWhileCutOff(t *testing.T) {
 	lost.group.Transport().SetIsolated(false)
 	rig.Must(t, err)
 	rig.Eventually(t, "it reports its removal", func() bool {
-		return slices.ContainsFunc(lost.Faults(), func(f Fault) bool { return strings.Contains(f.Message, "is not in its cluster any more") })
+		return slices.ContainsFunc(
+			lost.Faults(),
+			func(f Fault) bool { return strings.Contains(f.Message, "is not in its cluster any more") },
+		)
 	})
 	lost.DeclinePromotion(false)
 	rig.Eventually(t, "it votes again", func() bool { return len(voting(t, nodes)) == 3 })

@@ -47,11 +47,24 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 	_, leader := c.Leader()
 	to, _ := c.record.BootstrapVote()
 	resp := &wire.FindResp{
-		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, ClusterId: c.record.ClusterID(),
-		Empty: c.knowsNoCluster(), Expect: uint32(c.cfg.Expect), LeaderAddr: leader, Pledged: to,
-		Votes: c.cfg.Voter && !c.declines.Load(), Last: c.group.LastIndex(), Fresh: !c.hadState && !c.complete.Load(),
-		Removed: c.group.LeaderTerm() != nil && c.isRemoved(req.GetNode()), DiskSlowness: float32(c.group.DiskSlowness()), Level: c.record.Level(),
-		Stopping: c.declines.Load(), DiskState: uint32(c.group.DiskState()), OutOfContact: c.group.IsOutOfContact(),
+		Node:       c.cfg.ID,
+		Name:       c.cfg.Name,
+		Addr:       c.cfg.Advertise,
+		ClusterId:  c.record.ClusterID(),
+		Empty:      c.knowsNoCluster(),
+		Expect:     uint32(c.cfg.Expect),
+		LeaderAddr: leader,
+		Pledged:    to,
+		Votes:      c.cfg.Voter && !c.declines.Load(),
+		Last:       c.group.LastIndex(),
+		Fresh:      !c.hadState && !c.complete.Load(),
+		Removed: c.group.LeaderTerm() != nil &&
+			c.isRemoved(req.GetNode()),
+		DiskSlowness: float32(c.group.DiskSlowness()),
+		Level:        c.record.Level(),
+		Stopping:     c.declines.Load(),
+		DiskState:    uint32(c.group.DiskState()),
+		OutOfContact: c.group.IsOutOfContact(),
 	}
 	c.cell.describe(req, resp)
 	return resp, nil
@@ -177,8 +190,13 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 	if !req.GetFresh() || row == nil {
 		return nil
 	}
-	return wire.Errorf(wire.Code_ID_USED, "node id %s was in use in this cluster, and its data is lost: it may have voted, so it cannot come back; "+
-		"remove the data directory whole, its %s too, and start the node with --join and without --init", req.GetNode(), datadir.NodeFile)
+	return wire.Errorf(
+		wire.Code_ID_USED,
+		"node id %s was in use in this cluster, and its data is lost: it may have voted, so it cannot come back; "+
+			"remove the data directory whole, its %s too, and start the node with --join and without --init",
+		req.GetNode(),
+		datadir.NodeFile,
+	)
 }
 
 // removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new
@@ -200,14 +218,20 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 				continue
 			}
 			if answers || c.group.SeemsAlive(s.ID) {
-				return wire.Errorf(wire.Code_NAME_IN_USE, "the name %q belongs to node %s at %s, which is not known to be dead: choose another name, or wait",
-					req.GetName(), s.ID, s.Addr)
+				return wire.Errorf(
+					wire.Code_NAME_IN_USE,
+					"the name %q belongs to node %s at %s, which is not known to be dead: choose another name, or wait",
+					req.GetName(),
+					s.ID,
+					s.Addr,
+				)
 			}
 			gone = true
 		}
 		if gone {
 			c.cfg.Log.Warn("removing a server that another node replaces", "id", s.ID, "addr", s.Addr, "by", req.GetNode())
-			if err := c.group.Voters().CommitChange(ctx, func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
+			if err := c.group.Voters().
+				CommitChange(ctx, func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
 				return err
 			}
 		}

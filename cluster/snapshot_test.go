@@ -50,7 +50,9 @@ func TestFollowerKeepsUpAfterSnapshot(t *testing.T) {
 	id := raft.ServerID(follower.id.ID)
 	req := snapshotRequest(leader, raftlog.Position{Index: end.Index - 5, Term: end.Term}, int64(len(data)))
 	var resp raft.InstallSnapshotResponse
-	if err := leader.c.group.Transport().InstallSnapshot(id, transport.Address(id), req, &resp, strings.NewReader(data)); err != nil || !resp.Success {
+	if err := leader.c.group.Transport().
+		InstallSnapshot(id, transport.Address(id), req, &resp, strings.NewReader(data)); err != nil ||
+		!resp.Success {
 		t.Errorf("an old snapshot: response %+v, error %v", resp, err)
 	}
 	write()

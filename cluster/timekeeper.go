@@ -165,8 +165,11 @@ func (k *timeKeeper) logOutcome(before *wire.WallClock) {
 	if jump := now.GetJumpedUs() - before.GetJumpedUs(); jump > 0 {
 		k.log.Info("log time has jumped ahead to make up for an outage", "jump", time.Duration(jump)*time.Microsecond)
 	} else if now.GetPendingUs() > 0 {
-		k.log.Warn("log time is behind the voters' clocks, so alarms are late: unless more voters join, check the clocks and run `baton time-jump confirm`",
-			"behind", time.Duration(now.GetPendingUs())*time.Microsecond)
+		k.log.Warn(
+			"log time is behind the voters' clocks, so alarms are late: unless more voters join, check the clocks and run `baton time-jump confirm`",
+			"behind",
+			time.Duration(now.GetPendingUs())*time.Microsecond,
+		)
 	}
 }
 
@@ -177,7 +180,11 @@ func planSyncTime(recorded *wire.WallClock, agreed wallOffset, several bool) []*
 		return []*wire.SyncTime{{OffsetUs: target, Several: several}}
 	}
 	// The report has the agreed point that is nearest to the recorded offset, so that no single clock causes a jump.
-	report := &wire.SyncTime{ReplacesUs: recorded.GetOffsetUs(), OffsetUs: min(max(recorded.GetOffsetUs(), agreed.low), agreed.high), Several: several}
+	report := &wire.SyncTime{
+		ReplacesUs: recorded.GetOffsetUs(),
+		OffsetUs:   min(max(recorded.GetOffsetUs(), agreed.low), agreed.high),
+		Several:    several,
+	}
 	// The adjustment never jumps.
 	adjustment := func(replacesUS int64) *wire.SyncTime {
 		return &wire.SyncTime{ReplacesUs: replacesUS, OffsetUs: target, Several: several, Decision: wire.JumpDecision_JUMP_DECISION_DISMISS}

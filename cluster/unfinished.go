@@ -26,7 +26,11 @@ func CheckRestoreFinished(dir string) error {
 	if !(restoreMark{dir}).exists() {
 		return nil
 	}
-	return wire.Errorf(wire.Code_INTERNAL, "a restore into %s has not finished: wait for it if it still runs, or else run `baton snapshot restore` again", dir)
+	return wire.Errorf(
+		wire.Code_INTERNAL,
+		"a restore into %s has not finished: wait for it if it still runs, or else run `baton snapshot restore` again",
+		dir,
+	)
 }
 
 // restoreMark makes a restore into a data directory all or nothing.

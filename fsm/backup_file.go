@@ -61,7 +61,11 @@ func errBadFile(format string, args ...any) error {
 
 // errNewerFile returns the error for a file that a newer build wrote.
 func errNewerFile(why error) error {
-	return wire.Errorf(wire.Code_WRONG_VERSION, "snapshot file: %s: use the version that wrote it, or a later one", wire.AsError(why).Message)
+	return wire.Errorf(
+		wire.Code_WRONG_VERSION,
+		"snapshot file: %s: use the version that wrote it, or a later one",
+		wire.AsError(why).Message,
+	)
 }
 
 // WriteSnapshot writes a snapshot file. It does not sync.

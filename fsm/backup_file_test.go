@@ -94,7 +94,16 @@ func typed(err error) bool {
 // damaged files.
 func TestNewerFiles(t *testing.T) {
 	later := New(nil)
-	apply(t, later, 1, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel + 1}}})
+	apply(
+		t,
+		later,
+		1,
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{
+				InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel + 1},
+			},
+		},
+	)
 	format := snapshotFile(t, New(nil))
 	format[len(fileMagic)+3] = fileVersion + 1
 	for name, file := range map[string][]byte{
@@ -329,7 +338,12 @@ func TestUnacknowledgedAnswers(t *testing.T) {
 			apply(t, f, 1, initCommands()...)
 			apply(t, f, 2, &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1}}})
 			for i, ops := range writes {
-				apply(t, f, uint64(i)+3, &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: uint64(i) + 1, Ops: ops}}})
+				apply(
+					t,
+					f,
+					uint64(i)+3,
+					&wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{Writer: 1, Seq: uint64(i) + 1, Ops: ops}}},
+				)
 			}
 			s, err := readSnapshot(bytes.NewReader(snapshotFile(t, f)))
 			if err != nil {

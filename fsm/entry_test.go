@@ -97,7 +97,12 @@ func TestSchemaCoversAllFields(t *testing.T) {
 		for i := range d.Fields().Len() {
 			f := d.Fields().Get(i)
 			switch f.Kind() {
-			case protoreflect.Fixed32Kind, protoreflect.Fixed64Kind, protoreflect.Sfixed32Kind, protoreflect.Sfixed64Kind, protoreflect.FloatKind, protoreflect.DoubleKind:
+			case protoreflect.Fixed32Kind,
+				protoreflect.Fixed64Kind,
+				protoreflect.Sfixed32Kind,
+				protoreflect.Sfixed64Kind,
+				protoreflect.FloatKind,
+				protoreflect.DoubleKind:
 				t.Errorf("%s has a fixed width: use a varint", f.FullName())
 			}
 			if f.IsPacked() {

@@ -102,7 +102,14 @@ func (r *Replacement) InstallAtSnapshot(log EntryReader) error {
 		return err
 	}
 	if r.Index() != want.Index || r.store.Hash() != want.Hash {
-		return fmt.Errorf("%w: the hash is %016x at index %d, instead of %016x at %d", ErrOtherState, r.store.Hash(), r.Index(), want.Hash, want.Index)
+		return fmt.Errorf(
+			"%w: the hash is %016x at index %d, instead of %016x at %d",
+			ErrOtherState,
+			r.store.Hash(),
+			r.Index(),
+			want.Hash,
+			want.Index,
+		)
 	}
 	f.changing.Lock()
 	defer f.changing.Unlock()

@@ -65,7 +65,14 @@ func newCrowd(b *testing.B, n, active int) *crowd {
 			epoch, client := uint64(i)+2, c.key(i, 1, wire.IDBytes)
 			cmds = append(cmds,
 				&wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-					Session: c.id(i), Nonce: c.key(i, 2, wire.IDBytes), SecretHash: c.key(i, 3, 32), TtlUs: 1 << 40, Owner: owner, DeadlineUs: 1,
+					Session: c.id(
+						i,
+					),
+					Nonce:      c.key(i, 2, wire.IDBytes),
+					SecretHash: c.key(i, 3, 32),
+					TtlUs:      1 << 40,
+					Owner:      owner,
+					DeadlineUs: 1,
 				}}},
 				&wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
 					Session: c.id(i), Epoch: epoch, Owner: owner, Number: 1, Client: client, Fresh: true,
@@ -75,9 +82,13 @@ func newCrowd(b *testing.B, n, active int) *crowd {
 				c.seqs[i] = 1
 				continue
 			}
-			cmds = append(cmds,
-				&wire.Command{Kind: &wire.Command_Ack{Ack: &wire.Ack{Session: c.id(i), Epoch: epoch, Owner: owner, Client: client, Ack: 2}}},
-				&wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: c.id(i), Epoch: epoch, Owner: owner, Number: 1}}})
+			cmds = append(
+				cmds,
+				&wire.Command{
+					Kind: &wire.Command_Ack{Ack: &wire.Ack{Session: c.id(i), Epoch: epoch, Owner: owner, Client: client, Ack: 2}},
+				},
+				&wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: c.id(i), Epoch: epoch, Owner: owner, Number: 1}}},
+			)
 		}
 		c.apply(b, cmds...)
 	}

@@ -92,7 +92,12 @@ func ReadSegment(r io.Reader) (*Segment, error) {
 		return nil, errBadSegment("it does not begin like a segment")
 	}
 	if version := binary.BigEndian.Uint32(header[len(segmentMagic):]); version != segmentVersion {
-		return nil, wire.Errorf(wire.Code_WRONG_VERSION, "it has format %d, and this build reads %d: use the version that wrote it, or a later one", version, segmentVersion)
+		return nil, wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"it has format %d, and this build reads %d: use the version that wrote it, or a later one",
+			version,
+			segmentVersion,
+		)
 	}
 	s, blocks := &Segment{}, blockReader{r: r}
 	for size := 0; size <= segmentBytesMax; size += len(blocks.buf) {
@@ -120,7 +125,12 @@ func (s *Segment) addRecords(block []byte) error {
 		block = block[n:]
 		switch level := rec.GetBegin().GetFeatureLevel(); {
 		case level > wire.FeatureLevel:
-			return wire.Errorf(wire.Code_WRONG_VERSION, "it has feature level %d, and this build knows %d: use the version that wrote it, or a later one", level, wire.FeatureLevel)
+			return wire.Errorf(
+				wire.Code_WRONG_VERSION,
+				"it has feature level %d, and this build knows %d: use the version that wrote it, or a later one",
+				level,
+				wire.FeatureLevel,
+			)
 		case s.Begin == nil && rec.GetBegin() != nil:
 			s.Begin = rec.GetBegin()
 		case s.Begin == nil || s.End != nil:

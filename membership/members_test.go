@@ -269,7 +269,11 @@ func TestThreeNodesFindEachOtherAndOneDies(t *testing.T) {
 	c := newTestCluster(t)
 	a, b, d := c.three()
 	defer func() { a.stop(); b.stop(); d.stop() }()
-	want := []Member{{ID: "a", Name: "name-a", Addr: a.addr}, {ID: "b", Name: "name-b", Addr: b.addr}, {ID: "c", Name: "name-c", Addr: d.addr}}
+	want := []Member{
+		{ID: "a", Name: "name-a", Addr: a.addr},
+		{ID: "b", Name: "name-b", Addr: b.addr},
+		{ID: "c", Name: "name-c", Addr: d.addr},
+	}
 	for i, m := range a.List() {
 		if w := want[i]; m.ID != w.ID || m.Name != w.Name || m.Addr != w.Addr || m.LastSeen.IsZero() {
 			t.Errorf("%+v, want %+v", m, w)

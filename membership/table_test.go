@@ -150,7 +150,12 @@ func TestTableRefuses(t *testing.T) {
 }
 
 func TestMeta(t *testing.T) {
-	largest := meta{leaving: true, name: strings.Repeat("n", nameBytesMax), addr: strings.Repeat("a", addrBytesMax), cluster: strings.Repeat("c", clusterBytesMax)}
+	largest := meta{
+		leaving: true,
+		name:    strings.Repeat("n", nameBytesMax),
+		addr:    strings.Repeat("a", addrBytesMax),
+		cluster: strings.Repeat("c", clusterBytesMax),
+	}
 	if n := len(largest.encode()); n > memberlist.MetaMaxSize {
 		t.Fatalf("the largest meta has %d bytes: memberlist panics over %d", n, memberlist.MetaMaxSize)
 	}

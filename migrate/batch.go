@@ -55,8 +55,12 @@ func checkBatch(batch []*wire.BatchedState) error {
 	}
 	for _, s := range batch {
 		if len(s.GetLive()) > BatchedLiveBytesMax || len(s.GetPivot().GetWarm()) > BatchedClientsMax {
-			return wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "a session of the batch has more than %d bytes of live state, or more than %d clients",
-				BatchedLiveBytesMax, BatchedClientsMax)
+			return wire.Errorf(
+				wire.Code_SNAPSHOT_TOO_LARGE,
+				"a session of the batch has more than %d bytes of live state, or more than %d clients",
+				BatchedLiveBytesMax,
+				BatchedClientsMax,
+			)
 		}
 	}
 	return nil

@@ -117,7 +117,10 @@ func (h *Move) handleResult(now time.Duration, in Input) {
 
 func (h *Move) handleBeginResult(now time.Duration, res *wire.Result) {
 	if res.GetCode() != wire.Code_OK {
-		h.finishRefused(now, wire.Errorf(res.GetCode(), "the log refused to begin the move of session %q; nothing was changed", h.p.Request.Session))
+		h.finishRefused(
+			now,
+			wire.Errorf(res.GetCode(), "the log refused to begin the move of session %q; nothing was changed", h.p.Request.Session),
+		)
 		return
 	}
 	h.m = res.GetMigration()

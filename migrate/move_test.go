@@ -197,7 +197,18 @@ func TestMoveHappyPath(t *testing.T) {
 	for _, p := range c.h.Report(c.now, time.Unix(0, 0)).Steps {
 		states = append(states, p.State)
 	}
-	want := []State{Idle, Initiating, WaitingConfirmation, Preparing, CapturingState, TransferringState, Pivoting, Verifying, Completing, Completed}
+	want := []State{
+		Idle,
+		Initiating,
+		WaitingConfirmation,
+		Preparing,
+		CapturingState,
+		TransferringState,
+		Pivoting,
+		Verifying,
+		Completing,
+		Completed,
+	}
 	if !slices.Equal(states, want) {
 		t.Errorf("steps %v, want %v", states, want)
 	}
@@ -288,8 +299,12 @@ func TestMoveCallFails(t *testing.T) {
 	}
 	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Clients: oneClient}).in(Input{Kind: InWarm}).committed().
 		expect(Aborted, wire.Code_CLIENT_CANNOT_REACH, toBegin+" prepare invite warm abort finish")
-	newScript(t).sendingSession().in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_BEGUN}}}).
-		committed().expect(Aborted, wire.Code_RETRY, toSendSession+" abort finish")
+	newScript(
+		t,
+	).sendingSession().
+		in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_BEGUN}}}).
+		committed().
+		expect(Aborted, wire.Code_RETRY, toSendSession+" abort finish")
 }
 
 // The source's response is lost. The director proposes an abort, and learns from its

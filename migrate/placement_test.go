@@ -126,7 +126,11 @@ func TestPlaceStability(t *testing.T) {
 // The shares follow the capacities.
 func TestPlaceWeights(t *testing.T) {
 	const sessions = 20000
-	ws := []Candidate{{ID: "a", Capacity: 1, Eligible: true}, {ID: "b", Capacity: 2, Eligible: true}, {ID: "c", Capacity: 5, Eligible: true}}
+	ws := []Candidate{
+		{ID: "a", Capacity: 1, Eligible: true},
+		{ID: "b", Capacity: 2, Eligible: true},
+		{ID: "c", Capacity: 5, Eligible: true},
+	}
 	got := make([]int, len(ws))
 	for s := range sessions {
 		i, _ := Place(fmt.Sprint("session-", s), ws, 1000)
@@ -154,7 +158,11 @@ func TestPlaceOddNumbers(t *testing.T) {
 
 // 1.25 × 120 × 7/25 is exactly 42; a rounding error must not make it 43.
 func TestBoundIsExact(t *testing.T) {
-	ws := []Candidate{{ID: "a", Capacity: 7, Eligible: true, Load: 60}, {ID: "b", Capacity: 18, Eligible: true, Load: 59}, {ID: "c", Load: 9}}
+	ws := []Candidate{
+		{ID: "a", Capacity: 7, Eligible: true, Load: 60},
+		{ID: "b", Capacity: 18, Eligible: true, Load: 59},
+		{ID: "c", Load: 9},
+	}
 	if got := bound(ws, 0, PlacementFactor); got != 42 {
 		t.Errorf("got %d", got)
 	}

@@ -132,8 +132,10 @@ func Unseal(key SealKey, b Binding, sealed []byte) (*wire.ConnectionState, uint6
 	rest := sealed[sealHeadSize:]
 	plain, err := aead.Open(nil, rest[:sealNonceSize], rest[sealNonceSize:], additionalData(generation, b))
 	if err != nil {
-		return nil, 0, wire.Errorf(wire.Code_SNAPSHOT_BAD,
-			"cannot open sealed snapshot: it was damaged, or sealed with another key, or for another migration, session, epoch, target or cluster")
+		return nil, 0, wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"cannot open sealed snapshot: it was damaged, or sealed with another key, or for another migration, session, epoch, target or cluster",
+		)
 	}
 	cs, err := decodeState(plain)
 	if err != nil {
@@ -216,7 +218,12 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 	}
 	for _, c := range cs.GetConnections() {
 		if n := max(len(c.GetClient()), len(c.GetIdentity()), len(c.GetAlpn())); n > connectionTextBytesMax {
-			return wire.Errorf(wire.Code_SNAPSHOT_BAD, "a connection's client id, identity or protocol has %d bytes, the limit is %d", n, connectionTextBytesMax)
+			return wire.Errorf(
+				wire.Code_SNAPSHOT_BAD,
+				"a connection's client id, identity or protocol has %d bytes, the limit is %d",
+				n,
+				connectionTextBytesMax,
+			)
 		}
 	}
 	if err := checkStreams(cs.GetStreams()); err != nil {
@@ -227,7 +234,12 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 	}
 	switch {
 	case cs.GetStreamsSince() > cs.GetSourceEpoch():
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state has byte streams since epoch %d, which is after its own, %d", cs.GetStreamsSince(), cs.GetSourceEpoch())
+		return wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"connection state has byte streams since epoch %d, which is after its own, %d",
+			cs.GetStreamsSince(),
+			cs.GetSourceEpoch(),
+		)
 	case cs.GetVersion() != SnapshotVersion:
 		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state has version %d, this node reads %d", cs.GetVersion(), SnapshotVersion)
 	case string(cs.GetClusterId()) != string(b.ClusterID),
@@ -235,7 +247,10 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 		cs.GetSession() != b.Session,
 		cs.GetSourceEpoch() != b.SourceEpoch,
 		cs.GetTarget() != b.Target.GetWorker():
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "connection state names another cluster, migration, session, epoch or target than this migration's")
+		return wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"connection state names another cluster, migration, session, epoch or target than this migration's",
+		)
 	}
 	return nil
 }
@@ -265,7 +280,11 @@ func decodeState(plain []byte) (*wire.ConnectionState, error) {
 		}
 		if num == streamsField {
 			if streams++; streams > wire.StreamsPerSessionMax {
-				return nil, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "connection state has more than %d byte streams", wire.StreamsPerSessionMax)
+				return nil, wire.Errorf(
+					wire.Code_SNAPSHOT_TOO_LARGE,
+					"connection state has more than %d byte streams",
+					wire.StreamsPerSessionMax,
+				)
 			}
 		}
 		if num == batchField {

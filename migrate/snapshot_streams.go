@@ -13,7 +13,12 @@ const streamMessageBytesMax = 4 << 10
 // checkStreams returns an error if a byte stream is malformed or exceeds a limit.
 func checkStreams(streams []*wire.StreamState) error {
 	if n := len(streams); n > wire.StreamsPerSessionMax {
-		return wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "connection state has %d byte streams, the limit is %d", n, wire.StreamsPerSessionMax)
+		return wire.Errorf(
+			wire.Code_SNAPSHOT_TOO_LARGE,
+			"connection state has %d byte streams, the limit is %d",
+			n,
+			wire.StreamsPerSessionMax,
+		)
 	}
 	for _, s := range streams {
 		switch {

@@ -17,10 +17,28 @@ func testState() (Binding, *wire.ConnectionState) {
 	m := testMigration(Token{1})
 	b := BindingOf(testCluster, m)
 	return b, &wire.ConnectionState{
-		Version: SnapshotVersion, ClusterId: testCluster, Migration: m.Id, Session: "s", SourceEpoch: 7, Target: "n2", Change: 99,
-		Cursors: []*wire.Cursor{{Client: []byte("client"), Answered: 4, PushSent: 2}},
-		Live:    []byte("live"), HasLive: true,
-		Streams: []*wire.StreamState{{Client: []byte("client"), Stream: 1, Method: "m", Argument: []byte("a"), Acked: 5, Cookie: []byte("c"), Sent: 6, Unread: []byte("u")}},
+		Version:     SnapshotVersion,
+		ClusterId:   testCluster,
+		Migration:   m.Id,
+		Session:     "s",
+		SourceEpoch: 7,
+		Target:      "n2",
+		Change:      99,
+		Cursors:     []*wire.Cursor{{Client: []byte("client"), Answered: 4, PushSent: 2}},
+		Live:        []byte("live"),
+		HasLive:     true,
+		Streams: []*wire.StreamState{
+			{
+				Client:   []byte("client"),
+				Stream:   1,
+				Method:   "m",
+				Argument: []byte("a"),
+				Acked:    5,
+				Cookie:   []byte("c"),
+				Sent:     6,
+				Unread:   []byte("u"),
+			},
+		},
 		Connections: []*wire.Connection{{
 			Client: []byte("client"), Identity: "node n3", Alpn: "baton/1", TlsVersion: 0x0304, CipherSuite: 0x1301,
 			Transport: &wire.Transport{MinRttUs: 1, SmoothedRttUs: 2, LatestRttUs: 3, BytesSent: 4, BytesReceived: 5, PacketsLost: 6},
@@ -100,10 +118,22 @@ func TestUnsealOtherUse(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, _, err := Unseal(SealKey{Generation: 4, Key: bytes.Repeat([]byte{8}, SealKeyBytes)}, b, sealed); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
+	if _, _, err := Unseal(
+		SealKey{Generation: 4, Key: bytes.Repeat([]byte{8}, SealKeyBytes)},
+		b,
+		sealed,
+	); wire.CodeOf(
+		err,
+	) != wire.Code_SNAPSHOT_BAD {
 		t.Errorf("the next key: %v", err)
 	}
-	if _, _, err := Unseal(SealKey{Generation: 3, Key: bytes.Repeat([]byte{8}, SealKeyBytes)}, b, sealed); wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
+	if _, _, err := Unseal(
+		SealKey{Generation: 3, Key: bytes.Repeat([]byte{8}, SealKeyBytes)},
+		b,
+		sealed,
+	); wire.CodeOf(
+		err,
+	) != wire.Code_SNAPSHOT_BAD {
 		t.Errorf("another key: %v", err)
 	}
 }
@@ -134,8 +164,14 @@ func TestSealRefusals(t *testing.T) {
 		"streams": {func(cs *wire.ConnectionState) {
 			cs.Streams = slices.Repeat(cs.Streams, wire.StreamsPerSessionMax+1)
 		}, wire.Code_SNAPSHOT_TOO_LARGE},
-		"unread":   {func(cs *wire.ConnectionState) { cs.Streams[0].Unread = make([]byte, bytestream.WindowBytes+1) }, wire.Code_SNAPSHOT_TOO_LARGE},
-		"cookie":   {func(cs *wire.ConnectionState) { cs.Streams[0].Cookie = make([]byte, wire.StreamCookieBytesMax+1) }, wire.Code_SNAPSHOT_TOO_LARGE},
+		"unread": {
+			func(cs *wire.ConnectionState) { cs.Streams[0].Unread = make([]byte, bytestream.WindowBytes+1) },
+			wire.Code_SNAPSHOT_TOO_LARGE,
+		},
+		"cookie": {
+			func(cs *wire.ConnectionState) { cs.Streams[0].Cookie = make([]byte, wire.StreamCookieBytesMax+1) },
+			wire.Code_SNAPSHOT_TOO_LARGE,
+		},
 		"since":    {func(cs *wire.ConnectionState) { cs.StreamsSince = cs.SourceEpoch + 1 }, wire.Code_SNAPSHOT_BAD},
 		"stream 0": {func(cs *wire.ConnectionState) { cs.Streams[0].Stream = 0 }, wire.Code_SNAPSHOT_BAD},
 		"offset":   {func(cs *wire.ConnectionState) { cs.Streams[0].Sent = ^uint64(0) }, wire.Code_SNAPSHOT_BAD},

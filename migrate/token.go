@@ -114,9 +114,15 @@ func CheckToken(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
 	case epoch != 1:
 		return wire.Errorf(wire.Code_TOKEN_WRONG_EPOCH, "the token was made for another epoch of the session; attach with its secret")
 	case source != 1:
-		return wire.Errorf(wire.Code_TOKEN_WRONG_SOURCE, "the token was made for a move from another node; attach with the session's secret")
+		return wire.Errorf(
+			wire.Code_TOKEN_WRONG_SOURCE,
+			"the token was made for a move from another node; attach with the session's secret",
+		)
 	case target != 1:
-		return wire.Errorf(wire.Code_TOKEN_WRONG_TARGET, "the token was made for a move to another node, or to an earlier start of this one; attach with the session's secret")
+		return wire.Errorf(
+			wire.Code_TOKEN_WRONG_TARGET,
+			"the token was made for a move to another node, or to an earlier start of this one; attach with the session's secret",
+		)
 	case bound != 1: // all other fields match, so the cluster differs
 		return wire.Errorf(wire.Code_TOKEN_WRONG_CLUSTER, "the token was made in another cluster")
 	}

@@ -47,9 +47,18 @@ func TestTokenRefusals(t *testing.T) {
 		"replayed at the next migration": {func(_ *Token, _ *Binding, m **wire.Migration, _ *uint64) {
 			*m = testMigration(other)
 		}, wire.Code_TOKEN_UNKNOWN},
-		"record without a hash": {func(_ *Token, _ *Binding, m **wire.Migration, _ *uint64) { (*m).TokenHash = nil }, wire.Code_TOKEN_UNKNOWN},
-		"session":               {func(_ *Token, b *Binding, _ **wire.Migration, _ *uint64) { b.Session = "S" }, wire.Code_TOKEN_WRONG_SESSION},
-		"epoch":                 {func(_ *Token, b *Binding, _ **wire.Migration, _ *uint64) { b.SourceEpoch = 8 }, wire.Code_TOKEN_WRONG_EPOCH},
+		"record without a hash": {
+			func(_ *Token, _ *Binding, m **wire.Migration, _ *uint64) { (*m).TokenHash = nil },
+			wire.Code_TOKEN_UNKNOWN,
+		},
+		"session": {
+			func(_ *Token, b *Binding, _ **wire.Migration, _ *uint64) { b.Session = "S" },
+			wire.Code_TOKEN_WRONG_SESSION,
+		},
+		"epoch": {
+			func(_ *Token, b *Binding, _ **wire.Migration, _ *uint64) { b.SourceEpoch = 8 },
+			wire.Code_TOKEN_WRONG_EPOCH,
+		},
 		"source": {func(_ *Token, b *Binding, _ **wire.Migration, _ *uint64) {
 			b.Source = &wire.Owner{Worker: "n3", Incarnation: 1}
 		}, wire.Code_TOKEN_WRONG_SOURCE},

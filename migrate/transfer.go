@@ -101,7 +101,12 @@ type Incoming struct {
 func NewIncoming(req *wire.TransferReq) (*Incoming, error) {
 	switch {
 	case req.GetTotal() > SealedBytesMax:
-		return nil, wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "the snapshot has %d bytes, at most %d can move", req.GetTotal(), SealedBytesMax)
+		return nil, wire.Errorf(
+			wire.Code_SNAPSHOT_TOO_LARGE,
+			"the snapshot has %d bytes, at most %d can move",
+			req.GetTotal(),
+			SealedBytesMax,
+		)
 	case req.GetTotal() == 0:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "empty snapshot")
 	}
@@ -120,7 +125,8 @@ func NewIncoming(req *wire.TransferReq) (*Incoming, error) {
 // transfer.
 func (a *Incoming) AddChunk(req *wire.TransferReq) (received uint64, whole bool, err error) {
 	total, at, n := uint64(len(a.buf)), req.GetOffset(), uint64(len(req.GetSealed()))
-	if req.GetTotal() != total || req.GetSum() != a.sum || at > total || n != min(ChunkBytes, total-at) || at%ChunkBytes != 0 && at != total {
+	if req.GetTotal() != total || req.GetSum() != a.sum || at > total || n != min(ChunkBytes, total-at) ||
+		at%ChunkBytes != 0 && at != total {
 		return 0, false, wire.Errorf(wire.Code_BAD_REQUEST, "invalid chunk: %d bytes at offset %d of %d", n, at, total)
 	}
 	if bit := uint64(1) << (at / ChunkBytes); n > 0 && a.chunks&bit == 0 {

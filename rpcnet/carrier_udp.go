@@ -29,11 +29,19 @@ type udpConn interface {
 const longHeader = 0x80
 
 // transientSendErrors lists the errors that may not recur with the next packet.
-var transientSendErrors = []error{syscall.ENETUNREACH, syscall.EHOSTUNREACH, syscall.ENETDOWN, syscall.EADDRNOTAVAIL, syscall.EPERM, syscall.ENOBUFS}
+var transientSendErrors = []error{
+	syscall.ENETUNREACH,
+	syscall.EHOSTUNREACH,
+	syscall.ENETDOWN,
+	syscall.EADDRNOTAVAIL,
+	syscall.EPERM,
+	syscall.ENOBUFS,
+}
 
 func (c tolerantConn) WriteMsgUDP(b, oob []byte, addr *net.UDPAddr) (n, oobn int, err error) {
 	n, oobn, err = c.udpConn.WriteMsgUDP(b, oob, addr)
-	if err != nil && len(b) > 0 && b[0]&longHeader == 0 && slices.ContainsFunc(transientSendErrors, func(e error) bool { return errors.Is(err, e) }) {
+	if err != nil && len(b) > 0 && b[0]&longHeader == 0 &&
+		slices.ContainsFunc(transientSendErrors, func(e error) bool { return errors.Is(err, e) }) {
 		return len(b), len(oob), nil
 	}
 	return n, oobn, err

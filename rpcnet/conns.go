@@ -246,7 +246,10 @@ func (s *Server) addSession(st *Stream, session string, isWarm bool) bool {
 	s.mu.Unlock()
 	if full {
 		s.counts.crowded.Add(1)
-		st.Bye(wire.Code_CONNECTION_FULL, fmt.Sprintf("this connection carries %d sessions, which is the limit; use another for more", limit))
+		st.Bye(
+			wire.Code_CONNECTION_FULL,
+			fmt.Sprintf("this connection carries %d sessions, which is the limit; use another for more", limit),
+		)
 	}
 	return !full
 }

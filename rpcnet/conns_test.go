@@ -13,7 +13,13 @@ import (
 // hostOfAll attaches whoever asks.
 func hostOfAll(c *ServerConfig) {
 	c.Serve = func(st *Stream, first *wire.ClientFrame) {
-		_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")}}})
+		_ = st.Send(
+			&wire.ServerFrame{
+				Kind: &wire.ServerFrame_Attached{
+					Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")},
+				},
+			},
+		)
 		for {
 			f, err := st.Recv()
 			if err != nil {

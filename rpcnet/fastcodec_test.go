@@ -12,10 +12,18 @@ import (
 
 func drawRequest(t *rapid.T) *wire.ClientFrame {
 	return &wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{
-		Seq: rapid.Uint64().Draw(t, "seq"), Attempt: rapid.Uint32().Draw(t, "attempt"), Prev: rapid.Uint64().Draw(t, "prev"),
-		Ack: rapid.Uint64().Draw(t, "ack"), ReadOnly: rapid.Bool().Draw(t, "read only"), WaitedUs: rapid.Uint64().Draw(t, "waited"), TimeoutUs: rapid.Uint64().Draw(t, "timeout"),
-		Method: rapid.String().Draw(t, "method"), Payload: rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "payload"),
-		PushAck: rapid.Uint64().Draw(t, "push ack"), Confirmed: rapid.Bool().Draw(t, "confirmed"),
+		Seq:     rapid.Uint64().Draw(t, "seq"),
+		Attempt: rapid.Uint32().Draw(t, "attempt"),
+		Prev:    rapid.Uint64().Draw(t, "prev"),
+		Ack: rapid.Uint64().
+			Draw(t, "ack"),
+		ReadOnly:  rapid.Bool().Draw(t, "read only"),
+		WaitedUs:  rapid.Uint64().Draw(t, "waited"),
+		TimeoutUs: rapid.Uint64().Draw(t, "timeout"),
+		Method:    rapid.String().Draw(t, "method"),
+		Payload:   rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "payload"),
+		PushAck:   rapid.Uint64().Draw(t, "push ack"),
+		Confirmed: rapid.Bool().Draw(t, "confirmed"),
 	}}}
 }
 

@@ -37,7 +37,12 @@ func ReadFrame(r io.Reader, limit int, buf []byte) ([]byte, error) {
 	}
 	announced := binary.BigEndian.Uint32(buf)
 	if uint64(announced) > uint64(limit) {
-		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a frame of %d bytes was announced; at most %d are allowed here", announced, limit)
+		return nil, wire.Errorf(
+			wire.Code_FRAME_TOO_LARGE,
+			"a frame of %d bytes was announced; at most %d are allowed here",
+			announced,
+			limit,
+		)
 	}
 	size := int(announced)
 	buf = buf[:0]
@@ -60,7 +65,12 @@ func ReadFrame(r io.Reader, limit int, buf []byte) ([]byte, error) {
 func AppendFrame(dst []byte, m proto.Message, max int) ([]byte, error) {
 	size := proto.Size(m)
 	if size > max {
-		return dst, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a message of %d bytes does not fit a frame of at most %d; send less at a time", size, max)
+		return dst, wire.Errorf(
+			wire.Code_FRAME_TOO_LARGE,
+			"a message of %d bytes does not fit a frame of at most %d; send less at a time",
+			size,
+			max,
+		)
 	}
 	out := slices.Grow(dst, frameHeaderBytes+size)
 	out = binary.BigEndian.AppendUint32(out, uint32(size))

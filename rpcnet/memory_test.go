@@ -24,7 +24,9 @@ import (
 // the method "keep", stops reading after "pause", and responds to "large" with 512 KiB.
 func newSmallNode(t *testing.T) (*fakeNode, *connlimit.Budget) {
 	limits := connlimit.Limits{Bytes: 4 << 20}
-	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)})
+	budget := connlimit.NewBudget(
+		connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
+	)
 	return newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.Budget = budget
 		c.Serve = func(st *Stream, _ *wire.ClientFrame) {
@@ -79,7 +81,9 @@ func TestUsersHaveASum(t *testing.T) {
 func TestFinishedStreamsLeaveNoFrames(t *testing.T) {
 	n, budget := newSmallNode(t)
 	qc := rawConn(t, n)
-	frames := append(openBytes(t, "s"), bytes.Repeat(requestBytes(t, &wire.Request{Seq: 1, Method: "ignored", Payload: make([]byte, 1000)}), 50)...)
+	frames := append(
+		openBytes(t, "s"),
+		bytes.Repeat(requestBytes(t, &wire.Request{Seq: 1, Method: "ignored", Payload: make([]byte, 1000)}), 50)...)
 	rawStream(t, qc, append(frames, invalidFrame...))
 	for range 10 {
 		for _, end := range []func(*quic.Stream){

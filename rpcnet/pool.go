@@ -132,7 +132,15 @@ func NewConnPool(cfg PoolConfig) *ConnPool {
 	if cfg.resolve == nil {
 		cfg.resolve = resolveUDP
 	}
-	p := &ConnPool{cfg: cfg, conns: map[string][]*PooledConn{}, dials: map[string]*dialing{}, names: map[string]*nameLookup{}, slow: map[string]int{}, turns: map[string]int{}, failed: map[string]bool{}}
+	p := &ConnPool{
+		cfg:    cfg,
+		conns:  map[string][]*PooledConn{},
+		dials:  map[string]*dialing{},
+		names:  map[string]*nameLookup{},
+		slow:   map[string]int{},
+		turns:  map[string]int{},
+		failed: map[string]bool{},
+	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
@@ -147,7 +155,12 @@ func (p *ConnPool) Open(ctx context.Context, addr string, conf *tls.Config) (Mux
 
 // OpenWith is Open with dial options. sent reports that the node accepted the
 // early frame in 0-RTT; otherwise the caller must still send it.
-func (p *ConnPool) OpenWith(ctx context.Context, addr string, conf *tls.Config, f DialOptions) (qs MuxStream, pc *PooledConn, sent bool, err error) {
+func (p *ConnPool) OpenWith(
+	ctx context.Context,
+	addr string,
+	conf *tls.Config,
+	f DialOptions,
+) (qs MuxStream, pc *PooledConn, sent bool, err error) {
 	for {
 		p.mu.Lock()
 		if p.closed {
@@ -166,7 +179,12 @@ func (p *ConnPool) OpenWith(ctx context.Context, addr string, conf *tls.Config, 
 		if mine {
 			if len(p.conns[addr]) >= connsPerAddrMax {
 				p.mu.Unlock()
-				return nil, nil, false, wire.Errorf(wire.Code_TOO_MANY, "all %d connections to %s are full of streams", connsPerAddrMax, addr)
+				return nil, nil, false, wire.Errorf(
+					wire.Code_TOO_MANY,
+					"all %d connections to %s are full of streams",
+					connsPerAddrMax,
+					addr,
+				)
 			}
 			d = &dialing{done: make(chan struct{}), DialOptions: f}
 			p.dials[addr] = d

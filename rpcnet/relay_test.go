@@ -21,7 +21,12 @@ func TestRelayedClientThatDoesNotReadHoldsUpNobody(t *testing.T) {
 			switch {
 			case a.GetRelay():
 				cl := nodes.Load()
-				_ = cl.nodes[0].srv.Relay(context.Background(), st, first, RelayTarget{Addrs: []string{cl.nodes[1].addr()}, TLS: cl.nodes[0].relay})
+				_ = cl.nodes[0].srv.Relay(
+					context.Background(),
+					st,
+					first,
+					RelayTarget{Addrs: []string{cl.nodes[1].addr()}, TLS: cl.nodes[0].relay},
+				)
 				return
 			case a.GetSession() == "reads":
 				pushes = 16
@@ -63,7 +68,12 @@ func TestRelayedAttachThatWaitsHoldsUpNobody(t *testing.T) {
 		c.Serve = func(st *Stream, first *wire.ClientFrame) {
 			switch a, cl := first.GetAttach(), nodes.Load(); {
 			case a.GetRelay():
-				_ = cl.nodes[0].srv.Relay(context.Background(), st, first, RelayTarget{Addrs: []string{cl.nodes[1].addr()}, TLS: cl.nodes[0].relay})
+				_ = cl.nodes[0].srv.Relay(
+					context.Background(),
+					st,
+					first,
+					RelayTarget{Addrs: []string{cl.nodes[1].addr()}, TLS: cl.nodes[0].relay},
+				)
 			case a.GetSession() == "waits":
 				waiting <- struct{}{}
 				<-st.Context().Done()
@@ -82,7 +92,12 @@ func TestRelayedAttachThatWaitsHoldsUpNobody(t *testing.T) {
 		rig.ShortTimeout.Eventually(t, "the attach arrives at the owner", func() bool { return len(waiting) > 0 })
 		<-waiting
 	}
-	if frames := rawStream(t, rawConn(t, cl.nodes[0]), relayedAttachBytes(t, "other")); len(frames) != 1 || frames[0].GetBye().GetCode() != wire.Code_UNKNOWN_SESSION {
+	if frames := rawStream(
+		t,
+		rawConn(t, cl.nodes[0]),
+		relayedAttachBytes(t, "other"),
+	); len(frames) != 1 ||
+		frames[0].GetBye().GetCode() != wire.Code_UNKNOWN_SESSION {
 		t.Errorf("another client got %v", frames)
 	}
 }

@@ -299,7 +299,8 @@ func (s *Server) serveStream(st *Stream) {
 			_ = st.out.Send(helloFrame(s.cfg.Hello()), true)
 		}
 	case *wire.ClientFrame_Open:
-		if s.acceptPeerOrEndStream(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) && s.addSession(st, k.Open.GetSession(), false) {
+		if s.acceptPeerOrEndStream(st, k.Open.GetVersion(), k.Open.GetClusterId(), wire.Code_WRONG_CLUSTER) &&
+			s.addSession(st, k.Open.GetSession(), false) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Attach:
@@ -308,7 +309,8 @@ func (s *Server) serveStream(st *Stream) {
 		if isWarm {
 			foreign = wire.Code_TOKEN_WRONG_CLUSTER
 		}
-		if s.acceptPeerOrEndStream(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) && s.addSession(st, k.Attach.GetSession(), isWarm) {
+		if s.acceptPeerOrEndStream(st, k.Attach.GetVersion(), k.Attach.GetClusterId(), foreign) &&
+			s.addSession(st, k.Attach.GetSession(), isWarm) {
 			s.cfg.Serve(st, f)
 		}
 	case *wire.ClientFrame_Stream:
@@ -336,11 +338,24 @@ func helloFrame(ok *wire.HelloOK) *wire.ServerFrame {
 // cluster.
 func (s *Server) acceptPeerOrEndStream(st *Stream, version uint32, cluster []byte, foreign wire.Code) bool {
 	if version != wire.Version {
-		st.Bye(wire.Code_WRONG_VERSION, fmt.Sprintf("this node uses protocol version %d, the client %d; use a client library of the cluster's release", wire.Version, version))
+		st.Bye(
+			wire.Code_WRONG_VERSION,
+			fmt.Sprintf(
+				"this node uses protocol version %d, the client %d; use a client library of the cluster's release",
+				wire.Version,
+				version,
+			),
+		)
 		return false
 	}
 	if own := s.cfg.ClusterID(); len(cluster) > 0 && len(own) > 0 && !bytes.Equal(own, cluster) {
-		st.ByeFrame(&wire.Bye{Code: foreign, Message: "this node belongs to another cluster, or to one restored from a backup: check the address, or resume the session", ClusterId: own})
+		st.ByeFrame(
+			&wire.Bye{
+				Code:      foreign,
+				Message:   "this node belongs to another cluster, or to one restored from a backup: check the address, or resume the session",
+				ClusterId: own,
+			},
+		)
 		return false
 	}
 	return true

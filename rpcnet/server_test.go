@@ -32,7 +32,12 @@ func TestServerRefusesWhatItCannotServe(t *testing.T) {
 	}
 	attach := func(version uint32, cluster string) *wire.ClientFrame {
 		return &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-			Version: version, ClusterId: []byte(cluster), Session: "s", Secret: make([]byte, wire.SecretBytes), Instance: make([]byte, wire.IDBytes)}}}
+			Version:   version,
+			ClusterId: []byte(cluster),
+			Session:   "s",
+			Secret:    make([]byte, wire.SecretBytes),
+			Instance:  make([]byte, wire.IDBytes),
+		}}}
 	}
 	for _, tc := range []struct {
 		name string
@@ -59,9 +64,13 @@ func TestServerRefusesWhatItCannotServe(t *testing.T) {
 				conn = hasty
 			}
 			frames := rawStream(t, conn, tc.send)
-			if len(frames) != 1 || frames[0].GetBye() == nil || frames[0].GetBye().GetCode() != tc.want || frames[0].GetBye().GetMessage() == "" {
+			if len(frames) != 1 || frames[0].GetBye() == nil || frames[0].GetBye().GetCode() != tc.want ||
+				frames[0].GetBye().GetMessage() == "" {
 				t.Errorf("answered %v, want bye %v with a message", frames, tc.want)
-			} else if strings.HasPrefix(frames[0].GetBye().GetMessage(), tc.want.Label()) {
+			} else if strings.HasPrefix(
+				frames[0].GetBye().GetMessage(),
+				tc.want.Label(),
+			) {
 				t.Errorf("the message repeats the code: %q", frames[0].GetBye().GetMessage())
 			}
 		})
@@ -98,7 +107,11 @@ func TestShutdownLosesNothingThatWasSent(t *testing.T) {
 	cl := newFakeCluster(t, 1, func(c *ServerConfig) {
 		c.Serve = func(st *Stream, _ *wire.ClientFrame) {
 			for seq := range uint64(3) {
-				_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: seq + 1, Payload: make([]byte, payload)}}})
+				_ = st.Send(
+					&wire.ServerFrame{
+						Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: seq + 1, Payload: make([]byte, payload)}},
+					},
+				)
 			}
 			close(release)
 			<-st.Context().Done()
@@ -251,7 +264,11 @@ func TestHandshakeFloodHasToProveItsAddress(t *testing.T) {
 	cl.nodes[0].srv.handshakes.Add(1)
 	defer cl.nodes[0].srv.handshakes.Add(-1)
 	// A client with an address of its own comes through, by way of a Retry.
-	frames := rawStream(t, rawConn(t, cl.nodes[0]), clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}))
+	frames := rawStream(
+		t,
+		rawConn(t, cl.nodes[0]),
+		clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}),
+	)
 	if len(frames) != 1 || frames[0].GetHello() == nil {
 		t.Errorf("hello answered %v", frames)
 	}

@@ -36,7 +36,10 @@ func (p *pausing) SendPacket(b simnet.Packet) error {
 }
 
 // stormPool is a pool and a server that it may dial, in virtual time.
-func stormPool(t *testing.T, server, client *tls.Config) (network *pausing, open func(storm time.Duration) (MuxStream, *PooledConn, error)) {
+func stormPool(
+	t *testing.T,
+	server, client *tls.Config,
+) (network *pausing, open func(storm time.Duration) (MuxStream, *PooledConn, error)) {
 	network = &pausing{}
 	at := &net.UDPAddr{IP: net.IPv4(1, 0, 0, 1).To4(), Port: 1}
 	srv, err := NewServer(ServerConfig{
@@ -137,7 +140,11 @@ func TestLastWordWaitsForTheClient(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		network.deaf.Store(true)
-		b, err := AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}, HelloBytesMax)
+		b, err := AppendFrame(
+			nil,
+			&wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}},
+			HelloBytesMax,
+		)
 		if err != nil {
 			t.Fatal(err)
 		}

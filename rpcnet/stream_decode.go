@@ -125,7 +125,11 @@ func checkAttach(a *wire.AttachReq) *wire.Error {
 	case a.GetKnown() != "" && !isPushCursor(a.GetKnown()):
 		return badRequest("known must be the last_push of an Attached")
 	case len(a.GetToken()) == 0 && !a.GetLogin() && wire.CheckSecret(a.GetSecret()) != nil:
-		return badRequest("an attach carries a login, a token or a secret of %d bytes; the secret has %d", wire.SecretBytes, len(a.GetSecret()))
+		return badRequest(
+			"an attach carries a login, a token or a secret of %d bytes; the secret has %d",
+			wire.SecretBytes,
+			len(a.GetSecret()),
+		)
 	case len(a.GetSecret()) != 0 && wire.CheckSecret(a.GetSecret()) != nil:
 		return badRequest("a secret must have %d bytes, got %d", wire.SecretBytes, len(a.GetSecret()))
 	case a.GetStandby() && (len(a.GetToken()) > 0 || a.GetMigration() != 0):
@@ -186,7 +190,12 @@ func checkStream(r *wire.StreamReq) *wire.Error {
 	case len(r.GetArgument()) > wire.StreamArgumentBytesMax:
 		return badRequest("a stream's argument must have at most %d bytes, got %d", wire.StreamArgumentBytesMax, len(r.GetArgument()))
 	case r.GetStream() == 0 || r.GetRead() > r.GetReceived():
-		return badRequest("stream %d, read %d, received %d: want a number above 0, and nothing read that was not received", r.GetStream(), r.GetRead(), r.GetReceived())
+		return badRequest(
+			"stream %d, read %d, received %d: want a number above 0, and nothing read that was not received",
+			r.GetStream(),
+			r.GetRead(),
+			r.GetReceived(),
+		)
 	case len(r.GetRelayTo()) > nodeTextBytesMax:
 		return badRequest("a node id has at most %d bytes", nodeTextBytesMax)
 	}
@@ -263,7 +272,8 @@ func DecodeServerFrame(b []byte) (*wire.ServerFrame, error) {
 }
 
 func checkNode(n *wire.NodeInfo) error {
-	if len(n.GetId()) > nodeTextBytesMax || len(n.GetName()) > nodeTextBytesMax || len(n.GetHost()) > nodeTextBytesMax || n.GetUserPort() > 65535 {
+	if len(n.GetId()) > nodeTextBytesMax || len(n.GetName()) > nodeTextBytesMax || len(n.GetHost()) > nodeTextBytesMax ||
+		n.GetUserPort() > 65535 {
 		return badRequest("a node's address is out of bounds")
 	}
 	return nil

@@ -26,9 +26,29 @@ func clientFrames() []*wire.ClientFrame {
 	secret, id := make([]byte, wire.SecretBytes), make([]byte, wire.IDBytes)
 	return []*wire.ClientFrame{
 		{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version, ClusterId: id}}},
-		{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Version: wire.Version, Session: "s", Secret: secret, Nonce: id, Instance: id, TtlUs: 1, Shared: true}}},
-		{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Version: wire.Version, Session: "s", Secret: secret, Instance: id, Fresh: true}}},
-		{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Version: wire.Version, Session: "s", Token: secret, Migration: 3, Instance: id, Relay: true, RelayTo: "n"}}},
+		{
+			Kind: &wire.ClientFrame_Open{
+				Open: &wire.OpenReq{Version: wire.Version, Session: "s", Secret: secret, Nonce: id, Instance: id, TtlUs: 1, Shared: true},
+			},
+		},
+		{
+			Kind: &wire.ClientFrame_Attach{
+				Attach: &wire.AttachReq{Version: wire.Version, Session: "s", Secret: secret, Instance: id, Fresh: true},
+			},
+		},
+		{
+			Kind: &wire.ClientFrame_Attach{
+				Attach: &wire.AttachReq{
+					Version:   wire.Version,
+					Session:   "s",
+					Token:     secret,
+					Migration: 3,
+					Instance:  id,
+					Relay:     true,
+					RelayTo:   "n",
+				},
+			},
+		},
 		{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 3, Attempt: 1, Prev: 2, Ack: 3, Method: "m", Payload: []byte("p")}}},
 		{Kind: &wire.ClientFrame_Cancel{Cancel: &wire.CancelReq{Seq: 3, Prev: 2, Ack: 1}}},
 		{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: 9}}},
@@ -37,7 +57,22 @@ func clientFrames() []*wire.ClientFrame {
 		{Kind: &wire.ClientFrame_Signal{Signal: &wire.Signal{Name: "cursor", Payload: []byte("1")}}},
 		{Kind: &wire.ClientFrame_SignalsWanted{SignalsWanted: &wire.SignalsWanted{Mark: 4}}},
 		{Kind: &wire.ClientFrame_Confirm{Confirm: &wire.Confirm{Epoch: 4}}},
-		{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{Version: wire.Version, Session: "s", Instance: id, Token: id, Stream: 1, Method: "m", Argument: []byte("a"), Born: 5, Received: 9, Read: 8}}},
+		{
+			Kind: &wire.ClientFrame_Stream{
+				Stream: &wire.StreamReq{
+					Version:  wire.Version,
+					Session:  "s",
+					Instance: id,
+					Token:    id,
+					Stream:   1,
+					Method:   "m",
+					Argument: []byte("a"),
+					Born:     5,
+					Received: 9,
+					Read:     8,
+				},
+			},
+		},
 		{Kind: &wire.ClientFrame_StreamData{StreamData: &wire.StreamData{Offset: 7, Payload: []byte("p"), Fin: true}}},
 		{Kind: &wire.ClientFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: 7, Done: true}}},
 		{Kind: &wire.ClientFrame_StreamCancel{StreamCancel: &wire.StreamCancel{}}},
@@ -47,8 +82,16 @@ func clientFrames() []*wire.ClientFrame {
 // serverFrames is one good frame of each kind.
 func serverFrames() []*wire.ServerFrame {
 	return []*wire.ServerFrame{
-		{Kind: &wire.ServerFrame_Hello{Hello: &wire.HelloOK{Version: wire.Version, Self: testNode("a"), Nodes: []*wire.NodeInfo{testNode("a"), testNode("b")}}}},
-		{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{Session: "s", Epoch: 5, Node: testNode("a"), FrameLimit: wire.FrameBytesMax}}},
+		{
+			Kind: &wire.ServerFrame_Hello{
+				Hello: &wire.HelloOK{Version: wire.Version, Self: testNode("a"), Nodes: []*wire.NodeInfo{testNode("a"), testNode("b")}},
+			},
+		},
+		{
+			Kind: &wire.ServerFrame_Attached{
+				Attached: &wire.Attached{Session: "s", Epoch: 5, Node: testNode("a"), FrameLimit: wire.FrameBytesMax},
+			},
+		},
 		{Kind: &wire.ServerFrame_Redirect{Redirect: &wire.Redirect{Owner: testNode("a"), Epoch: 5}}},
 		{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: 1, Epoch: 5, Payload: []byte("payload"), Settled: true}}},
 		{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: 1, Epoch: 5, Payload: []byte("p")}}},
@@ -60,10 +103,15 @@ func serverFrames() []*wire.ServerFrame {
 		{Kind: &wire.ServerFrame_Bye{Bye: &wire.Bye{Code: wire.Code_MOVED}}},
 		{Kind: &wire.ServerFrame_AckWanted{AckWanted: &wire.AckWanted{}}},
 		{Kind: &wire.ServerFrame_StreamOpened{StreamOpened: &wire.StreamOpened{Received: 9, Acked: 8}}},
-		{Kind: &wire.ServerFrame_StreamData{StreamData: &wire.StreamData{Offset: 7, Payload: []byte("p"), Fin: true, Code: wire.Code_HANDLER_ERROR, Message: "m"}}},
+		{
+			Kind: &wire.ServerFrame_StreamData{
+				StreamData: &wire.StreamData{Offset: 7, Payload: []byte("p"), Fin: true, Code: wire.Code_HANDLER_ERROR, Message: "m"},
+			},
+		},
 		{Kind: &wire.ServerFrame_StreamAck{StreamAck: &wire.StreamAck{Offset: 7}}},
 		{Kind: &wire.ServerFrame_Signals{Signals: &wire.Signals{Epoch: 5, Signals: []*wire.Signal{{Name: "cursor", Tab: "~1"}}, Mark: 4}}},
-		standingFrame(), successorFrame("b", time.Second),
+		standingFrame(),
+		successorFrame("b", time.Second),
 		{Kind: &wire.ServerFrame_StreamCommit{StreamCommit: &wire.StreamCommit{Stream: 1, Epoch: 5, Number: 2}}},
 	}
 }
@@ -184,7 +232,8 @@ func FuzzClientFrame(f *testing.F) {
 		if r := m.GetRequest(); r != nil && (r.GetSeq() == 0 || r.GetPrev() >= r.GetSeq() || r.GetAck() > r.GetSeq()) {
 			t.Fatalf("request with impossible numbers: %v", r)
 		}
-		if r := m.GetStream(); r != nil && (len(r.GetToken()) != wire.StreamTokenBytes || r.GetRead() > r.GetReceived() || len(r.GetArgument()) > wire.StreamArgumentBytesMax) {
+		if r := m.GetStream(); r != nil &&
+			(len(r.GetToken()) != wire.StreamTokenBytes || r.GetRead() > r.GetReceived() || len(r.GetArgument()) > wire.StreamArgumentBytesMax) {
 			t.Fatalf("stream without a token, or out of bounds: %v", r)
 		}
 	})

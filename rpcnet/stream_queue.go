@@ -139,7 +139,11 @@ func (q *SendQueue) writeOrQueue(b []byte, last bool) error {
 		}
 	}
 	if len(q.backlog)+q.inWrite+len(b) > q.limit {
-		q.err = wire.Errorf(wire.Code_OVERLOADED, "the other end of the stream does not read: %d bytes are queued", len(q.backlog)+q.inWrite)
+		q.err = wire.Errorf(
+			wire.Code_OVERLOADED,
+			"the other end of the stream does not read: %d bytes are queued",
+			len(q.backlog)+q.inWrite,
+		)
 		q.qs.CancelWrite(quic.StreamErrorCode(wire.Code_OVERLOADED))
 		q.qs.CancelRead(quic.StreamErrorCode(wire.Code_OVERLOADED))
 		q.signalDrained()
@@ -233,7 +237,11 @@ func StreamError(err error) error {
 		code = knownCode(uint64(a.ErrorCode))
 	}
 	if t, ok := errors.AsType[*quic.TransportError](err); ok && !t.Remote && t.ErrorCode.IsCryptoError() {
-		refusal := wire.Errorf(wire.Code_NOT_AUTHORISED, "the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate has not expired", t)
+		refusal := wire.Errorf(
+			wire.Code_NOT_AUTHORISED,
+			"the other end could not be authenticated (%v); check that both sides use the same CA and that its certificate has not expired",
+			t,
+		)
 		if stranger, ok := errors.AsType[x509.UnknownAuthorityError](t); ok {
 			return refusal.WithCause(stranger)
 		}

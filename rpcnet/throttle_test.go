@@ -29,7 +29,11 @@ func (c *pauseClock) AfterFunc(d time.Duration, f func()) env.Timer {
 
 func openBytes(t *testing.T, session string) []byte {
 	return clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Version: wire.Version, Session: session, Secret: make([]byte, wire.SecretBytes), Nonce: make([]byte, wire.IDBytes), Instance: make([]byte, wire.IDBytes),
+		Version:  wire.Version,
+		Session:  session,
+		Secret:   make([]byte, wire.SecretBytes),
+		Nonce:    make([]byte, wire.IDBytes),
+		Instance: make([]byte, wire.IDBytes),
 	}}})
 }
 

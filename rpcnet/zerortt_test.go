@@ -65,7 +65,20 @@ func TestTicketDoesNotMakeARelay(t *testing.T) {
 	}
 	defer user.CloseWithError(0, "")
 	awaitTicket(t, conf.ClientSessionCache)
-	attach := clientBytes(t, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Version: wire.Version, Session: "s", Instance: make([]byte, wire.IDBytes), Token: make([]byte, 32), Migration: 1}}})
+	attach := clientBytes(
+		t,
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Attach{
+				Attach: &wire.AttachReq{
+					Version:   wire.Version,
+					Session:   "s",
+					Instance:  make([]byte, wire.IDBytes),
+					Token:     make([]byte, 32),
+					Migration: 1,
+				},
+			},
+		},
+	)
 	for _, alpn := range [][]string{{ALPNRelay}, {ALPNUser, ALPNRelay}, {ALPNRelay, ALPNUser}} {
 		qc, err := dial(alpn...)
 		if err != nil {

@@ -74,12 +74,22 @@ func TestAccessEndsOnEveryPort(t *testing.T) {
 	room, err := a.opener.Open(a.ctx, baton.OpenOptions{ID: "room", Shared: true, Node: a.Name(0)})
 	rig.Must(t, err)
 	page := func(user string) apiClient {
-		return apiClient{t: t, addr: a.User[0]}.with("Authorization", "Bearer "+baton.Ticket("room", room.Secret())).with("Baton-Credentials", a.jwt(user)("room"))
+		return apiClient{
+			t:    t,
+			addr: a.User[0],
+		}.with("Authorization", "Bearer "+baton.Ticket("room", room.Secret())).
+			with("Baton-Credentials", a.jwt(user)("room"))
 	}
 	ports := map[string]opener{"QUIC": dialQUIC(a, a.User[0]), "WebSocket": dialWebSocket(a, a.User[0])}
 	attach := func(open opener, user string, listen bool) *frameStream {
 		s := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-			Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true, Listen: listen, Credentials: []byte(a.jwt(user)("room")),
+			Version:     wire.Version,
+			Session:     "room",
+			Instance:    randomBytes(wire.IDBytes),
+			Secret:      room.Secret(),
+			Fresh:       true,
+			Listen:      listen,
+			Credentials: []byte(a.jwt(user)("room")),
 		}}})
 		t.Cleanup(func() { _ = s.Close() })
 		return s
@@ -184,7 +194,8 @@ func startAccessCluster(t *testing.T) *accessCluster {
 
 func (a *accessCluster) jwt(user string) func(own string) string {
 	return func(own string) string {
-		text, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"sub": user, "baton_sessions": own, "exp": time.Now().Add(time.Hour).Unix()}).SignedString(a.key)
+		text, err := jwt.NewWithClaims(jwt.SigningMethodEdDSA, jwt.MapClaims{"sub": user, "baton_sessions": own, "exp": time.Now().Add(time.Hour).Unix()}).
+			SignedString(a.key)
 		rig.Must(a.t, err)
 		return text
 	}
@@ -270,7 +281,12 @@ func (a *accessCluster) newID() string {
 func (a *accessCluster) trySessions(open opener, h holder) []string {
 	opens := func(own, id string) bool {
 		s := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-			Version: wire.Version, Session: id, Secret: randomBytes(wire.SecretBytes), Nonce: randomBytes(wire.IDBytes), Instance: randomBytes(wire.IDBytes), Credentials: h.credentialsFor(own),
+			Version:     wire.Version,
+			Session:     id,
+			Secret:      randomBytes(wire.SecretBytes),
+			Nonce:       randomBytes(wire.IDBytes),
+			Instance:    randomBytes(wire.IDBytes),
+			Credentials: h.credentialsFor(own),
 		}}})
 		defer s.Close()
 		return s.next().GetAttached() != nil
@@ -297,8 +313,19 @@ func (a *accessCluster) trySession(open opener, h holder, shared bool) (can [4]b
 	for _, listen := range []bool{true, false} { // a listener tries everything, too
 		instance := randomBytes(wire.IDBytes)
 		s := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-			Version: wire.Version, Session: id, Instance: instance, Secret: secret, Fresh: true, Listen: listen, Relay: true, Credentials: credentials,
-			Grant: &wire.Grant{Identity: "ada", Allowed: wire.Permission_PERMISSION_INTERNAL, Requested: wire.Permission_PERMISSION_INTERNAL},
+			Version:     wire.Version,
+			Session:     id,
+			Instance:    instance,
+			Secret:      secret,
+			Fresh:       true,
+			Listen:      listen,
+			Relay:       true,
+			Credentials: credentials,
+			Grant: &wire.Grant{
+				Identity:  "ada",
+				Allowed:   wire.Permission_PERMISSION_INTERNAL,
+				Requested: wire.Permission_PERMISSION_INTERNAL,
+			},
 		}}})
 		defer s.Close()
 		attached := s.next().GetAttached()
@@ -308,8 +335,15 @@ func (a *accessCluster) trySession(open opener, h holder, shared bool) (can [4]b
 		can[0] = s.request(&wire.Request{Seq: 1, ReadOnly: true, Method: "echo"})
 		calls := s.request(&wire.Request{Seq: 2, Method: "kv.push"})
 		bytes := a.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
-			Version: wire.Version, Session: id, Instance: instance, Token: append(attached.GetStreamToken(), make([]byte, wire.StreamTokenBytes)...)[:wire.StreamTokenBytes],
-			Stream: 1, Method: "stream", Born: attached.GetEpoch(), Relay: true, RelayTo: attached.GetNode().GetId(),
+			Version:  wire.Version,
+			Session:  id,
+			Instance: instance,
+			Token:    append(attached.GetStreamToken(), make([]byte, wire.StreamTokenBytes)...)[:wire.StreamTokenBytes],
+			Stream:   1,
+			Method:   "stream",
+			Born:     attached.GetEpoch(),
+			Relay:    true,
+			RelayTo:  attached.GetNode().GetId(),
 		}}})
 		defer bytes.Close()
 		if streams := bytes.next().GetStreamOpened() != nil; streams != calls || listen && calls {

@@ -86,7 +86,11 @@ func TestRevocationLasts(t *testing.T) {
 		t.Fatalf("Eve's clients are %q", got)
 	}
 
-	if out, err := op.Disconnect(ctx, admin.DisconnectRequest{Session: "room", Client: list.Clients[2].Client}); err != nil || out.Clients != 2 {
+	if out, err := op.Disconnect(
+		ctx,
+		admin.DisconnectRequest{Session: "room", Client: list.Clients[2].Client},
+	); err != nil ||
+		out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
 	endsWith(ctx, t, member, baton.ErrRevoked)
@@ -195,12 +199,15 @@ func TestIdentityExpires(t *testing.T) {
 
 	ctx := rig.Context(t)
 	var fetched atomic.Int64
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: func(context.Context, string) ([]byte, error) {
-		if n := fetched.Add(1); n < 3 {
-			return fmt.Append(nil, n), nil
-		}
-		return []byte("for ever"), nil
-	}})
+	client, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: func(context.Context, string) ([]byte, error) {
+			if n := fetched.Add(1); n < 3 {
+				return fmt.Append(nil, n), nil
+			}
+			return []byte("for ever"), nil
+		}},
+	)
 	rig.Must(t, err)
 	defer client.Close()
 	s, err := client.Open(ctx, baton.OpenOptions{Shared: true, Node: "n1"})
@@ -233,9 +240,12 @@ func TestRenewalKeepsTheIdentity(t *testing.T) {
 	ctx := rig.Context(t)
 	var user atomic.Value
 	user.Store("ada")
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: func(context.Context, string) ([]byte, error) {
-		return []byte(user.Load().(string)), nil
-	}})
+	client, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: func(context.Context, string) ([]byte, error) {
+			return []byte(user.Load().(string)), nil
+		}},
+	)
 	rig.Must(t, err)
 	defer client.Close()
 	s, err := client.Open(ctx, baton.OpenOptions{Shared: true, Node: "n2"})
@@ -267,7 +277,14 @@ func TestPermissionsOfClients(t *testing.T) {
 	if r, err := listener.Query(ctx, "who asks", nil); err != nil || string(r.Payload) != "pupil" {
 		t.Errorf("the listener is %q: %v", r.Payload, err)
 	}
-	if _, err := pupil.Resume(ctx, room.ID(), baton.NarrowSecret(room.Secret(), baton.PermitListen)); !errors.Is(err, baton.ErrPermissionDenied) {
+	if _, err := pupil.Resume(
+		ctx,
+		room.ID(),
+		baton.NarrowSecret(room.Secret(), baton.PermitListen),
+	); !errors.Is(
+		err,
+		baton.ErrPermissionDenied,
+	) {
 		t.Errorf("a resume with a listener's secret: %v", err)
 	}
 	member, err := pupil.Resume(ctx, room.ID(), baton.NarrowSecret(room.Secret(), baton.PermitCall))
@@ -315,7 +332,11 @@ func TestInstanceIDsProveNothing(t *testing.T) {
 	}
 	bob, _ := attach("bob", &wire.AttachReq{Fresh: true})
 	listener, listening := attach("eve", &wire.AttachReq{Fresh: true, Listen: true})
-	listener.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Attempt: 1, Ack: 1, ReadOnly: true, Method: "who asks"}}})
+	listener.send(
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 1, Attempt: 1, Ack: 1, ReadOnly: true, Method: "who asks"}},
+		},
+	)
 	if who := listener.next().GetResponse().GetPayload(); string(who) != "eve" {
 		t.Errorf("a listener with Bob's instance id is %q", who)
 	}
@@ -440,7 +461,13 @@ func TestRevokedClientOpensNoStream(t *testing.T) {
 	_, err = c.Nodes[0].Access().Disconnect(ctx, admin.DisconnectRequest{Identity: "eve"})
 	rig.Must(t, err)
 	stream := c.begin(open, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
-		Version: wire.Version, Session: room.ID(), Instance: instance, Token: attached.GetStreamToken(), Stream: 1, Method: "download", Born: attached.GetEpoch(),
+		Version:  wire.Version,
+		Session:  room.ID(),
+		Instance: instance,
+		Token:    attached.GetStreamToken(),
+		Stream:   1,
+		Method:   "download",
+		Born:     attached.GetEpoch(),
 	}}})
 	if f := stream.next(); f.GetBye().GetCode() != wire.Code_NOT_ATTACHED {
 		t.Errorf("the byte stream gets %v", f)
@@ -454,9 +481,12 @@ func TestRoomMovesWithoutAMember(t *testing.T) {
 	ctx := rig.Context(t)
 	room, err := c.Client().Open(ctx, baton.OpenOptions{ID: "room", Shared: true, Node: "n1"})
 	rig.Must(t, err)
-	idle := c.begin(dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0]), &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
-		Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true,
-	}}})
+	idle := c.begin(
+		dialQUIC(&accessCluster{testCluster: c, ctx: ctx}, c.User[0]),
+		&wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{
+			Version: wire.Version, Session: "room", Instance: randomBytes(wire.IDBytes), Secret: room.Secret(), Fresh: true,
+		}}},
+	)
 	if f := idle.next(); f.GetAttached() == nil {
 		t.Fatal(f)
 	}

@@ -36,12 +36,35 @@ func (n *Node) openOperator(context.Context) error {
 	n.keys.OnLockOut(client.CloseIdle) // other nodes refuse the requests of a connection with this node's former certificate
 	n.onClose.add(client.Close)
 	n.operator = operator.New(operator.Config{
-		ID: n.id, Name: n.cfg.Name, Data: n.cfg.Data, ClusterID: n.record.ClusterID,
-		Group: n.cluster, State: n.cluster.FSM(), CatchUp: n.catchUpBriefly, Director: n.director, Keys: n.keys, Levels: n.cluster.Levels, Access: n.access, Failures: n.backend,
-		Roster: n.roster, Members: n.members.List, Alive: n.liveness.alive, Services: n.services, Clock: n.cfg.Clock, Log: n.cfg.Log,
-		CloseLife: n.backend.CloseLife, ForgetAfter: n.cfg.ReplaceDeadAfter, Cells: n.cells, CellStats: n.cellLeader.Stats,
-		KeepReserve: n.keepReserve, Trust: n.trust, Audit: n.cfg.Audit, HTTP: client, Journals: journal.NewReader(n.journal, n.roster, n.services),
-		BackupKeys: n.cfg.BackupKeys, CheckBackupTarget: n.cfg.checkBackupTarget,
+		ID:                n.id,
+		Name:              n.cfg.Name,
+		Data:              n.cfg.Data,
+		ClusterID:         n.record.ClusterID,
+		Group:             n.cluster,
+		State:             n.cluster.FSM(),
+		CatchUp:           n.catchUpBriefly,
+		Director:          n.director,
+		Keys:              n.keys,
+		Levels:            n.cluster.Levels,
+		Access:            n.access,
+		Failures:          n.backend,
+		Roster:            n.roster,
+		Members:           n.members.List,
+		Alive:             n.liveness.alive,
+		Services:          n.services,
+		Clock:             n.cfg.Clock,
+		Log:               n.cfg.Log,
+		CloseLife:         n.backend.CloseLife,
+		ForgetAfter:       n.cfg.ReplaceDeadAfter,
+		Cells:             n.cells,
+		CellStats:         n.cellLeader.Stats,
+		KeepReserve:       n.keepReserve,
+		Trust:             n.trust,
+		Audit:             n.cfg.Audit,
+		HTTP:              client,
+		Journals:          journal.NewReader(n.journal, n.roster, n.services),
+		BackupKeys:        n.cfg.BackupKeys,
+		CheckBackupTarget: n.cfg.checkBackupTarget,
 		Local: operator.Local{
 			Ready: n.checkReady, Status: n.localStatus, Debug: n.monitor.DebugBundlePart, Served: n.worker.OwnershipIntervals,
 			Connections: func() []rpcnet.Conn { return n.server.ConnList() }, // the user port opens later
@@ -84,8 +107,16 @@ func (n *Node) localStatus() operator.LocalStatus {
 		l.Backup = n.backupStatus()
 		c := n.server.Stats()
 		l.Conns = admin.ConnCounts{
-			Open: n.server.ConnCount(), Full: c.Full, Resumed: c.Resumed, ZeroRTT: c.ZeroRTT, Refused: c.Refused, Overflown: c.Overflown,
-			WaitingMost: c.WaitingMost, WaitingMax: c.WaitingMax, SpreadUS: n.reconnectSpread().Listeners.Microseconds(), Standbys: n.worker.Standbys(),
+			Open:        n.server.ConnCount(),
+			Full:        c.Full,
+			Resumed:     c.Resumed,
+			ZeroRTT:     c.ZeroRTT,
+			Refused:     c.Refused,
+			Overflown:   c.Overflown,
+			WaitingMost: c.WaitingMost,
+			WaitingMax:  c.WaitingMax,
+			SpreadUS:    n.reconnectSpread().Listeners.Microseconds(),
+			Standbys:    n.worker.Standbys(),
 		}
 	}
 	return l

@@ -93,7 +93,11 @@ func BenchmarkAlarms(b *testing.B) {
 			}
 			all[i] = s
 			first := start.Add(time.Duration(i) * span / time.Duration(each*sessions))
-			if _, err = s.Call(ctx, "set", fmt.Append(nil, min(each, b.N-i*each), " ", first.UnixNano(), " ", int64(span/each))); err != nil {
+			if _, err = s.Call(
+				ctx,
+				"set",
+				fmt.Append(nil, min(each, b.N-i*each), " ", first.UnixNano(), " ", int64(span/each)),
+			); err != nil {
 				return err
 			}
 			return s.Detach(ctx)

@@ -11,7 +11,15 @@ import (
 )
 
 func TestNodesAnnounceTheirProxy(t *testing.T) {
-	entry := &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel}}}}}
+	entry := &wire.Entry{
+		Commands: []*wire.Command{
+			{
+				Kind: &wire.Command_InitCluster{
+					InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: wire.FeatureLevel},
+				},
+			},
+		},
+	}
 	for name, url := range map[string]string{"n1": "https://example.com/n1", "n2": ""} {
 		n := &Node{cfg: Config{Web: &Web{AdvertiseURL: url}}, userAddr: name + ":7400", mgmtAddr: name + ":7401"}
 		entry.Commands = append(entry.Commands, &wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{

@@ -57,7 +57,11 @@ func connectApp(t *testing.T, c *testCluster, token, typ string) *scriptedApp {
 		rig.Must(t, err)
 		ws.SetReadLimit(-1)
 		a.conns = append(a.conns, ws)
-		a.write(ws, `{"type":"hello","types":{%q:{"calls":{"add":{},"echo":{},"reset":{"internal":true}},"queries":{"get":{}},"alarms":{"ring":{}},"tasks":{"work":{"attempts":1,"backoff_ms":1}}}}}`, typ)
+		a.write(
+			ws,
+			`{"type":"hello","types":{%q:{"calls":{"add":{},"echo":{},"reset":{"internal":true}},"queries":{"get":{}},"alarms":{"ring":{}},"tasks":{"work":{"attempts":1,"backoff_ms":1}}}}}`,
+			typ,
+		)
 		greeted := make(chan struct{})
 		go a.read(ws, sync.OnceFunc(func() { close(greeted) }))
 		<-greeted
@@ -204,7 +208,10 @@ func createAppToken(t *testing.T, c *testCluster, name, prefix string) string {
 // TestApps gives each subtest its own session type and token on one cluster.
 func TestApps(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HTTPAddr = &server.Web{}, "127.0.0.1:0" }})
+	c := startCluster(
+		t,
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HTTPAddr = &server.Web{}, "127.0.0.1:0" }},
+	)
 	a := c.Admin()
 	t.Cleanup(func() { // after the subtests
 		top, err := a.Top(context.Background(), admin.TopRequest{})
@@ -423,7 +430,8 @@ func testAppTask(t *testing.T, _ *testCluster, s *appSession, connect func() *sc
 	next := connect()
 	a.disconnect()
 	second := next.expect("task")
-	if second.Attempt != 2 || !second.Suspect || string(second.Checkpoint) != "1" || string(second.Input) != "5" || second.Request != first.Request {
+	if second.Attempt != 2 || !second.Suspect || string(second.Checkpoint) != "1" || string(second.Input) != "5" ||
+		second.Request != first.Request {
 		t.Errorf("the second attempt is %+v", second)
 	}
 	next.respond(second, "result", `"reply":6`)
@@ -532,7 +540,10 @@ func testAppPlaced(t *testing.T, c *testCluster, s *appSession, connect func() *
 	rig.Eventually(t, "the status reports the nodes without the app", func() bool {
 		st := statusAt(t, c, s.node)
 		isWell := func(n admin.NodeStatus) bool {
-			return !slices.ContainsFunc(n.Faults, func(f admin.Fault) bool { return f.Code == admin.FaultNoApp && strings.Contains(f.Message, "placed:") })
+			return !slices.ContainsFunc(
+				n.Faults,
+				func(f admin.Fault) bool { return f.Code == admin.FaultNoApp && strings.Contains(f.Message, "placed:") },
+			)
 		}
 		return !st.Healthy && len(slices.DeleteFunc(st.Nodes, isWell)) == last
 	})
@@ -569,7 +580,10 @@ func TestUnknownTypeFailsPromptly(t *testing.T) {
 // although the cluster has never had it, as after a restore.
 func TestQueryWaitsForApp(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HandlerTimeout = &server.Web{}, 20*time.Millisecond }})
+	c := startCluster(
+		t,
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Web, cfg.HandlerTimeout = &server.Web{}, 20*time.Millisecond }},
+	)
 	createAppToken(t, c, "app", "cart:")
 	s := openAppSession(t, c, "cart")
 	ctx, cancel := context.WithTimeout(s.ctx, 300*time.Millisecond)
@@ -621,7 +635,9 @@ func testAppItems(t *testing.T, c *testCluster, s *appSession, connect func() *s
 		a.respond(m, "result", `"edits":[{"op":"append","list":"l"},`+edit+`]`)
 		done(want)
 	}
-	if page, err := c.Admin().ReadItems(s.ctx, admin.ItemsRequest{ID: s.id, Collection: "l"}); err != nil || page.Collection.Name != "app:l" || len(page.Items) != 1 {
+	if page, err := c.Admin().
+		ReadItems(s.ctx, admin.ItemsRequest{ID: s.id, Collection: "l"}); err != nil || page.Collection.Name != "app:l" ||
+		len(page.Items) != 1 {
 		t.Errorf("the operator reads %+v, %v", page, err)
 	}
 }

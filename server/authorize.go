@@ -89,15 +89,30 @@ func noAuthorize(_ context.Context, r AuthRequest) (Identity, error) {
 	if r.Resume {
 		return Identity{}, nil
 	}
-	return Identity{}, wire.Errorf(wire.Code_NOT_AUTHORISED, "an open token is needed to open a session here: the back end gets one for you with `baton open-token` or the admin API")
+	return Identity{}, wire.Errorf(
+		wire.Code_NOT_AUTHORISED,
+		"an open token is needed to open a session here: the back end gets one for you with `baton open-token` or the admin API",
+	)
 }
 
 // adaptAuthorize converts Config.Authorize to the types of package access.
-func adaptAuthorize(authorize func(context.Context, AuthRequest) (Identity, error)) func(context.Context, access.AuthRequest) (access.Identity, error) {
+func adaptAuthorize(
+	authorize func(context.Context, AuthRequest) (Identity, error),
+) func(context.Context, access.AuthRequest) (access.Identity, error) {
 	return func(ctx context.Context, r access.AuthRequest) (access.Identity, error) {
 		id, err := authorize(ctx, AuthRequest{
-			Credentials: r.Credentials, Remote: r.Remote, Transport: r.Transport, Session: r.Session, Resume: r.Resume, Login: r.Login,
-			Permission: r.Permission, Previous: (*Identity)(r.Previous), TTL: r.TTL, Shared: r.Shared, GeneratedID: r.GeneratedID, Now: r.Now,
+			Credentials:  r.Credentials,
+			Remote:       r.Remote,
+			Transport:    r.Transport,
+			Session:      r.Session,
+			Resume:       r.Resume,
+			Login:        r.Login,
+			Permission:   r.Permission,
+			Previous:     (*Identity)(r.Previous),
+			TTL:          r.TTL,
+			Shared:       r.Shared,
+			GeneratedID:  r.GeneratedID,
+			Now:          r.Now,
 			FeatureLevel: r.FeatureLevel,
 		})
 		return access.Identity(id), err

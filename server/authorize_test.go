@@ -43,7 +43,10 @@ func (d *door) authorize(_ context.Context, r server.AuthRequest) (server.Identi
 
 func (c *testCluster) clientWith(token string, addrs ...string) *baton.Client {
 	c.t.Helper()
-	cl, err := baton.Dial(rig.Context(c.t), baton.ClientConfig{Addrs: addrs, PKI: c.PKI, RelayOnly: len(addrs) == 1, Credentials: baton.Token(token)})
+	cl, err := baton.Dial(
+		rig.Context(c.t),
+		baton.ClientConfig{Addrs: addrs, PKI: c.PKI, RelayOnly: len(addrs) == 1, Credentials: baton.Token(token)},
+	)
 	rig.Must(c.t, err)
 	c.t.Cleanup(func() { _ = cl.Close() })
 	return cl
@@ -103,7 +106,11 @@ func TestStrangersOpenNothing(t *testing.T) {
 func (c *testCluster) openByWebSocket(ctx context.Context, credentials string) wire.Code {
 	c.t.Helper()
 	return c.firstFrame(ctx, c.User[0], &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Version: wire.Version, Session: "web", Secret: make([]byte, wire.SecretBytes), Nonce: make([]byte, wire.IDBytes), Instance: make([]byte, wire.IDBytes),
+		Version:     wire.Version,
+		Session:     "web",
+		Secret:      make([]byte, wire.SecretBytes),
+		Nonce:       make([]byte, wire.IDBytes),
+		Instance:    make([]byte, wire.IDBytes),
 		Credentials: []byte(credentials),
 	}}}).GetBye().GetCode()
 }
@@ -205,7 +212,10 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 	t.Parallel()
 	var frozen atomic.Value
 	d := &door{}
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Mux = d.authorize, whoami(&frozen) }})
+	c := startCluster(
+		t,
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.Mux = d.authorize, whoami(&frozen) }},
+	)
 	ctx := rig.Context(t)
 	s, err := c.clientWith("good", c.User...).Open(ctx, baton.OpenOptions{ID: "s"})
 	rig.Must(t, err)
@@ -220,7 +230,14 @@ func TestSessionOutlivesItsCredentials(t *testing.T) {
 		rig.Must(t, err)
 		streamed, err := st.RecvMessage()
 		rig.Must(t, err)
-		if who := []string{string(called.Payload), string(queried.Payload), string(streamed)}; !slices.Equal(who, []string{"ada", "ada", "ada"}) {
+		if who := []string{
+			string(called.Payload),
+			string(queried.Payload),
+			string(streamed),
+		}; !slices.Equal(
+			who,
+			[]string{"ada", "ada", "ada"},
+		) {
 			t.Errorf("%s the handlers get the identities %q", when, who)
 		}
 	}

@@ -39,9 +39,17 @@ func (n *Node) scheduleBackups() (stop func()) {
 		return func() {}
 	}
 	n.schedule = autobackup.New(autobackup.Config{
-		Target: b.To, Every: cmp.Or(b.Every, BackupEveryDefault), Keep: cmp.Or(b.Keep, BackupKeepDefault), Timeout: cmp.Or(b.Timeout, BackupTimeoutDefault),
-		Encrypted: len(n.cfg.BackupKeys) > 0, ClusterID: n.record.ClusterID(), Open: n.operator.OpenBackup, KeepReserve: n.keepReserve,
-		Wall: n.wall, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Target:      b.To,
+		Every:       cmp.Or(b.Every, BackupEveryDefault),
+		Keep:        cmp.Or(b.Keep, BackupKeepDefault),
+		Timeout:     cmp.Or(b.Timeout, BackupTimeoutDefault),
+		Encrypted:   len(n.cfg.BackupKeys) > 0,
+		ClusterID:   n.record.ClusterID(),
+		Open:        n.operator.OpenBackup,
+		KeepReserve: n.keepReserve,
+		Wall:        n.wall,
+		Clock:       n.cfg.Clock,
+		Log:         n.cfg.Log,
 		Cells: func() (own string, all []string) {
 			n.cluster.FSM().View(func(st *store.Reader) {
 				own = st.Cells().Own().GetName()

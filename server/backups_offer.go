@@ -36,7 +36,11 @@ func (o policyOffer) try(ctx context.Context) bool {
 	})
 	if store.PolicyWithFlags(policy, o.flags) == policy {
 		if parts := differences(o.flags, policy); len(parts) > 0 {
-			o.log.Warn("the cluster's backup policy differs from this node's settings, and stays: correct the settings, or use `baton snapshot policy set`", "differs_in", parts)
+			o.log.Warn(
+				"the cluster's backup policy differs from this node's settings, and stays: correct the settings, or use `baton snapshot policy set`",
+				"differs_in",
+				parts,
+			)
 		}
 		return true
 	}

@@ -21,9 +21,16 @@ const UserRateDefault = 2 << 20
 func (n *Node) openGate(context.Context) error {
 	strangers, users := n.cfg.memory().ClientLimits(env.FileLimit())
 	n.budget = connlimit.NewBudget(connlimit.Config{Strangers: strangers, Users: users, Clock: n.cfg.Clock, Log: n.cfg.Log})
-	n.gate = admission.NewGate(admission.Config{UserRate: n.cfg.UserRate, View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log})
+	n.gate = admission.NewGate(
+		admission.Config{UserRate: n.cfg.UserRate, View: n.cluster.FSM().View, Clock: n.cfg.Clock, Wall: n.wall, Log: n.cfg.Log},
+	)
 	n.callers = access.NewCallers(access.CallersConfig{
-		Gate: n.gate, View: n.cluster.FSM().View, Subscribe: n.cluster.FSM().Subscribe, Roster: n.roster, Cells: n.cells, Clock: n.cfg.Clock,
+		Gate:      n.gate,
+		View:      n.cluster.FSM().View,
+		Subscribe: n.cluster.FSM().Subscribe,
+		Roster:    n.roster,
+		Cells:     n.cells,
+		Clock:     n.cfg.Clock,
 		Serve: func(st *rpcnet.Stream, first *wire.ClientFrame, who worker.Admission) {
 			n.worker.Serve(st, first, who) // the worker is constructed later, and before a port serves
 		},

@@ -103,7 +103,12 @@ func TestCellsFormAndStayApart(t *testing.T) {
 	step("a node's name is unique in the cluster", func(t *testing.T) {
 		i := c.Reserve("c1")
 		for _, cell := range []string{"c1", "c3"} {
-			c.expectRefusal(t, "belongs to a node of another cell", func(cfg *server.Config) { wipe(cfg); cfg.Name, cfg.Cell = "n7", cell }, i)
+			c.expectRefusal(
+				t,
+				"belongs to a node of another cell",
+				func(cfg *server.Config) { wipe(cfg); cfg.Name, cfg.Cell = "n7", cell },
+				i,
+			)
 		}
 	})
 	step("a wiped first cell forms no new cluster", func(t *testing.T) {

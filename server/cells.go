@@ -11,9 +11,17 @@ import (
 // openCellClient connects the node to the other cells of its cluster, if there are any.
 func (n *Node) openCellClient(context.Context) error {
 	n.cells = cells.NewClient(cells.Config{
-		Self: n.id, Log: n.cluster, View: n.cluster.FSM().View, Peers: n.peers, Services: n.services, Join: n.cfg.Join, Clock: n.cfg.Clock, Logger: n.cfg.Log,
+		Self:       n.id,
+		Log:        n.cluster,
+		View:       n.cluster.FSM().View,
+		Peers:      n.peers,
+		Services:   n.services,
+		Join:       n.cfg.Join,
+		Clock:      n.cfg.Clock,
+		Logger:     n.cfg.Log,
 		SpareBytes: n.cluster.SpareBytes,
-		CheckReady: n.checkReady, Serves: func() bool { return n.worker.Router().CheckServing() == nil }, // no ping arrives before the worker exists
+		CheckReady: n.checkReady,
+		Serves:     func() bool { return n.worker.Router().CheckServing() == nil }, // no ping arrives before the worker exists
 	})
 	n.onClose.add(n.cells.Close)
 	return nil

@@ -80,7 +80,12 @@ func (c apiClient) with(name, value string) apiClient {
 func (c apiClient) send(line string) *http.Response {
 	c.t.Helper()
 	parts := append(strings.SplitN(line, " ", 3), "")
-	req, err := http.NewRequestWithContext(rig.Context(c.t), parts[0], "http://"+c.addr+"/v1/sessions/"+parts[1], strings.NewReader(parts[2]))
+	req, err := http.NewRequestWithContext(
+		rig.Context(c.t),
+		parts[0],
+		"http://"+c.addr+"/v1/sessions/"+parts[1],
+		strings.NewReader(parts[2]),
+	)
 	rig.Must(c.t, err)
 	for i := 0; i < len(c.headers); i += 2 {
 		req.Header.Set(c.headers[i], c.headers[i+1])

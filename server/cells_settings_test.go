@@ -28,7 +28,10 @@ type settingsTest struct {
 func TestSettingsCoverAllCells(t *testing.T) {
 	t.Parallel()
 	c := &settingsTest{t: t, ctx: rig.Context(t)}
-	c.testCluster = startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.ByteBudget = byName, c.budget }})
+	c.testCluster = startCluster(
+		t,
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Authorize, cfg.ByteBudget = byName, c.budget }},
+	)
 	c.inFirst = c.Admin()
 	// These settings are older than the second cell.
 	_, _, err := c.inFirst.CreateAPIToken(c.ctx, admin.APITokenRequest{Name: "early", Life: time.Hour})
@@ -106,7 +109,10 @@ func (c *settingsTest) checkTokensAndLimits() {
 	if limits, err := c.inNext.Limits(c.ctx); err != nil || limits.ByteBudget.Limit != 1<<28 || limits.Identity.Sessions != 50 {
 		t.Errorf("the second cell's limits are %+v, %v", limits, err)
 	}
-	if u, err := c.inNext.FinalizeUpgrade(c.ctx); wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY && (err != nil || u.From != server.FeatureLevel || u.To != u.From) {
+	if u, err := c.inNext.FinalizeUpgrade(
+		c.ctx,
+	); wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY &&
+		(err != nil || u.From != server.FeatureLevel || u.To != u.From) {
 		t.Errorf("finalize: %+v, %v", u, err)
 	}
 }
@@ -135,7 +141,11 @@ func (c *settingsTest) checkRevocations(room *baton.Session) {
 	if out, err := c.Nodes[3].Access().Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"}); err != nil || out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
-	if out, err := c.inFirst.Disconnect(c.ctx, admin.DisconnectRequest{Session: room.ID(), Identity: "bob"}); err != nil || out.Clients != 2 {
+	if out, err := c.inFirst.Disconnect(
+		c.ctx,
+		admin.DisconnectRequest{Session: room.ID(), Identity: "bob"},
+	); err != nil ||
+		out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
 	c.refuses(c.ctx, "at once", "eve", room, baton.ErrRevoked)
@@ -145,7 +155,12 @@ func (c *settingsTest) checkRevocations(room *baton.Session) {
 	want := []admin.RevocationKey{{Identity: "early"}, {Identity: "eve"}, {Session: room.ID(), Identity: "bob"}}
 	for _, n := range []*server.Node{c.Nodes[0], c.Nodes[3]} {
 		list, err := n.Access().Revocations(c.ctx, admin.RevocationKey{})
-		if err != nil || !slices.EqualFunc(list, want, func(r admin.Revocation, key admin.RevocationKey) bool { return r.RevocationKey == key && r.By != "" }) {
+		if err != nil ||
+			!slices.EqualFunc(
+				list,
+				want,
+				func(r admin.Revocation, key admin.RevocationKey) bool { return r.RevocationKey == key && r.By != "" },
+			) {
 			t.Fatalf("%s lists %+v, %v", n.Name(), list, err)
 		}
 	}
@@ -166,7 +181,10 @@ func (c *settingsTest) checkEnrolment() {
 	token, _, err := c.inNext.CreateJoinToken(c.ctx, admin.JoinTokenRequest{})
 	rig.Must(c.t, err)
 	enrol := func(name string) error {
-		return server.Enrol(c.ctx, server.EnrolConfig{Token: token, Addrs: c.Mgmt[3:], Name: name, Host: "127.0.0.1", PKI: filepath.Join(c.t.TempDir(), "pki")})
+		return server.Enrol(
+			c.ctx,
+			server.EnrolConfig{Token: token, Addrs: c.Mgmt[3:], Name: name, Host: "127.0.0.1", PKI: filepath.Join(c.t.TempDir(), "pki")},
+		)
 	}
 	wantCode(c.t, enrol(c.Name(4)), wire.Code_NAME_IN_USE)
 	rig.Must(c.t, enrol("new"))

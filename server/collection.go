@@ -174,7 +174,12 @@ type MapPage[T any] struct {
 // Read returns a page of the items that r selects.
 func (m TypedMap[T]) Read(from Source, r Range) (MapPage[T], error) {
 	items := []MapItem[T]{}
-	more, err := m.c.read(from, &wire.Read{Prefix: r.Prefix, After: r.After}, r.Limit, func(key string, v T) { items = append(items, MapItem[T]{key, v}) })
+	more, err := m.c.read(
+		from,
+		&wire.Read{Prefix: r.Prefix, After: r.After},
+		r.Limit,
+		func(key string, v T) { items = append(items, MapItem[T]{key, v}) },
+	)
 	if err != nil {
 		return MapPage[T]{}, err
 	}

@@ -38,7 +38,10 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 	t.Run("sizes", func(t *testing.T) {
 		info, err := operator.Session(ctx, "s")
 		rig.Must(t, err)
-		want := []admin.CollectionInfo{{Name: "notes", Kind: admin.KindList, Items: 3, Last: 3, Bytes: 204}, {Name: "numbers", Kind: admin.KindMap, Items: 3, Bytes: 201}}
+		want := []admin.CollectionInfo{
+			{Name: "notes", Kind: admin.KindList, Items: 3, Last: 3, Bytes: 204},
+			{Name: "numbers", Kind: admin.KindMap, Items: 3, Bytes: 201},
+		}
 		if !slices.Equal(info.Contents.Collections, want) {
 			t.Errorf("the collections are %+v", info.Contents.Collections)
 		}
@@ -46,7 +49,10 @@ func TestOperatorsAndBackEndsSeeCollections(t *testing.T) {
 			"internal": `[{"name":"notes","kind":"list","items":3,"last":3,"bytes":204},{"name":"numbers","kind":"map","items":3,"bytes":201}]`,
 			"close":    "permission_denied",
 		} {
-			token, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: permission, Role: admin.RoleBackend, Permission: permission})
+			token, _, err := operator.CreateAPIToken(
+				ctx,
+				admin.APITokenRequest{Name: permission, Role: admin.RoleBackend, Permission: permission},
+			)
 			rig.Must(t, err)
 			for path, want := range map[string]string{"collections": want, "queries/baton.read": "bad_request"} {
 				if got := getAs(t, token, "http://"+c.User[0]+"/v1/sessions/s/"+path); !strings.Contains(got, want) {

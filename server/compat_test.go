@@ -90,7 +90,12 @@ func TestOpensFormerData(t *testing.T) {
 			if len(pushed) != 1 || pushed[0] != "unread" {
 				t.Errorf("pushes that were never read: %q", pushed)
 			}
-			if _, err := client.Resume(ctx, "closed", formerSecret); baton.CodeOf(err) != baton.ErrUnknownSession.Code && baton.CodeOf(err) != baton.ErrSessionClosed.Code {
+			if _, err := client.Resume(
+				ctx,
+				"closed",
+				formerSecret,
+			); baton.CodeOf(err) != baton.ErrUnknownSession.Code &&
+				baton.CodeOf(err) != baton.ErrSessionClosed.Code {
 				t.Errorf("a session that was closed: %v", err)
 			}
 			// The keys were rotated once: both generations open.
@@ -113,7 +118,10 @@ func TestRefusesUnreleasedData(t *testing.T) {
 		return b
 	}
 	before, data := content(), filepath.Join(dir, "n1")
-	_, opened := Open(t.Context(), Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1})
+	_, opened := Open(
+		t.Context(),
+		Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1},
+	)
 	_, recovered := Recover(NewCluster{Data: data}, true)
 	for _, err := range []error{opened, recovered} {
 		if wire.CodeOf(err) != wire.Code_WRONG_VERSION {

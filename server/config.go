@@ -263,7 +263,10 @@ func (c Config) check() (Config, error) {
 	need(c.AdvertiseMgmt == "" || env.IsHostPort(c.AdvertiseMgmt), "AdvertiseMgmt must be host:port")
 	need(c.Expect > 0 || len(c.Join) > 0, "Expect or Join is needed: to form a cluster, or to find one")
 	need(c.Expect <= 1 || len(c.Join) > 0, "Expect above 1 needs Join")
-	need(c.Cell == "" || wire.CheckCellName(c.Cell) == nil, "Cell must have up to 63 lower-case letters, digits and hyphens, and begin with no hyphen")
+	need(
+		c.Cell == "" || wire.CheckCellName(c.Cell) == nil,
+		"Cell must have up to 63 lower-case letters, digits and hyphens, and begin with no hyphen",
+	)
 	need(c.Cell == "" || c.Cell == wire.FirstCellName || len(c.Join) > 0, "Cell needs Join: a further cell forms in a running cluster")
 	need(c.TargetVoters >= 0, "TargetVoters must not be negative")
 	need(c.Expect >= 0, "Expect must not be negative")

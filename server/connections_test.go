@@ -142,10 +142,21 @@ func TestConnectionMovesInPart(t *testing.T) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	var typed *baton.Error
-	if _, err := a.MigrateConnection(ctx, "n2", 1<<40, admin.MigrateRequest{To: "n1"}); !errors.As(err, &typed) || typed.Code.String() != "bad_request" {
+	if _, err := a.MigrateConnection(
+		ctx,
+		"n2",
+		1<<40,
+		admin.MigrateRequest{To: "n1"},
+	); !errors.As(err, &typed) ||
+		typed.Code.String() != "bad_request" {
 		t.Errorf("a connection that is not there: %v", err)
 	}
-	if _, err := a.Connections(context.WithoutCancel(ctx), admin.ConnectionFilter{Node: "n9"}); baton.CodeOf(err).String() != "unknown_worker" {
+	if _, err := a.Connections(
+		context.WithoutCancel(ctx),
+		admin.ConnectionFilter{Node: "n9"},
+	); baton.CodeOf(err).
+		String() !=
+		"unknown_worker" {
 		t.Errorf("a node that is not there: %v", err)
 	}
 }

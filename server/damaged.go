@@ -14,9 +14,19 @@ import (
 // repairDamagedNode runs a node whose files are damaged until it has replaced them. cfg has its defaults.
 func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bool, err error) {
 	repair := recovery.RepairConfig{
-		Name: cfg.Name, Data: cfg.Data, PKI: cfg.PKI, MgmtAddr: cfg.MgmtAddr, Cell: cfg.Cell, Join: cfg.Join, Profile: cluster.Profile(cfg.profile()),
+		Name:      cfg.Name,
+		Data:      cfg.Data,
+		PKI:       cfg.PKI,
+		MgmtAddr:  cfg.MgmtAddr,
+		Cell:      cfg.Cell,
+		Join:      cfg.Join,
+		Profile:   cluster.Profile(cfg.profile()),
 		Advertise: func(bound net.Addr) string { return advertisedAddr(cfg.AdvertiseMgmt, cfg.AdvertiseHost, bound) },
-		Disk:      cfg.Disk, Room: cfg.newVolume(), Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
+		Disk:      cfg.Disk,
+		Room:      cfg.newVolume(),
+		Network:   cfg.Network,
+		Clock:     cfg.Clock,
+		Log:       cfg.Log,
 	}
 	if cfg.HTTPAddr != "" {
 		repair.ServeHealth = func(identity *pki.Identity, node *cluster.Damaged) (func(), error) {

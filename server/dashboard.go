@@ -16,7 +16,12 @@ import (
 const dashboardTimeout = 10 * time.Second
 
 // newDashboard returns the dashboard of the HTTP port.
-func newDashboard(o *operator.Operator, findToken func(hash []byte) (*wire.APIToken, error), gate *admission.Gate, log *slog.Logger) http.Handler {
+func newDashboard(
+	o *operator.Operator,
+	findToken func(hash []byte) (*wire.APIToken, error),
+	gate *admission.Gate,
+	log *slog.Logger,
+) http.Handler {
 	return dashboard.Handler(dashboard.RequireToken(dashboard.API(operator.NewViewer(o), dashboardTimeout), findToken, gate, log))
 }
 

@@ -95,7 +95,13 @@ func TestDashboard(t *testing.T) {
 	})
 	t.Run("no changes and no values", func(t *testing.T) {
 		for _, path := range reads {
-			if body := expect(t, http.StatusOK, token, "GET api/"+path); strings.Contains(body, "confidential") || strings.Contains(body, "Y29uZmlkZW50aWFs") {
+			if body := expect(
+				t,
+				http.StatusOK,
+				token,
+				"GET api/"+path,
+			); strings.Contains(body, "confidential") ||
+				strings.Contains(body, "Y29uZmlkZW50aWFs") {
 				t.Errorf("%s returns a value: %s", path, body)
 			}
 		}
@@ -115,13 +121,16 @@ func TestDashboard(t *testing.T) {
 			t.Errorf("clients %+v, acts %+v", got.Clients, got.History.Acts)
 		}
 		contents := got.Session.Contents
-		if len(contents.Keys) != admin.SessionKeysMax || contents.KeyCount != admin.SessionKeysMax+1 || contents.Keys[0] != (admin.KeySize{Key: "k000", Bytes: 12}) {
+		if len(contents.Keys) != admin.SessionKeysMax || contents.KeyCount != admin.SessionKeysMax+1 ||
+			contents.Keys[0] != (admin.KeySize{Key: "k000", Bytes: 12}) {
 			t.Errorf("%d of %d keys, first %+v", len(contents.Keys), contents.KeyCount, contents.Keys[0])
 		}
-		if a := contents.Alarms; len(a) != 1 || a[0].Name != "remind" || a[0].EveryUS != 60e6 || a[0].DueInUS <= 0 || a[0].DueInUS > 3600e6 {
+		if a := contents.Alarms; len(a) != 1 || a[0].Name != "remind" || a[0].EveryUS != 60e6 || a[0].DueInUS <= 0 ||
+			a[0].DueInUS > 3600e6 {
 			t.Errorf("alarms: %+v", a)
 		}
-		if l := contents.Tasks; len(l) != 1 || l[0].Name != "export" || l[0].Key != "pdf" || l[0].State != admin.TaskRunning || l[0].Node != got.Session.Owner {
+		if l := contents.Tasks; len(l) != 1 || l[0].Name != "export" || l[0].Key != "pdf" || l[0].State != admin.TaskRunning ||
+			l[0].Node != got.Session.Owner {
 			t.Errorf("tasks: %+v", l)
 		}
 	})

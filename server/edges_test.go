@@ -220,7 +220,13 @@ func TestRetryWhileTheHandlerRunsAtTheFormerOwner(t *testing.T) {
 	r := openRaw(ctx, t, c, "n1")
 	epoch := r.attached(ctx).GetEpoch()
 	wantReply(t, r.call(1, 1, 1, "count", "n"), "1")
-	r.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 2, Attempt: 1, Prev: 1, Ack: 2, Method: "slow", Payload: []byte("n")}}})
+	r.send(
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Request{
+				Request: &wire.Request{Seq: 2, Attempt: 1, Prev: 1, Ack: 2, Method: "slow", Payload: []byte("n")},
+			},
+		},
+	)
 	var owner int
 	select {
 	case owner = <-entered:

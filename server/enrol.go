@@ -36,6 +36,13 @@ func Enrolled(dir, name string) bool { return pki.Enrolled(dir, name) }
 // NAME_IN_USE, NO_AUTHORITY.
 func Enrol(ctx context.Context, cfg EnrolConfig) error {
 	return recovery.Enrol(ctx, recovery.EnrolConfig{
-		Token: cfg.Token, Addrs: cfg.Addrs, Name: cfg.Name, Host: cfg.Host, PKI: cfg.PKI, Log: cfg.Log, Network: cfg.Network, Clock: cfg.Clock,
+		Token:   cfg.Token,
+		Addrs:   cfg.Addrs,
+		Name:    cfg.Name,
+		Host:    cfg.Host,
+		PKI:     cfg.PKI,
+		Log:     cfg.Log,
+		Network: cfg.Network,
+		Clock:   cfg.Clock,
 	})
 }

@@ -53,7 +53,14 @@ func TestJoinByToken(t *testing.T) {
 	dir, err := c.enrol("n4", text)
 	rig.Must(t, err)
 	n, err := server.Open(ctx, server.Config{
-		Name: "n4", Data: filepath.Join(c.Dir, "n4"), PKI: dir, UserAddr: rig.FreeAddr(t), MgmtAddr: rig.FreeAddr(t), Join: c.Mgmt, Profile: "local", Authorize: server.Anyone,
+		Name:      "n4",
+		Data:      filepath.Join(c.Dir, "n4"),
+		PKI:       dir,
+		UserAddr:  rig.FreeAddr(t),
+		MgmtAddr:  rig.FreeAddr(t),
+		Join:      c.Mgmt,
+		Profile:   "local",
+		Authorize: server.Anyone,
 	})
 	rig.Must(t, err)
 	defer n.Close()
@@ -149,7 +156,14 @@ func strangerAt(t *testing.T, addr string) {
 	rig.Must(t, pki.Init(dir))
 	rig.Must(t, pki.Issue(dir, "stranger", []string{"127.0.0.1"}))
 	n, err := server.Open(rig.Context(t), server.Config{
-		Name: "stranger", Data: t.TempDir(), PKI: dir, UserAddr: rig.FreeAddr(t), MgmtAddr: addr, Expect: 1, Profile: "local", Authorize: server.Anyone,
+		Name:      "stranger",
+		Data:      t.TempDir(),
+		PKI:       dir,
+		UserAddr:  rig.FreeAddr(t),
+		MgmtAddr:  addr,
+		Expect:    1,
+		Profile:   "local",
+		Authorize: server.Anyone,
 	})
 	rig.Must(t, err)
 	t.Cleanup(func() { _ = n.Close() })
@@ -162,7 +176,14 @@ func TestLeaveAsksOthersThanAStranger(t *testing.T) {
 	c, ctx := startCluster(t, testcluster.Options{}), rig.Context(t)
 	rig.Must(t, pki.Issue(c.PKI, "n4", []string{"127.0.0.1"}))
 	spare, err := server.Open(ctx, server.Config{
-		Name: "n4", Data: filepath.Join(c.Dir, "n4"), PKI: c.PKI, UserAddr: rig.FreeAddr(t), MgmtAddr: rig.FreeAddr(t), Join: c.Mgmt, Profile: "local", Authorize: server.Anyone,
+		Name:      "n4",
+		Data:      filepath.Join(c.Dir, "n4"),
+		PKI:       c.PKI,
+		UserAddr:  rig.FreeAddr(t),
+		MgmtAddr:  rig.FreeAddr(t),
+		Join:      c.Mgmt,
+		Profile:   "local",
+		Authorize: server.Anyone,
 	})
 	rig.Must(t, err)
 	defer spare.Close()

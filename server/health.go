@@ -69,8 +69,18 @@ func (n *Node) monitorSources() *monitor.Sources {
 		return nil
 	}
 	src := &monitor.Sources{
-		Group: n.cluster, View: n.cluster.FSM().View, Gossip: n.members, Worker: n.worker, Tasks: n.tasks.Stats, LeaseLeft: n.keeper.LeaseLeft,
-		Detection: n.director.DetectionStatus, UserPort: n.server, Callers: n.gate.Stats, ClientMemory: n.budget.Stats, Meter: n.meter, Journal: n.journal.Stats,
+		Group:        n.cluster,
+		View:         n.cluster.FSM().View,
+		Gossip:       n.members,
+		Worker:       n.worker,
+		Tasks:        n.tasks.Stats,
+		LeaseLeft:    n.keeper.LeaseLeft,
+		Detection:    n.director.DetectionStatus,
+		UserPort:     n.server,
+		Callers:      n.gate.Stats,
+		ClientMemory: n.budget.Stats,
+		Meter:        n.meter,
+		Journal:      n.journal.Stats,
 	}
 	src.Database = n.cluster.DatabaseStats
 	src.BrokenLinks = n.links.Broken

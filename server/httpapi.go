@@ -25,8 +25,15 @@ func (n *Node) openGateways(context.Context) error {
 // openHTTPAPI constructs the HTTP API of the web port.
 func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 	api := httpapi.New(httpapi.Config{
-		Sessions: n.backend, Views: n.web.views, Gate: n.gate, Signer: n.identity, Wall: n.wall, AwaitedToken: n.cfg.Web.AwaitedToken,
-		Logins: n.worker.Logins(), CreateOpenToken: n.keys.CreateOpenTokenFor, Revoke: n.access.Disconnect,
+		Sessions:        n.backend,
+		Views:           n.web.views,
+		Gate:            n.gate,
+		Signer:          n.identity,
+		Wall:            n.wall,
+		AwaitedToken:    n.cfg.Web.AwaitedToken,
+		Logins:          n.worker.Logins(),
+		CreateOpenToken: n.keys.CreateOpenTokenFor,
+		Revoke:          n.access.Disconnect,
 		Authorize: func(ctx context.Context, c httpapi.Client) (worker.Admission, error) {
 			return admitRequest(ctx, auth, c)
 		},
@@ -43,7 +50,13 @@ func (n *Node) openHTTPAPI(auth *access.Authorizer) *httpapi.API {
 // admitRequest authorizes the sender of an HTTP request by the rules of the other transports.
 func admitRequest(ctx context.Context, auth *access.Authorizer, c httpapi.Client) (worker.Admission, error) {
 	r := access.AuthRequest{
-		Credentials: c.Credentials, Remote: c.Remote, Transport: "http", Session: c.Session, Resume: c.Open == nil, Login: c.Login, Permission: baton.Permission(c.Permission),
+		Credentials: c.Credentials,
+		Remote:      c.Remote,
+		Transport:   "http",
+		Session:     c.Session,
+		Resume:      c.Open == nil,
+		Login:       c.Login,
+		Permission:  baton.Permission(c.Permission),
 	}
 	r.IdentityTag = c.IdentityTag
 	if c.Open != nil {

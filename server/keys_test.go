@@ -77,7 +77,8 @@ func TestKeysRotateOnALiveCluster(t *testing.T) {
 	ctx := rig.Context(t)
 	a := c.Admin()
 	ring := adopted(t, a, 1) // made with the cluster
-	if len(ring.Generations) != 2 || ring.Generations[1].By == "" || ring.Generations[1].DropsInUS != -1 || ring.Generations[0].DropsInUS < 0 {
+	if len(ring.Generations) != 2 || ring.Generations[1].By == "" || ring.Generations[1].DropsInUS != -1 ||
+		ring.Generations[0].DropsInUS < 0 {
 		t.Fatalf("%+v", ring.Generations)
 	}
 	client := c.Client(c.User[0])

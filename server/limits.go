@@ -112,14 +112,26 @@ func (n *Node) applyLimits(ctx context.Context) error {
 					return err
 				}
 			} else if _, err := n.cells.Propose(ctx, wire.FirstCell, cmd); err != nil { // a node starts while the first cell is down
-				n.cfg.Log.Warn("the limit may be unchanged: use `baton limits set` later, or restart this node", append(attrs, "err", err)...)
+				n.cfg.Log.Warn(
+					"the limit may be unchanged: use `baton limits set` later, or restart this node",
+					append(attrs, "err", err)...)
 				configured[l.name] = last[l.name]
 			}
 		case limitIsOlder:
-			n.cfg.Log.Warn("a limit of the cluster was changed since it was configured here, and stays: correct this node's configuration, or use `baton limits set`", attrs...)
+			n.cfg.Log.Warn(
+				"a limit of the cluster was changed since it was configured here, and stays: correct this node's configuration, or use `baton limits set`",
+				attrs...)
 		case limitClashes:
-			return wire.Errorf(wire.Code_BAD_REQUEST, "the cluster's %s is %s, not %s: start the new node without --%s, and change the cluster's with `baton limits set %s %s`",
-				l.name, l.readable(inForce), l.readable(l.configured), l.name, l.name, l.readable(l.configured))
+			return wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"the cluster's %s is %s, not %s: start the new node without --%s, and change the cluster's with `baton limits set %s %s`",
+				l.name,
+				l.readable(inForce),
+				l.readable(l.configured),
+				l.name,
+				l.name,
+				l.readable(l.configured),
+			)
 		}
 	}
 	return n.lock.WriteFile(limitsFile, configured)

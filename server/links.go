@@ -14,7 +14,9 @@ func (n *Node) keepLinks(context.Context) error {
 }
 
 func (n *Node) newLinkKeeper() *links.Keeper {
-	return links.NewKeeper(links.Config{Self: n.id, Servers: n.cluster.Servers, Connect: n.peers.Connect, Clock: n.cfg.Clock, Log: n.cfg.Log})
+	return links.NewKeeper(
+		links.Config{Self: n.id, Servers: n.cluster.Servers, Connect: n.peers.Connect, Clock: n.cfg.Clock, Log: n.cfg.Log},
+	)
 }
 
 // localLinks describes this node's links to operators.

@@ -43,7 +43,12 @@ func (n *Node) ListSessions(ctx context.Context, o ListOptions) (ids []string, m
 	case o.Limit < 0 || o.Limit > listLimitMax:
 		return nil, false, wire.Errorf(wire.Code_BAD_REQUEST, "a limit is 1 to %d", listLimitMax)
 	case !access.ValidIdentity(o.Identity) || max(len(o.Prefix), len(o.After)) > wire.SessionIDBytesMax || !utf8.ValidString(o.Prefix) || !utf8.ValidString(o.After):
-		return nil, false, wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8, and an id or its prefix %d", wire.IdentityBytesMax, wire.SessionIDBytesMax)
+		return nil, false, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"an identity has at most %d bytes of UTF-8, and an id or its prefix %d",
+			wire.IdentityBytesMax,
+			wire.SessionIDBytesMax,
+		)
 	}
 	limit := cmp.Or(o.Limit, listLimitDefault)
 	o.Limit = limit + 1

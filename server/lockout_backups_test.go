@@ -95,7 +95,11 @@ func TestLockOutEndsTheThiefsBackups(t *testing.T) {
 	m.awaitUploads(theirs)
 	before := m.saveBackup()
 
-	m.lockOut(op, admin.LockOutRequest{Names: []string{"ada"}}, "lock-out operator ada, revoke backup-target "+theirs+", revoke backup-key "+theirKey.public)
+	m.lockOut(
+		op,
+		admin.LockOutRequest{Names: []string{"ada"}},
+		"lock-out operator ada, revoke backup-target "+theirs+", revoke backup-key "+theirKey.public,
+	)
 	for _, a := range []*admin.Client{op, m.on(cell).InCell("b")} {
 		m.wantPause(a, admin.BackupPause{NeedsTarget: true, NeedsKeys: true})
 	}
@@ -131,7 +135,10 @@ func TestLockOutKeepsBackupsOnRequest(t *testing.T) {
 
 	// A restore cannot tell whether the policy from before a lock-out is the thief's.
 	m.Kill(0)
-	restored, err := server.Restore(server.NewCluster{Data: t.TempDir(), PKI: m.PKI, Name: "n1", MgmtAddr: m.Mgmt[0], BackupKeys: key.private}, bytes.NewReader(before))
+	restored, err := server.Restore(
+		server.NewCluster{Data: t.TempDir(), PKI: m.PKI, Name: "n1", MgmtAddr: m.Mgmt[0], BackupKeys: key.private},
+		bytes.NewReader(before),
+	)
 	if err != nil || restored.BackupTarget != "" {
 		t.Errorf("the restored cluster writes its backups to %q: %v", restored.BackupTarget, err)
 	}
@@ -146,7 +153,11 @@ func TestLockOutEndsTheBackupsOfANodesFlags(t *testing.T) {
 	m.run(n2)
 	m.awaitUploads(target)
 	m.Kill(n2)
-	m.lockOut(op, admin.LockOutRequest{Names: []string{"n2"}}, "lock-out machine n2, revoke operator admin@n2, revoke backup-target "+target)
+	m.lockOut(
+		op,
+		admin.LockOutRequest{Names: []string{"n2"}},
+		"lock-out machine n2, revoke operator admin@n2, revoke backup-target "+target,
+	)
 
 	m.Kill(0)
 	m.configs[0].Backups = m.configs[n2].Backups
@@ -193,7 +204,11 @@ func TestLockOutPausesBackupsAtLevel2(t *testing.T) {
 
 	m.setPolicy(op, admin.BackupPolicyChange{Target: &ours, EncryptTo: &[]string{key.public}})
 	m.newAdmin("bob")
-	m.lockOut(op, admin.LockOutRequest{Names: []string{"bob"}}, "lock-out operator bob, revoke backup-target "+ours+", revoke backup-key "+key.public)
+	m.lockOut(
+		op,
+		admin.LockOutRequest{Names: []string{"bob"}},
+		"lock-out operator bob, revoke backup-target "+ours+", revoke backup-key "+key.public,
+	)
 	m.wantPause(op, admin.BackupPause{NeedsTarget: true, NeedsKeys: true})
 	_, err := op.SaveSnapshot(m.ctx, io.Discard)
 	wantCode(t, err, wire.Code_BAD_REQUEST)

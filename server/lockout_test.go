@@ -50,7 +50,10 @@ func newMachines(t *testing.T) *machines {
 // newMachinesAtLevel2 prepares n1 with the state of a cluster whose upgrade to feature level 3 is not final.
 func newMachinesAtLevel2(t *testing.T) *machines {
 	m := newMachines(t)
-	_, err := server.Restore(server.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]}, emptyBackupAt(t, 2))
+	_, err := server.Restore(
+		server.NewCluster{Data: m.configs[0].Data, PKI: m.PKI, InitPKI: true, Name: "n1", MgmtAddr: m.Mgmt[0]},
+		emptyBackupAt(t, 2),
+	)
 	rig.Must(t, err)
 	return m
 }
@@ -60,8 +63,21 @@ func (m *machines) add(name string) int {
 	i := m.Reserve("")
 	disk := m.t.TempDir()
 	cfg := server.Config{
-		Name: name, Data: filepath.Join(disk, "data"), PKI: filepath.Join(disk, "pki"), UserAddr: m.User[i], MgmtAddr: m.Mgmt[i], Join: slices.Clone(m.Mgmt[:i]),
-		HTTPAddr: rig.FreeAddr(m.t), RedisAddr: "127.0.0.1:0", RedisPassword: "not on the disk", Web: &server.Web{}, Profile: "local", Mux: server.KV(), NoSpreading: true,
+		Name:     name,
+		Data:     filepath.Join(disk, "data"),
+		PKI:      filepath.Join(disk, "pki"),
+		UserAddr: m.User[i],
+		MgmtAddr: m.Mgmt[i],
+		Join:     slices.Clone(m.Mgmt[:i]),
+		HTTPAddr: rig.FreeAddr(
+			m.t,
+		),
+		RedisAddr:     "127.0.0.1:0",
+		RedisPassword: "not on the disk",
+		Web:           &server.Web{},
+		Profile:       "local",
+		Mux:           server.KV(),
+		NoSpreading:   true,
 	}
 	m.configs = append(m.configs, cfg)
 	return i
@@ -70,7 +86,10 @@ func (m *machines) add(name string) int {
 func (m *machines) enrolWith(name, token string) int {
 	m.t.Helper()
 	i := m.add(name)
-	rig.Must(m.t, server.Enrol(m.ctx, server.EnrolConfig{Token: token, Addrs: m.Mgmt[:i], Name: name, Host: "127.0.0.1", PKI: m.configs[i].PKI}))
+	rig.Must(
+		m.t,
+		server.Enrol(m.ctx, server.EnrolConfig{Token: token, Addrs: m.Mgmt[:i], Name: name, Host: "127.0.0.1", PKI: m.configs[i].PKI}),
+	)
 	return i
 }
 
@@ -148,14 +167,17 @@ func (m *machines) wantRefused(dir, addr string) {
 // openAsUser opens a session with a client that trusts the authority in dir, and gets its open tokens from a.
 func (m *machines) openAsUser(dir string, a *admin.Client, id string) *baton.Session {
 	m.t.Helper()
-	client, err := baton.Dial(m.ctx, baton.ClientConfig{Addrs: m.User[:1], PKI: dir, Credentials: func(ctx context.Context, session string) ([]byte, error) {
-		for { // as a back end would, it outlasts an election
-			token, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session, Identity: "ada"})
-			if !wire.CodeOf(err).Retryable() || ctx.Err() != nil {
-				return []byte(token.Token), err
+	client, err := baton.Dial(
+		m.ctx,
+		baton.ClientConfig{Addrs: m.User[:1], PKI: dir, Credentials: func(ctx context.Context, session string) ([]byte, error) {
+			for { // as a back end would, it outlasts an election
+				token, err := a.CreateOpenToken(ctx, admin.OpenTokenRequest{Session: session, Identity: "ada"})
+				if !wire.CodeOf(err).Retryable() || ctx.Err() != nil {
+					return []byte(token.Token), err
+				}
 			}
-		}
-	}})
+		}},
+	)
 	rig.Must(m.t, err)
 	m.t.Cleanup(func() { _ = client.Close() })
 	s, err := client.Open(m.ctx, baton.OpenOptions{ID: id, Node: "n1"})
@@ -286,7 +308,10 @@ func TestLockOutOutlastsARestore(t *testing.T) {
 		if c.files != "" {
 			cfg.PKI = c.files
 		}
-		_, err := server.Restore(server.NewCluster{Data: cfg.Data, PKI: cfg.PKI, InitPKI: c.files == "", Name: "n1", MgmtAddr: cfg.MgmtAddr}, strings.NewReader(c.backup))
+		_, err := server.Restore(
+			server.NewCluster{Data: cfg.Data, PKI: cfg.PKI, InitPKI: c.files == "", Name: "n1", MgmtAddr: cfg.MgmtAddr},
+			strings.NewReader(c.backup),
+		)
 		rig.Must(t, err)
 		m.run(i)
 		m.wantRefused(stolen, cfg.MgmtAddr)

@@ -54,7 +54,10 @@ type prefixLogins struct {
 // prefix decides, also for the sessions of an app. In all other sessions a login gives nothing. Clients use
 // [baton.Client.Join]. HandleLogins panics if hooks.Authorize is nil.
 func (m *Mux) HandleLogins(prefix string, hooks Logins) {
-	mustBeNew(fmt.Sprintf("HandleLogins(%q)", prefix), slices.ContainsFunc(m.logins, func(l prefixLogins) bool { return l.prefix == prefix }))
+	mustBeNew(
+		fmt.Sprintf("HandleLogins(%q)", prefix),
+		slices.ContainsFunc(m.logins, func(l prefixLogins) bool { return l.prefix == prefix }),
+	)
 	if hooks.Authorize == nil {
 		panic("baton: HandleLogins needs Authorize")
 	}
@@ -83,7 +86,16 @@ func (a application) Authorize(v *handler.View, s handler.SessionInfo) (wire.Per
 	if hook == nil {
 		return 0, handler.ErrNoAuthorizer
 	}
-	p, err := hook(&View{v}, Login{Session: v.Session(), User: v.Fence().Identity, Claims: claimsOrEmpty(s.Claims), Opener: s.Opener, StateVersion: s.StateVersion})
+	p, err := hook(
+		&View{v},
+		Login{
+			Session:      v.Session(),
+			User:         v.Fence().Identity,
+			Claims:       claimsOrEmpty(s.Claims),
+			Opener:       s.Opener,
+			StateVersion: s.StateVersion,
+		},
+	)
 	return wire.Permission(p), err
 }
 
@@ -109,7 +121,11 @@ func claimsOrEmpty(claims []byte) json.RawMessage {
 var callLogin = peer.Method[*wire.LoginReq, *wire.LoginResp]{Name: "cell.login", ServedBy: peer.NodeOfCell, Lane: peer.SessionLane}
 
 // callLoginAtApp passes a login to a node of the same cell that has the session's app.
-var callLoginAtApp = peer.Method[*wire.LoginReq, *wire.LoginResp]{Name: "session.login", ServedBy: peer.NodeOfOwnCell, Lane: peer.SessionLane}
+var callLoginAtApp = peer.Method[*wire.LoginReq, *wire.LoginResp]{
+	Name:     "session.login",
+	ServedBy: peer.NodeOfOwnCell,
+	Lane:     peer.SessionLane,
+}
 
 // loginCalls implements login.Peers.
 type loginCalls struct {

@@ -172,11 +172,15 @@ func (a application) Invoke(tx *handler.Tx, c handler.Call) ([]byte, error) {
 }
 
 func (a application) Query(v *handler.View, name string, payload []byte) ([]byte, error) {
-	return a.invoke(Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: a.methods[name]})
+	return a.invoke(
+		Request{Kind: KindQuery, Method: name, Payload: payload, Fence: Fence(v.Fence()), view: &View{v}, method: a.methods[name]},
+	)
 }
 
 func (a application) ServeStream(st handler.Stream, name string) error {
-	_, err := a.invoke(Request{Kind: KindStream, Method: name, Fence: Fence(st.Fence()), stream: &ServerStream{st}, method: a.methods[name]})
+	_, err := a.invoke(
+		Request{Kind: KindStream, Method: name, Fence: Fence(st.Fence()), stream: &ServerStream{st}, method: a.methods[name]},
+	)
 	return err
 }
 

@@ -329,10 +329,20 @@ func (n *Node) openMembership(context.Context) error {
 	})
 	n.liveness = newLiveness(n.cfg.Clock, func(id string) (bool, bool) { return n.members.Alive(id) })
 	n.members, err = membership.New(membership.Config{
-		ID: n.id, Name: n.cfg.Name, Network: n.cfg.Network, Clock: n.cfg.Clock, Packet: n.deaths.InterceptNotices(packet), Advertise: n.mgmtAddr,
-		Key:  n.identity.FirstKey(purposeGossip),
-		Keys: func() [][]byte { return n.identity.ClusterKeys(purposeGossip) }, Dial: tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNGossip),
-		ClusterID: n.record.GroupID, Cell: n.record.Cell(), Profile: timings, Log: n.cfg.Log, OnChange: n.liveness.notify,
+		ID:        n.id,
+		Name:      n.cfg.Name,
+		Network:   n.cfg.Network,
+		Clock:     n.cfg.Clock,
+		Packet:    n.deaths.InterceptNotices(packet),
+		Advertise: n.mgmtAddr,
+		Key:       n.identity.FirstKey(purposeGossip),
+		Keys:      func() [][]byte { return n.identity.ClusterKeys(purposeGossip) },
+		Dial:      tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNGossip),
+		ClusterID: n.record.GroupID,
+		Cell:      n.record.Cell(),
+		Profile:   timings,
+		Log:       n.cfg.Log,
+		OnChange:  n.liveness.notify,
 	})
 	if err != nil {
 		_ = packet.Close()
@@ -345,7 +355,12 @@ func (n *Node) openMembership(context.Context) error {
 }
 
 // tlsDialer returns a function that connects to the management port of a node, for one protocol.
-func tlsDialer(network env.Network, guard *peer.Guard, id *pki.Identity, alpn string) func(ctx context.Context, addr string) (net.Conn, error) {
+func tlsDialer(
+	network env.Network,
+	guard *peer.Guard,
+	id *pki.Identity,
+	alpn string,
+) func(ctx context.Context, addr string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		raw, err := network.Dial(ctx, addr)
 		if err != nil {
@@ -413,7 +428,13 @@ func (n *Node) openWorker(context.Context) error {
 	}
 	handlers, appTasks := n.openApps()
 	n.tasks = task.NewRunner(task.Config{
-		Tasks: n.cfg.Mux.taskDefinitions(), Apps: appTasks, Meter: n.meter, Tracer: n.cfg.tracer(), View: n.cluster.FSM().View, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		Tasks:  n.cfg.Mux.taskDefinitions(),
+		Apps:   appTasks,
+		Meter:  n.meter,
+		Tracer: n.cfg.tracer(),
+		View:   n.cluster.FSM().View,
+		Clock:  n.cfg.Clock,
+		Log:    n.cfg.Log,
 		Query: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 			return n.backend.Query(ctx, session, method, payload)
 		},
@@ -426,15 +447,54 @@ func (n *Node) openWorker(context.Context) error {
 	})
 	n.onClose.add(n.tasks.Close)
 	n.worker = worker.New(worker.Config{
-		Tasks: n.tasks, SourceCells: n.cells, HandlerTimeout: n.cfg.HandlerTimeout, SleepAfter: n.cfg.SleepAfter, Meter: n.meter, Tracer: n.cfg.tracer(),
-		ID: n.id, Self: n.nodeInfo, ClusterID: n.record.ClusterID, Log: n.cluster, View: n.cluster.FSM().View, Peers: calls,
-		Cells: n.cells, Logins: loginCalls{n.peers, n.cells}, App: handlers, Clock: n.cfg.Clock, Rand: rand.Reader, Seals: n.keys,
-		Logger: n.cfg.Log, OnFenced: func() { n.keeper.NotifyFenced() }, Spread: n.reconnectSpread, Lease: n.readLease, HasLease: n.hasLease, Alive: n.liveness.alive,
-		CatchUp: n.catchUpBriefly, Leader: n.cluster, Unused: n.callers.FindUnused, ChargeWrites: n.callers.ChargeWrites, WaitApplied: n.cluster.WaitApplied, LogTime: n.cluster.LogTimeUS,
-		Signals: signalHandlers{n.cfg.Mux, n.apps, n.cfg.Log}, SignPass: n.identity.SignPass, Wall: n.wall, StallAfter: worker.StallElections * timings.Election,
+		Tasks:          n.tasks,
+		SourceCells:    n.cells,
+		HandlerTimeout: n.cfg.HandlerTimeout,
+		SleepAfter:     n.cfg.SleepAfter,
+		Meter:          n.meter,
+		Tracer:         n.cfg.tracer(),
+		ID:             n.id,
+		Self:           n.nodeInfo,
+		ClusterID:      n.record.ClusterID,
+		Log:            n.cluster,
+		View:           n.cluster.FSM().View,
+		Peers:          calls,
+		Cells:          n.cells,
+		Logins:         loginCalls{n.peers, n.cells},
+		App:            handlers,
+		Clock:          n.cfg.Clock,
+		Rand:           rand.Reader,
+		Seals:          n.keys,
+		Logger:         n.cfg.Log,
+		OnFenced:       func() { n.keeper.NotifyFenced() },
+		Spread:         n.reconnectSpread,
+		Lease:          n.readLease,
+		HasLease:       n.hasLease,
+		Alive:          n.liveness.alive,
+		CatchUp:        n.catchUpBriefly,
+		Leader:         n.cluster,
+		Unused:         n.callers.FindUnused,
+		ChargeWrites:   n.callers.ChargeWrites,
+		WaitApplied:    n.cluster.WaitApplied,
+		LogTime:        n.cluster.LogTimeUS,
+		Signals: signalHandlers{
+			n.cfg.Mux,
+			n.apps,
+			n.cfg.Log,
+		},
+		SignPass:   n.identity.SignPass,
+		Wall:       n.wall,
+		StallAfter: worker.StallElections * timings.Election,
 	})
 	n.backend = backend.New(n.ctx, backend.Config{
-		ID: n.id, Worker: n.worker.Backend(), Router: n.worker.Router(), Peers: calls, Clock: n.cfg.Clock, Rand: rand.Reader, Meter: n.meter, Log: n.cfg.Log,
+		ID:     n.id,
+		Worker: n.worker.Backend(),
+		Router: n.worker.Router(),
+		Peers:  calls,
+		Clock:  n.cfg.Clock,
+		Rand:   rand.Reader,
+		Meter:  n.meter,
+		Log:    n.cfg.Log,
 	})
 	n.afterClose.add(n.backend.Wait)
 	n.onClose.add(n.worker.Close)
@@ -450,8 +510,15 @@ func (n *Node) openDirector(context.Context) error {
 		View: n.cluster.FSM().View, Propose: n.cluster.Propose, NowUS: n.cluster.LogTimeUS,
 		Clock: n.cfg.Clock, Rand: rand.Reader, ClusterID: n.record.ClusterID, Self: n.id, Alive: n.liveness.alive, Log: n.cfg.Log,
 		Call: director.Calls{
-			Prepare: callPrepare.Via(n.peers), Invite: callInvite.Via(n.peers), AwaitWarm: callWarm.Via(n.peers), SendSession: callSendSession.Via(n.peers),
-			Order: callOrder.Via(n.peers), MoveIdle: callMoveIdle.Via(n.peers), Confirm: callConfirm.Via(n.peers),
+			Prepare: callPrepare.Via(
+				n.peers,
+			),
+			Invite:      callInvite.Via(n.peers),
+			AwaitWarm:   callWarm.Via(n.peers),
+			SendSession: callSendSession.Via(n.peers),
+			Order:       callOrder.Via(n.peers),
+			MoveIdle:    callMoveIdle.Via(n.peers),
+			Confirm:     callConfirm.Via(n.peers),
 		},
 		Fencing:  fencing{self: n.id, cluster: n.cluster, deaths: n.deaths, locator: n.locator, network: n.cfg.Network},
 		Probe:    n.workerProbe(),
@@ -480,9 +547,18 @@ func (n *Node) openKeeper(context.Context) error {
 		HoldNotice: noticeHolder(n.cfg.HoldNotice), Clock: n.cfg.Clock, Log: n.cfg.Log,
 	})
 	n.departure = departure.New(n.ctx, departure.Config{
-		ID: n.id, Name: n.cfg.Name, Cluster: n.cluster, Peers: n.peers, Incarnation: n.worker.Incarnation, RegisterAgain: n.keeper.NotifyFenced,
-		LeaveGossip: n.members.Leave, Alive: n.liveness.alive, Propose: n.proposeWithRetry, Clock: n.cfg.Clock, Log: n.cfg.Log,
-		AwaitTasks: func(ctx context.Context) { awaitTasks(ctx, n.tasks, n.cfg.TaskGrace, n.cfg.Clock, n.cfg.Log) },
+		ID:            n.id,
+		Name:          n.cfg.Name,
+		Cluster:       n.cluster,
+		Peers:         n.peers,
+		Incarnation:   n.worker.Incarnation,
+		RegisterAgain: n.keeper.NotifyFenced,
+		LeaveGossip:   n.members.Leave,
+		Alive:         n.liveness.alive,
+		Propose:       n.proposeWithRetry,
+		Clock:         n.cfg.Clock,
+		Log:           n.cfg.Log,
+		AwaitTasks:    func(ctx context.Context) { awaitTasks(ctx, n.tasks, n.cfg.TaskGrace, n.cfg.Clock, n.cfg.Log) },
 	})
 	n.keeper.RegisterPeerCalls(n.services)
 	n.locator.RegisterPeerCalls(n.services, n.keeper, n.members)
@@ -518,7 +594,12 @@ func (n *Node) serveManagement(context.Context) error {
 func (n *Node) openUserPort(context.Context) error {
 	packet, err := n.web.bind(n.cfg.Network, n.cfg.UserAddr, n.cfg.Web != nil)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the user port %s: %w; stop the process that uses it or choose another --user-addr", n.cfg.UserAddr, err)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"cannot listen on the user port %s: %w; stop the process that uses it or choose another --user-addr",
+			n.cfg.UserAddr,
+			err,
+		)
 	}
 	n.userAddr = advertisedAddr(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost, packet.LocalAddr())
 	n.userPort = packet
@@ -625,7 +706,13 @@ func (n *Node) register(ctx context.Context) error {
 func (n *Node) registration() (*wire.RegisterWorker, error) {
 	place, err := n.lock.Place()
 	return &wire.RegisterWorker{
-		Id: n.id, Name: n.cfg.Name, Endpoint: n.endpoint(), Zone: n.cfg.Zone, Capacity: n.cfg.Capacity, Version: n.cfg.Version, Place: place,
+		Id:           n.id,
+		Name:         n.cfg.Name,
+		Endpoint:     n.endpoint(),
+		Zone:         n.cfg.Zone,
+		Capacity:     n.cfg.Capacity,
+		Version:      n.cfg.Version,
+		Place:        place,
 		StateVersion: n.cfg.Mux.stateVersion,
 	}, err
 }

@@ -22,7 +22,18 @@ func TestOpenTokenOpensOneSession(t *testing.T) {
 	certs := filepath.Join(dir, "pki")
 	rig.Must(t, pki.Init(certs))
 	rig.Must(t, pki.Issue(certs, "n1", []string{"127.0.0.1"}))
-	n, err := Open(ctx, Config{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: certs, UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1, Profile: "local"})
+	n, err := Open(
+		ctx,
+		Config{
+			Name:     "n1",
+			Data:     filepath.Join(dir, "n1"),
+			PKI:      certs,
+			UserAddr: "127.0.0.1:0",
+			MgmtAddr: "127.0.0.1:0",
+			Expect:   1,
+			Profile:  "local",
+		},
+	)
 	rig.Must(t, err)
 	defer n.Close()
 	operator, err := admin.Dial(ctx, admin.Config{Addrs: []string{n.mgmt.Addr().String()}, PKI: certs})

@@ -35,7 +35,12 @@ func TestOperatorWithoutASecret(t *testing.T) {
 			t.Fatalf("read %+v", got)
 		}
 	}
-	if _, err := op.ReadSession(ctx, admin.ReadRequest{ID: "a", SecretHash: admin.HashSecret(nil)}); wire.CodeOf(err) != wire.Code_BAD_SECRET {
+	if _, err := op.ReadSession(
+		ctx,
+		admin.ReadRequest{ID: "a", SecretHash: admin.HashSecret(nil)},
+	); wire.CodeOf(
+		err,
+	) != wire.Code_BAD_SECRET {
 		t.Fatalf("with another secret: %v", err)
 	}
 	if _, err = s.Put(ctx, "colour", []byte("blue")); err != nil {
@@ -69,7 +74,8 @@ func TestOperatorWithoutASecret(t *testing.T) {
 	for _, a := range e.Acts {
 		acts = append(acts, fmt.Sprint(a.Act, " by ", a.By))
 	}
-	if !slices.Equal(acts, []string{"read by admin", "disconnect by admin", "disconnect by admin", "close by admin (ann)"}) || e.Gone != "session_closed" {
+	if !slices.Equal(acts, []string{"read by admin", "disconnect by admin", "disconnect by admin", "close by admin (ann)"}) ||
+		e.Gone != "session_closed" {
 		t.Fatalf("acts %q, gone %q", acts, e.Gone)
 	}
 }

@@ -42,7 +42,10 @@ func (n *Node) reconnectSpread() (s worker.Spread) {
 	members, listeners := n.server.AttachedConnCounts()
 	if members > stormMin {
 		arrivals := min(arrivalsMax, arrivalsPerProcessor*processors) // assume that the other nodes have as many processors
-		s.Members = min(time.Duration(members)*time.Second/time.Duration(arrivals*max(1, countOtherWorkers(n.cluster.FSM().View, n.id))), spreadMax)
+		s.Members = min(
+			time.Duration(members)*time.Second/time.Duration(arrivals*max(1, countOtherWorkers(n.cluster.FSM().View, n.id))),
+			spreadMax,
+		)
 	}
 	s.Listeners = s.Members
 	if listeners > stormMin {

@@ -48,9 +48,18 @@ type SnapshotInfo struct {
 func snapshotInfo(s *store.Store) SnapshotInfo {
 	row, counts := s.Cluster(), s.Counts()
 	info := SnapshotInfo{
-		ClusterID: hex.EncodeToString(row.GetClusterId()), Index: s.Index(), LogTimeUS: s.TimeUS(), Epoch: s.Epochs(),
-		FeatureLevel: row.GetFeatureLevel(), StateHash: fmt.Sprintf("%016x", s.Hash()), Sessions: counts.Sessions, Attached: counts.Attached,
-		Migrations: counts.Migrating, Workers: []string{}, ByteBudget: budgetOf(s.ByteBudget()), DiskBudget: budgetOf(s.DiskBudget()),
+		ClusterID:    hex.EncodeToString(row.GetClusterId()),
+		Index:        s.Index(),
+		LogTimeUS:    s.TimeUS(),
+		Epoch:        s.Epochs(),
+		FeatureLevel: row.GetFeatureLevel(),
+		StateHash:    fmt.Sprintf("%016x", s.Hash()),
+		Sessions:     counts.Sessions,
+		Attached:     counts.Attached,
+		Migrations:   counts.Migrating,
+		Workers:      []string{},
+		ByteBudget:   budgetOf(s.ByteBudget()),
+		DiskBudget:   budgetOf(s.DiskBudget()),
 	}
 	info.Keys, _ = s.KeyCount()
 	if policy := s.BackupPolicy(); policy.Uploads() {

@@ -21,7 +21,12 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	l, err := n.cfg.Network.Listen(n.cfg.RedisAddr)
 	if err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the Redis port %s: %w; stop the process that uses it or choose another --redis", n.cfg.RedisAddr, err)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"cannot listen on the Redis port %s: %w; stop the process that uses it or choose another --redis",
+			n.cfg.RedisAddr,
+			err,
+		)
 	}
 	addr := advertisedAddr(n.cfg.AdvertiseRedis, n.cfg.AdvertiseHost, l.Addr())
 	if n.cfg.RedisTLS != nil {
@@ -29,15 +34,27 @@ func (n *Node) openRedis(context.Context) error {
 	}
 	keys := redis.NewKeySpace(redis.KeySpaceConfig{Cluster: n.cluster, Clock: n.cfg.Clock, CheckNode: n.stale.checkLog})
 	config := redis.Config{
-		Backend: keys, Password: n.cfg.RedisPassword, Now: n.wall, Log: n.cfg.Log, Budget: n.budget, HeldBytesMax: n.cfg.memory().RedisBytes(),
-		Contended: keys.Contended, Applied: n.appliedIndex, Subscribers: n.redis.Subscribers, Channels: n.redis.AllChannels,
+		Backend:      keys,
+		Password:     n.cfg.RedisPassword,
+		Now:          n.wall,
+		Log:          n.cfg.Log,
+		Budget:       n.budget,
+		HeldBytesMax: n.cfg.memory().RedisBytes(),
+		Contended:    keys.Contended,
+		Applied:      n.appliedIndex,
+		Subscribers:  n.redis.Subscribers,
+		Channels:     n.redis.AllChannels,
 	}
 	if n.cfg.RedisLogin != nil {
 		config.Login = n.redisLogin
 	}
 	var forwarder *redis.Forwarder
 	if n.cells.ID() != wire.FirstCell {
-		forwarder = redis.NewForwarder(n.ctx, n.redis.SendToFirstCell, func() time.Duration { return n.cells.Health().Silence(wire.FirstCell) })
+		forwarder = redis.NewForwarder(
+			n.ctx,
+			n.redis.SendToFirstCell,
+			func() time.Duration { return n.cells.Health().Silence(wire.FirstCell) },
+		)
 		config.Backend, config.Applied = forwarder, forwarder.Applied
 		config.Contended = func(string) bool { return true } // this node does not see the first cell's other writers
 	}
@@ -82,7 +99,13 @@ func (n *Node) redisLogin(user, password string) (prefix string, err error) {
 		return "", err
 	}
 	if strings.ContainsAny(prefix, `*?[]\`) {
-		n.cfg.Log.Error("Config.RedisLogin returned a prefix with a character that patterns use: the client was refused", "user", user, "prefix", prefix)
+		n.cfg.Log.Error(
+			"Config.RedisLogin returned a prefix with a character that patterns use: the client was refused",
+			"user",
+			user,
+			"prefix",
+			prefix,
+		)
 		return "", errors.New("the prefix cannot be used")
 	}
 	return prefix, nil

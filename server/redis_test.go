@@ -211,7 +211,10 @@ func TestSubscribersOfAllNodesCount(t *testing.T) {
 // quota of their prefix, before it is used up.
 func TestRedisKeysCount(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr, cfg.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0" }})
+	c := startCluster(
+		t,
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.RedisAddr, cfg.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0" }},
+	)
 	ctx, op := rig.Context(t), c.Admin()
 	const size = 50_000
 	client := dialRedis(t, c.Nodes[0].RedisAddr())

@@ -45,8 +45,17 @@ func (c *Config) measureDisk() (resources.Disk, uint64, error) {
 // watchDisk begins before the node has joined its cluster, because a node whose disk is full waits there for room.
 func (n *Node) watchDisk(context.Context) error {
 	watch := &resources.DiskWatch{
-		ID: n.id, Volume: n.volume, Incarnation: n.worker.Incarnation, EndIncarnation: n.onIsolated, Departing: n.departure.UnderWay,
-		Alive: n.liveness.alive, FreedAtLeader: n.cluster.FreedAtLeader, View: n.cluster.FSM().View, Propose: n.cluster.ProposeWait, Clock: n.cfg.Clock, Log: n.cfg.Log,
+		ID:             n.id,
+		Volume:         n.volume,
+		Incarnation:    n.worker.Incarnation,
+		EndIncarnation: n.onIsolated,
+		Departing:      n.departure.UnderWay,
+		Alive:          n.liveness.alive,
+		FreedAtLeader:  n.cluster.FreedAtLeader,
+		View:           n.cluster.FSM().View,
+		Propose:        n.cluster.ProposeWait,
+		Clock:          n.cfg.Clock,
+		Log:            n.cfg.Log,
 	}
 	n.volume.Check(true) // the ballast exists before the node serves
 	n.spawn(func() { watch.Run(n.ctx) })
@@ -65,8 +74,17 @@ func (n *Node) checkMemory(context.Context) error {
 func (n *Node) storage() admin.Storage {
 	db := n.cluster.DatabaseStats()
 	s := admin.Storage{
-		DatabaseBytes: db.DiskBytes, MemoryBytes: n.cfg.MemoryLimit, Repairs: db.Scrub.Repairs, Damage: db.Scrub.Problem, DiskLow: n.volume.IsLow(),
-		Erasure: admin.NodeErasure{Erased: db.Reclaim.Erased, Done: db.Reclaim.Done, Overdue: db.Reclaim.Overdue, Problem: db.Reclaim.Problem},
+		DatabaseBytes: db.DiskBytes,
+		MemoryBytes:   n.cfg.MemoryLimit,
+		Repairs:       db.Scrub.Repairs,
+		Damage:        db.Scrub.Problem,
+		DiskLow:       n.volume.IsLow(),
+		Erasure: admin.NodeErasure{
+			Erased:  db.Reclaim.Erased,
+			Done:    db.Reclaim.Done,
+			Overdue: db.Reclaim.Overdue,
+			Problem: db.Reclaim.Problem,
+		},
 	}
 	_, s.DiskFreeBytes, _ = n.cfg.measureDisk()
 	n.cluster.FSM().View(func(st *store.Reader) {

@@ -58,7 +58,16 @@ func TestKilledRestore(t *testing.T) {
 	certs := t.TempDir()
 	rig.Must(t, pki.InitShared(certs, "n1", "127.0.0.1"))
 	for _, dir := range remains {
-		cfg := server.Config{Name: "n1", Data: dir, PKI: certs, UserAddr: rig.FreeAddr(t), MgmtAddr: rig.FreeAddr(t), Expect: 1, Profile: "local", Mux: server.KV()}
+		cfg := server.Config{
+			Name:     "n1",
+			Data:     dir,
+			PKI:      certs,
+			UserAddr: rig.FreeAddr(t),
+			MgmtAddr: rig.FreeAddr(t),
+			Expect:   1,
+			Profile:  "local",
+			Mux:      server.KV(),
+		}
 		wantCode(t, server.CheckFounding(ctx, cfg, func(time.Duration) {}), wire.Code_INTERNAL)
 		n, err := server.Open(ctx, cfg)
 		if err == nil {

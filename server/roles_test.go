@@ -54,7 +54,13 @@ func TestOperatorsEnd(t *testing.T) {
 	ctx, clock := rig.Context(t), &laterClock{}
 	c := startSingleNode(t, func(_ int, cfg *server.Config) { cfg.Clock = clock })
 	builtIn := c.Admin()
-	ann, bob := c.adminWith(c.newOperator(builtIn, "ann", pki.RoleAdmin), c.Mgmt[0]), c.adminWith(c.newOperator(builtIn, "bob", pki.RoleReadOnly), c.Mgmt[0])
+	ann, bob := c.adminWith(
+		c.newOperator(builtIn, "ann", pki.RoleAdmin),
+		c.Mgmt[0],
+	), c.adminWith(
+		c.newOperator(builtIn, "bob", pki.RoleReadOnly),
+		c.Mgmt[0],
+	)
 	ends := func(a *admin.Client, end func()) {
 		t.Helper()
 		_, err := a.Members(ctx) // its connection stays open
@@ -125,7 +131,8 @@ nightly backup /v1/backup map[] ok
 			Request                                           map[string]any
 		}
 		rig.Must(t, json.Unmarshal([]byte(line), &r))
-		if r.Time.IsZero() || len(r.Credential) != 32 || !strings.HasPrefix(r.From, "127.0.0.1:") || strings.Contains(line, base64.StdEncoding.EncodeToString(secret)) {
+		if r.Time.IsZero() || len(r.Credential) != 32 || !strings.HasPrefix(r.From, "127.0.0.1:") ||
+			strings.Contains(line, base64.StdEncoding.EncodeToString(secret)) {
 			t.Errorf("record %s", line)
 		}
 		got += fmt.Sprintln(r.Operator, r.Role, r.Method, r.Request, r.Outcome)
@@ -153,7 +160,9 @@ func TestRevocationReachesARequestWhoseBodyIsLate(t *testing.T) {
 		rig.Must(t, err)
 		return resp.StatusCode
 	}
-	if status := send("POST /v1/backup HTTP/1.1\r\nHost: node\r\nContent-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"); status != http.StatusContinue {
+	if status := send(
+		"POST /v1/backup HTTP/1.1\r\nHost: node\r\nContent-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n",
+	); status != http.StatusContinue {
 		t.Fatalf("the request was not admitted: status %d", status)
 	}
 	_, err = op.RevokeOperator(ctx, "mallory")

@@ -40,7 +40,11 @@ func TestRunServesUntilItIsStopped(t *testing.T) {
 	defer cancel()
 	for _, stop := range []func(){func() { send(syscall.SIGTERM) }, cancel} {
 		log := &runLog{started: make(chan struct{}), reloaded: make(chan struct{}, 1)}
-		cfg := server.Config{Mux: server.KV(), Data: data, Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))}
+		cfg := server.Config{
+			Mux:  server.KV(),
+			Data: data,
+			Log:  slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug})),
+		}
 		returned := make(chan error, 1)
 		go func() { returned <- server.Run(ctx, cfg) }()
 		await := func(event <-chan struct{}) {

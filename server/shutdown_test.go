@@ -26,7 +26,15 @@ func openSole(t *testing.T, mux *Mux, edits ...func(*Config)) (*Node, *baton.Cli
 	check(t, pki.Init(ca))
 	check(t, pki.Issue(ca, "n1", []string{"127.0.0.1"}))
 	cfg := Config{
-		Name: "n1", Data: filepath.Join(dir, "n1"), PKI: ca, UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1, Profile: "local", Mux: mux, Authorize: Anyone,
+		Name:      "n1",
+		Data:      filepath.Join(dir, "n1"),
+		PKI:       ca,
+		UserAddr:  "127.0.0.1:0",
+		MgmtAddr:  "127.0.0.1:0",
+		Expect:    1,
+		Profile:   "local",
+		Mux:       mux,
+		Authorize: Anyone,
 	}
 	for _, edit := range edits {
 		edit(&cfg)

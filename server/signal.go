@@ -92,7 +92,14 @@ func (s signalHandlers) Route(session, name string, payload []byte) (room.Route,
 func (s signalHandlers) Handle(r *room.Room, signal *wire.Signal) {
 	defer (&handler.Guard{Log: s.log}).RecoverPanic(signal.Name, new(error))
 	from := wire.Tab{ID: signal.Tab, Identity: signal.Identity}
-	s.mux.signals[signal.Name](&Room{r}, baton.Signal{Name: signal.Name, Payload: signal.Payload, From: baton.Tab{ID: from.ID, Member: from.MemberID(), Identity: from.Identity}})
+	s.mux.signals[signal.Name](
+		&Room{r},
+		baton.Signal{
+			Name:    signal.Name,
+			Payload: signal.Payload,
+			From:    baton.Tab{ID: from.ID, Member: from.MemberID(), Identity: from.Identity},
+		},
+	)
 }
 
 func (s signalHandlers) Occupied(r *room.Room) {

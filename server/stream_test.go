@@ -374,14 +374,17 @@ func TestStreamsOutliveTheNetwork(t *testing.T) {
 	for _, relay := range []bool{false, true} {
 		gap := &gapNet{}
 		lost := make(chan struct{}, 1)
-		cl, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, RelayOnly: relay, Network: gap, OnAttempt: func(a baton.Attempt) {
-			if a.Err != nil && gap.off.Load() {
-				select {
-				case lost <- struct{}{}:
-				default:
+		cl, err := baton.Dial(
+			ctx,
+			baton.ClientConfig{Addrs: c.User[:1], PKI: c.PKI, RelayOnly: relay, Network: gap, OnAttempt: func(a baton.Attempt) {
+				if a.Err != nil && gap.off.Load() {
+					select {
+					case lost <- struct{}{}:
+					default:
+					}
 				}
-			}
-		}})
+			}},
+		)
 		rig.Must(t, err)
 		s, err := cl.Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("cut-%v", relay), Node: "n1"})
 		rig.Must(t, err)

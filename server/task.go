@@ -33,7 +33,13 @@ type TypedTask[In any] struct {
 // retried and then reported like an alarm; see [Mux.OnAlarm].
 //
 // name has 1 to 64 letters, digits, and any of "_.-". Task panics if the name or an option is invalid.
-func Task[In, Out any](mux *Mux, name string, run func(t *TaskCtx, in In) (Out, error), done func(tx *Tx, out Out, err error) error, options ...TaskOption) TypedTask[In] {
+func Task[In, Out any](
+	mux *Mux,
+	name string,
+	run func(t *TaskCtx, in In) (Out, error),
+	done func(tx *Tx, out Out, err error) error,
+	options ...TaskOption,
+) TypedTask[In] {
 	topic.MustBeName("task", name)
 	mustBeNew(fmt.Sprintf("task %q", name), mux.tasks[name] != nil)
 	def := &taskDefinition{policy: handler.TaskPolicy{Attempts: 5, Timeout: 10 * time.Minute, Backoff: time.Second}, codec: baton.JSON}
@@ -250,7 +256,15 @@ func (m *Mux) taskDefinitions() map[string]*task.Definition {
 	all := map[string]*task.Definition{}
 	for name, def := range m.tasks {
 		all[name] = &task.Definition{TaskPolicy: def.policy, Run: func(a *task.Attempt) ([]byte, error) {
-			return m.invoke(Request{Kind: KindTask, Method: name, Payload: append([]byte(nil), a.Input...), Fence: Fence(a.Fence()), task: &TaskCtx{a, a}})
+			return m.invoke(
+				Request{
+					Kind:    KindTask,
+					Method:  name,
+					Payload: append([]byte(nil), a.Input...),
+					Fence:   Fence(a.Fence()),
+					task:    &TaskCtx{a, a},
+				},
+			)
 		}}
 	}
 	return all

@@ -51,8 +51,12 @@ func TestThiefIsRefusedEverywhere(t *testing.T) {
 	}
 	awaitEnd := th.holdConnections()
 
-	m.lockOut(op, admin.LockOutRequest{Names: []string{"n3"}, Keep: []string{"blog"}}, "lock-out machine n3, revoke operator admin@n3, revoke operator child, "+
-		"revoke operator grandchild, revoke machine n9, revoke api-token app, revoke api-token backend, revoke api-token dashboard, revoke join-token")
+	m.lockOut(
+		op,
+		admin.LockOutRequest{Names: []string{"n3"}, Keep: []string{"blog"}},
+		"lock-out machine n3, revoke operator admin@n3, revoke operator child, "+
+			"revoke operator grandchild, revoke machine n9, revoke api-token app, revoke api-token backend, revoke api-token dashboard, revoke join-token",
+	)
 	awaitEnd()
 	m.Kill(2)
 	later := m.enrolWith("n4", m.joinToken(m.adminWith(ann, m.Mgmt[1])))
@@ -117,7 +121,13 @@ func stealDisk(m *machines, i int, victim *baton.Session) *thief {
 	th.ring, err = th.node.OpenRing(data.State.Cluster().GetClusterId(), data.State.Keyring())
 	rig.Must(m.t, err)
 	loc := data.State.Location(victim.ID())
-	th.grant = &wire.Grant{Identity: "ada", ByToken: true, FirstEpoch: loc.GetFirstEpoch(), SecretVersion: loc.GetSecretVersion(), ExpiresUs: time.Now().Add(time.Hour).UnixMicro()}
+	th.grant = &wire.Grant{
+		Identity:      "ada",
+		ByToken:       true,
+		FirstEpoch:    loc.GetFirstEpoch(),
+		SecretVersion: loc.GetSecretVersion(),
+		ExpiresUs:     time.Now().Add(time.Hour).UnixMicro(),
+	}
 	return th
 }
 
@@ -252,7 +262,11 @@ func (th *thief) greet(node int, conf *tls.Config) *quic.Conn {
 	if err != nil {
 		return nil
 	}
-	hello, err := rpcnet.AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}}, wire.FrameBytesMax)
+	hello, err := rpcnet.AppendFrame(
+		nil,
+		&wire.ClientFrame{Kind: &wire.ClientFrame_Hello{Hello: &wire.Hello{Version: wire.Version}}},
+		wire.FrameBytesMax,
+	)
 	rig.Must(th.t, err)
 	_, _ = s.Write(hello)
 	if _, err := rpcnet.ReadFrame(s, wire.FrameBytesMax, nil); err != nil {
@@ -286,7 +300,12 @@ func (th *thief) openFrame() *wire.ClientFrame {
 	token, err := th.ring.SignOpenToken(pki.OpenToken{Session: id, Identity: "ada", ExpiresUS: uint64(time.Hour.Microseconds())})
 	rig.Must(th.t, err)
 	return &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Version: wire.Version, Session: id, Secret: randomBytes(wire.SecretBytes), Nonce: randomBytes(wire.IDBytes), Instance: randomBytes(wire.IDBytes), Credentials: []byte(token),
+		Version:     wire.Version,
+		Session:     id,
+		Secret:      randomBytes(wire.SecretBytes),
+		Nonce:       randomBytes(wire.IDBytes),
+		Instance:    randomBytes(wire.IDBytes),
+		Credentials: []byte(token),
 	}}}
 }
 

@@ -61,7 +61,10 @@ func TestTraces(t *testing.T) {
 		return nil, work.Start(tx, 0)
 	})
 	mux.Handle("note", func(*server.Tx, []byte) ([]byte, error) { return nil, nil })
-	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Mux, cfg.TracerProvider, cfg.Web = mux, provider, &server.Web{} }})
+	c := startCluster(
+		t,
+		testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.Mux, cfg.TracerProvider, cfg.Web = mux, provider, &server.Web{} }},
+	)
 	_, _, err := c.Nodes[0].OpenSession(ctx, server.SessionOptions{ID: "other"})
 	rig.Must(t, err)
 	s, err := c.Client().Open(ctx, baton.OpenOptions{ID: "cart"})

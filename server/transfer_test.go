@@ -194,7 +194,8 @@ func TestMigrationTellsOfItsConnections(t *testing.T) {
 				t.Fatalf("%+v", info)
 			}
 			conn := info.Connections[0]
-			if conn.Identity != step.identity || conn.TLS != "TLS 1.3" || conn.ALPN == "" || conn.CipherSuite == "" || conn.Client == "" || conn.BytesSent == 0 {
+			if conn.Identity != step.identity || conn.TLS != "TLS 1.3" || conn.ALPN == "" || conn.CipherSuite == "" || conn.Client == "" ||
+				conn.BytesSent == 0 {
 				t.Errorf("before the move to %s: %+v", step.to, conn)
 			}
 		}

@@ -144,7 +144,10 @@ type NewSession struct {
 // The new session has no secret, so users reach it by their logins. If a quota or a budget has no room for it, the message
 // returns to the hook of [Mux.OnUndeliverable]. Send fails like [Tx.Send], and with BAD_REQUEST for invalid options.
 func (tx *Tx) Opening(o NewSession) baton.Sender {
-	return opener{tx.tx, &wire.MessageOpen{TtlUs: uint64(cmp.Or(o.TTL, wire.TTLDefault).Microseconds()), Shared: o.Shared, Identity: o.Identity}}
+	return opener{
+		tx.tx,
+		&wire.MessageOpen{TtlUs: uint64(cmp.Or(o.TTL, wire.TTLDefault).Microseconds()), Shared: o.Shared, Identity: o.Identity},
+	}
 }
 
 type opener struct {

@@ -22,7 +22,10 @@ func HandleRead[Req, Res any](mux *Mux, m baton.TypedMethod[Req, Res], h func(v 
 	mux.HandleRead(m.Name(), untypedHandler(m, h))
 }
 
-func untypedHandler[State, Req, Res any](m baton.TypedMethod[Req, Res], h func(State, Req) (Res, error)) func(State, []byte) ([]byte, error) {
+func untypedHandler[State, Req, Res any](
+	m baton.TypedMethod[Req, Res],
+	h func(State, Req) (Res, error),
+) func(State, []byte) ([]byte, error) {
 	return func(state State, payload []byte) ([]byte, error) {
 		req, err := m.DecodeRequest(payload)
 		if err != nil {

@@ -43,7 +43,15 @@ func TestUserRate(t *testing.T) {
 	ctx, large := rig.Context(t), make([]byte, 600<<10)
 	// A request that is sent again is charged again, and would put its user over the limit too early.
 	dialWithoutResends := func(user string) *baton.Client {
-		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.User, PKI: c.PKI, Credentials: baton.Token(user), ResponseTimeout: time.Duration(rig.DefaultTimeout)})
+		client, err := baton.Dial(
+			ctx,
+			baton.ClientConfig{
+				Addrs:           c.User,
+				PKI:             c.PKI,
+				Credentials:     baton.Token(user),
+				ResponseTimeout: time.Duration(rig.DefaultTimeout),
+			},
+		)
 		rig.Must(t, err)
 		t.Cleanup(func() { _ = client.Close() })
 		return client

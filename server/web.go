@@ -104,9 +104,20 @@ func (n *Node) openWeb(auth *access.Authorizer) (err error) {
 	}
 	n.web.api = n.openHTTPAPI(auth)
 	n.web.gateway, err = web.New(web.Config{
-		CertFile: w.CertFile, KeyFile: w.KeyFile, Origins: w.Origins, Page: w.Page, Host: cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
-		Proxies: proxies, OwnHostOnly: w.OwnHostOnly,
-		Handlers: map[string]http.Handler{httpapi.Prefix: n.web.api, app.Path: n.apps}, HasLeader: n.stale.followsLeader, Now: n.wall, Log: n.cfg.Log,
+		CertFile:    w.CertFile,
+		KeyFile:     w.KeyFile,
+		Origins:     w.Origins,
+		Page:        w.Page,
+		Host:        cmp.Or(n.cfg.AdvertiseUser, n.cfg.AdvertiseHost),
+		Proxies:     proxies,
+		OwnHostOnly: w.OwnHostOnly,
+		Handlers: map[string]http.Handler{
+			httpapi.Prefix: n.web.api,
+			app.Path:       n.apps,
+		},
+		HasLeader: n.stale.followsLeader,
+		Now:       n.wall,
+		Log:       n.cfg.Log,
 	})
 	if err != nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "%w", err)
@@ -119,7 +130,12 @@ func (w *webPort) serve(s *rpcnet.Server) error {
 		return nil
 	}
 	if err := env.ResumeListening(w.tcp); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the TCP port %s for browsers: %w; stop the process that uses it or choose another --user-addr", w.tcp.Addr(), err)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"cannot listen on the TCP port %s for browsers: %w; stop the process that uses it or choose another --user-addr",
+			w.tcp.Addr(),
+			err,
+		)
 	}
 	w.gateway.Serve(s, w.tcp)
 	return nil

@@ -18,7 +18,9 @@ func as(identity string, issuedUS int64, c *wire.Command) *wire.Command {
 }
 
 func revokeCmd(session, identity string, issuedUS int64, lifeUS uint64) *wire.Command {
-	return &wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Session: session, Identity: identity, IssuedUs: issuedUS, LifeUs: lifeUS}}}
+	return &wire.Command{
+		Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Session: session, Identity: identity, IssuedUs: issuedUS, LifeUs: lifeUS}},
+	}
 }
 
 // P7: a client has only the identity that it presents.
@@ -62,7 +64,11 @@ func TestReplaceSecret(t *testing.T) {
 	h := newHarness(t)
 	first := h.open("s", "w1").FirstEpoch
 	replace := func(version uint64, hash string) *wire.Command {
-		return &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{Session: "s", FirstEpoch: first, Version: version, SecretHash: []byte(hash)}}}
+		return &wire.Command{
+			Kind: &wire.Command_ReplaceSecret{
+				ReplaceSecret: &wire.ReplaceSecret{Session: "s", FirstEpoch: first, Version: version, SecretHash: []byte(hash)},
+			},
+		}
 	}
 	h.ok(revokeCmd("s", "", 1, 0))
 	h.refuse(wire.Code_REVOKED, h.attachCmd("s", "c", 1))

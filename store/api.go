@@ -47,8 +47,12 @@ const (
 // CheckGrant is state.CheckAccess for a grant. mayBeNewer is as in state.Access.
 func CheckGrant(st state.AccessState, session string, g *wire.Grant, mayBeNewer bool) wire.Code {
 	return state.CheckAccess(st, session, state.Access{
-		Identity: g.GetIdentity(), IssuedUS: g.GetIssuedUs(), FirstEpoch: g.GetFirstEpoch(), SecretVersion: g.GetSecretVersion(), MayBeNewer: mayBeNewer,
-		Login: g.GetLogin(),
+		Identity:      g.GetIdentity(),
+		IssuedUS:      g.GetIssuedUs(),
+		FirstEpoch:    g.GetFirstEpoch(),
+		SecretVersion: g.GetSecretVersion(),
+		MayBeNewer:    mayBeNewer,
+		Login:         g.GetLogin(),
 	})
 }
 

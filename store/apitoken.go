@@ -8,8 +8,16 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetCreateApiToken, applyCreateAPIToken, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait})
-	declare((*wire.Command).GetRevokeApiToken, applyRevokeAPIToken, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait})
+	declare(
+		(*wire.Command).GetCreateApiToken,
+		applyCreateAPIToken,
+		properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
+	)
+	declare(
+		(*wire.Command).GetRevokeApiToken,
+		applyRevokeAPIToken,
+		properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
+	)
 }
 
 func applyCreateAPIToken(tx *state.Tx, c *wire.CreateAPIToken, res *wire.Result) {
@@ -27,7 +35,16 @@ func applyCreateAPIToken(tx *state.Tx, c *wire.CreateAPIToken, res *wire.Result)
 	case len(tx.APITokens()) >= wire.APITokensMax:
 		res.Code = wire.Code_TOO_MANY
 	default:
-		t = &wire.APIToken{Name: t.Name, Hash: t.Hash, Role: t.Role, Prefix: t.Prefix, Permission: t.Permission, WallUs: tx.WallUS(), By: truncateNote(t.By), Rate: t.Rate}
+		t = &wire.APIToken{
+			Name:       t.Name,
+			Hash:       t.Hash,
+			Role:       t.Role,
+			Prefix:     t.Prefix,
+			Permission: t.Permission,
+			WallUs:     tx.WallUS(),
+			By:         truncateNote(t.By),
+			Rate:       t.Rate,
+		}
 		t.MadeBy = truncateNote(c.GetMaker().GetId())
 		if q := c.GetToken().GetQuota(); q != nil {
 			t.Quota = &wire.Quota{Sessions: q.Sessions, Bytes: q.Bytes}

@@ -9,7 +9,14 @@ import (
 
 func createAPITokenCmd(name string, hash byte, prefix string, lifeUS uint64) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{
-		Token: &wire.APIToken{Name: name, Hash: hash32(hash), Role: wire.TokenRole_TOKEN_ROLE_APP, Prefix: prefix, By: "by"}, LifeUs: lifeUS,
+		Token: &wire.APIToken{
+			Name:   name,
+			Hash:   hash32(hash),
+			Role:   wire.TokenRole_TOKEN_ROLE_APP,
+			Prefix: prefix,
+			By:     "by",
+		},
+		LifeUs: lifeUS,
 	}}}
 }
 
@@ -60,7 +67,10 @@ func TestAPITokensAreBounded(t *testing.T) {
 	var cmds []*wire.Command
 	for n := range wire.APITokensMax {
 		name := fmt.Sprint("t", n)
-		cmds = append(cmds, with(createAPITokenCmd(name, 0, "", 0), func(c *wire.Command) { c.GetCreateApiToken().Token.Hash = wire.HashAPIToken(name) }))
+		cmds = append(
+			cmds,
+			with(createAPITokenCmd(name, 0, "", 0), func(c *wire.Command) { c.GetCreateApiToken().Token.Hash = wire.HashAPIToken(name) }),
+		)
 	}
 	h.entry(cmds...)
 	h.refuse(wire.Code_TOO_MANY, createAPITokenCmd("more", 1, "", 0))

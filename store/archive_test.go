@@ -9,7 +9,11 @@ import (
 
 // policyCmd returns an operator's command for a version, or a node's for version 0.
 func policyCmd(version uint64, target string, keys ...string) *wire.Command {
-	return commandOf(&wire.SetBackupPolicy{Policy: &wire.BackupPolicy{Version: version, ByOperator: version > 0, Target: target, Keys: keys, IntervalUs: 10 * second}})
+	return commandOf(
+		&wire.SetBackupPolicy{
+			Policy: &wire.BackupPolicy{Version: version, ByOperator: version > 0, Target: target, Keys: keys, IntervalUs: 10 * second},
+		},
+	)
 }
 
 func (h *harness) wantPolicy(target string, keys ...string) {
@@ -50,7 +54,12 @@ func TestArchiveProgress(t *testing.T) {
 	start := h.s.Index()
 	epoch := start
 	segment := func(first, last uint64) *wire.Command {
-		return commandOf(&wire.NoteArchive{Epoch: epoch, Kind: &wire.NoteArchive_Segment{Segment: &wire.ArchivedFile{First: start + first, Last: start + last, UnixUs: 7}}})
+		return commandOf(
+			&wire.NoteArchive{
+				Epoch: epoch,
+				Kind:  &wire.NoteArchive_Segment{Segment: &wire.ArchivedFile{First: start + first, Last: start + last, UnixUs: 7}},
+			},
+		)
 	}
 	base := func(last uint64) *wire.Command {
 		return commandOf(&wire.NoteArchive{Epoch: epoch, Kind: &wire.NoteArchive_Base{Base: &wire.ArchivedFile{Last: start + last}}})

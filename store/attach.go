@@ -40,7 +40,11 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 // checkClient returns OK if the client of an Attach may be attached to the session, given room for it (P7).
 func checkClient(r *Reader, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
-	access := state.CheckAccess(r, s.ID, state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion(), Login: c.GetLogin()})
+	access := state.CheckAccess(
+		r,
+		s.ID,
+		state.Access{Identity: identity, IssuedUS: c.GetIssuedUs(), SecretVersion: c.GetSecretVersion(), Login: c.GetLogin()},
+	)
 	switch w := s.Window(client); {
 	case access != wire.Code_OK:
 		return access

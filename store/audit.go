@@ -25,7 +25,13 @@ func applyNoteAct(tx *state.Tx, c *wire.NoteAct, res *wire.Result) {
 		return
 	}
 	act := &wire.OperatorAct{
-		Session: s.ID, Act: c.GetAct(), Detail: truncateNote(c.GetDetail()), By: truncateNote(c.GetBy()), WallUs: tx.WallUS(), Index: tx.Index(), Times: 1,
+		Session: s.ID,
+		Act:     c.GetAct(),
+		Detail:  truncateNote(c.GetDetail()),
+		By:      truncateNote(c.GetBy()),
+		WallUs:  tx.WallUS(),
+		Index:   tx.Index(),
+		Times:   1,
 	}
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
 		i := slices.IndexFunc(row.Acts, func(a *wire.OperatorAct) bool {

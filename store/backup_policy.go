@@ -10,7 +10,11 @@ import (
 )
 
 func init() {
-	declare((*wire.Command).GetSetBackupPolicy, applySetBackupPolicy, properties{2, afterInit, firstCellOnly, waitsForRecovery, followersAwait})
+	declare(
+		(*wire.Command).GetSetBackupPolicy,
+		applySetBackupPolicy,
+		properties{2, afterInit, firstCellOnly, waitsForRecovery, followersAwait},
+	)
 }
 
 // AllowsBackupPolicy reports whether all cells have the feature level for a policy. A cell below it could no longer copy the

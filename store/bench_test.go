@@ -50,9 +50,17 @@ func sessionID(i int) string { return fmt.Sprintf("session-%08d", i) }
 // writeTo is a write on the state seen or, if that is 0, on the result of the preceding command.
 func writeTo(i int, seq, seen uint64, changes ...*wire.Change) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
-		Session: sessionID(i), Epoch: uint64(i) + 2, Owner: &wire.Owner{Worker: "w1", Incarnation: 1},
-		Origin: fromClient(&wire.ClientOrigin{Instance: []byte("c"), Seq: seq, Prev: seq - 1, Ack: seq}), Seen: seen, Follows: seen == 0, Changes: changes,
-		Reply: &wire.Reply{Seq: seq, Payload: make([]byte, 32)}, Digest: 1,
+		Session: sessionID(i),
+		Epoch:   uint64(i) + 2,
+		Owner:   &wire.Owner{Worker: "w1", Incarnation: 1},
+		Origin: fromClient(
+			&wire.ClientOrigin{Instance: []byte("c"), Seq: seq, Prev: seq - 1, Ack: seq},
+		),
+		Seen:    seen,
+		Follows: seen == 0,
+		Changes: changes,
+		Reply:   &wire.Reply{Seq: seq, Payload: make([]byte, 32)},
+		Digest:  1,
 	}}}
 }
 
@@ -117,7 +125,12 @@ func BenchmarkApplyCall(b *testing.B) {
 		}
 	}
 	for i := range n {
-		apply(i-n, &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: sessionID(i), Epoch: uint64(i) + 2, Owner: owner, Number: 1}}})
+		apply(
+			i-n,
+			&wire.Command{
+				Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: sessionID(i), Epoch: uint64(i) + 2, Owner: owner, Number: 1}},
+			},
+		)
 	}
 	b.ReportAllocs()
 	b.ResetTimer()

@@ -117,7 +117,14 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 		return
 	}
 	client := from.window.Client
-	reply := &state.Reply{Client: client, Seq: from.seq, Code: c.Reply.Code, Message: c.Reply.Message, Payload: c.Reply.Payload, Digest: c.GetDigest()}
+	reply := &state.Reply{
+		Client:  client,
+		Seq:     from.seq,
+		Code:    c.Reply.Code,
+		Message: c.Reply.Message,
+		Payload: c.Reply.Payload,
+		Digest:  c.GetDigest(),
+	}
 	if c.GetNode() != nil && tx.FeatureLevel() >= 2 {
 		reply.MadeUS = tx.EntryTimeUS()
 	}
@@ -197,7 +204,11 @@ func windowsToEvict(tx *state.Tx, s *state.Session) (clients []string, freed int
 	}
 	for total > wire.DetachedReplyBytesMax {
 		w := slices.MinFunc(detached, func(a, b *state.Window) int {
-			return cmp.Or(cmp.Compare(ofUser[b.Identity], ofUser[a.Identity]), cmp.Compare(b.Replies.Bytes, a.Replies.Bytes), cmp.Compare(a.Attached, b.Attached))
+			return cmp.Or(
+				cmp.Compare(ofUser[b.Identity], ofUser[a.Identity]),
+				cmp.Compare(b.Replies.Bytes, a.Replies.Bytes),
+				cmp.Compare(a.Attached, b.Attached),
+			)
 		})
 		detached = slices.DeleteFunc(detached, func(other *state.Window) bool { return other == w })
 		total -= w.Replies.Bytes

@@ -46,8 +46,12 @@ func applyAddCell(tx *state.Tx, c *wire.AddCell, res *wire.Result) {
 func addCell(tx *state.Tx, c *wire.AddCell) (id uint32) {
 	if !tx.Cells().Enabled() {
 		tx.SetCellRow(&wire.CellRow{Record: &wire.CellRecord{
-			Name: wire.FirstCellName, Slots: []*wire.SlotRange{{Count: wire.Slots}},
-			Cells: &wire.CellList{NextId: 1, Members: []*wire.CellMember{{Name: wire.FirstCellName, State: wire.CellState_CELL_STATE_ACTIVE}}},
+			Name:  wire.FirstCellName,
+			Slots: []*wire.SlotRange{{Count: wire.Slots}},
+			Cells: &wire.CellList{
+				NextId:  1,
+				Members: []*wire.CellMember{{Name: wire.FirstCellName, State: wire.CellState_CELL_STATE_ACTIVE}},
+			},
 		}})
 	}
 	tx.PublishRecord(func(r *wire.CellRecord) {
@@ -57,7 +61,10 @@ func addCell(tx *state.Tx, c *wire.AddCell) (id uint32) {
 			id++
 		}
 		list.NextId = id + 1
-		list.Members = append(list.Members, &wire.CellMember{Id: id, Name: c.GetName(), LogId: c.GetLogId(), State: wire.CellState_CELL_STATE_NEW})
+		list.Members = append(
+			list.Members,
+			&wire.CellMember{Id: id, Name: c.GetName(), LogId: c.GetLogId(), State: wire.CellState_CELL_STATE_NEW},
+		)
 	})
 	return id
 }

@@ -166,13 +166,17 @@ func decideClaims(reports []*wire.CellReport) (claims *state.Claims, running map
 			claims.Add(r.GetId(), run.GetFirst(), run.GetCount(), run.GetGeneration())
 		}
 		// If the source has forgotten the handoff, the target has lost its OwnSlots.
-		if h := r.GetIncoming(); h != nil && p.GetUnreconciled() && !slices.ContainsFunc(outgoing, func(o *wire.Handoff) bool { return isSameHandoff(o, h) }) {
+		if h := r.GetIncoming(); h != nil && p.GetUnreconciled() &&
+			!slices.ContainsFunc(outgoing, func(o *wire.Handoff) bool { return isSameHandoff(o, h) }) {
 			claims.Add(r.GetId(), h.GetFirst(), h.GetCount(), h.GetGeneration())
 		}
 	}
 	slices.SortStableFunc(outgoing, func(a, b *wire.Handoff) int { return cmp.Compare(b.GetGeneration(), a.GetGeneration()) })
 	for _, h := range outgoing {
-		if !slices.ContainsFunc(claims[h.GetFirst():][:h.GetCount()], func(c state.Claim) bool { return c.Generation >= h.GetGeneration() }) {
+		if !slices.ContainsFunc(
+			claims[h.GetFirst():][:h.GetCount()],
+			func(c state.Claim) bool { return c.Generation >= h.GetGeneration() },
+		) {
 			claims.Add(h.GetSource(), h.GetFirst(), h.GetCount(), h.GetGeneration()-1)
 			running[h.GetSource()] = h
 		}

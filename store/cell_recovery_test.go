@@ -67,7 +67,14 @@ func (c *trio) register(cell uint32) {
 }
 
 func (c *trio) openCmd(cell uint32, id string) *wire.OpenSession {
-	return &wire.OpenSession{Session: id, Nonce: []byte("nonce"), SecretHash: []byte("hash"), TtlUs: ttl, Owner: c.worker(cell), DeadlineUs: c.cells[cell].Cells().OpenClockUS() + second}
+	return &wire.OpenSession{
+		Session:    id,
+		Nonce:      []byte("nonce"),
+		SecretHash: []byte("hash"),
+		TtlUs:      ttl,
+		Owner:      c.worker(cell),
+		DeadlineUs: c.cells[cell].Cells().OpenClockUS() + second,
+	}
 }
 
 // exchange copies the record of each cell to all others.
@@ -86,7 +93,10 @@ func (c *trio) export(h *wire.Handoff, id string) {
 		c.apply(h.Source, &wire.Assign{Session: id, Replaces: r.Epoch, Owner: c.worker(h.Source)})
 		r = c.cells[h.Source].Row(id)
 		c.must(h.Source, &wire.MoveIdle{
-			Source: r.Owner, Number: c.cells[h.Source].Index(), Moves: []*wire.PlannedMove{{Session: id, Epoch: r.Epoch}}, Targets: []*wire.Owner{c.worker(h.Target)},
+			Source:  r.Owner,
+			Number:  c.cells[h.Source].Index(),
+			Moves:   []*wire.PlannedMove{{Session: id, Epoch: r.Epoch}},
+			Targets: []*wire.Owner{c.worker(h.Target)},
 		})
 	}
 }
@@ -276,7 +286,11 @@ func (c *trio) checkRecovery(fates string, ids []string) {
 			c.recover(cell)
 			c.expect(wire.Code_RETRY, cell, c.openCmd(cell, "new"))
 			for _, id := range ids {
-				c.expect(wire.Code_RETRY, cell, &wire.Assign{Session: id, Replaces: c.cells[cell].Row(id).GetEpoch(), Owner: c.worker(cell)})
+				c.expect(
+					wire.Code_RETRY,
+					cell,
+					&wire.Assign{Session: id, Replaces: c.cells[cell].Row(id).GetEpoch(), Owner: c.worker(cell)},
+				)
 			}
 			if _, here := c.cells[cell].Cells().CellOf("unknown"); here {
 				t.Fatalf("the recovering cell %d reports a session as unknown", cell)
@@ -309,7 +323,14 @@ func (c *trio) checkRecovery(fates string, ids []string) {
 		home := c.cells[0].Cells().HomeOf(wire.SlotOf(id))
 		for cell, s := range c.cells {
 			if r := s.Row(id); uint32(cell) != home && r != nil || uint32(cell) == home && r.GetEpoch() < epochs[id] {
-				t.Errorf("cell %d has session %s at epoch %d; its home is %d, and a copy had epoch %d", cell, id, r.GetEpoch(), home, epochs[id])
+				t.Errorf(
+					"cell %d has session %s at epoch %d; its home is %d, and a copy had epoch %d",
+					cell,
+					id,
+					r.GetEpoch(),
+					home,
+					epochs[id],
+				)
 			}
 		}
 	}
@@ -331,7 +352,17 @@ func (c *trio) dispatch(from, to string) *wire.DeliverMessages {
 	b := c.cells[1]
 	c.apply(1, &wire.Assign{Session: from, Replaces: b.Row(from).Epoch, Owner: c.worker(1)})
 	r := b.Row(from)
-	c.must(1, &wire.Write{Session: from, Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}})
+	c.must(
+		1,
+		&wire.Write{
+			Session: from,
+			Epoch:   r.Epoch,
+			Owner:   r.Owner,
+			Origin:  fromHook(),
+			Seen:    r.Change,
+			Sends:   []*wire.Message{{To: to, Method: "m"}},
+		},
+	)
 	c.must(1, &wire.DispatchMessages{Number: b.Cells().Link(0).GetSent() + 1, Inboxes: []string{to}})
 	return b.Cells().PendingBatch(0)
 }
@@ -390,7 +421,17 @@ func TestRestoredTargetDetachesTheClientsOfAParcel(t *testing.T) {
 	for _, step := range c.handoffSteps(h, nil)[:2] {
 		step()
 	}
-	m := c.must(0, &wire.BeginMigration{Nonce: []byte("n"), Session: "s", SourceEpoch: r.Epoch, Source: r.Owner, Target: c.worker(1), DeadlineUs: second}).Migration
+	m := c.must(
+		0,
+		&wire.BeginMigration{
+			Nonce:       []byte("n"),
+			Session:     "s",
+			SourceEpoch: r.Epoch,
+			Source:      r.Owner,
+			Target:      c.worker(1),
+			DeadlineUs:  second,
+		},
+	).Migration
 	c.must(0, &wire.CommitPivot{Migration: m.Id, Change: r.Change, Attested: m.Id})
 	c.recover(1)
 	c.reconcile(nil)

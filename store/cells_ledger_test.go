@@ -148,7 +148,16 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	r, h := c.s.Row(id), c.s.Header(id)
 	now := *e
 	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.IsValid(h.Owner)
-	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(c, c.s.ExpiryOf(h)), w.realTime(c, h.DueUS()), state.TimeLeft(h.DueUS(), c.s.TimeUS())
+	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(
+		c,
+		c.s.ExpiryOf(h),
+	), w.realTime(
+		c,
+		h.DueUS(),
+	), state.TimeLeft(
+		h.DueUS(),
+		c.s.TimeUS(),
+	)
 	now.inbox = c.s.Inbox(id, 0, 1)
 	if c.s.IsExpiryAnnounced(h) { // the TTL has ended, so no jump extends it
 		now.expiresUS = w.realTime(c, h.ExpiresUS)
@@ -202,7 +211,8 @@ func (w *world) auditDeparture(c *testCell, id string, cmd *wire.Command) error 
 			w.seen["expiry"]++
 		}
 		return nil
-	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change), cmd.GetMoveIdle() != nil && len(e.row.Attachments) > 0,
+	case pivot != nil && (e.ownerValid && pivot.Attested == 0 || pivot.Change != e.row.Change),
+		cmd.GetMoveIdle() != nil && len(e.row.Attachments) > 0,
 		cmd.GetExportUnowned() != nil && e.ownerValid:
 		return errors.New("C2: it is exported while its owner may serve it")
 	}
@@ -253,7 +263,8 @@ func (w *world) auditImport(c *testCell, before, now *sessionEntry, cmd *wire.Im
 	}
 	for i, p := range before.pushes {
 		got, _ := c.s.PushesAfter(now.row.Id, uint64(i), 1)
-		if w.nowUS < p.atUS+state.PushLifeUS && len(before.pushes)-i <= wire.PastPushesMax && (len(got) == 0 || string(got[0].Payload) != p.payload) {
+		if w.nowUS < p.atUS+state.PushLifeUS && len(before.pushes)-i <= wire.PastPushesMax &&
+			(len(got) == 0 || string(got[0].Payload) != p.payload) {
 			return fmt.Errorf("C6: push %d is missing from its history", i+1)
 		}
 	}
@@ -290,7 +301,9 @@ func (w *world) auditWrite(c *testCell, e *sessionEntry, cmd *wire.Write) error 
 		return errors.New("C6, C8: a call has taken effect twice")
 	}
 	w.calls[call] = true
-	if row := c.s.Cells().AnyWorker(caller.GetWorker()); caller != nil && (row.GetIncarnation() != caller.Incarnation || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {
+	if row := c.s.Cells().
+		AnyWorker(caller.GetWorker()); caller != nil &&
+		(row.GetIncarnation() != caller.Incarnation || row.GetState() == wire.WorkerState_WORKER_STATE_FENCED) {
 		return errors.New("C8: the caller's incarnation has ended")
 	}
 	if record == nil {

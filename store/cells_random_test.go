@@ -187,7 +187,11 @@ func (a *actors) open(id string) {
 		a.send(c, o, nil)
 	default:
 		o := &wire.OpenSession{
-			Session: id, Nonce: fmt.Append(nil, a.next()), SecretHash: []byte("hash"), TtlUs: pick(a.world, []uint64{ttl / 4, 10 * ttl}), Owner: a.workerOf(c),
+			Session:    id,
+			Nonce:      fmt.Append(nil, a.next()),
+			SecretHash: []byte("hash"),
+			TtlUs:      pick(a.world, []uint64{ttl / 4, 10 * ttl}),
+			Owner:      a.workerOf(c),
 			DeadlineUs: c.s.Cells().OpenClockUS() + pick(a.world, []uint64{10 * second, 200 * second}),
 		}
 		o.Identity = openerOf(id)
@@ -236,7 +240,10 @@ func (a *actors) withEffects(r *state.Session, w *wire.Write) *wire.Write {
 	}
 	value := strconv.FormatUint(a.next(), 10)
 	w.Changes, w.Pushes = []*wire.Change{put("k"+value[len(value)-1:], value)}, [][]byte{[]byte(value)}
-	w.Collections = []*wire.CollectionChange{appendTo(r.Collection("a"), "a", value), appendTo(r.Collection("b"), "b", value)} // two spaces with one hash
+	w.Collections = []*wire.CollectionChange{
+		appendTo(r.Collection("a"), "a", value),
+		appendTo(r.Collection("b"), "b", value),
+	} // two spaces with one hash
 	to := pick(a.world, sessionIDs[:pick(a.world, []int{3, len(sessionIDs)})])
 	for range a.rnd.IntN(3) * asInt(w.GetDelivery() == nil) {
 		w.Sends = append(w.Sends, &wire.Message{To: to, Method: "m", Payload: fmt.Append(nil, a.next())})
@@ -280,7 +287,11 @@ func (a *actors) serve(id string) {
 	case r.HasAttachedClient():
 		a.send(c, &wire.Detach{Session: id, Epoch: r.Epoch, Owner: owner, Number: r.AttachHigh}, nil)
 	default:
-		a.send(c, &wire.Attach{Session: id, Epoch: r.Epoch, Owner: owner, Number: r.AttachHigh + 1, Client: []byte(testClient), Fresh: true}, nil)
+		a.send(
+			c,
+			&wire.Attach{Session: id, Epoch: r.Epoch, Owner: owner, Number: r.AttachHigh + 1, Client: []byte(testClient), Fresh: true},
+			nil,
+		)
 	}
 }
 
@@ -301,7 +312,13 @@ func (a *actors) disturb(c *testCell) {
 			a.setState(added, wire.CellState_CELL_STATE_ACTIVE)
 		}
 	case c != first:
-		a.setState(c, pick(a.world, []wire.CellState{wire.CellState_CELL_STATE_ACTIVE, wire.CellState_CELL_STATE_LEAVING, wire.CellState_CELL_STATE_LEAVING}))
+		a.setState(
+			c,
+			pick(
+				a.world,
+				[]wire.CellState{wire.CellState_CELL_STATE_ACTIVE, wire.CellState_CELL_STATE_LEAVING, wire.CellState_CELL_STATE_LEAVING},
+			),
+		)
 	}
 }
 
@@ -376,7 +393,11 @@ func (a *actors) beginHandoff(c *testCell) {
 			skipped := a.rnd.Uint32N(blocks)
 			h.First, h.Count = run.First+skipped*slotsInBlock, (1+a.rnd.Uint32N(blocks-skipped))*slotsInBlock
 		}
-		a.send(a.cell(other.Id), &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel}, func(*wire.Result) { a.copyRoster(a.cell(other.Id), c) })
+		a.send(
+			a.cell(other.Id),
+			&wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel},
+			func(*wire.Result) { a.copyRoster(a.cell(other.Id), c) },
+		)
 	}
 }
 
@@ -427,7 +448,11 @@ func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 	case sum.Migration != 0 && a.oneIn(4):
 		a.send(c, abortCmd(sum.Migration), nil)
 	case sum.Migration != 0:
-		pivot := &wire.CommitPivot{Migration: sum.Migration, Change: sum.Change - uint64(asInt(a.fault(10))), Attested: sum.Migration * uint64(asInt(!a.fault(10)))}
+		pivot := &wire.CommitPivot{
+			Migration: sum.Migration,
+			Change:    sum.Change - uint64(asInt(a.fault(10))),
+			Attested:  sum.Migration * uint64(asInt(!a.fault(10))),
+		}
 		a.send(c, pivot, func(*wire.Result) {
 			if !a.fault(4) { // otherwise the target has died
 				a.importParcels(c, h, [][]byte{[]byte(testClient)}[:asInt(sum.Attached > 0)], sum.ID)
@@ -436,10 +461,27 @@ func (a *actors) export(c *testCell, h *wire.Handoff, sum Summary) {
 		})
 	case sum.Attached > 0 && !a.fault(8) || a.oneIn(4):
 		a.send(c, &wire.BeginMigration{
-			Nonce: fmt.Append(nil, a.next()), Session: sum.ID, SourceEpoch: sum.Epoch, Source: sum.Owner, Target: target, DeadlineUs: c.s.TimeUS() + 30*second,
+			Nonce: fmt.Append(
+				nil,
+				a.next(),
+			),
+			Session:     sum.ID,
+			SourceEpoch: sum.Epoch,
+			Source:      sum.Owner,
+			Target:      target,
+			DeadlineUs:  c.s.TimeUS() + 30*second,
 		}, nil)
 	default:
-		a.send(c, &wire.MoveIdle{Source: sum.Owner, Number: a.next(), Moves: []*wire.PlannedMove{{Session: sum.ID, Epoch: sum.Epoch}}, Targets: []*wire.Owner{target}}, nil)
+		a.send(
+			c,
+			&wire.MoveIdle{
+				Source:  sum.Owner,
+				Number:  a.next(),
+				Moves:   []*wire.PlannedMove{{Session: sum.ID, Epoch: sum.Epoch}},
+				Targets: []*wire.Owner{target},
+			},
+			nil,
+		)
 	}
 }
 

@@ -24,7 +24,13 @@ func checkCells(t fataler, s *testStore, tables *storetest.Tables) {
 		}
 	}
 	if len(parcels) != cells.Exported() || cells.Imported() > 0 && cells.Own().GetIncoming() == nil {
-		t.Fatalf("%d parcels count as %d, and %d sessions are imported by %v", len(parcels), cells.Exported(), cells.Imported(), cells.Own().GetIncoming())
+		t.Fatalf(
+			"%d parcels count as %d, and %d sessions are imported by %v",
+			len(parcels),
+			cells.Exported(),
+			cells.Imported(),
+			cells.Own().GetIncoming(),
+		)
 	}
 	for _, r := range tables.Sessions {
 		if _, elsewhere := cells.OtherCellOf(r.Id); elsewhere {
@@ -67,13 +73,26 @@ func newTwoCells(t *testing.T, sessions ...string) *twoCells {
 
 func (w *twoCells) openInSource(id string) {
 	w.mustApply(w.from, &wire.OpenSession{
-		Session: id, Nonce: fmt.Append(nil, w.next()), SecretHash: []byte("hash"), TtlUs: ttl, Owner: w.workerOf(w.from), DeadlineUs: w.from.s.Cells().OpenClockUS() + second,
+		Session:    id,
+		Nonce:      fmt.Append(nil, w.next()),
+		SecretHash: []byte("hash"),
+		TtlUs:      ttl,
+		Owner:      w.workerOf(w.from),
+		DeadlineUs: w.from.s.Cells().OpenClockUS() + second,
 	})
 }
 
 func (w *twoCells) exportIdle(id string) {
 	r := w.from.s.Row(id)
-	w.mustApply(w.from, &wire.MoveIdle{Source: r.Owner, Number: w.next(), Moves: []*wire.PlannedMove{{Session: id, Epoch: r.Epoch}}, Targets: []*wire.Owner{w.workerOf(w.to)}})
+	w.mustApply(
+		w.from,
+		&wire.MoveIdle{
+			Source:  r.Owner,
+			Number:  w.next(),
+			Moves:   []*wire.PlannedMove{{Session: id, Epoch: r.Epoch}},
+			Targets: []*wire.Owner{w.workerOf(w.to)},
+		},
+	)
 }
 
 func (w *twoCells) move(id string) {
@@ -121,8 +140,18 @@ func TestOutgoingMessagesOfOneSenderAreBounded(t *testing.T) {
 		}
 	})
 	r := w.from.s.Row("s0")
-	send := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: "s1", Method: "m"}}}
-	if results, _ := w.from.s.Apply(w.from.s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(send)}}); results[0].Code != wire.Code_INBOX_FULL {
+	send := &wire.Write{
+		Session: "s0",
+		Epoch:   r.Epoch,
+		Owner:   r.Owner,
+		Origin:  fromHook(),
+		Seen:    r.Change,
+		Sends:   []*wire.Message{{To: "s1", Method: "m"}},
+	}
+	if results, _ := w.from.s.Apply(
+		w.from.s.Index()+1,
+		&wire.Entry{Commands: []*wire.Command{commandOf(send)}},
+	); results[0].Code != wire.Code_INBOX_FULL {
 		t.Errorf("one more message, for an empty inbox: %v", results[0].Code)
 	}
 }
@@ -136,7 +165,14 @@ func TestMessagesOfEndedSendersAreBounded(t *testing.T) {
 	w.mustApply(w.from, &wire.SetLimits{ByteBudget: 8 << 20})
 	send := func(to string) wire.Code {
 		r := s.Row("s0")
-		cmd := &wire.Write{Session: "s0", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: to, Method: "m"}}}
+		cmd := &wire.Write{
+			Session: "s0",
+			Epoch:   r.Epoch,
+			Owner:   r.Owner,
+			Origin:  fromHook(),
+			Seen:    r.Change,
+			Sends:   []*wire.Message{{To: to, Method: "m"}},
+		}
 		results, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{commandOf(cmd)}})
 		return results[0].Code
 	}
@@ -175,7 +211,9 @@ func TestMessagesBetweenCellsAreBounded(t *testing.T) {
 	if code := w.sendMessages("s2", "s1", 1); code != wire.Code_OK {
 		t.Fatalf("another sender: %v", code)
 	}
-	if waiting, outgoing := w.to.s.WaitingMessages(), w.from.s.Cells().OutgoingMessages(); waiting != wire.SendsMax || outgoing != wire.SendsMax+1 {
+	if waiting, outgoing := w.to.s.WaitingMessages(), w.from.s.Cells().
+		OutgoingMessages(); waiting != wire.SendsMax ||
+		outgoing != wire.SendsMax+1 {
 		t.Fatalf("%d messages in the inbox, and %d outgoing", waiting, outgoing)
 	}
 }
@@ -188,7 +226,12 @@ func TestDroppedReturnFailsNoOtherMessage(t *testing.T) {
 	w.mustApply(w.from, &wire.CloseSession{Session: "s0", Epoch: r.Epoch, Owner: r.Owner})
 	w.openInSource("s0")
 	w.mustApply(w.to, &wire.CopyRoster{Records: []*wire.CellRecord{w.from.s.Cells().Record(w.from.id)}})
-	w.write("s1", &wire.Write{Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: w.to.s.Inbox("s1", 0, 1)[0].Id, Failure: wire.Code_INTERNAL}}})
+	w.write(
+		"s1",
+		&wire.Write{
+			Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: w.to.s.Inbox("s1", 0, 1)[0].Id, Failure: wire.Code_INTERNAL}},
+		},
+	)
 	w.sendMessages("s1", "s0", 1)
 	if codes, want := w.carry(w.to, w.from, "s0"), []wire.Code{wire.Code_UNKNOWN_SESSION, wire.Code_OK}; !slices.Equal(codes, want) {
 		t.Fatalf("receipts %v, want %v", codes, want)
@@ -243,14 +286,24 @@ func TestSessionLargerThanACommandChangesCells(t *testing.T) {
 	for i := range uint64(wire.ParcelBytesMax/wire.SharedReplyBytesMax + 1) {
 		client := fmt.Append(nil, "c", i)
 		seen := c.must(0, &wire.Attach{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Number: i + 1, Client: client, Fresh: true}).After
-		write := &wire.Write{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Seen: seen, Origin: fromClient(&wire.ClientOrigin{Instance: client, Seq: 1}), Reply: &wire.Reply{Seq: 1}}
+		write := &wire.Write{
+			Session: "s",
+			Epoch:   r.Epoch,
+			Owner:   r.Owner,
+			Seen:    seen,
+			Origin:  fromClient(&wire.ClientOrigin{Instance: client, Seq: 1}),
+			Reply:   &wire.Reply{Seq: 1},
+		}
 		c.must(0, with(commandOf(write), largestReply))
 	}
 	for _, step := range c.handoffSteps(h, nil)[:2] {
 		step()
 	}
 	before := c.cells[0].Row("s")
-	m := c.must(0, &wire.BeginMigration{Nonce: []byte("n"), Session: "s", SourceEpoch: r.Epoch, Source: r.Owner, Target: c.worker(1), DeadlineUs: ttl}).Migration
+	m := c.must(
+		0,
+		&wire.BeginMigration{Nonce: []byte("n"), Session: "s", SourceEpoch: r.Epoch, Source: r.Owner, Target: c.worker(1), DeadlineUs: ttl},
+	).Migration
 	c.must(0, &wire.CommitPivot{Migration: m.Id, Attested: m.Id, Change: before.Change})
 
 	pages := readParcels(c.cells[0], h, 1<<20, "s")
@@ -326,7 +379,14 @@ func TestExportNeedsTheFrozenState(t *testing.T) {
 			w.exportIdle("s0")
 		} else {
 			w.mustApply(w.from, &wire.BeginMigration{
-				Nonce: []byte("move"), Session: "s0", SourceEpoch: r.Epoch, Source: r.Owner, Target: w.workerOf(w.to), DeadlineUs: w.from.s.TimeUS() + second,
+				Nonce: []byte(
+					"move",
+				),
+				Session:     "s0",
+				SourceEpoch: r.Epoch,
+				Source:      r.Owner,
+				Target:      w.workerOf(w.to),
+				DeadlineUs:  w.from.s.TimeUS() + second,
 			})
 			s := w.from.s.Header("s0")
 			pivot := &wire.CommitPivot{Migration: s.Migration, Change: s.Change, Attested: s.Migration}

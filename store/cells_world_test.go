@@ -56,7 +56,13 @@ func newWorld(t *testing.T, seed uint64) *world {
 }
 
 func (w *world) startCell(init *wire.InitCluster) *testCell {
-	c := &testCell{id: init.GetCell().GetId(), s: newTestStore(), replica: New(), entryUS: w.rnd.Uint64N(5000) * second, versions: map[uint32]uint64{}}
+	c := &testCell{
+		id:       init.GetCell().GetId(),
+		s:        newTestStore(),
+		replica:  New(),
+		entryUS:  w.rnd.Uint64N(5000) * second,
+		versions: map[uint32]uint64{},
+	}
 	w.cells, init.ClusterId = append(w.cells, c), []byte("cluster")
 	w.mustApply(c, init)
 	w.mustApply(c, &wire.SyncTime{OffsetUs: 1 << 50, Several: true})
@@ -70,7 +76,12 @@ func (w *world) startCell(init *wire.InitCluster) *testCell {
 func (w *world) addCell() *testCell {
 	first, name := w.cells[0], fmt.Sprint("cell", w.next())
 	res := w.mustApply(first, &wire.AddCell{Name: name, LogId: []byte(name)})
-	return w.startCell(&wire.InitCluster{FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: res.Cell, Name: name, LogId: []byte(name), Epochs: res.Epoch}})
+	return w.startCell(
+		&wire.InitCluster{
+			FeatureLevel: wire.FeatureLevel,
+			Cell:         &wire.NewCell{Id: res.Cell, Name: name, LogId: []byte(name), Epochs: res.Epoch},
+		},
+	)
 }
 
 func (w *world) cell(id uint32) *testCell {

@@ -64,7 +64,8 @@ func applySetLimits(tx *state.Tx, c *wire.SetLimits, res *wire.Result) {
 		cmp.Or(c.GetIdentityQuota(), old.GetIdentityQuota()), cmp.Or(c.GetAddressQuota(), old.GetAddressQuota()),
 	}
 	switch {
-	case cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil, len(keys.GetPrefix()) > wire.KeyBytesMax:
+	case cmp.Or(c.GetByteBudget(), c.GetDiskBudget(), c.GetItemBytesMax(), c.GetEraseWithinUs()) == 0 && c.GetIdentityQuota() == nil && c.GetAddressQuota() == nil && keys == nil,
+		len(keys.GetPrefix()) > wire.KeyBytesMax:
 		res.Code = wire.Code_BAD_REQUEST
 	case !isValidEraseWithin(c.GetEraseWithinUs()):
 		res.Code = wire.Code_BAD_REQUEST

@@ -39,7 +39,8 @@ func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*w
 			own += added
 		}
 	}
-	if own > wire.CollectionsMax || all > wire.AllCollectionsMax || p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax() {
+	if own > wire.CollectionsMax || all > wire.AllCollectionsMax ||
+		p.itemBytes > 0 && uint64(s.ItemBytes()+p.itemBytes) > tx.ItemBytesMax() {
 		return wire.Code_COLLECTIONS_FULL
 	}
 	p.grown += p.itemBytes
@@ -89,13 +90,15 @@ func isValidChange(old, after *wire.Collection, c *wire.CollectionChange) bool {
 
 // keepsListWhole reports whether a list still has no gaps after c: it loses its first items, and gains items at its end.
 func keepsListWhole(old, after *wire.Collection, c *wire.CollectionChange) bool {
-	if after.GetLast() < old.GetLast() || after.GetLast() > wire.ListNumberMax || after.GetCount() > after.GetLast() || after.First() < old.First() {
+	if after.GetLast() < old.GetLast() || after.GetLast() > wire.ListNumberMax || after.GetCount() > after.GetLast() ||
+		after.First() < old.First() {
 		return false
 	}
 	toDelete := min(after.First(), old.GetLast()+1) - old.First()
 	for _, item := range c.GetItems() {
 		n := wire.ListNumber(item.GetKey())
-		if n < old.First() || n > after.GetLast() || item.GetDelete() != (n < after.First()) || (item.GetReplaced() != nil) != (n <= old.GetLast()) {
+		if n < old.First() || n > after.GetLast() || item.GetDelete() != (n < after.First()) ||
+			(item.GetReplaced() != nil) != (n <= old.GetLast()) {
 			return false
 		}
 		if item.GetDelete() {

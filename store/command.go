@@ -66,7 +66,11 @@ func declare[M proto.Message](get func(*wire.Command) M, apply func(tx *state.Tx
 	for i := range kinds.Len() {
 		if kind := kinds.Get(i); kind.Message() == get(c).ProtoReflect().Descriptor() {
 			c.ProtoReflect().Mutable(kind)
-			commands[reflect.TypeOf(c.Kind)] = &command{p, kind.Name(), func(tx *state.Tx, c *wire.Command, res *wire.Result) { apply(tx, get(c), res) }}
+			commands[reflect.TypeOf(c.Kind)] = &command{
+				p,
+				kind.Name(),
+				func(tx *state.Tx, c *wire.Command, res *wire.Result) { apply(tx, get(c), res) },
+			}
 		}
 	}
 }

@@ -97,7 +97,8 @@ func TestWithoutRoom(t *testing.T) {
 	set := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k"), Args: [][]byte{[]byte(large)}}
 	first, second := h.writeCmd("s", "c", 1, 0, put("k", large)), h.writeCmd("s", "c", 2, 1, put("k", large))
 	for _, c := range []*wire.Command{first, keyWriteCmd(1, set)} {
-		if StoredBytes(c) < len(large) || proto.Size(WithoutRoom(c)) > 100 || wire.CodeOf(CheckLevel(WithoutRoom(c), 1)) != wire.Code_UPGRADE_NOT_FINAL {
+		if StoredBytes(c) < len(large) || proto.Size(WithoutRoom(c)) > 100 ||
+			wire.CodeOf(CheckLevel(WithoutRoom(c), 1)) != wire.Code_UPGRADE_NOT_FINAL {
 			t.Errorf("a command that stores %d bytes is replaced by %v", StoredBytes(c), WithoutRoom(c))
 		}
 	}

@@ -42,7 +42,10 @@ func (h *harness) holds(text string) bool {
 func (h *harness) backendCall(session, key, text string) *wire.Command {
 	return with(h.nodeCallCmd(session), func(c *wire.Command) {
 		w := c.GetWrite()
-		w.GetNode().Record = wire.NewKeyedCall(session, &wire.NodeCall{Key: key, Caller: &wire.ExternalCaller{Credential: "shop", Backend: true}})
+		w.GetNode().Record = wire.NewKeyedCall(
+			session,
+			&wire.NodeCall{Key: key, Caller: &wire.ExternalCaller{Credential: "shop", Backend: true}},
+		)
 		w.Reply.Payload, w.Pushes = []byte(text), [][]byte{[]byte(text)}
 	})
 }
@@ -68,7 +71,10 @@ func TestSweepErasesEndedSessions(t *testing.T) {
 	if h.holds("text of closed") || h.holds("text of reopened") {
 		t.Error("an ended session's text is left")
 	}
-	if got := h.duplicate(h.backendCall("reopened", "k", "")).Reply; got.Code != wire.Code_SESSION_CLOSED || got.Message != state.MessageErased {
+	if got := h.duplicate(
+		h.backendCall("reopened", "k", ""),
+	).Reply; got.Code != wire.Code_SESSION_CLOSED ||
+		got.Message != state.MessageErased {
 		t.Errorf("the retry of an erased call got %v", got)
 	}
 	if got := h.duplicate(h.backendCall("open", "k", "")).Reply; string(got.Payload) != "text of open" {
@@ -238,7 +244,10 @@ func TestSweepWaitsForVoidRows(t *testing.T) {
 		c.must(0, sweep)
 	}
 	// Void rows go at the end of an entry, so the step in the same entry finds them.
-	source.Apply(source.Index()+1, &wire.Entry{TimeUs: source.AssignAfterUS(), Commands: []*wire.Command{commandOf(&wire.ForgetSlots{Handoff: h}), commandOf(sweep)}})
+	source.Apply(
+		source.Index()+1,
+		&wire.Entry{TimeUs: source.AssignAfterUS(), Commands: []*wire.Command{commandOf(&wire.ForgetSlots{Handoff: h}), commandOf(sweep)}},
+	)
 	if source.Erasure().GetSwept() == sweep.Begun {
 		t.Fatal("the sweep has ended before the exported session was removed")
 	}

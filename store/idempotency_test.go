@@ -10,7 +10,10 @@ import (
 )
 
 func keyedCall(credential, key, input string) *wire.KeyedCall {
-	return wire.NewKeyedCall("s", &wire.NodeCall{Method: "m", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: credential}})
+	return wire.NewKeyedCall(
+		"s",
+		&wire.NodeCall{Method: "m", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: credential}},
+	)
 }
 
 // nodeCallCmd is a new call of the node w1, which acknowledges the node's earlier calls.
@@ -45,7 +48,10 @@ func TestKeyTakesEffectOnce(t *testing.T) {
 
 	ofBackend := func(session string) *wire.Command {
 		return with(h.keyedCmd(session, "", "", ""), func(c *wire.Command) {
-			c.GetWrite().GetNode().Record = wire.NewKeyedCall(session, &wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+			c.GetWrite().GetNode().Record = wire.NewKeyedCall(
+				session,
+				&wire.NodeCall{Key: "k", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}},
+			)
 		})
 	}
 	h.ok(ofBackend("s"))
@@ -91,7 +97,10 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 	h.duplicate(h.keyedCmd("s", "ada", "0", "x"))
 	h.ok(h.keyedCmd("s", "bob", "new", "x"))
 	h.ok(with(h.keyedCmd("s", "", "", ""), func(c *wire.Command) {
-		c.GetWrite().GetNode().Record = wire.NewKeyedCall("s", &wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}})
+		c.GetWrite().GetNode().Record = wire.NewKeyedCall(
+			"s",
+			&wire.NodeCall{Key: "0", Caller: &wire.ExternalCaller{Credential: "ada", Backend: true}},
+		)
 	}))
 	h.tick(state.RecordLifeUS + 1)
 	h.ok(h.keyedCmd("s", "ada", "new", "x"))
@@ -100,7 +109,11 @@ func TestFullShareRefusesOnlyItsCredential(t *testing.T) {
 // Records outlast their session, so a user could otherwise fill the byte budget with one session at a time.
 func TestQuotaBoundsRecordsOfClosedSessions(t *testing.T) {
 	h := newHarness(t)
-	h.ok(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 2 * wire.ClientShareBytes}}}})
+	h.ok(
+		&wire.Command{
+			Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 2 * wire.ClientShareBytes}}},
+		},
+	)
 	for i := range 2 * wire.ClientShareBytes / wire.SharedReplyBytesMax {
 		id := fmt.Sprint("s", i)
 		h.open(id, "w1")

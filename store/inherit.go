@@ -56,5 +56,11 @@ func ResumeInherited(r *Reader, c *wire.Attach) (res *wire.Result, number uint64
 	if i < 0 || !wire.IsInherited(s.Attachments[i].Number) || checkClient(r, s, c) != wire.Code_OK {
 		return nil, 0
 	}
-	return &wire.Result{Position: r.Position(), Before: s.Change, After: s.Change, Epoch: s.Epoch, Row: r.Describe(s)}, s.Attachments[i].Number
+	return &wire.Result{
+		Position: r.Position(),
+		Before:   s.Change,
+		After:    s.Change,
+		Epoch:    s.Epoch,
+		Row:      r.Describe(s),
+	}, s.Attachments[i].Number
 }

@@ -122,7 +122,10 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 	if r.Closing || len(r.Members) > 0 {
 		dueUS = state.DueAlwaysUS
 	}
-	if sum, _ := s.Session(r.Id); h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.KeptFailures != kept || sum.DueUS != dueUS {
+	if sum, _ := s.Session(
+		r.Id,
+	); h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.KeptFailures != kept ||
+		sum.DueUS != dueUS {
 		t.Fatalf("session %s: its header does not describe its keys, timers and members", r.Id)
 	}
 	for i, c := range r.Clients {
@@ -144,7 +147,12 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 	if outbox != h.Pushes.Outbox || outbox.Exceeds(wire.OutboxMax, wire.OutboxBytesMax) {
 		t.Fatalf("session %s: its outbox has the size %v, and its header says %v", r.Id, outbox, h.Pushes.Outbox)
 	}
-	if log, next := s.PushesAfter(r.Id, 0, math.MaxInt); len(log) > 0 && (log[len(log)-1].Seq != next-1 || log[0].Seq != next-uint64(len(log))) {
+	if log, next := s.PushesAfter(
+		r.Id,
+		0,
+		math.MaxInt,
+	); len(log) > 0 &&
+		(log[len(log)-1].Seq != next-1 || log[0].Seq != next-uint64(len(log))) {
 		t.Fatalf("session %s: its pushes are not consecutive up to the last one", r.Id)
 	}
 }
@@ -162,7 +170,10 @@ func checkRow(t fataler, s *testStore, r *wire.SessionRow) {
 		t.Fatalf("session %s: TTL must run exactly while it has neither client nor alarm", r.Id)
 	case !r.Shared && len(receivers(r)) > 1:
 		t.Fatalf("session %s: it is not shared and has %d attachments", r.Id, len(r.Attachments))
-	case r.StateBytes > uint64(stateBytesMax), len(r.Clients) > wire.ClientWindowsMax, len(r.History) > wire.HistoryMax, len(r.Timers) > wire.AlarmsMax:
+	case r.StateBytes > uint64(stateBytesMax),
+		len(r.Clients) > wire.ClientWindowsMax,
+		len(r.History) > wire.HistoryMax,
+		len(r.Timers) > wire.AlarmsMax:
 		t.Fatalf("session %s: past a limit", r.Id)
 	}
 	if len(r.History) == 0 { // a message has opened it

@@ -38,7 +38,10 @@ func (w *twoCells) copyAll() {
 }
 
 func (w *twoCells) appendItems(values ...string) wire.Code {
-	return w.write("s0", &wire.Write{Collections: []*wire.CollectionChange{appendTo(w.from.s.Header("s0").Collection("l"), "l", values...)}})
+	return w.write(
+		"s0",
+		&wire.Write{Collections: []*wire.CollectionChange{appendTo(w.from.s.Header("s0").Collection("l"), "l", values...)}},
+	)
 }
 
 // changeRandomItem sets or deletes an item of one of two maps of session s0, or clears the map. values is their model.
@@ -150,7 +153,8 @@ func TestHandoffEndsWithoutTheCopiedSession(t *testing.T) {
 	w.mustApply(w.from, &wire.CedeSlots{Handoff: w.handoff})
 	w.mustApply(w.to, cells.OwnSlots())
 	code := w.apply(w.to, commandOf(late)).Code
-	if used, _ := w.to.s.DiskBudget(); code != wire.Code_HANDOFF_ENDED || used != 0 || len(storedItems(w.to)) > 0 || cells.ItemCopy("s0") != nil {
+	if used, _ := w.to.s.DiskBudget(); code != wire.Code_HANDOFF_ENDED || used != 0 || len(storedItems(w.to)) > 0 ||
+		cells.ItemCopy("s0") != nil {
 		t.Fatalf("a late piece gets %v; the target keeps %d bytes: %v", code, used, storedItems(w.to))
 	}
 }
@@ -182,7 +186,10 @@ func TestCopySlowsItsWriterWhileItMakesProgress(t *testing.T) {
 func TestExpectSlotsReservesDiskBudget(t *testing.T) {
 	w := newTwoCells(t, "s0")
 	to, h := w.addCell(), &wire.Handoff{Generation: 2, Target: 2, Count: 1}
-	if res := w.apply(to, commandOf(&wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1})); res.Code != wire.Code_BUDGET_EXCEEDED {
+	if res := w.apply(
+		to,
+		commandOf(&wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1}),
+	); res.Code != wire.Code_BUDGET_EXCEEDED {
 		t.Fatal(res.Code)
 	}
 	w.mustApply(to, &wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault})

@@ -110,7 +110,8 @@ func isValidPlan(moves []*wire.PlannedMove, targets []*wire.Owner) bool {
 	size := 0
 	for i, m := range moves {
 		size += len(m.GetSession()) + plannedMoveBytes
-		if state.CheckSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(targets) || i > 0 && m.GetSession() <= moves[i-1].GetSession() {
+		if state.CheckSessionID(m.GetSession()) != wire.Code_OK || int(m.GetTo()) >= len(targets) ||
+			i > 0 && m.GetSession() <= moves[i-1].GetSession() {
 			return false
 		}
 	}
@@ -136,7 +137,11 @@ func applyUpdateJob(tx *state.Tx, c *wire.UpdateJob, res *wire.Result) {
 	if old == nil {
 		return
 	}
-	next := &wire.Job{State: cmp.Or(c.GetState(), old.State), Pace: cmp.Or(c.GetPace(), old.Pace), DeadlineUs: cmp.Or(c.GetDeadlineUs(), old.DeadlineUs)}
+	next := &wire.Job{
+		State:      cmp.Or(c.GetState(), old.State),
+		Pace:       cmp.Or(c.GetPace(), old.Pace),
+		DeadlineUs: cmp.Or(c.GetDeadlineUs(), old.DeadlineUs),
+	}
 	switch {
 	case !state.IsOpen(next):
 		res.Code = wire.Code_BAD_REQUEST
@@ -239,7 +244,11 @@ func countPauses(tx *state.Tx, id, us uint64, sessions int) {
 	}
 	updateJob(tx, id, func(j *wire.Job) {
 		j.PauseMaxUs = max(j.PauseMaxUs, us)
-		at, found := slices.BinarySearchFunc(j.Pauses, wire.PauseIndex(us), func(b *wire.PauseBucket, index uint32) int { return cmp.Compare(b.Index, index) })
+		at, found := slices.BinarySearchFunc(
+			j.Pauses,
+			wire.PauseIndex(us),
+			func(b *wire.PauseBucket, index uint32) int { return cmp.Compare(b.Index, index) },
+		)
 		if !found {
 			j.Pauses = slices.Insert(j.Pauses, at, &wire.PauseBucket{Index: wire.PauseIndex(us)})
 		}

@@ -36,7 +36,10 @@ func TestJoinTokenIsUsedOnce(t *testing.T) {
 	h := newHarness(t)
 	h.ok(makeTokenCmd(1, "", second))
 	h.duplicate(makeTokenCmd(1, "", second))
-	h.refuse(wire.Code_BAD_REQUEST, with(makeTokenCmd(1, "", second), func(c *wire.Command) { c.GetMakeJoinToken().SecretHash = hash32(7) }))
+	h.refuse(
+		wire.Code_BAD_REQUEST,
+		with(makeTokenCmd(1, "", second), func(c *wire.Command) { c.GetMakeJoinToken().SecretHash = hash32(7) }),
+	)
 	h.ok(useTokenCmd(1, "n4", 'k'))
 	h.duplicate(useTokenCmd(1, "n4", 'k'))
 	h.refuse(wire.Code_TOKEN_USED, useTokenCmd(1, "n4", 'x'))
@@ -154,7 +157,10 @@ func TestJoinTokensInASnapshot(t *testing.T) {
 		t.Fatalf("%v: hash %x, was %x", err, s.Hash(), h.s.Hash())
 	}
 	s.Apply(h.index+1, &wire.Entry{Commands: []*wire.Command{useTokenCmd(2, "n5", 'k')}})
-	if res, _ := s.Apply(h.index+2, &wire.Entry{Commands: []*wire.Command{useTokenCmd(1, "n6", 'k')}}); res[0].Code != wire.Code_TOKEN_USED {
+	if res, _ := s.Apply(
+		h.index+2,
+		&wire.Entry{Commands: []*wire.Command{useTokenCmd(1, "n6", 'k')}},
+	); res[0].Code != wire.Code_TOKEN_USED {
 		t.Fatalf("after a snapshot: %v", res)
 	}
 	for name, change := range map[string]func(l []*wire.JoinToken){

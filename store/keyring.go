@@ -28,7 +28,13 @@ func applyRotateKeys(tx *state.Tx, c *wire.RotateKeys, res *wire.Result) {
 	default:
 		tx.UpdateCluster(func(row *wire.ClusterRow) {
 			row.Keys = withGeneration(row.Keys, &wire.KeyGeneration{
-				Generation: next, Root: c.GetRoot(), Nonce: c.GetNonce(), Kinds: kinds, MadeUs: tx.TimeUS(), WallUs: tx.WallUS(), By: truncateNote(c.GetBy()),
+				Generation: next,
+				Root:       c.GetRoot(),
+				Nonce:      c.GetNonce(),
+				Kinds:      kinds,
+				MadeUs:     tx.TimeUS(),
+				WallUs:     tx.WallUS(),
+				By:         truncateNote(c.GetBy()),
 			})
 		})
 		res.Epoch = next

@@ -21,5 +21,8 @@ func applyKeyWrite(tx *state.Tx, c *wire.KeyWrite, res *wire.Result) {
 
 // publishes reports whether a KeyWrite has a PUBLISH, for which every node may have subscribers.
 func publishes(c *wire.Command, _ bool) bool {
-	return slices.ContainsFunc(c.GetKeyWrite().GetOps(), func(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH })
+	return slices.ContainsFunc(
+		c.GetKeyWrite().GetOps(),
+		func(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH },
+	)
 }

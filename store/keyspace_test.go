@@ -32,7 +32,8 @@ func TestOthersWrote(t *testing.T) {
 		c := keyWriteCmd(uint64(i+1), &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k")})
 		c.GetKeyWrite().User = []byte(step.user)
 		h.ok(c)
-		if h.s.OthersWrote("shop:", 0) != step.shop || h.s.OthersWrote("blog:", 0) != step.blog || h.s.OthersWrote("shop:", h.s.TimeUS()+1) {
+		if h.s.OthersWrote("shop:", 0) != step.shop || h.s.OthersWrote("blog:", 0) != step.blog ||
+			h.s.OthersWrote("shop:", h.s.TimeUS()+1) {
 			t.Errorf("wrong answers after write %d", i)
 		}
 	}

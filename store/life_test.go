@@ -100,7 +100,17 @@ func TestRestoredCellKeepsReceiptsOfSessionsThatLeft(t *testing.T) {
 func TestRestoredCellDropsMessagesOfSessionsThatLeft(t *testing.T) {
 	c, inFirst, inB := newSplitTrio(t)
 	r := c.cells[0].Row(inFirst)
-	c.must(0, &wire.Write{Session: inFirst, Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Sends: []*wire.Message{{To: inB, Method: "m"}}})
+	c.must(
+		0,
+		&wire.Write{
+			Session: inFirst,
+			Epoch:   r.Epoch,
+			Owner:   r.Owner,
+			Origin:  fromHook(),
+			Seen:    r.Change,
+			Sends:   []*wire.Message{{To: inB, Method: "m"}},
+		},
+	)
 	c.must(0, &wire.DispatchMessages{Number: 1, Inboxes: []string{inB}})
 	backup := c.save()[0]
 	c.must(0, &wire.SettleMessages{Number: 1, Receipts: c.must(0, c.cells[0].Cells().PendingBatch(0)).Receipts})

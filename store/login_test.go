@@ -15,7 +15,11 @@ func (g *generator) login(r *wire.SessionRow) *wire.Login {
 		return nil
 	}
 	count := r.GetExpulsions().GetCount()
-	l := &wire.Login{Permission: wire.Permission_PERMISSION_CALL, Recovery: r.GetRecovery(), Expulsions: count - min(count, g.number("older", 3)*g.number("by", 30))}
+	l := &wire.Login{
+		Permission: wire.Permission_PERMISSION_CALL,
+		Recovery:   r.GetRecovery(),
+		Expulsions: count - min(count, g.number("older", 3)*g.number("by", 30)),
+	}
 	if g.rarely("recovered") {
 		l.Recovery++
 	}
@@ -70,12 +74,22 @@ func TestExpulsion(t *testing.T) {
 		number++
 		return with(h.attachCmd("s", user, number), func(c *wire.Command) {
 			c.GetAttach().Identity = user
-			c.GetAttach().Login = &wire.Login{Permission: wire.Permission_PERMISSION_CALL, Expulsions: expulsions, Recovery: h.row("s").Recovery}
+			c.GetAttach().Login = &wire.Login{
+				Permission: wire.Permission_PERMISSION_CALL,
+				Expulsions: expulsions,
+				Recovery:   h.row("s").Recovery,
+			}
 		})
 	}
 	expel := func(users ...string) {
 		r := h.row("s")
-		h.ok(&wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Expel: users}}})
+		h.ok(
+			&wire.Command{
+				Kind: &wire.Command_Write{
+					Write: &wire.Write{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Origin: fromHook(), Seen: r.Change, Expel: users},
+				},
+			},
+		)
 	}
 	expel("eve")
 	h.refuse(wire.Code_RETRY, attach("eve", 0))

@@ -27,7 +27,12 @@ func TestMembersAndClosingKeepSessionDue(t *testing.T) {
 	h.open("s", "w1")
 	wantDue := func(want ...string) {
 		t.Helper()
-		if got := h.s.DueSessions(h.owner("w1"), 0, state.DueAlwaysUS); !slices.Equal(got, want) || (h.row("s").ExpiresUs == 0) != (len(want) > 0) {
+		if got := h.s.DueSessions(
+			h.owner("w1"),
+			0,
+			state.DueAlwaysUS,
+		); !slices.Equal(got, want) ||
+			(h.row("s").ExpiresUs == 0) != (len(want) > 0) {
 			t.Fatalf("due: %v, want %v; the TTL ends at %d", got, want, h.row("s").ExpiresUs)
 		}
 	}

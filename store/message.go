@@ -74,7 +74,14 @@ func enqueueMessage(tx *state.Tx, m *wire.Message) {
 // unless it opens that session.
 func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 	for _, p := range sends {
-		m := &wire.Message{From: s.ID, FromEpoch: s.FirstEpoch, To: p.GetTo(), Method: p.GetMethod(), Payload: p.GetPayload(), Traceparent: p.GetTraceparent()}
+		m := &wire.Message{
+			From:        s.ID,
+			FromEpoch:   s.FirstEpoch,
+			To:          p.GetTo(),
+			Method:      p.GetMethod(),
+			Payload:     p.GetPayload(),
+			Traceparent: p.GetTraceparent(),
+		}
 		if m.Open = proto.CloneOf(p.GetOpen()); m.Open != nil {
 			m.Open.StateVersion = s.StateVersion
 		}

@@ -17,7 +17,8 @@ const notOpenedText = "the receiver does not exist, and there is no room to open
 
 // isValidOpen validates the options, which may be nil, without reference to the state.
 func isValidOpen(o *wire.MessageOpen) bool {
-	return o == nil || wire.IsValidTTL(o.GetTtlUs()) && len(o.GetIdentity()) <= wire.IdentityBytesMax && len(o.GetToken()) <= wire.AppCodeBytesMax
+	return o == nil ||
+		wire.IsValidTTL(o.GetTtlUs()) && len(o.GetIdentity()) <= wire.IdentityBytesMax && len(o.GetToken()) <= wire.AppCodeBytesMax
 }
 
 // openAndEnqueue handles a new message of sender, which it modifies, whose receiver is missing in this cell.
@@ -37,9 +38,14 @@ func openAndEnqueue(tx *state.Tx, sender *state.Session, m *wire.Message) {
 func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	o := m.GetOpen()
 	s := &state.Session{
-		ID: m.GetTo(), Identity: o.GetIdentity(), Token: o.GetToken(), TTLUS: o.GetTtlUs(), Shared: o.GetShared(), StateVersion: o.GetStateVersion(),
-		SecretHash: make([]byte, wire.HashBytes), // of no secret that anybody knows
-		Nonce:      binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
+		ID:           m.GetTo(),
+		Identity:     o.GetIdentity(),
+		Token:        o.GetToken(),
+		TTLUS:        o.GetTtlUs(),
+		Shared:       o.GetShared(),
+		StateVersion: o.GetStateVersion(),
+		SecretHash:   make([]byte, wire.HashBytes), // of no secret that anybody knows
+		Nonce:        binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
 	}
 	switch _, fits := sessionsToReplace(tx, s, func(func(*state.Session) bool) {}); {
 	case tx.Cells().CheckHome(s.ID) != wire.Code_OK || holdsOpen(tx, s.ID):

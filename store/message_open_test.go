@@ -32,7 +32,13 @@ func newTrioWithoutReceiver(t *testing.T) (c *trio, from, to string) {
 // The new session has a later slot version than the messages, because its id was in use (C11).
 func TestMessageOpensItsReceiverInAnotherCell(t *testing.T) {
 	c, from, to := newTrioWithoutReceiver(t)
-	batch := c.sendFromB(from, &wire.Message{To: to, Method: "early"}, opening(to, ""), &wire.Message{To: to, Method: "later"}, opening(to, ""))
+	batch := c.sendFromB(
+		from,
+		&wire.Message{To: to, Method: "early"},
+		opening(to, ""),
+		&wire.Message{To: to, Method: "later"},
+		opening(to, ""),
+	)
 	c.must(0, batch)
 	life := c.cells[0].Row(to).Life()
 	c.deliver(batch) // again
@@ -47,9 +53,24 @@ func TestMessageOpensItsReceiverInAnotherCell(t *testing.T) {
 
 func TestMessageBeyondAQuotaReturnsFromAnotherCell(t *testing.T) {
 	c, from, to := newTrioWithoutReceiver(t)
-	c.must(0, &wire.CreateAPIToken{Token: &wire.APIToken{Name: "app", Hash: wire.HashAPIToken("app"), Role: wire.TokenRole_TOKEN_ROLE_APP, Quota: &wire.Quota{Bytes: 1}}})
+	c.must(
+		0,
+		&wire.CreateAPIToken{
+			Token: &wire.APIToken{
+				Name:  "app",
+				Hash:  wire.HashAPIToken("app"),
+				Role:  wire.TokenRole_TOKEN_ROLE_APP,
+				Quota: &wire.Quota{Bytes: 1},
+			},
+		},
+	)
 	c.deliver(c.sendFromB(from, opening(to, "app")))
-	if returned := c.cells[1].Inbox(from, 0, -1); c.cells[0].HasSession(to) || len(returned) != 1 || returned[0].Failure != wire.Code_QUOTA_EXCEEDED {
+	if returned := c.cells[1].Inbox(
+		from,
+		0,
+		-1,
+	); c.cells[0].HasSession(to) || len(returned) != 1 ||
+		returned[0].Failure != wire.Code_QUOTA_EXCEEDED {
 		t.Errorf("these messages have returned: %v", returned)
 	}
 }

@@ -9,7 +9,12 @@ import (
 // deliverCmd is the outcome of the first message in a session's inbox.
 func (h *harness) deliverCmd(id string, change func(*wire.Write)) *wire.Command {
 	r := h.row(id)
-	w := &wire.Write{Session: id, Epoch: r.Epoch, Owner: r.Owner, Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: h.s.Inbox(id, 0, 1)[0].Id}}}
+	w := &wire.Write{
+		Session: id,
+		Epoch:   r.Epoch,
+		Owner:   r.Owner,
+		Origin:  &wire.Write_Delivery{Delivery: &wire.Delivery{Id: h.s.Inbox(id, 0, 1)[0].Id}},
+	}
 	change(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }

@@ -61,9 +61,25 @@ func applyBeginMigration(tx *state.Tx, c *wire.BeginMigration, res *wire.Result)
 // addMigration stores the record of a migration that begins with the current command.
 func addMigration(tx *state.Tx, c *wire.BeginMigration) *wire.Migration {
 	m := &wire.Migration{
-		Id: tx.Position(), Nonce: c.GetNonce(), Session: c.GetSession(), Source: c.GetSource(), Target: c.GetTarget(), SourceEpoch: c.GetSourceEpoch(),
-		TokenHash: c.GetTokenHash(), DeadlineUs: c.GetDeadlineUs(), Phase: wire.Phase_PHASE_BEGUN, Reason: c.GetReason(), Priority: c.GetPriority(),
-		By: truncateNote(c.GetBy()), BegunUs: tx.TimeUS(), WallUs: tx.WallUS(), Job: c.GetJob(), Metadata: c.GetMetadata(), Sessions: c.GetSessions(),
+		Id:          tx.Position(),
+		Nonce:       c.GetNonce(),
+		Session:     c.GetSession(),
+		Source:      c.GetSource(),
+		Target:      c.GetTarget(),
+		SourceEpoch: c.GetSourceEpoch(),
+		TokenHash:   c.GetTokenHash(),
+		DeadlineUs:  c.GetDeadlineUs(),
+		Phase:       wire.Phase_PHASE_BEGUN,
+		Reason:      c.GetReason(),
+		Priority:    c.GetPriority(),
+		By: truncateNote(
+			c.GetBy(),
+		),
+		BegunUs:  tx.TimeUS(),
+		WallUs:   tx.WallUS(),
+		Job:      c.GetJob(),
+		Metadata: c.GetMetadata(),
+		Sessions: c.GetSessions(),
 	}
 	state.Migrations.Put(tx, m)
 	return m

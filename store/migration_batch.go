@@ -67,7 +67,13 @@ func pivotBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.
 		if code == wire.Code_OK {
 			moved++
 			before := s.Change
-			giveToTarget(tx, s, state.OwnerOf(m.Target), &wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id}, p.GetWarm())
+			giveToTarget(
+				tx,
+				s,
+				state.OwnerOf(m.Target),
+				&wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id},
+				p.GetWarm(),
+			)
 			s.Change = tx.Position()
 			reportMovedSession(tx, s, before, res)
 		} else {
@@ -91,7 +97,14 @@ func checkBatchedPivot(tx *state.Tx, m *wire.Migration, s *state.Session, c *wir
 	if s != nil && s.Migration != 0 {
 		return wire.Code_MIGRATION_ACTIVE
 	}
-	own := wire.Migration{Id: m.Id, Session: p.GetSession(), SourceEpoch: p.GetEpoch(), Source: m.Source, Target: m.Target, DeadlineUs: m.DeadlineUs}
+	own := wire.Migration{
+		Id:          m.Id,
+		Session:     p.GetSession(),
+		SourceEpoch: p.GetEpoch(),
+		Source:      m.Source,
+		Target:      m.Target,
+		DeadlineUs:  m.DeadlineUs,
+	}
 	return checkPivot(tx, &own, s, &wire.CommitPivot{Attested: c.GetAttested(), Change: p.GetChange()})
 }
 

@@ -63,7 +63,15 @@ func TestBatchMovesOnlyUnchangedSessions(t *testing.T) {
 	h.begin("moving", "w3")
 
 	res := h.ok(pivot)
-	h.wantBatchCodes(res, wire.Code_OK, wire.Code_CHANGE_MISMATCH, wire.Code_SESSION_CLOSED, wire.Code_STALE_EPOCH, wire.Code_MIGRATION_ACTIVE, wire.Code_OK)
+	h.wantBatchCodes(
+		res,
+		wire.Code_OK,
+		wire.Code_CHANGE_MISMATCH,
+		wire.Code_SESSION_CLOSED,
+		wire.Code_STALE_EPOCH,
+		wire.Code_MIGRATION_ACTIVE,
+		wire.Code_OK,
+	)
 	for id, want := range map[string]string{"a": "w2", "b": "w2", "written": "w1", "moving": "w1", "reopened": "w3"} {
 		if r := h.row(id); r.Owner.Worker != want || id != "reopened" && len(r.Attachments) != 1 {
 			t.Errorf("%s is at %s with %v", id, r.Owner.Worker, r.Attachments)

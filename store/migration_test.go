@@ -301,7 +301,10 @@ func TestEndWithoutSession(t *testing.T) {
 func TestMigrationEvents(t *testing.T) {
 	h := newHarness(t).attached()
 	m := h.begin("s", "w2")
-	want := []Event{{Kind: EventSession, Session: "s", Worker: "w1", Migration: m.Id}, {Kind: EventMigration, Session: "s", Worker: "w1", Migration: m.Id}}
+	want := []Event{
+		{Kind: EventSession, Session: "s", Worker: "w1", Migration: m.Id},
+		{Kind: EventMigration, Session: "s", Worker: "w1", Migration: m.Id},
+	}
 	if fmt.Sprint(h.events) != fmt.Sprint(want) {
 		t.Fatalf("events %v", h.events)
 	}

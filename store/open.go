@@ -33,8 +33,16 @@ func applyOpen(tx *state.Tx, c *wire.OpenSession, res *wire.Result) {
 // openSession adds a session, or returns the code that refuses it.
 func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code {
 	s := &state.Session{
-		ID: c.GetSession(), SecretHash: c.GetSecretHash(), Nonce: c.GetNonce(), OpenDeadlineUS: c.GetDeadlineUs(),
-		Identity: c.GetIdentity(), Address: c.GetAddress(), Token: c.GetToken(), TTLUS: c.GetTtlUs(), Shared: c.GetShared(), Disposable: c.GetDisposable(),
+		ID:             c.GetSession(),
+		SecretHash:     c.GetSecretHash(),
+		Nonce:          c.GetNonce(),
+		OpenDeadlineUS: c.GetDeadlineUs(),
+		Identity:       c.GetIdentity(),
+		Address:        c.GetAddress(),
+		Token:          c.GetToken(),
+		TTLUS:          c.GetTtlUs(),
+		Shared:         c.GetShared(),
+		Disposable:     c.GetDisposable(),
 	}
 	if code := checkOpen(tx, c, s.Bytes()); code != wire.Code_OK {
 		return code
@@ -75,7 +83,10 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 		return old.Why
 	}
 	switch {
-	case !validLabel(c.GetNonce()), !validLabel(c.GetSecretHash()), len(c.GetIdentity()) > wire.IdentityBytesMax, len(c.GetAddress()) > wire.AddressBytesMax:
+	case !validLabel(c.GetNonce()),
+		!validLabel(c.GetSecretHash()),
+		len(c.GetIdentity()) > wire.IdentityBytesMax,
+		len(c.GetAddress()) > wire.AddressBytesMax:
 		return wire.Code_BAD_REQUEST
 	case !wire.IsValidTTL(c.GetTtlUs()), len(c.GetToken()) > wire.AppCodeBytesMax, len(c.GetUnused()) > idleMax:
 		return wire.Code_BAD_REQUEST
@@ -170,7 +181,10 @@ func rememberRefusedOpen(tx *state.Tx, c *wire.OpenSession, code wire.Code) wire
 	case tx.RefusedOpens() >= refusedOpensMax:
 		return wire.Code_RETRY
 	default:
-		state.Closed.Put(tx, &wire.Closed{Session: c.GetSession(), Nonce: refusalNonce(c), UntilUs: closedUntilUS(tx, c.GetDeadlineUs()), Why: code})
+		state.Closed.Put(
+			tx,
+			&wire.Closed{Session: c.GetSession(), Nonce: refusalNonce(c), UntilUs: closedUntilUS(tx, c.GetDeadlineUs()), Why: code},
+		)
 	}
 	return code
 }

@@ -48,7 +48,8 @@ func applyDispatchMessages(tx *state.Tx, c *wire.DispatchMessages, res *wire.Res
 		res.Code = wire.Code_BAD_REQUEST
 	case c.GetNumber() == link.GetSent():
 		res.Duplicate = true
-	case c.GetNumber() != link.GetSent()+1 || len(link.GetBatch()) > 0, c.GetCell() != cells.ID() && (receiver == nil || receiver.GetRetired()):
+	case c.GetNumber() != link.GetSent()+1 || len(link.GetBatch()) > 0,
+		c.GetCell() != cells.ID() && (receiver == nil || receiver.GetRetired()):
 		res.Code = wire.Code_RETRY
 	default:
 		batch := chooseBatch(tx, c.GetInboxes())
@@ -126,7 +127,8 @@ func applyDeliverMessages(tx *state.Tx, c *wire.DeliverMessages, res *wire.Resul
 
 // isFinalFailure reports whether a receipt's code means that the message's receiver does not exist, and is not opened.
 func isFinalFailure(code wire.Code) bool {
-	return code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED || code == wire.Code_QUOTA_EXCEEDED
+	return code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED ||
+		code == wire.Code_QUOTA_EXCEEDED
 }
 
 // acceptMessage adds a message from another cell to its inbox, if that is here and has room.

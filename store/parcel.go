@@ -131,7 +131,10 @@ func useReservation(tx *state.Tx, before uint64) {
 func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 	arrives := func(session string) bool { return c.GetHandoff().Contains(wire.SlotOf(session)) }
 	areValid := func(rows []*wire.Row, inSpace bool) bool {
-		return !slices.ContainsFunc(rows, func(r *wire.Row) bool { return table.Row{Key: r.GetKey(), Value: r.GetValue()}.Check(inSpace) != nil })
+		return !slices.ContainsFunc(
+			rows,
+			func(r *wire.Row) bool { return table.Row{Key: r.GetKey(), Value: r.GetValue()}.Check(inSpace) != nil },
+		)
 	}
 	for _, p := range c.GetParcels() {
 		s, err := state.HeaderOf(p)
@@ -142,7 +145,10 @@ func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 	}
 	return headers, (!c.GetLive() || len(headers) <= 1) && areValid(c.GetRows(), false) &&
 		!slices.ContainsFunc(c.GetPieces(), func(p *wire.ItemPiece) bool { return !arrives(p.GetSession()) || !state.IsValidPiece(p) }) &&
-		!slices.ContainsFunc(c.GetPages(), func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) })
+		!slices.ContainsFunc(
+			c.GetPages(),
+			func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) },
+		)
 }
 
 // reportImported adds a session to res, and returns true, if its import has made the target of its move the owner, and

@@ -194,20 +194,106 @@ func (g *generator) migration() uint64 {
 func (g *generator) command() *wire.Command {
 	client := []byte(g.pick("client", "c1", "c1", "c2", "c3"))
 	worker := g.pick("worker", "w1", "w2", "w3")
-	kind := g.pick("kind", "open", "attach", "attach", "detach", "claim", "write", "write", "write", "write", "cancel", "ack",
-		"close", "assign", "inherit", "expire", "begin", "begin", "pivot", "pivot", "abort", "end", "register", "fence", "remove", "lease", "state", "marker", "drain", "rebalance", "update job", "end job", "rotate", "join token", "trust", "limits", "act", "level", "alarm", "alarm", "deliver", "deliver", "run", "run", "open", "revoke", "bind close", "api token", "lift", "secret", "idle", "idle", "sleep", "sleep", "sync", "sync", "apps", "close unowned")
+	kind := g.pick(
+		"kind",
+		"open",
+		"attach",
+		"attach",
+		"detach",
+		"claim",
+		"write",
+		"write",
+		"write",
+		"write",
+		"cancel",
+		"ack",
+		"close",
+		"assign",
+		"inherit",
+		"expire",
+		"begin",
+		"begin",
+		"pivot",
+		"pivot",
+		"abort",
+		"end",
+		"register",
+		"fence",
+		"remove",
+		"lease",
+		"state",
+		"marker",
+		"drain",
+		"rebalance",
+		"update job",
+		"end job",
+		"rotate",
+		"join token",
+		"trust",
+		"limits",
+		"act",
+		"level",
+		"alarm",
+		"alarm",
+		"deliver",
+		"deliver",
+		"run",
+		"run",
+		"open",
+		"revoke",
+		"bind close",
+		"api token",
+		"lift",
+		"secret",
+		"idle",
+		"idle",
+		"sleep",
+		"sleep",
+		"sync",
+		"sync",
+		"apps",
+		"close unowned",
+	)
 	switch kind {
 	case "open":
 		return &wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-			Session: g.pick("session", "a", "b", "c"), Nonce: []byte(g.pick("nonce", "n1", "n2", "n3")), SecretHash: []byte("h"),
-			TtlUs: rapid.SampledFrom([]uint64{ttl, ttl, ttl, wire.TTLNeverUS}).Draw(g.t, "ttl"), Shared: rapid.Bool().Draw(g.t, "shared"), Owner: g.owner(worker),
-			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).Draw(g.t, "deadline"), By: "by", Again: g.rarely("again"),
-			Identity: g.pick("identity", "", "", "ada", "bob"), Address: []byte(g.pick("address", "", "1", "2")), IssuedUs: int64(g.number("issued", 3)),
-			Token: g.pick("token", "", "", "a"), Disposable: !g.rarely("kept"), Checked: rapid.Bool().Draw(g.t, "checked"), Unused: []string{"a", g.pick("unused", "b", "c")},
+			Session:    g.pick("session", "a", "b", "c"),
+			Nonce:      []byte(g.pick("nonce", "n1", "n2", "n3")),
+			SecretHash: []byte("h"),
+			TtlUs: rapid.SampledFrom([]uint64{ttl, ttl, ttl, wire.TTLNeverUS}).
+				Draw(g.t, "ttl"),
+			Shared: rapid.Bool().Draw(g.t, "shared"),
+			Owner:  g.owner(worker),
+			DeadlineUs: g.time + rapid.SampledFrom([]uint64{10 * second, 200 * second}).
+				Draw(g.t, "deadline"),
+			By:    "by",
+			Again: g.rarely("again"),
+			Identity: g.pick(
+				"identity",
+				"",
+				"",
+				"ada",
+				"bob",
+			),
+			Address:  []byte(g.pick("address", "", "1", "2")),
+			IssuedUs: int64(g.number("issued", 3)),
+			Token: g.pick(
+				"token",
+				"",
+				"",
+				"a",
+			),
+			Disposable: !g.rarely("kept"),
+			Checked:    rapid.Bool().Draw(g.t, "checked"),
+			Unused:     []string{"a", g.pick("unused", "b", "c")},
 		}}}
 	case "register":
 		g.nonces++
-		cmd := registerCmd(worker, fmt.Sprint("r", rapid.IntRange(max(0, g.nonces-1), g.nonces).Draw(g.t, "nonce")), g.owner(worker).Incarnation)
+		cmd := registerCmd(
+			worker,
+			fmt.Sprint("r", rapid.IntRange(max(0, g.nonces-1), g.nonces).Draw(g.t, "nonce")),
+			g.owner(worker).Incarnation,
+		)
 		cmd.GetRegisterWorker().StateVersion = uint32(g.number("state version", 2))
 		if rapid.IntRange(0, 3).Draw(g.t, "moved") == 0 {
 			cmd.GetRegisterWorker().Place.Inode++
@@ -240,19 +326,33 @@ func (g *generator) command() *wire.Command {
 	case "sync":
 		offset := g.s.WallClock().GetOffsetUs()
 		return &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{
-			ReplacesUs: offset + int64(g.number("stale offset", 5)/5), Several: !g.rarely("one clock"), SinceUs: g.time - min(g.time, g.number("since", 2)*second),
+			ReplacesUs: offset + int64(
+				g.number("stale offset", 5)/5,
+			),
+			Several:  !g.rarely("one clock"),
+			SinceUs:  g.time - min(g.time, g.number("since", 2)*second),
 			OffsetUs: offset + rapid.SampledFrom([]int64{5e6, 40e6, 3600e6, 25 * 3600e6, 3e5, -5e6}).Draw(g.t, "gap"),
 			Decision: wire.JumpDecision(max(g.number("decision", 5), 3) - 3),
 		}}}
 	case "level":
-		return &wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: rapid.SampledFrom([]uint32{0, wire.FeatureLevel}).Draw(g.t, "level")}}}
+		return &wire.Command{
+			Kind: &wire.Command_RaiseLevel{
+				RaiseLevel: &wire.RaiseLevel{Level: rapid.SampledFrom([]uint32{0, wire.FeatureLevel}).Draw(g.t, "level")},
+			},
+		}
 	case "act":
 		return actCmd(g.pick("session", "a", "b", "c"), g.pick("act", "read", "close"))
 	case "state":
 		return stateCmd(worker, wire.WorkerState(rapid.IntRange(1, 2).Draw(g.t, "state")), rapid.Bool().Draw(g.t, "until"))
 	case "apps":
 		prefixes := rapid.SliceOfN(rapid.SampledFrom([]string{"a:", "a:1", "b:", "c:", ""}), 0, 3).Draw(g.t, "prefixes")
-		return commandOf(&wire.ReportApps{Owner: g.owner(worker), Prefixes: prefixes, ExpiryPrefixes: prefixes[:g.number("with an expiry hook", uint64(len(prefixes)))]})
+		return commandOf(
+			&wire.ReportApps{
+				Owner:          g.owner(worker),
+				Prefixes:       prefixes,
+				ExpiryPrefixes: prefixes[:g.number("with an expiry hook", uint64(len(prefixes)))],
+			},
+		)
 	case "marker":
 		return &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: g.owner(worker)}}}
 	case "drain", "rebalance", "update job", "end job":
@@ -268,10 +368,25 @@ func (g *generator) command() *wire.Command {
 	switch kind {
 	case "attach":
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
-			Session: id, Epoch: epoch, Owner: o, Number: max(1, r.AttachHigh) + g.number("number", 2) - min(1, r.AttachHigh),
-			Client: client, Fresh: rapid.Bool().Draw(g.t, "fresh"), Returns: rapid.Bool().Draw(g.t, "returns"), Guest: g.number("guest", 2) == 1, Tab: g.pick("tab", "~1", "~1", "~1", "~2"),
-			Identity: g.pick("identity", "", r.Identity, r.Identity, "bob"), IssuedUs: int64(g.number("issued", 3)), SecretVersion: g.secretVersion(r),
-			Login: g.login(r),
+			Session: id,
+			Epoch:   epoch,
+			Owner:   o,
+			Number:  max(1, r.AttachHigh) + g.number("number", 2) - min(1, r.AttachHigh),
+			Client:  client,
+			Fresh:   rapid.Bool().Draw(g.t, "fresh"),
+			Returns: rapid.Bool().Draw(g.t, "returns"),
+			Guest:   g.number("guest", 2) == 1,
+			Tab:     g.pick("tab", "~1", "~1", "~1", "~2"),
+			Identity: g.pick(
+				"identity",
+				"",
+				r.Identity,
+				r.Identity,
+				"bob",
+			),
+			IssuedUs:      int64(g.number("issued", 3)),
+			SecretVersion: g.secretVersion(r),
+			Login:         g.login(r),
 		}}}
 	case "detach":
 		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{
@@ -280,12 +395,22 @@ func (g *generator) command() *wire.Command {
 		}}}
 	case "revoke":
 		return &wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{
-			Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2)), LifeUs: g.number("life", 2) * second, By: "by",
+			Session: g.pick(
+				"of",
+				id,
+				"",
+			),
+			Identity:   g.pick("identity", "", "ada"),
+			IssuedUs:   int64(g.number("issued", 2)),
+			LifeUs:     g.number("life", 2) * second,
+			By:         "by",
 			FirstEpoch: g.number("bound", 1) * (g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3),
 		}}}
 	case "bind close":
 		key := wire.NewKeyedClose(id, nil, g.pick("idempotency key", "k", "l"))
-		return &wire.Command{Kind: &wire.Command_BindClose{BindClose: &wire.BindClose{Session: id, FirstEpoch: g.s.Location(id).FirstEpoch, Key: key}}}
+		return &wire.Command{
+			Kind: &wire.Command_BindClose{BindClose: &wire.BindClose{Session: id, FirstEpoch: g.s.Location(id).FirstEpoch, Key: key}},
+		}
 	case "trust":
 		version := g.s.Trust().GetVersion() + g.number("version", 2)
 		if g.number("lock out", 1) == 0 {
@@ -303,10 +428,21 @@ func (g *generator) command() *wire.Command {
 		}
 		return cmd
 	case "lift":
-		return &wire.Command{Kind: &wire.Command_LiftRevocation{LiftRevocation: &wire.LiftRevocation{Session: g.pick("of", id, ""), Identity: g.pick("identity", "", "ada"), IssuedUs: int64(g.number("issued", 2))}}}
+		return &wire.Command{
+			Kind: &wire.Command_LiftRevocation{
+				LiftRevocation: &wire.LiftRevocation{
+					Session:  g.pick("of", id, ""),
+					Identity: g.pick("identity", "", "ada"),
+					IssuedUs: int64(g.number("issued", 2)),
+				},
+			},
+		}
 	case "secret":
 		return &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
-			Session: id, FirstEpoch: g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3, Version: g.secretVersion(r), SecretHash: []byte(g.pick("hash", "h", "i")),
+			Session:    id,
+			FirstEpoch: g.s.Location(id).FirstEpoch + g.number("reopened", 3)/3,
+			Version:    g.secretVersion(r),
+			SecretHash: []byte(g.pick("hash", "h", "i")),
 		}}}
 	case "idle":
 		return &wire.Command{Kind: &wire.Command_MoveIdle{MoveIdle: &wire.MoveIdle{
@@ -315,7 +451,10 @@ func (g *generator) command() *wire.Command {
 		}}}
 	case "sleep":
 		return &wire.Command{Kind: &wire.Command_Sleep{Sleep: &wire.Sleep{
-			Owner: o, Number: g.s.Worker(o.Worker).GetIdleBatch() + g.number("number", 3), IdleSince: r.Change - g.number("changed", 5)/5, Sessions: []string{id, "missing", "a"},
+			Owner:     o,
+			Number:    g.s.Worker(o.Worker).GetIdleBatch() + g.number("number", 3),
+			IdleSince: r.Change - g.number("changed", 5)/5,
+			Sessions:  []string{id, "missing", "a"},
 		}}}
 	case "claim":
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: id, Epoch: epoch, Owner: o}}}
@@ -330,13 +469,31 @@ func (g *generator) command() *wire.Command {
 		}}}
 	case "inherit":
 		return commandOf(&wire.Inherit{
-			Sessions: []*wire.PlannedMove{{Session: id, Epoch: epoch}, {Session: "missing", Epoch: 1}}, Heirs: []*wire.Owner{g.owner(worker)},
-			Reason: "why", By: "by", ProcessEnded: g.number("ended", 1) == 1,
+			Sessions: []*wire.PlannedMove{
+				{Session: id, Epoch: epoch},
+				{Session: "missing", Epoch: 1},
+			},
+			Heirs:        []*wire.Owner{g.owner(worker)},
+			Reason:       "why",
+			By:           "by",
+			ProcessEnded: g.number("ended", 1) == 1,
 		})
 	case "run":
-		return &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: &wire.NoteRun{Session: id, Epoch: epoch, Owner: o, Number: g.number("number", 3), Suspects: []byte(g.pick("suspects", "", "a", "b"))}}}
+		return &wire.Command{
+			Kind: &wire.Command_NoteRun{
+				NoteRun: &wire.NoteRun{
+					Session:  id,
+					Epoch:    epoch,
+					Owner:    o,
+					Number:   g.number("number", 3),
+					Suspects: []byte(g.pick("suspects", "", "a", "b")),
+				},
+			},
+		}
 	case "expire":
-		return &wire.Command{Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: id, Epoch: epoch, Announce: g.number("announce", 1) == 1}}}
+		return &wire.Command{
+			Kind: &wire.Command_Expire{Expire: &wire.Expire{Session: id, Epoch: epoch, Announce: g.number("announce", 1) == 1}},
+		}
 	case "begin":
 		g.nonces++
 		return &wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
@@ -356,8 +513,11 @@ func (g *generator) rotateCommand() *wire.Command {
 		next += keys[len(keys)-1].Generation
 	}
 	g.nonces++
-	return rotateCmd(next+g.number("generation", 1)-g.number("behind", 1), fmt.Sprint("k", rapid.IntRange(max(0, g.nonces-1), g.nonces).Draw(g.t, "nonce")),
-		uint32(g.number("kinds", 8)))
+	return rotateCmd(
+		next+g.number("generation", 1)-g.number("behind", 1),
+		fmt.Sprint("k", rapid.IntRange(max(0, g.nonces-1), g.nonces).Draw(g.t, "nonce")),
+		uint32(g.number("kinds", 8)),
+	)
 }
 
 func (g *generator) joinTokenCommand(named, name string) *wire.Command {
@@ -482,11 +642,17 @@ func (g *generator) clientCommand(kind, id string, epoch uint64, o *wire.Owner, 
 		}}}
 	}
 	w := &wire.Write{
-		Session: id, Epoch: epoch, Owner: o, Origin: fromClient(&wire.ClientOrigin{Instance: client, Seq: seq, Prev: prev, Ack: ack, PushAck: pushAck}),
-		Reply: &wire.Reply{Seq: seq, Payload: make([]byte, g.number("reply", 20))},
+		Session: id,
+		Epoch:   epoch,
+		Owner:   o,
+		Origin:  fromClient(&wire.ClientOrigin{Instance: client, Seq: seq, Prev: prev, Ack: ack, PushAck: pushAck}),
+		Reply:   &wire.Reply{Seq: seq, Payload: make([]byte, g.number("reply", 20))},
 	}
 	for range g.number("changes", 10) {
-		c := put(g.pick("key", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"), g.pick("value", "", "x", "yyyyyyyyyyyyyyyyyyyyyy"))
+		c := put(
+			g.pick("key", "a", "b", "c", "d", "e", "f", "g", "h", "i", "j", "k", "l"),
+			g.pick("value", "", "x", "yyyyyyyyyyyyyyyyyyyyyy"),
+		)
 		if g.number("delete", 2) == 0 {
 			c = del(c.Key)
 		}
@@ -535,8 +701,14 @@ func (g *generator) timerID() *wire.TimerID {
 func (g *generator) alarms() (list []*wire.TimerChange) {
 	for range g.number("alarms", 4) / 2 {
 		c := &wire.TimerChange{
-			Id: g.timerID(), AfterUs: g.number("after", 20*second), Payload: []byte(g.pick("payload", "", "x")),
-			Cancel: g.rarely("cancelled"), KeepPayload: g.rarely("same payload"), State: &wire.TimerState{Checkpoint: make([]byte, 200*g.number("state", 2))},
+			Id:      g.timerID(),
+			AfterUs: g.number("after", 20*second),
+			Payload: []byte(g.pick("payload", "", "x")),
+			Cancel: g.rarely(
+				"cancelled",
+			),
+			KeepPayload: g.rarely("same payload"),
+			State:       &wire.TimerState{Checkpoint: make([]byte, 200*g.number("state", 2))},
 		}
 		if g.rarely("kept") {
 			c.State.Kept = &wire.KeptFailure{Cause: 1}
@@ -573,7 +745,15 @@ func (g *generator) deliveryCommand(id string, epoch uint64, o *wire.Owner, r *w
 	if rapid.Bool().Draw(g.t, "fails") {
 		d.Failure, d.FailureText = wire.Code_HANDLER_ERROR, "why"
 	}
-	w := &wire.Write{Session: id, Epoch: epoch, Owner: o, Origin: &wire.Write_Delivery{Delivery: d}, Seen: g.seen(r), Sends: g.sends(), Changes: []*wire.Change{put("a", "by the message")}}
+	w := &wire.Write{
+		Session: id,
+		Epoch:   epoch,
+		Owner:   o,
+		Origin:  &wire.Write_Delivery{Delivery: d},
+		Seen:    g.seen(r),
+		Sends:   g.sends(),
+		Changes: []*wire.Change{put("a", "by the message")},
+	}
 	w.Digest = wire.Digest(w)
 	return &wire.Command{Kind: &wire.Command_Write{Write: w}}
 }

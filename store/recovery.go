@@ -51,7 +51,12 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	newCluster := !slices.Equal(b.ClusterID, s.Cluster().GetClusterId())
 	switch {
 	case next > state.EpochMax-state.EpochLeap:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the epochs cannot begin above %d: at most %d is possible", next, uint64(state.EpochMax-state.EpochLeap))
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the epochs cannot begin above %d: at most %d is possible",
+			next,
+			uint64(state.EpochMax-state.EpochLeap),
+		)
 	case !validLabel(b.ClusterID) || !newCluster && !isCell || isCell && !validLabel(b.LogID) || b.Voter == "" || b.Index <= s.Index() ||
 		len(b.Root) != wire.WrappedRootBytes || !validLabel(b.Nonce):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a new cluster needs an id, keys, a voter and a log index of its own")
@@ -60,12 +65,26 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	tx := s.machine.Begin(b.Index, b.WallUS)
 	tx.RaiseEpochs(next + state.EpochLeap)
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
-		row.ClusterId, row.ByteBudget, row.DiskBudget = b.ClusterID, cmp.Or(b.ByteBudget, row.ByteBudget), cmp.Or(b.DiskBudget, row.DiskBudget)
+		row.ClusterId, row.ByteBudget, row.DiskBudget = b.ClusterID, cmp.Or(
+			b.ByteBudget,
+			row.ByteBudget,
+		), cmp.Or(
+			b.DiskBudget,
+			row.DiskBudget,
+		)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
 		if newCluster {
-			row.Keys = []*wire.KeyGeneration{{
-				Generation: tx.NextKeyringGeneration(), Root: b.Root, Nonce: b.Nonce, Kinds: wire.KeyKindsAll, MadeUs: tx.TimeUS(), WallUs: b.WallUS, By: truncateNote(b.By),
-			}}
+			row.Keys = []*wire.KeyGeneration{
+				{
+					Generation: tx.NextKeyringGeneration(),
+					Root:       b.Root,
+					Nonce:      b.Nonce,
+					Kinds:      wire.KeyKindsAll,
+					MadeUs:     tx.TimeUS(),
+					WallUs:     b.WallUS,
+					By:         truncateNote(b.By),
+				},
+			}
 		}
 	})
 	beginNewChain(tx, b)

@@ -37,7 +37,8 @@ func TestRecover(t *testing.T) {
 		if want := max(floor, before.s.Epochs()) + state.EpochLeap; h.s.Epochs() != want {
 			t.Errorf("epochs go on from %d, want %d", h.s.Epochs(), want)
 		}
-		if bytes.Equal(old.ClusterId, now.ClusterId) || len(now.Keys) != 1 || now.Keys[0].Generation != old.Keys[len(old.Keys)-1].Generation+1 {
+		if bytes.Equal(old.ClusterId, now.ClusterId) || len(now.Keys) != 1 ||
+			now.Keys[0].Generation != old.Keys[len(old.Keys)-1].Generation+1 {
 			t.Errorf("identity %x, keys %v", now.ClusterId, now.Keys)
 		}
 		if len(before.s.JoinTokens()) == 0 || len(h.s.JoinTokens()) != 0 {
@@ -48,7 +49,8 @@ func TestRecover(t *testing.T) {
 				t.Errorf("%v can act", w)
 			}
 		}
-		if c := h.s.Counts(); c.Attached != 0 || c.Jobs != 0 || len(h.s.ActiveMigrations()) != 0 || c.Sessions != before.s.Counts().Sessions {
+		if c := h.s.Counts(); c.Attached != 0 || c.Jobs != 0 || len(h.s.ActiveMigrations()) != 0 ||
+			c.Sessions != before.s.Counts().Sessions {
 			t.Errorf("left: %+v, %v", c, h.s.ActiveMigrations())
 		}
 		was, is := before.row("s"), h.row("s")

@@ -38,8 +38,16 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 		return
 	}
 	v := &state.Restore{Number: wire.UniquePosition(tx.Cells().ID(), tx.Position()), Draft: state.Session{
-		ID: id, Nonce: c.GetNonce(), SecretHash: c.GetSecretHash(), TTLUS: c.GetTtlUs(), Shared: c.GetShared(), Disposable: c.GetDisposable(),
-		Identity: c.GetIdentity(), Address: c.GetAddress(), Token: c.GetToken(), StateVersion: c.GetStateVersion(),
+		ID:           id,
+		Nonce:        c.GetNonce(),
+		SecretHash:   c.GetSecretHash(),
+		TTLUS:        c.GetTtlUs(),
+		Shared:       c.GetShared(),
+		Disposable:   c.GetDisposable(),
+		Identity:     c.GetIdentity(),
+		Address:      c.GetAddress(),
+		Token:        c.GetToken(),
+		StateVersion: c.GetStateVersion(),
 	}}
 	if old := tx.Header(id); old != nil && c.GetOverwrite() {
 		v.Replaces = old.FirstEpoch
@@ -188,7 +196,10 @@ func applyEndRestore(tx *state.Tx, c *wire.EndRestore, res *wire.Result) {
 	case tx.AwaitsFormerClusterLeases():
 		res.Code = wire.Code_RETRY
 	default:
-		if res.Code = cmp.Or(checkRestoredSession(tx, v, v.Draft.Bytes()), checkRestoredRevocations(tx, c.GetRevocations())); res.Code == wire.Code_OK {
+		if res.Code = cmp.Or(
+			checkRestoredSession(tx, v, v.Draft.Bytes()),
+			checkRestoredRevocations(tx, c.GetRevocations()),
+		); res.Code == wire.Code_OK {
 			addRestoredSession(tx, tx.TakeDraft(v), c)
 			applyNoteAct(tx, &wire.NoteAct{Session: id, Act: "restore", By: c.GetBy()}, res)
 		}

@@ -17,7 +17,16 @@ type testRestore struct {
 }
 
 func newRestore(overwrite bool) *testRestore {
-	return &testRestore{begin: &wire.BeginRestore{Session: "s", Nonce: []byte("restore"), SecretHash: []byte("new"), TtlUs: ttl, Identity: "ada", Overwrite: overwrite}}
+	return &testRestore{
+		begin: &wire.BeginRestore{
+			Session:    "s",
+			Nonce:      []byte("restore"),
+			SecretHash: []byte("new"),
+			TtlUs:      ttl,
+			Identity:   "ada",
+			Overwrite:  overwrite,
+		},
+	}
 }
 
 func (r *testRestore) stage(page *wire.RestorePage) *wire.Command {
@@ -25,7 +34,9 @@ func (r *testRestore) stage(page *wire.RestorePage) *wire.Command {
 }
 
 func (r *testRestore) end(abort bool, revocations ...*wire.Revocation) *wire.Command {
-	return commandOf(&wire.EndRestore{Session: "s", Nonce: r.begin.Nonce, Restore: r.number, Pages: r.pages, Abort: abort, Revocations: revocations})
+	return commandOf(
+		&wire.EndRestore{Session: "s", Nonce: r.begin.Nonce, Restore: r.number, Pages: r.pages, Abort: abort, Revocations: revocations},
+	)
 }
 
 // stageAll begins r, and stages a key, an alarm, a trimmed list and a map. It sends each command twice, and returns them.
@@ -60,7 +71,8 @@ func TestRestoredSessionAppearsAtOnce(t *testing.T) {
 	h.duplicate(r.end(false))
 	h.duplicate(r.end(true))
 	row := h.row("s")
-	if l := row.Collections[0]; l.Count != 2 || l.Last != 10 || len(row.State) != 1 || row.Timers[0].State.Cause != 7 || h.s.Restores() != 0 {
+	if l := row.Collections[0]; l.Count != 2 || l.Last != 10 || len(row.State) != 1 || row.Timers[0].State.Cause != 7 ||
+		h.s.Restores() != 0 {
 		t.Errorf("restored %v", row)
 	}
 	if !slices.Equal(h.s.ListSessions("ada", Page{Limit: 2}), []string{"s"}) || len(h.s.SessionsToWake(h.time+second, 2)) != 1 {

@@ -11,7 +11,11 @@ import (
 
 func init() {
 	declare((*wire.Command).GetRevoke, applyRevoke, properties{1, afterInit, namesNoSession, waitsIfOfSession, followersLag})
-	declare((*wire.Command).GetLiftRevocation, applyLiftRevocation, properties{1, afterInit, namesNoSession, waitsForRecovery, followersLag})
+	declare(
+		(*wire.Command).GetLiftRevocation,
+		applyLiftRevocation,
+		properties{1, afterInit, namesNoSession, waitsForRecovery, followersLag},
+	)
 	declare((*wire.Command).GetReplaceSecret, applyReplaceSecret, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
@@ -26,7 +30,10 @@ func waitsIfOfSession(cells Cells, c *wire.Command) bool {
 func applyRevoke(tx *state.Tx, c *wire.Revoke, res *wire.Result) {
 	id, identity := c.GetSession(), c.GetIdentity()
 	switch s := tx.Header(id); {
-	case id == "" && identity == "", id != "" && state.CheckSessionID(id) != wire.Code_OK, len(identity) > wire.IdentityBytesMax, c.GetIssuedUs() <= 0:
+	case id == "" && identity == "",
+		id != "" && state.CheckSessionID(id) != wire.Code_OK,
+		len(identity) > wire.IdentityBytesMax,
+		c.GetIssuedUs() <= 0:
 		res.Code = wire.Code_BAD_REQUEST
 	case identity == "" && s == nil:
 		res.Code = tx.MissingSessionCode(id)
@@ -41,7 +48,10 @@ func applyRevoke(tx *state.Tx, c *wire.Revoke, res *wire.Result) {
 		if c.GetLifeUs() != 0 {
 			untilUS = state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs())
 		}
-		tx.MergeRevocation(&wire.Revocation{Session: id, Identity: identity, IssuedUs: c.GetIssuedUs(), By: truncateNote(c.GetBy())}, untilUS)
+		tx.MergeRevocation(
+			&wire.Revocation{Session: id, Identity: identity, IssuedUs: c.GetIssuedUs(), By: truncateNote(c.GetBy())},
+			untilUS,
+		)
 	}
 }
 
@@ -82,7 +92,8 @@ func applyReplaceSecret(tx *state.Tx, c *wire.ReplaceSecret, res *wire.Result) {
 func isValidRevocationRange(r *wire.RevocationRange) bool {
 	return !slices.ContainsFunc(r.GetRevocations(), func(v *wire.Revocation) bool {
 		place := state.PlaceOf(v.GetIdentity())
-		return v.GetIdentity() == "" || len(v.GetIdentity()) > wire.IdentityBytesMax || v.GetIssuedUs() <= 0 || place < r.GetFirst() || place > r.GetLast()
+		return v.GetIdentity() == "" || len(v.GetIdentity()) > wire.IdentityBytesMax || v.GetIssuedUs() <= 0 || place < r.GetFirst() ||
+			place > r.GetLast()
 	})
 }
 

@@ -128,7 +128,11 @@ type assignCause interface {
 // pivot could take the session from the new owner.
 func reassign(tx *state.Tx, s *state.Session, to state.Owner, c assignCause) {
 	abortMigrationOf(tx, s, "session reassigned")
-	tx.AssignOwner(s, to, &wire.OwnerChange{Reason: truncateNote(c.GetReason()), By: truncateNote(c.GetBy()), ProcessEnded: c.GetProcessEnded()})
+	tx.AssignOwner(
+		s,
+		to,
+		&wire.OwnerChange{Reason: truncateNote(c.GetReason()), By: truncateNote(c.GetBy()), ProcessEnded: c.GetProcessEnded()},
+	)
 }
 
 // applyNoteRun records which suspected handlers the owner is running. If the owner crashes, the next owner finds the

@@ -39,7 +39,11 @@ func TestEmptyCommands(t *testing.T) {
 		switch h := newHarness(t); c.Kind.(type) {
 		case *wire.Command_Tick, *wire.Command_Locate, *wire.Command_BeginErasure:
 			h.ok(c)
-		case *wire.Command_PauseHandoffs, *wire.Command_RemoveCell, *wire.Command_SettleMessages, *wire.Command_ReconcileCell, *wire.Command_PurgeSessions,
+		case *wire.Command_PauseHandoffs,
+			*wire.Command_RemoveCell,
+			*wire.Command_SettleMessages,
+			*wire.Command_ReconcileCell,
+			*wire.Command_PurgeSessions,
 			*wire.Command_SweepErasure:
 			h.duplicate(c)
 		default:
@@ -84,7 +88,10 @@ func TestPositionsAndGroup(t *testing.T) {
 
 func TestInitClusterOnce(t *testing.T) {
 	h := newHarness(t)
-	h.refuse(wire.Code_ALREADY_INITIALISED, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("other")}}})
+	h.refuse(
+		wire.Code_ALREADY_INITIALISED,
+		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("other")}}},
+	)
 	if got := h.s.Cluster(); string(got.ClusterId) != "cluster" || got.ByteBudget != 1<<30 {
 		t.Fatalf("cluster row %v", got)
 	}

@@ -23,8 +23,14 @@ type settingsCell struct {
 // newSettingsCells returns a first cell that has run for 1,000 s, and a new cell that has its record.
 func newSettingsCells(t *testing.T) (first, other *settingsCell) {
 	first = &settingsCell{t: t, s: newTestStore(), timeUS: 1000 * second, born: 1 << 50}
-	first.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}}},
-		rotateCmd(1, "1", 0), &wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: []byte("b")}}})
+	first.apply(
+		wire.Code_OK,
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}},
+		},
+		rotateCmd(1, "1", 0),
+		&wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "b", LogId: []byte("b")}}},
+	)
 	other = &settingsCell{t: t, s: newTestStore(), born: first.born + int64(first.timeUS)}
 	other.apply(wire.Code_OK, &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
 		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: 1, Name: "b", LogId: []byte("b")},
@@ -91,7 +97,9 @@ func liftIdentityCmd(identity string) *wire.Command {
 func TestSettingsChangeOnlyInTheFirstCell(t *testing.T) {
 	first, other := newSettingsCells(t)
 	keyQuota := func(prefix string, bytes uint64) *wire.Command {
-		return &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{KeyQuota: &wire.KeyQuota{Prefix: prefix, Bytes: bytes}}}}
+		return &wire.Command{
+			Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{KeyQuota: &wire.KeyQuota{Prefix: prefix, Bytes: bytes}}},
+		}
 	}
 	for _, cmd := range []*wire.Command{
 		rotateCmd(2, "2", 0), createAPITokenCmd("a", 1, "", 0), createAPITokenCmd("b", 2, "", 0), revokeAPITokenCmd(1),
@@ -163,7 +171,9 @@ func TestRevocationsAreCopiedInRanges(t *testing.T) {
 	}
 	first.apply(wire.Code_OK, cmds...)
 	other.apply(wire.Code_OK, first.record())
-	expect := &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: &wire.Handoff{Generation: 1, Target: 1, Count: 1}}}}
+	expect := &wire.Command{
+		Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: &wire.Handoff{Generation: 1, Target: 1, Count: 1}}},
+	}
 	other.apply(wire.Code_RETRY, expect)
 	if other.s.Cells().RevocationsDifferingFrom(make([]uint64, len(other.s.Cells().RevocationSums())), 0) != nil {
 		t.Error("an outdated cell offers its revocations")

@@ -170,7 +170,10 @@ func applyForgetSlots(tx *state.Tx, c *wire.ForgetSlots, res *wire.Result) {
 		tx.UpdateCellRow(func(row *wire.CellRow) { row.Ceded, row.HoldUntilUs = nil, 0 })
 		tx.PublishRecord(func(r *wire.CellRecord) {
 			r.Outgoing, r.Slots = nil, withoutSlots(r.Slots, h)
-			r.Given = append(withoutSlots(r.Given, h), &wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()})
+			r.Given = append(
+				withoutSlots(r.Given, h),
+				&wire.SlotRange{First: h.GetFirst(), Count: h.GetCount(), Generation: h.GetGeneration()},
+			)
 		})
 	}
 }

@@ -200,7 +200,10 @@ func checkLoadRefusesDamage(t *testing.T, whole []*wire.SnapshotRecord) {
 		fails(fmt.Sprint("without ", i), append(append([]*wire.SnapshotRecord{}, whole[:i]...), whole[i+1:]...))
 		fails(fmt.Sprint("twice ", i), append(append([]*wire.SnapshotRecord{}, whole[:i+1]...), whole[i:]...))
 		fails(fmt.Sprint("cut at ", i), whole[:i])
-		fails(fmt.Sprint("empty ", i), append(append(append([]*wire.SnapshotRecord{}, whole[:i]...), &wire.SnapshotRecord{}), whole[i+1:]...))
+		fails(
+			fmt.Sprint("empty ", i),
+			append(append(append([]*wire.SnapshotRecord{}, whole[:i]...), &wire.SnapshotRecord{}), whole[i+1:]...),
+		)
 	}
 	fails("none", nil)
 	eachField(whole, func(i int, name string, rec *wire.SnapshotRecord) {

@@ -16,7 +16,18 @@ func TestUpgradedSessionGoesToNoOlderWorker(t *testing.T) {
 	h.ok(h.assignCmd("s", "w1"))
 	h.ok(h.assignCmd("old", "w1"))
 	m, r := h.begin("s", "w2"), h.row("s")
-	h.ok(&wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Session: "s", Epoch: r.Epoch, Owner: r.Owner, Origin: &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: true}}}}})
+	h.ok(
+		&wire.Command{
+			Kind: &wire.Command_Write{
+				Write: &wire.Write{
+					Session: "s",
+					Epoch:   r.Epoch,
+					Owner:   r.Owner,
+					Origin:  &wire.Write_Hook{Hook: &wire.HookOrigin{Upgrade: true}},
+				},
+			},
+		},
+	)
 	h.refuse(wire.Code_STATE_TOO_NEW, h.pivotCmd(m))
 	h.ok(abortCmd(m.Id))
 	h.refuse(wire.Code_STATE_TOO_NEW, h.beginCmd("s", "w2", "again"))

@@ -123,6 +123,12 @@ func (s *testStore) compareEngines() {
 		s.reopenFrom = s.Index() + uint64(s.secondEngine.Reads()/30)
 	}
 	if s.Hash() != s.second.Hash() {
-		panic(fmt.Sprintf("the hashes of the two engines differ after entry %d:\n%s", s.Index(), cmp.Diff(storetest.Entries(s.engine), storetest.Entries(s.secondEngine))))
+		panic(
+			fmt.Sprintf(
+				"the hashes of the two engines differ after entry %d:\n%s",
+				s.Index(),
+				cmp.Diff(storetest.Entries(s.engine), storetest.Entries(s.secondEngine)),
+			),
+		)
 	}
 }

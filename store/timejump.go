@@ -68,7 +68,10 @@ func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS ui
 		return 0
 	}
 	clock.JumpedUs += uint64(gap)
-	clock.Jumps = append(clock.Jumps[max(0, len(clock.Jumps)+1-jumpsKept):], &wire.TimeJump{SinceUs: since, FromUs: nowUS, ToUs: nowUS + uint64(gap)})
+	clock.Jumps = append(
+		clock.Jumps[max(0, len(clock.Jumps)+1-jumpsKept):],
+		&wire.TimeJump{SinceUs: since, FromUs: nowUS, ToUs: nowUS + uint64(gap)},
+	)
 	return uint64(gap)
 }
 

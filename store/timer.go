@@ -44,11 +44,13 @@ func timerGrowth(edits []timerEdit) (count, bytes int) {
 // recordsFailureOnly reports whether a Write, whose timers grow by the given bytes, only notes in a timer that the
 // timer's handler has failed. A task's result may have used up the free bytes of the timer's state.
 func recordsFailureOnly(c *wire.Write, grown int) bool {
-	if c.GetTimer() == nil || len(c.GetTimers()) != 1 || len(c.GetChanges())+len(c.GetCollections())+len(c.GetPushes())+len(c.GetSends()) > 0 {
+	if c.GetTimer() == nil || len(c.GetTimers()) != 1 ||
+		len(c.GetChanges())+len(c.GetCollections())+len(c.GetPushes())+len(c.GetSends()) > 0 {
 		return false
 	}
 	t := c.GetTimers()[0]
-	return t.GetId().Equal(c.GetTimer().GetId()) && t.GetKeepPayload() && t.GetAttempt() == nil && 0 < grown && grown <= state.TimerStateFreeBytes
+	return t.GetId().Equal(c.GetTimer().GetId()) && t.GetKeepPayload() && t.GetAttempt() == nil && 0 < grown &&
+		grown <= state.TimerStateFreeBytes
 }
 
 func checkTimers(changes []*wire.TimerChange) wire.Code {

@@ -79,7 +79,10 @@ func TestDueSessions(t *testing.T) {
 		h.open(id, "w1")
 		h.ok(h.attachCmd(id, "c", 1))
 		h.ok(with(h.writeCmd(id, "c", 1, 0), func(c *wire.Command) {
-			c.GetWrite().Timers = []*wire.TimerChange{{Id: &wire.TimerID{Name: "later"}, AfterUs: ttl}, {Id: &wire.TimerID{Name: "a"}, AfterUs: after * second}}
+			c.GetWrite().Timers = []*wire.TimerChange{
+				{Id: &wire.TimerID{Name: "later"}, AfterUs: ttl},
+				{Id: &wire.TimerID{Name: "a"}, AfterUs: after * second},
+			}
 		}))
 	}
 	due := func(worker string, after uint64) []string {
@@ -98,7 +101,10 @@ func TestKindSeparatesTimers(t *testing.T) {
 	h := newHarness(t).attached()
 	h.ok(with(h.writeCmd("s", "c", 1, 0), func(c *wire.Command) {
 		for kind := range wire.TimerKind_name {
-			c.GetWrite().Timers = append(c.GetWrite().Timers, &wire.TimerChange{Id: &wire.TimerID{Kind: wire.TimerKind(kind), Name: "baton.close"}})
+			c.GetWrite().Timers = append(
+				c.GetWrite().Timers,
+				&wire.TimerChange{Id: &wire.TimerID{Kind: wire.TimerKind(kind), Name: "baton.close"}},
+			)
 		}
 	}))
 	h.tick(second)

@@ -61,7 +61,10 @@ func isMakerOutdated(tx *state.Tx, m *wire.Maker) bool {
 
 // CredentialsIn returns the records of credentials that a command carries: its own, or those of the first cell.
 func CredentialsIn(c *wire.Command) []*wire.Credential {
-	list := slices.Concat(c.GetSetTrust().GetTrust().GetCredentials(), c.GetReconcileCell().GetFormer().GetSettings().GetTrust().GetCredentials())
+	list := slices.Concat(
+		c.GetSetTrust().GetTrust().GetCredentials(),
+		c.GetReconcileCell().GetFormer().GetSettings().GetTrust().GetCredentials(),
+	)
 	for _, r := range c.GetCopyRoster().GetRecords() {
 		list = append(list, r.GetSettings().GetTrust().GetCredentials()...)
 	}

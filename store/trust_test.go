@@ -7,7 +7,11 @@ import (
 )
 
 func setTrustCmd(version uint64) *wire.Command {
-	return &wire.Command{Kind: &wire.Command_SetTrust{SetTrust: &wire.SetTrust{Trust: &wire.Trust{Version: version, Credentials: []*wire.Credential{{Id: "a"}}}}}}
+	return &wire.Command{
+		Kind: &wire.Command_SetTrust{
+			SetTrust: &wire.SetTrust{Trust: &wire.Trust{Version: version, Credentials: []*wire.Credential{{Id: "a"}}}},
+		},
+	}
 }
 
 // lockOutCmd replaces the authority "former", and keeps the API token with the hash kept.

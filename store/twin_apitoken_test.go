@@ -16,7 +16,8 @@ func (w *twin) createAPIToken(c *wire.CreateAPIToken) *wire.Result {
 	}
 	for _, old := range w.cluster.ApiTokens {
 		name, hash := old.Name == t.Name, string(old.Hash) == string(t.Hash)
-		if name && hash && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission && proto.Equal(old.Quota, t.Quota) {
+		if name && hash && old.Role == t.Role && old.Prefix == t.Prefix && old.Permission == t.Permission &&
+			proto.Equal(old.Quota, t.Quota) {
 			return &wire.Result{Duplicate: true}
 		}
 		if name || hash {

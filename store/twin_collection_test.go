@@ -19,7 +19,10 @@ type twinCollection struct {
 
 // changeCollections applies a Write to the descriptions in r, unless it refuses the Write. It returns the items of the
 // changed collections. It counts the items themselves, and ignores how the Write describes the replaced ones.
-func (w *twin) changeCollections(r *wire.SessionRow, c *wire.Write) (changed map[twinCollection]map[string][]byte, onlyDeletes bool, why wire.Code) {
+func (w *twin) changeCollections(
+	r *wire.SessionRow,
+	c *wire.Write,
+) (changed map[twinCollection]map[string][]byte, onlyDeletes bool, why wire.Code) {
 	changed, onlyDeletes = map[twinCollection]map[string][]byte{}, true
 	list := slices.Clone(r.Collections)
 	for _, change := range c.Collections {
@@ -70,7 +73,11 @@ func (g *generator) collectionChanges(r *wire.SessionRow) (changes []*wire.Colle
 		if g.number("changes "+name, 1) == 0 {
 			continue
 		}
-		c, items := &wire.CollectionChange{Name: name, List: name == "l", Clear: g.rarely("clear")}, g.twin.items[twinCollection{r.FirstEpoch, name}]
+		c, items := &wire.CollectionChange{
+			Name:  name,
+			List:  name == "l",
+			Clear: g.rarely("clear"),
+		}, g.twin.items[twinCollection{r.FirstEpoch, name}]
 		var old *wire.Collection
 		if i := slices.IndexFunc(r.Collections, func(l *wire.Collection) bool { return l.Name == name }); i >= 0 && !c.Clear {
 			old = r.Collections[i]

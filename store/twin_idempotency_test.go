@@ -21,7 +21,10 @@ func (w *twin) repeatOf(r *wire.SessionRow, k *wire.KeyedCall) *wire.Result {
 	}
 	for _, v := range w.records {
 		if k.GetSecret() != 0 && v.Secret == k.Secret && v.KeyHigh == k.KeyHigh && v.KeyLow == k.KeyLow {
-			return &wire.Result{Duplicate: true, Reply: &wire.Reply{Code: wire.Code_SESSION_CLOSED, Message: state.MessageEarlierSession, Replayed: true}}
+			return &wire.Result{
+				Duplicate: true,
+				Reply:     &wire.Reply{Code: wire.Code_SESSION_CLOSED, Message: state.MessageEarlierSession, Replayed: true},
+			}
 		}
 	}
 	return nil
@@ -35,7 +38,10 @@ func (w *twin) bindClose(c *wire.BindClose) *wire.Result {
 		}
 	}
 	if c.FirstEpoch != 0 || !w.lacksRoom(128) {
-		w.remember(&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch}, &wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: c.Key}), Reply: &wire.Reply{}})
+		w.remember(
+			&wire.SessionRow{Id: c.Session, FirstEpoch: c.FirstEpoch},
+			&wire.Write{Origin: fromNode(&wire.NodeOrigin{Record: c.Key}), Reply: &wire.Reply{}},
+		)
 		w.account()
 	}
 	return &wire.Result{Epoch: c.FirstEpoch}
@@ -47,14 +53,30 @@ func (w *twin) entryTime() uint64 { return w.cluster.TimeUs - w.jumped() }
 func (w *twin) remember(r *wire.SessionRow, c *wire.Write) {
 	if k := c.GetNode().GetRecord(); k != nil {
 		w.records = append(w.records, &state.Record{
-			Session: r.Id, FirstEpoch: r.FirstEpoch, UntilUS: w.entryTime() + 600*second, KeyHigh: k.KeyHigh, KeyLow: k.KeyLow, Share: k.Share, Digest: k.Digest,
-			Secret: k.Secret, Code: c.Reply.Code, Message: c.Reply.Message, Payload: c.Reply.Payload,
+			Session:    r.Id,
+			FirstEpoch: r.FirstEpoch,
+			UntilUS:    w.entryTime() + 600*second,
+			KeyHigh:    k.KeyHigh,
+			KeyLow:     k.KeyLow,
+			Share:      k.Share,
+			Digest:     k.Digest,
+			Secret:     k.Secret,
+			Code:       c.Reply.Code,
+			Message:    c.Reply.Message,
+			Payload:    c.Reply.Payload,
 		})
 	}
 	if c.GetNode().GetRenew() && r.ExpiresUs != 0 {
 		r.ExpiresUs = max(r.ExpiresUs, w.cluster.TimeUs+r.TtlUs)
 	}
 	for i, payload := range c.Pushes {
-		w.pushes = append(w.pushes, twinPush{r.FirstEpoch, w.entryTime() + 300*second, &wire.Push{Seq: r.PushNext - uint64(len(c.Pushes)-i), Payload: payload, Recipient: c.RecipientOf(i)}})
+		w.pushes = append(
+			w.pushes,
+			twinPush{
+				r.FirstEpoch,
+				w.entryTime() + 300*second,
+				&wire.Push{Seq: r.PushNext - uint64(len(c.Pushes)-i), Payload: payload, Recipient: c.RecipientOf(i)},
+			},
+		)
 	}
 }

@@ -88,5 +88,8 @@ func (w *twin) revokeJoinToken(c *wire.RevokeJoinToken) *wire.Result {
 
 func (w *twin) dropJoinTokens() {
 	const day = 24 * 3600 * 1_000_000
-	w.cluster.JoinTokens = slices.DeleteFunc(w.cluster.JoinTokens, func(t *wire.JoinToken) bool { return t.ExpiresUs+day <= w.cluster.TimeUs })
+	w.cluster.JoinTokens = slices.DeleteFunc(
+		w.cluster.JoinTokens,
+		func(t *wire.JoinToken) bool { return t.ExpiresUs+day <= w.cluster.TimeUs },
+	)
 }

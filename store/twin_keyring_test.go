@@ -72,7 +72,17 @@ func (w *twin) setTrust(c *wire.SetTrust) *wire.Result {
 	}
 	w.cluster.Trust = c.Trust
 	if keys != nil {
-		w.cluster.Keys = []*wire.KeyGeneration{{Generation: keys.Generation, Root: keys.Root, Nonce: keys.Nonce, Kinds: 7, MadeUs: w.cluster.TimeUs, WallUs: w.wall, By: keys.By}}
+		w.cluster.Keys = []*wire.KeyGeneration{
+			{
+				Generation: keys.Generation,
+				Root:       keys.Root,
+				Nonce:      keys.Nonce,
+				Kinds:      7,
+				MadeUs:     w.cluster.TimeUs,
+				WallUs:     w.wall,
+				By:         keys.By,
+			},
+		}
 		w.cluster.JoinTokens = nil
 		w.dropAPITokens(func(t *wire.APIToken) bool { return !bytes.Equal(t.Hash, c.LockOut.KeptTokens[0]) })
 	}

@@ -58,8 +58,21 @@ func (w *twin) openFor(sender *wire.SessionRow, m *wire.Message) wire.Code {
 	}
 	epoch := w.epoch()
 	w.sessions[m.To] = &wire.SessionRow{
-		Id: m.To, SecretHash: make([]byte, 32), TtlUs: o.TtlUs, Shared: o.Shared, Identity: o.Identity, Token: o.Token, OpenNonce: binary.BigEndian.AppendUint64(senderDigest(m), log),
-		ExpiresUs: w.cluster.TimeUs + o.TtlUs, PushNext: 1, Change: w.cluster.Position, Owner: &wire.Owner{}, Epoch: epoch, FirstEpoch: epoch, Recovery: uint32(log), StateVersion: sender.StateVersion,
+		Id:           m.To,
+		SecretHash:   make([]byte, 32),
+		TtlUs:        o.TtlUs,
+		Shared:       o.Shared,
+		Identity:     o.Identity,
+		Token:        o.Token,
+		OpenNonce:    binary.BigEndian.AppendUint64(senderDigest(m), log),
+		ExpiresUs:    w.cluster.TimeUs + o.TtlUs,
+		PushNext:     1,
+		Change:       w.cluster.Position,
+		Owner:        &wire.Owner{},
+		Epoch:        epoch,
+		FirstEpoch:   epoch,
+		Recovery:     uint32(log),
+		StateVersion: sender.StateVersion,
 	}
 	return wire.Code_OK
 }
@@ -83,8 +96,16 @@ func (w *twin) removeMessage(m *wire.Message, failure wire.Code, text string) {
 	w.messages = slices.DeleteFunc(w.messages, func(other *wire.Message) bool { return other == m })
 	if failure != wire.Code_OK && m.Failure == wire.Code_OK && m.From != "" && w.sessions[m.From].GetFirstEpoch() == m.FromEpoch {
 		w.messages = append(w.messages, &wire.Message{
-			Id: w.epoch(), From: m.From, FromEpoch: m.FromEpoch, To: m.To, Method: m.Method, Payload: m.Payload, Failure: failure, FailureText: text,
-			Traceparent: m.Traceparent, Cause: m.Cause,
+			Id:          w.epoch(),
+			From:        m.From,
+			FromEpoch:   m.FromEpoch,
+			To:          m.To,
+			Method:      m.Method,
+			Payload:     m.Payload,
+			Failure:     failure,
+			FailureText: text,
+			Traceparent: m.Traceparent,
+			Cause:       m.Cause,
 		})
 	}
 }

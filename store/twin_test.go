@@ -48,9 +48,17 @@ type twinCluster struct {
 
 func newTwin() *twin {
 	return &twin{
-		cluster: twinCluster{ClusterRow: &wire.ClusterRow{}}, held: map[uint64]bool{}, workers: map[string]*wire.WorkerRow{}, sessions: map[string]*wire.SessionRow{},
-		migrations: map[uint64]*wire.Migration{}, closed: map[string]*wire.Closed{}, jobs: map[uint64]*wire.Job{},
-		revocations: map[string]*wire.Revocation{}, items: map[twinCollection]map[string][]byte{},
+		cluster: twinCluster{
+			ClusterRow: &wire.ClusterRow{},
+		},
+		held:        map[uint64]bool{},
+		workers:     map[string]*wire.WorkerRow{},
+		sessions:    map[string]*wire.SessionRow{},
+		migrations:  map[uint64]*wire.Migration{},
+		closed:      map[string]*wire.Closed{},
+		jobs:        map[uint64]*wire.Job{},
+		revocations: map[string]*wire.Revocation{},
+		items:       map[twinCollection]map[string][]byte{},
 	}
 }
 
@@ -129,9 +137,25 @@ func (w *twin) account() {
 func (w *twin) dump() *storetest.Tables {
 	c := w.cluster
 	t := &storetest.Tables{
-		Position: c.Position, TimeUS: c.TimeUs, Epochs: c.Epochs, Bytes: c.BytesUsed, Cluster: c.ClusterRow, JoinTokens: c.JoinTokens, APITokens: c.ApiTokens, Trust: c.Trust,
-		Sessions: slices.Collect(maps.Values(w.sessions)), Migrations: slices.Collect(maps.Values(w.migrations)), Jobs: slices.Collect(maps.Values(w.jobs)),
-		Closed: slices.Collect(maps.Values(w.closed)), Revocations: slices.Collect(maps.Values(w.revocations)), Messages: w.messages, Records: w.records,
+		Position:   c.Position,
+		TimeUS:     c.TimeUs,
+		Epochs:     c.Epochs,
+		Bytes:      c.BytesUsed,
+		Cluster:    c.ClusterRow,
+		JoinTokens: c.JoinTokens,
+		APITokens:  c.ApiTokens,
+		Trust:      c.Trust,
+		Sessions: slices.Collect(
+			maps.Values(w.sessions),
+		),
+		Migrations: slices.Collect(maps.Values(w.migrations)),
+		Jobs:       slices.Collect(maps.Values(w.jobs)),
+		Closed: slices.Collect(
+			maps.Values(w.closed),
+		),
+		Revocations: slices.Collect(maps.Values(w.revocations)),
+		Messages:    w.messages,
+		Records:     w.records,
 	}
 	for _, id := range slices.Sorted(maps.Keys(w.workers)) {
 		t.Workers = append(t.Workers, w.workers[id])
@@ -255,7 +279,9 @@ func (w *twin) command(c *wire.Command) *wire.Result {
 	case *wire.Command_CreateApiToken:
 		return w.createAPIToken(k.CreateApiToken)
 	case *wire.Command_RevokeApiToken:
-		return &wire.Result{Duplicate: !w.dropAPITokens(func(t *wire.APIToken) bool { return string(t.Hash) == string(k.RevokeApiToken.Hash) })}
+		return &wire.Result{
+			Duplicate: !w.dropAPITokens(func(t *wire.APIToken) bool { return string(t.Hash) == string(k.RevokeApiToken.Hash) }),
+		}
 	case *wire.Command_SetLimits:
 		return w.setLimits(k.SetLimits)
 	case *wire.Command_BindClose:
@@ -334,7 +360,8 @@ func (w *twin) overQuota(identity string, address []byte, token string, sessions
 	}
 	return identity != "" && over(w.cluster.IdentityQuota, false, func(r *wire.SessionRow) bool { return r.Identity == identity }) ||
 		token != "" && over(w.tokenNamed(token).GetQuota(), true, func(r *wire.SessionRow) bool { return r.Token == token }) ||
-		len(address) > 0 && over(w.cluster.AddressQuota, false, func(r *wire.SessionRow) bool { return string(r.Address) == string(address) })
+		len(address) > 0 &&
+			over(w.cluster.AddressQuota, false, func(r *wire.SessionRow) bool { return string(r.Address) == string(address) })
 }
 
 func (w *twin) noteAct(c *wire.NoteAct) *wire.Result {
@@ -522,8 +549,19 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return refuse(wire.Code_QUOTA_EXCEEDED)
 	}
 	r := &wire.SessionRow{
-		Id: c.Session, SecretHash: c.SecretHash, TtlUs: c.TtlUs, Shared: c.Shared, OpenNonce: c.Nonce, Disposable: c.Disposable, Token: c.Token,
-		OpenDeadlineUs: c.DeadlineUs, ExpiresUs: w.cluster.TimeUs + c.TtlUs, PushNext: 1, Change: w.cluster.Position, Identity: c.Identity, Address: c.Address,
+		Id:             c.Session,
+		SecretHash:     c.SecretHash,
+		TtlUs:          c.TtlUs,
+		Shared:         c.Shared,
+		OpenNonce:      c.Nonce,
+		Disposable:     c.Disposable,
+		Token:          c.Token,
+		OpenDeadlineUs: c.DeadlineUs,
+		ExpiresUs:      w.cluster.TimeUs + c.TtlUs,
+		PushNext:       1,
+		Change:         w.cluster.Position,
+		Identity:       c.Identity,
+		Address:        c.Address,
 	}
 	w.sessions[r.Id] = r
 	w.give(r, c.Owner, &wire.OwnerChange{Reason: "opened", By: c.By})
@@ -591,7 +629,10 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 			}
 		}
 	}
-	if own := (*twinRow)(r).window(c.Client); own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) || !r.Shared && r.Identity != "" && c.Identity != r.Identity && c.Login == nil {
+	if own := (*twinRow)(
+		r,
+	).window(c.Client); own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) ||
+		!r.Shared && r.Identity != "" && c.Identity != r.Identity && c.Login == nil {
 		return code(wire.Code_NOT_AUTHORISED)
 	}
 	if (*twinRow)(r).window(c.Client) == nil && !c.Fresh {
@@ -764,7 +805,8 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	if why != wire.Code_OK {
 		return code(why)
 	}
-	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 && len(c.Sends) == 0
+	deletes := onlyDeletesItems && (len(c.Changes)+len(c.Collections) > 0 || c.Close) && len(c.Pushes) == 0 && len(c.Timers) == 0 &&
+		len(c.Sends) == 0
 	if ran != nil && len(c.Timers) == 1 && len(c.Changes)+len(c.Collections)+len(c.Pushes)+len(c.Sends) == 0 { // the record of a failure
 		a := c.Timers[0]
 		deletes = proto.Equal(a.Id, ran.Id) && a.KeepPayload && a.Attempt == nil
@@ -851,7 +893,8 @@ func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, old twinCluster, del
 	if over && (!deletes && !node.GetRefused() || node.GetRecord() != nil) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
-	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() && w.overQuota(r.Identity, r.Address, r.Token, 0, 0, r.Shared) {
+	if w.cluster.BytesUsed > old.BytesUsed && !deletes && !node.GetRefused() &&
+		w.overQuota(r.Identity, r.Address, r.Token, 0, 0, r.Shared) {
 		return wire.Code_QUOTA_EXCEEDED
 	}
 	return wire.Code_OK
@@ -892,7 +935,12 @@ func (w *twin) ring(r *wire.SessionRow, c *wire.Write) {
 		drop(a.Id)
 		if !a.Cancel {
 			r.Timers = append(r.Timers, &wire.Timer{
-				Id: a.Id, DueUs: cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs), Payload: a.Payload, Set: w.cluster.Position, State: a.State, Attempt: a.Attempt,
+				Id:      a.Id,
+				DueUs:   cmp.Or(a.DueUs, max(w.cluster.TimeUs, 1)+a.AfterUs),
+				Payload: a.Payload,
+				Set:     w.cluster.Position,
+				State:   a.State,
+				Attempt: a.Attempt,
 			})
 		}
 	}
@@ -1086,12 +1134,17 @@ func (w *twin) reportApps(c *wire.ReportApps) *wire.Result {
 		return list
 	}
 	row, apps := w.workers[c.Owner.Worker], reduce(c.Prefixes)
-	expiry := reduce(append(slices.DeleteFunc(slices.Clone(row.ExpiryApps), func(p string) bool { return covered(p, apps) }), c.ExpiryPrefixes...))
+	expiry := reduce(
+		append(slices.DeleteFunc(slices.Clone(row.ExpiryApps), func(p string) bool { return covered(p, apps) }), c.ExpiryPrefixes...),
+	)
 	if slices.Equal(apps, row.Apps) && slices.Equal(expiry, row.ExpiryApps) {
 		return &wire.Result{Duplicate: true}
 	}
 	row.ExpiryApps = expiry
-	row.Apps, row.FormerApps = apps, slices.DeleteFunc(slices.Concat(row.Apps, row.FormerApps), func(p string) bool { return slices.Contains(apps, p) })
+	row.Apps, row.FormerApps = apps, slices.DeleteFunc(
+		slices.Concat(row.Apps, row.FormerApps),
+		func(p string) bool { return slices.Contains(apps, p) },
+	)
 	return code(wire.Code_OK)
 }
 

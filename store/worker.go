@@ -60,9 +60,18 @@ func applyRegisterWorker(tx *state.Tx, c *wire.RegisterWorker, res *wire.Result)
 		return
 	}
 	w := &wire.WorkerRow{
-		Id: c.GetId(), Name: c.GetName(), Nonce: c.GetNonce(), Endpoint: cmp.Or(c.GetEndpoint(), &wire.Endpoint{}), Zone: c.GetZone(), Capacity: c.GetCapacity(),
-		State: wire.WorkerState_WORKER_STATE_ACTIVE, Version: c.GetVersion(), StateVersion: c.GetStateVersion(), Place: c.GetPlace(),
-		FormerApps: formerApps(old, nil), ExpiryApps: old.GetExpiryApps(),
+		Id:           c.GetId(),
+		Name:         c.GetName(),
+		Nonce:        c.GetNonce(),
+		Endpoint:     cmp.Or(c.GetEndpoint(), &wire.Endpoint{}),
+		Zone:         c.GetZone(),
+		Capacity:     c.GetCapacity(),
+		State:        wire.WorkerState_WORKER_STATE_ACTIVE,
+		Version:      c.GetVersion(),
+		StateVersion: c.GetStateVersion(),
+		Place:        c.GetPlace(),
+		FormerApps:   formerApps(old, nil),
+		ExpiryApps:   old.GetExpiryApps(),
 	}
 	if old != nil && old.State != wire.WorkerState_WORKER_STATE_ACTIVE && !old.UntilRegister {
 		w.State, w.Reason, w.Job = wire.WorkerState_WORKER_STATE_DRAINING, old.Reason, old.Job
@@ -145,7 +154,10 @@ func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		tx.UpdateCluster(func(row *wire.ClusterRow) {
-			row.LowDisks = slices.DeleteFunc(row.LowDisks, func(old *wire.Owner) bool { return old.GetWorker() == o.GetWorker() || !tx.IsValidOwner(old) })
+			row.LowDisks = slices.DeleteFunc(
+				row.LowDisks,
+				func(old *wire.Owner) bool { return old.GetWorker() == o.GetWorker() || !tx.IsValidOwner(old) },
+			)
 			if c.GetLow() {
 				row.LowDisks = append(row.LowDisks, o)
 			}
@@ -155,7 +167,8 @@ func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
 
 func applyReportApps(tx *state.Tx, c *wire.ReportApps, res *wire.Result) {
 	areInvalid := func(prefixes []string) bool {
-		return len(prefixes) > wire.AppPrefixesMax || slices.ContainsFunc(prefixes, func(p string) bool { return p == "" || len(p) > wire.SessionIDBytesMax })
+		return len(prefixes) > wire.AppPrefixesMax ||
+			slices.ContainsFunc(prefixes, func(p string) bool { return p == "" || len(p) > wire.SessionIDBytesMax })
 	}
 	switch old := tx.Worker(c.GetOwner().GetWorker()); {
 	case areInvalid(c.GetPrefixes()) || areInvalid(c.GetExpiryPrefixes()):

@@ -24,7 +24,8 @@ var stateBytesMax = wire.StateBytesMax
 // with the next entry, or after the commit timeout.
 func concernsOtherNodes(c *wire.Command, _ bool) bool {
 	w := c.GetWrite()
-	return len(w.GetPushes()) > 0 && w.GetClient() == nil || len(w.GetSends()) > 0 || w.GetDelivery().GetFailure() != wire.Code_OK || len(w.GetExpel()) > 0
+	return len(w.GetPushes()) > 0 && w.GetClient() == nil || len(w.GetSends()) > 0 || w.GetDelivery().GetFailure() != wire.Code_OK ||
+		len(w.GetExpel()) > 0
 }
 
 // applyWrite checks that a Write comes from the session's owner. Its origin then decides whether it is a duplicate, and
@@ -191,7 +192,8 @@ func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wir
 	if code != wire.Code_OK && p.makeExact(tx, s) {
 		code = p.checkBudgetAndQuota(tx, s, c, p.grown)
 	}
-	if code != wire.Code_OK && !s.HasAttachedReceiver() && p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
+	if code != wire.Code_OK && !s.HasAttachedReceiver() &&
+		p.checkBudgetAndQuota(tx, s, c, p.grown-s.Pushes.Charge(p.outbox)) == wire.Code_OK {
 		p.outbox, code = state.Size{}, wire.Code_OK
 	}
 	if code == wire.Code_BUDGET_EXCEEDED && isDeletion(tx, c) && tx.AllowsOverdraft(c.GetNode().GetRecord(), c.GetReply()) {

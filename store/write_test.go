@@ -76,7 +76,10 @@ func TestExactlyOnceAcrossOwners(t *testing.T) {
 func TestSeqRules(t *testing.T) {
 	h := newHarness(t).attached()
 	write := func(seq, prev, ack uint64) *wire.Command {
-		return with(h.writeCmd("s", "c", seq, prev, put("k", fmt.Sprint(seq))), func(c *wire.Command) { c.GetWrite().GetClient().Ack = ack })
+		return with(
+			h.writeCmd("s", "c", seq, prev, put("k", fmt.Sprint(seq))),
+			func(c *wire.Command) { c.GetWrite().GetClient().Ack = ack },
+		)
 	}
 	h.refuse(wire.Code_BAD_REQUEST, write(0, 0, 0))
 	h.refuse(wire.Code_SEQ_MISMATCH, write(2, 1, 0))
@@ -413,11 +416,32 @@ func TestResultsAreNotAliased(t *testing.T) {
 
 // A new effect of a Write must be added to several functions, none of which fails to compile without it.
 func TestEveryEffectOfAWriteIsKnown(t *testing.T) {
-	known := []protoreflect.Name{"session", "epoch", "owner", "seen", "follows", "digest", "reply", "changes", "pushes", "recipients", "timers", "sends", "members", "close", "collections", "expel", "no_room"}
+	known := []protoreflect.Name{
+		"session",
+		"epoch",
+		"owner",
+		"seen",
+		"follows",
+		"digest",
+		"reply",
+		"changes",
+		"pushes",
+		"recipients",
+		"timers",
+		"sends",
+		"members",
+		"close",
+		"collections",
+		"expel",
+		"no_room",
+	}
 	fields := (&wire.Write{}).ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if f := fields.Get(i); f.ContainingOneof() == nil && !slices.Contains(known, f.Name()) {
-			t.Errorf("add %s to checkWrite, planWrite, deletesOnly, recordsFailureOnly, wire.Digest and handler.EffectBytes, and then to this test", f.Name())
+			t.Errorf(
+				"add %s to checkWrite, planWrite, deletesOnly, recordsFailureOnly, wire.Digest and handler.EffectBytes, and then to this test",
+				f.Name(),
+			)
 		}
 	}
 }

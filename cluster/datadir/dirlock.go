@@ -107,11 +107,23 @@ func checkFormat(dir string) error {
 	case err != nil || !found || !idPattern.MatchString(id.ID): // LoadOrCreateIdentity reports damage
 		return nil
 	case id.Format != dirFormat:
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has format %d, this build reads %d, and nothing was changed: use the version that wrote it", dir, id.Format, dirFormat)
+		return wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"the data directory %s has format %d, this build reads %d, and nothing was changed: use the version that wrote it",
+			dir,
+			id.Format,
+			dirFormat,
+		)
 	}
 	if record, _, err := ReadRecord(dir); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
-			"start the newer build, because a finalized upgrade cannot be undone", dir, record.Level, wire.FeatureLevel)
+		return wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
+				"start the newer build, because a finalized upgrade cannot be undone",
+			dir,
+			record.Level,
+			wire.FeatureLevel,
+		)
 	}
 	return nil
 }

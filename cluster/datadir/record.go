@@ -147,7 +147,13 @@ func (r *Record) SetCell(name string) error {
 		return nil
 	}
 	if r.id != nil || r.d.Member || r.d.VoteFor != "" {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the data directory %s belongs to cell %s, not %s: leave out --cell, or use an empty directory", r.dir, recorded, name)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the data directory %s belongs to cell %s, not %s: leave out --cell, or use an empty directory",
+			r.dir,
+			recorded,
+			name,
+		)
 	}
 	return r.updateAndSync(func(d *RecordData) {
 		d.Cell = name
@@ -189,7 +195,12 @@ func (r *Record) SetCluster(id, logID []byte) error {
 			return wire.Errorf(wire.Code_WRONG_CLUSTER, "this node belongs to cluster %x but was given the state of %x", r.id, id)
 		}
 		if !slices.Equal(r.d.LogID, logID) {
-			return wire.Errorf(wire.Code_WRONG_CLUSTER, "this node has the log %x but was given the state of %x, another cell's log", r.d.LogID, logID)
+			return wire.Errorf(
+				wire.Code_WRONG_CLUSTER,
+				"this node has the log %x but was given the state of %x, another cell's log",
+				r.d.LogID,
+				logID,
+			)
 		}
 		return nil
 	}

@@ -177,7 +177,13 @@ func (g *Group) TakeSnapshot() error {
 // ShortenLog is TakeSnapshot, but keeps only the newest files of the log, and the entries that other servers or the backup need.
 func (g *Group) ShortenLog() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
-		return max(g.oldestKept(files, false), files.OldestWithin(files.Bytes)), min(g.oldestNeeded(files, false), g.oldestForArchive(files))
+		return max(
+				g.oldestKept(files, false),
+				files.OldestWithin(files.Bytes),
+			), min(
+				g.oldestNeeded(files, false),
+				g.oldestForArchive(files),
+			)
 	})
 }
 

@@ -99,7 +99,9 @@ func (g *Group) electionRank(ended string) (before int) {
 func (g *Group) startElection(why string) {
 	g.cfg.Log.Info(why + ": standing for election")
 	self, addr := raft.ServerID(g.cfg.ID), raft.ServerAddress(g.cfg.Advertise)
-	req := &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: []byte(addr)}}
+	req := &raft.TimeoutNowRequest{
+		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(self), Addr: []byte(addr)},
+	}
 	if err := g.trans.TimeoutNow(self, addr, req, &raft.TimeoutNowResponse{}); err != nil {
 		g.cfg.Log.Warn("this node could not stand for election", "err", err)
 	}

@@ -31,7 +31,12 @@ func TestLateCopiesStayOutOfTheLog(t *testing.T) {
 		}
 	}
 	// A goroutine of the former term was paused on its way to Raft.
-	if _, err := leader.commitEntry(&Term{term: term - 1}, []*wire.Command{toyCommand("paused")}); wire.CodeOf(err) != wire.Code_NOT_LEADER {
+	if _, err := leader.commitEntry(
+		&Term{term: term - 1},
+		[]*wire.Command{toyCommand("paused")},
+	); wire.CodeOf(
+		err,
+	) != wire.Code_NOT_LEADER {
 		t.Errorf("an entry of the former term: %v", err)
 	}
 	if got := leader.toy.list(); !slices.Equal(got, []string{"second copy", "another sender"}) {
@@ -75,7 +80,10 @@ func TestRoundRisesBeforeARetry(t *testing.T) {
 			return make([]*wire.Result, b.commands), nil
 		}
 		l.prop.setRoute(0, "leader")
-		_, err := AwaitResults(t.Context(), func(done func([]*wire.Result, error)) { l.prop.propose([]*wire.Command{toyCommand("a")}, done, 0) })
+		_, err := AwaitResults(
+			t.Context(),
+			func(done func([]*wire.Result, error)) { l.prop.propose([]*wire.Command{toyCommand("a")}, done, 0) },
+		)
 		rig.Must(t, err)
 		l.prop.wait()
 		if !slices.Equal(rounds, []uint64{0, 1, 2}) {

@@ -121,7 +121,14 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 		return nil, nil, err
 	}
 	g.closer = closer
-	g.guard = &raftlog.Guard{Clock: g.cfg.Clock, Limit: g.cfg.Timings.Stall, Fail: g.StopOnFatalError, Isolate: g.setIsolated, IsolateAfter: g.cfg.Timings.IsolateAfter, Dir: g.cfg.Dir}
+	g.guard = &raftlog.Guard{
+		Clock:        g.cfg.Clock,
+		Limit:        g.cfg.Timings.Stall,
+		Fail:         g.StopOnFatalError,
+		Isolate:      g.setIsolated,
+		IsolateAfter: g.cfg.Timings.IsolateAfter,
+		Dir:          g.cfg.Dir,
+	}
 	if g.log, err = raftlog.NewLog(logs, g.guard, &g.boundary, g.needsFollowerToCommit, &g.logged, &g.logTime); err == nil {
 		stable = g.log.GuardStableStore(stable, g.ctx.Done())
 		err = g.cfg.OnDiskOpen(g.log, stable, g.hadState)
@@ -172,7 +179,10 @@ func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raf
 	}
 	// Raft stores a term before any entry or snapshot.
 	if term, _ := stable.GetUint64([]byte(raftlog.TermKey)); term == 0 && (g.hadState || g.cfg.WasMember) {
-		return raftlog.DamagedFileError(g.cfg.Dir, fmt.Errorf("node %s has been a server of its cluster, but its raft log is missing", g.cfg.ID))
+		return raftlog.DamagedFileError(
+			g.cfg.Dir,
+			fmt.Errorf("node %s has been a server of its cluster, but its raft log is missing", g.cfg.ID),
+		)
 	}
 	return nil
 }
@@ -282,7 +292,11 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 // setIsolated cuts this node's connections while its disk hangs, or restores them.
 func (g *Group) setIsolated(on bool) {
 	if on {
-		g.cfg.Log.Warn("a write to the disk hangs: this node is silent until it ends, so that the others can elect", "after", g.cfg.Timings.IsolateAfter)
+		g.cfg.Log.Warn(
+			"a write to the disk hangs: this node is silent until it ends, so that the others can elect",
+			"after",
+			g.cfg.Timings.IsolateAfter,
+		)
 	}
 	g.trans.SetIsolated(on)
 	if on {

@@ -60,7 +60,11 @@ func newToyGroup(t *testing.T, n, voters int, edit func(*Config)) []*toyServer {
 			ID: id, Advertise: addr, Dir: t.TempDir(), Disk: raftlog.WALDisk{}, Timings: timings, TargetVoters: voters, ReplaceAfter: -1,
 			Services: services, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler), OnFatal: func(err error) { t.Error(err) },
 			Peers: peer.New(peer.Config{
-				Self: id, Services: services, TLS: identity.PeerClient(rpcnet.ALPNPeer), ALPN: rpcnet.ALPNPeer, ClusterID: func() []byte { return nil },
+				Self:      id,
+				Services:  services,
+				TLS:       identity.PeerClient(rpcnet.ALPNPeer),
+				ALPN:      rpcnet.ALPNPeer,
+				ClusterID: func() []byte { return nil },
 			}),
 			RaftDial: func(ctx context.Context, addr string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", addr) },
 			Members:  func() transport.Members { return transport.Members{Self: id, Servers: addrs} },

@@ -147,7 +147,11 @@ func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error 
 	begun := env.BootTime(g.cfg.Clock)
 	err := env.Sleep(ctx, g.cfg.Clock, d)
 	if late := env.BootTime(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
-		g.cfg.Log.Warn("this process did not run: was it or its machine paused, or were the processors taken?", "for", late.Round(time.Millisecond))
+		g.cfg.Log.Warn(
+			"this process did not run: was it or its machine paused, or were the processors taken?",
+			"for",
+			late.Round(time.Millisecond),
+		)
 	}
 	return err
 }

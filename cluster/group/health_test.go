@@ -24,7 +24,9 @@ func (c *pausedClock) AfterFunc(d time.Duration, f func()) env.Timer {
 
 func TestPausedProcessSaysSo(t *testing.T) {
 	var log strings.Builder
-	c := &Group{cfg: Config{Clock: &pausedClock{}, Timings: Timings{IsolateAfter: time.Second}, Log: slog.New(slog.NewTextHandler(&log, nil))}}
+	c := &Group{
+		cfg: Config{Clock: &pausedClock{}, Timings: Timings{IsolateAfter: time.Second}, Log: slog.New(slog.NewTextHandler(&log, nil))},
+	}
 	if err := c.sleepAndDetectPause(t.Context(), time.Second); err != nil || !strings.Contains(log.String(), "for=1m0s") {
 		t.Errorf("%v, and the log has %q", err, log.String())
 	}

@@ -61,7 +61,11 @@ func TestResultsBringLogTime(t *testing.T) {
 	follower.logTime.mu.Lock()
 	follower.logTime.term, follower.logTime.offset = 0, follower.logTime.offset+time.Hour // of an earlier leader
 	follower.logTime.mu.Unlock()
-	_, err := follower.forwardBatch(testCtx(t), leader.cfg.Advertise, &batch{units: []*unit{{g: &proposal{cmds: []*wire.Command{toyCommand("")}}, to: 1}}})
+	_, err := follower.forwardBatch(
+		testCtx(t),
+		leader.cfg.Advertise,
+		&batch{units: []*unit{{g: &proposal{cmds: []*wire.Command{toyCommand("")}}, to: 1}}},
+	)
 	rig.Must(t, err)
 	follower.logTime.mu.Lock()
 	term := follower.logTime.term // the estimate alone would not show it: logTimeAhead caps its error

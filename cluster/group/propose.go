@@ -165,7 +165,13 @@ func CallServer[Req, Resp any](ctx context.Context, g *Group, server string, m p
 
 // CallMovedServer is CallServer for a new leader, which has not recorded the addresses of servers that have moved. It
 // tries each address that Raft's transport uses.
-func CallMovedServer[Req, Resp any](ctx context.Context, g *Group, server string, m peer.Method[Req, Resp], req Req) (resp Resp, err error) {
+func CallMovedServer[Req, Resp any](
+	ctx context.Context,
+	g *Group,
+	server string,
+	m peer.Method[Req, Resp],
+	req Req,
+) (resp Resp, err error) {
 	err = wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
 	for _, addr := range g.cfg.Members().Servers[server] {
 		if resp, err = m.Call(ctx, g.cfg.Peers, addr, req); err == nil {

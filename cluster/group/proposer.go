@@ -129,7 +129,8 @@ func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Resul
 // batch would get their own entry, and all others would wait for it. Commands
 // are held back for at most one batch.
 func (p *proposer) startBatch() {
-	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() || !p.queue.hasBatch(p.maySendBulk()) {
+	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() ||
+		!p.queue.hasBatch(p.maySendBulk()) {
 		return
 	}
 	if p.inflight > 0 && p.route.isLocal() && p.queue.waiting < p.recent/2 && p.queue.waitingBytes < wire.EntryBytesMax {

@@ -261,8 +261,13 @@ func (v *Voters) checkQuorum(ctx context.Context, change func(voters map[string]
 	change(voters)
 	quorum := len(voters)/2 + 1
 	if alive := v.countResponsive(ctx, voters, quorum); alive < quorum {
-		return wire.Errorf(wire.Code_QUORUM_AT_RISK, "of the %d voters that would be left, %d are alive and %d are needed: start what is down, or add a server, first",
-			len(voters), alive, quorum)
+		return wire.Errorf(
+			wire.Code_QUORUM_AT_RISK,
+			"of the %d voters that would be left, %d are alive and %d are needed: start what is down, or add a server, first",
+			len(voters),
+			alive,
+			quorum,
+		)
 	}
 	return nil
 }

@@ -43,8 +43,15 @@ func (g *Group) requestStatus(ctx context.Context, s Server) (serverStatus, erro
 		return serverStatus{}, wire.Errorf(wire.Code_UNAVAILABLE, "node %s answers where server %s was", resp.GetNode(), s.ID)
 	}
 	return serverStatus{
-		willing: resp.GetVotes(), stopping: resp.GetStopping(), fresh: resp.GetFresh(), behind: commit - min(commit, resp.GetLast()), last: resp.GetLast(),
-		slow: float64(resp.GetDiskSlowness()), disk: wire.DiskState(resp.GetDiskState()), id: s.ID, outOfContact: resp.GetOutOfContact(),
+		willing:      resp.GetVotes(),
+		stopping:     resp.GetStopping(),
+		fresh:        resp.GetFresh(),
+		behind:       commit - min(commit, resp.GetLast()),
+		last:         resp.GetLast(),
+		slow:         float64(resp.GetDiskSlowness()),
+		disk:         wire.DiskState(resp.GetDiskState()),
+		id:           s.ID,
+		outOfContact: resp.GetOutOfContact(),
 	}, nil
 }
 

@@ -64,7 +64,13 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 		if err != nil {
 			return nil, err
 		}
-		v.g.cfg.Log.Warn("a spare got the vote of a node that is down or stopping, because another voter stops too", "from", lost, "heir", heir)
+		v.g.cfg.Log.Warn(
+			"a spare got the vote of a node that is down or stopping, because another voter stops too",
+			"from",
+			lost,
+			"heir",
+			heir,
+		)
 	}
 	return &wire.VotesResp{}, nil
 }

@@ -161,7 +161,13 @@ func (g *Group) checkStuckTransfer(r *Term, err error) error {
 		r.trapped = now
 	}
 	if limit := g.cfg.Timings.RPC + g.cfg.Timings.Election; now-r.trapped > limit {
-		g.StopOnFatalError(wire.Errorf(wire.Code_INTERNAL, "raft has refused writes for %v, as if a leadership transfer were in progress: this node stops; start it again", limit))
+		g.StopOnFatalError(
+			wire.Errorf(
+				wire.Code_INTERNAL,
+				"raft has refused writes for %v, as if a leadership transfer were in progress: this node stops; start it again",
+				limit,
+			),
+		)
 	}
 	return err
 }

@@ -75,7 +75,10 @@ func TestLightAndBulkTakeTurns(t *testing.T) {
 				p.setRoute(term, "leader")
 				synctest.Wait()
 				for range 2 * large {
-					_, _ = AwaitResults(t.Context(), func(done func([]*wire.Result, error)) { p.propose(writes("small", 1, 1, false), done, 0) })
+					_, _ = AwaitResults(
+						t.Context(),
+						func(done func([]*wire.Result, error)) { p.propose(writes("small", 1, 1, false), done, 0) },
+					)
 				}
 				mu.Lock()
 				defer mu.Unlock()

@@ -15,10 +15,15 @@ import (
 )
 
 var sendEmail = openai.Tool{Type: openai.ToolTypeFunction, Function: &openai.FunctionDefinition{
-	Name: "send_email", Description: "Sends an email, after the user has approved it.",
-	Parameters: jsonschema.Definition{Type: jsonschema.Object, Required: []string{"to", "text"}, Properties: map[string]jsonschema.Definition{
-		"to": {Type: jsonschema.String}, "text": {Type: jsonschema.String},
-	}},
+	Name:        "send_email",
+	Description: "Sends an email, after the user has approved it.",
+	Parameters: jsonschema.Definition{
+		Type:     jsonschema.Object,
+		Required: []string{"to", "text"},
+		Properties: map[string]jsonschema.Definition{
+			"to": {Type: jsonschema.String}, "text": {Type: jsonschema.String},
+		},
+	},
 }}
 
 // openAIModel returns the model of that name at an OpenAI-compatible service.
@@ -77,7 +82,9 @@ func scriptedModel(ctx context.Context, messages []message, draft string, emit f
 		text = last.Content
 	case strings.Contains(strings.ToLower(last.Content), "mail"):
 		text = "May I send this?"
-		calls = []openai.ToolCall{{ID: "1", Function: openai.FunctionCall{Name: sendEmail.Function.Name, Arguments: "To ada@example.com: Hello!"}}}
+		calls = []openai.ToolCall{
+			{ID: "1", Function: openai.FunctionCall{Name: sendEmail.Function.Name, Arguments: "To ada@example.com: Hello!"}},
+		}
 	default:
 		for i := range 200 {
 			text += fmt.Sprint(" ", i+1)

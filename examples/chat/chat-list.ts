@@ -6,11 +6,14 @@ export const chatList = defineSession({
   authorizeOpen: ({ id, user }) => id === `chats:${user}` && { ttlSeconds: 'never' },
   authorize: ({ id, user }) => id === `chats:${user}` && 'listen',
   calls: {
-    note: call((tx, title: string) => {
-      if (title) tx.chats.set(tx.sender!, { title, at: Date.now() })
-      else tx.chats.delete(tx.sender!)
-      tx.push('changed')
-    }, { internal: true }),
+    note: call(
+      (tx, title: string) => {
+        if (title) tx.chats.set(tx.sender!, { title, at: Date.now() })
+        else tx.chats.delete(tx.sender!)
+        tx.push('changed')
+      },
+      { internal: true },
+    ),
   },
   queries: { all: async view => (await view.chats.read()).items.sort((a, b) => b.value.at - a.value.at) },
 })

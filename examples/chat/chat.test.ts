@@ -13,7 +13,10 @@ test('a restart waits for an approval, and its chat is in the list', async () =>
   await session.call('submit', { message: { id: '1', role: 'user', parts: [{ type: 'text', text: 'Restart it' }] } })
   await cluster.runTasks()
   const [, answer] = await exportChat(session)
-  assert.deepEqual(answer!.parts.filter(isToolUIPart).map(part => [getToolName(part), part.state]), [['restart', 'approval-requested']])
+  assert.deepEqual(
+    answer!.parts.filter(isToolUIPart).map(part => [getToolName(part), part.state]),
+    [['restart', 'approval-requested']],
+  )
   const [listed] = await cluster.session('chats:ada').query('all')
   assert.equal(listed!.value.title, 'Restart it')
 })

@@ -19,7 +19,10 @@ const tools = {
     inputSchema: z.object({ lines: z.number().int().min(1).max(5000) }),
     execute({ lines }, options) {
       console.log(`readLog runs for ${idempotencyKeyOf(options)}`)
-      return Array.from({ length: lines }, () => `GET /orders/${crypto.randomUUID()}/items/${crypto.randomUUID()} 503 3ms`)
+      return Array.from(
+        { length: lines },
+        () => `GET /orders/${crypto.randomUUID()}/items/${crypto.randomUUID()} 503 3ms`,
+      )
     },
   }),
   restart: tool({
@@ -34,14 +37,20 @@ const tools = {
   }),
 }
 
-export const chat = defineChat(turn => streamText({
-  ...turn,
-  model,
-  instructions: 'You help to operate a web server.',
-  tools,
-  toolApproval: { restart: 'user-approval' },
-}), {
-  stopWhen: isStepCount(10),
-  history: 20,
-  onRequest(tx) { tx.send(chatList, `chats:${tx.identity}`, { open: { ttlSeconds: 'never' } }).note(tx.state.title) },
-})
+export const chat = defineChat(
+  turn =>
+    streamText({
+      ...turn,
+      model,
+      instructions: 'You help to operate a web server.',
+      tools,
+      toolApproval: { restart: 'user-approval' },
+    }),
+  {
+    stopWhen: isStepCount(10),
+    history: 20,
+    onRequest(tx) {
+      tx.send(chatList, `chats:${tx.identity}`, { open: { ttlSeconds: 'never' } }).note(tx.state.title)
+    },
+  },
+)

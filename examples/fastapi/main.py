@@ -108,7 +108,9 @@ async def show_order(session: Session) -> dict[str, Any]:
 
 
 @app.post("/orders/{order_id}/items")
-async def add_item(session: Session, item: Item, idempotency_key: Annotated[str | None, Header(pattern="^[!-~]{1,255}$")] = None) -> Any:
+async def add_item(
+    session: Session, item: Item, idempotency_key: Annotated[str | None, Header(pattern="^[!-~]{1,255}$")] = None
+) -> Any:
     """A page that sends its own key can repeat the request, even if this process crashes."""
     return await session.call("add", item, idempotency_key=idempotency_key)
 

@@ -16,20 +16,26 @@ export const lobby = defineSession({
   authorize: () => 'call',
   calls: {
     async play(tx) {
-      const id = await tx.tables.get(tx.identity) ?? `table:${Math.floor(tx.state.arrivals++ / playersPerTable)}`
+      const id = (await tx.tables.get(tx.identity)) ?? `table:${Math.floor(tx.state.arrivals++ / playersPerTable)}`
       tx.tables.set(tx.identity, id)
       tx.send(table, id, { open: { shared: true } }).admit(tx.identity)
     },
-    admitted: call((tx, player: string) => { tx.to(player).push('table', tx.sender!) }, internal),
+    admitted: call((tx, player: string) => {
+      tx.to(player).push('table', tx.sender!)
+    }, internal),
     left: call(async (tx, { player, score }: { player: string; score: number }) => {
       tx.tables.delete(player)
-      tx.records.set(player, Math.max(score, await tx.records.get(player) ?? 0))
+      tx.records.set(player, Math.max(score, (await tx.records.get(player)) ?? 0))
     }, internal),
   },
-  queries: { record: async view => await view.records.get(view.identity) ?? 0 },
+  queries: { record: async view => (await view.records.get(view.identity)) ?? 0 },
 })
 
-interface Player { name: string; score: number; hand: number[] }
+interface Player {
+  name: string
+  score: number
+  hand: number[]
+}
 
 const scoresOf = (players: readonly Player[]) => players.map(({ name, score }) => ({ name, score }))
 
@@ -44,7 +50,9 @@ export const table = defineSession({
   authorize: ({ user, state }) => state.players.some(player => player.name === user) && 'call',
 
   memory: view => ({ bodies: new Map(view.state.bodies), coin: view.state.coin, isCoinTaken: false }),
-  saveMemory(tx) { tx.state.bodies = [...tx.memory.bodies] },
+  saveMemory(tx) {
+    tx.state.bodies = [...tx.memory.bodies]
+  },
 
   onJoin(tx, { identity }) {
     if (!tx.peekMemory().bodies.has(identity)) tx.memory.bodies.set(identity, newBody())
@@ -61,7 +69,9 @@ export const table = defineSession({
   },
 
   onSignal: {
-    steer(live, direction, from) { Object.assign(live.memory.bodies.get(from.identity) ?? {}, direction) },
+    steer(live, direction, from) {
+      Object.assign(live.memory.bodies.get(from.identity) ?? {}, direction)
+    },
   },
   tick: {
     hz: 20,
@@ -71,7 +81,12 @@ export const table = defineSession({
         move(body)
         if (world.isCoinTaken || !touches(body, world.coin)) continue
         world.isCoinTaken = true
-        live.call('collect', { player, coin: world.coin.number }).catch(() => {}).then(() => { world.isCoinTaken = false })
+        live
+          .call('collect', { player, coin: world.coin.number })
+          .catch(() => {})
+          .then(() => {
+            world.isCoinTaken = false
+          })
       }
       live.sendSignal('frame', { coin: world.coin, bodies: [...world.bodies] })
     },
@@ -79,7 +94,8 @@ export const table = defineSession({
 
   calls: {
     admit: call((tx, name: string) => {
-      if (!tx.state.players.some(player => player.name === name)) tx.state.players.push({ name, score: 0, hand: [drawCard(), drawCard(), drawCard()] })
+      if (!tx.state.players.some(player => player.name === name))
+        tx.state.players.push({ name, score: 0, hand: [drawCard(), drawCard(), drawCard()] })
       tx.push('scores', scoresOf(tx.state.players))
       tx.send(lobby, 'lobby:main').admitted(name)
     }, internal),
@@ -103,6 +119,9 @@ export const table = defineSession({
     }),
   },
   queries: {
-    look: view => ({ scores: scoresOf(view.state.players), hand: view.state.players.find(({ name }) => name === view.identity)?.hand ?? [] }),
+    look: view => ({
+      scores: scoresOf(view.state.players),
+      hand: view.state.players.find(({ name }) => name === view.identity)?.hand ?? [],
+    }),
   },
 })

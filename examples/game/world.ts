@@ -1,11 +1,19 @@
 // The rules of movement. They know nothing of Baton.
 
-export interface Point { x: number; y: number }
+export interface Point {
+  x: number
+  y: number
+}
 
 /** A player's position, and the direction in which it moves. */
-export interface Body extends Point { dx: number; dy: number }
+export interface Body extends Point {
+  dx: number
+  dy: number
+}
 
-const size = 600, speed = 8, reach = 24
+const size = 600,
+  speed = 8,
+  reach = 24
 
 const clamp = (n: number) => Math.min(Math.max(n, 0), size)
 

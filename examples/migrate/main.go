@@ -71,7 +71,14 @@ func run(dir string, moves int) error {
 		return err
 	}
 	s.OnMove(func(m baton.Move) {
-		fmt.Printf("moved from %s to %s, epoch %d, paused %v, gap %v\n", m.From.Name, m.To.Name, m.Epoch, m.Pause.Round(time.Microsecond), m.Gap)
+		fmt.Printf(
+			"moved from %s to %s, epoch %d, paused %v, gap %v\n",
+			m.From.Name,
+			m.To.Name,
+			m.Epoch,
+			m.Pause.Round(time.Microsecond),
+			m.Gap,
+		)
 	})
 
 	stop, ended := make(chan struct{}), make(chan error, 2)

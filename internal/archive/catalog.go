@@ -118,17 +118,34 @@ func Choose(clusters []*Cluster, choice Choice, at time.Time) (*Cluster, error) 
 	}
 	switch {
 	case choice.Required != "":
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the archive has no base of cluster %s: `baton snapshot list` prints the clusters", choice.Required)
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the archive has no base of cluster %s: `baton snapshot list` prints the clusters",
+			choice.Required,
+		)
 	case chosen == nil:
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "there is no archive with a base here: check the location with `baton snapshot list`")
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"there is no archive with a base here: check the location with `baton snapshot list`",
+		)
 	}
 	for _, other := range clusters {
 		switch {
 		case other == chosen:
 		case !areRelated(other.ID, chosen.ID):
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the archive has the unrelated clusters %s and %s: choose one with --from-cluster", other.ID, chosen.ID)
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"the archive has the unrelated clusters %s and %s: choose one with --from-cluster",
+				other.ID,
+				chosen.ID,
+			)
 		case hasBegun(other) && other.End.After(chosen.Start):
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the clusters %s and %s have written to the archive at the same time, as an original and its copy do: choose one with --from-cluster", other.ID, chosen.ID)
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"the clusters %s and %s have written to the archive at the same time, as an original and its copy do: choose one with --from-cluster",
+				other.ID,
+				chosen.ID,
+			)
 		}
 	}
 	return chosen, nil

@@ -118,14 +118,36 @@ func (h *history) errStray() error {
 		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "cell %s has segments, but no base", h.cell)
 	}
 	end := h.intervals[len(h.intervals)-1].End()
-	return wire.Errorf(wire.Code_SNAPSHOT_BAD, "a segment is missing: cell %s has no entries between index %d and the file %s, and no later base. "+
-		"Put the missing file back, or restore what is before it with --at %s", h.cell, end.Last, h.stray.Name(), FormatTime(end.Time))
+	return wire.Errorf(
+		wire.Code_SNAPSHOT_BAD,
+		"a segment is missing: cell %s has no entries between index %d and the file %s, and no later base. "+
+			"Put the missing file back, or restore what is before it with --at %s",
+		h.cell,
+		end.Last,
+		h.stray.Name(),
+		FormatTime(end.Time),
+	)
 }
 
 func (h *history) errOutside(moment string) error {
 	var spans []string
 	for _, v := range h.intervals {
-		spans = append(spans, fmt.Sprintf("from %s to %s (index %d to %d)", FormatTime(v.Start().Time), FormatTime(v.End().Time), v.Start().Last, v.End().Last))
+		spans = append(
+			spans,
+			fmt.Sprintf(
+				"from %s to %s (index %d to %d)",
+				FormatTime(v.Start().Time),
+				FormatTime(v.End().Time),
+				v.Start().Last,
+				v.End().Last,
+			),
+		)
 	}
-	return wire.Errorf(wire.Code_BAD_REQUEST, "the archive cannot restore %s. Of cell %s it has the moments %s", moment, h.cell, cmp.Or(strings.Join(spans, ", and "), "none"))
+	return wire.Errorf(
+		wire.Code_BAD_REQUEST,
+		"the archive cannot restore %s. Of cell %s it has the moments %s",
+		moment,
+		h.cell,
+		cmp.Or(strings.Join(spans, ", and "), "none"),
+	)
 }

@@ -51,7 +51,11 @@ func (p Plan) Find(cell string) (Cut, bool) {
 func (c *Cluster) PlanCell(cell string, at Moment) (Plan, error) {
 	h := c.historyOf(cell)
 	if len(h.intervals) == 0 {
-		return Plan{}, wire.Errorf(wire.Code_UNKNOWN_CELL, "the archive has no base of cell %s: `baton snapshot list` prints the cells", cell)
+		return Plan{}, wire.Errorf(
+			wire.Code_UNKNOWN_CELL,
+			"the archive has no base of cell %s: `baton snapshot list` prints the cells",
+			cell,
+		)
 	}
 	if at.Index != 0 {
 		for _, v := range slices.Backward(h.intervals) {
@@ -102,7 +106,10 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 	}
 	if at.Index != 0 {
 		if len(histories) > 1 {
-			return Plan{}, wire.Errorf(wire.Code_BAD_REQUEST, "each cell has its own indexes: name a time, or for a session also its cell with --from-cell")
+			return Plan{}, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"each cell has its own indexes: name a time, or for a session also its cell with --from-cell",
+			)
 		}
 		return c.PlanCell(wire.FirstCellName, at)
 	}
@@ -128,8 +135,12 @@ func (c *Cluster) PlanAll(at Moment) (Plan, error) {
 	if i := slices.IndexFunc(histories, func(h *history) bool { return h.find(wanted) < 0 }); i >= 0 {
 		return Plan{}, histories[i].errOutside(FormatTime(wanted))
 	}
-	return Plan{}, wire.Errorf(wire.Code_SNAPSHOT_BAD, "up to %s, the archive has no moment of all cells: all cells must write to the same target. "+
-		"`baton snapshot list` prints the cells", FormatTime(wanted))
+	return Plan{}, wire.Errorf(
+		wire.Code_SNAPSHOT_BAD,
+		"up to %s, the archive has no moment of all cells: all cells must write to the same target. "+
+			"`baton snapshot list` prints the cells",
+		FormatTime(wanted),
+	)
 }
 
 // settledFiles is how many files a cell writes after the last change of any sum, until the other side of that change is overdue.
@@ -158,8 +169,12 @@ func (p Plan) CheckWhole() error {
 	if !p.isStranded {
 		return nil
 	}
-	return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the cells do not agree on their slots at that moment: the files of a cell are missing, or a handoff was stuck. "+
-		"The last moment at which they agree is %s: to go back so far, name it with --at", FormatTime(p.Time))
+	return wire.Errorf(
+		wire.Code_SNAPSHOT_BAD,
+		"the cells do not agree on their slots at that moment: the files of a cell are missing, or a handoff was stuck. "+
+			"The last moment at which they agree is %s: to go back so far, name it with --at",
+		FormatTime(p.Time),
+	)
 }
 
 // timesUpTo returns the times that a plan tries: the wanted one, and then those of the files before it.

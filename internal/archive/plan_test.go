@@ -154,7 +154,11 @@ func TestChoose(t *testing.T) {
 		{"a named cluster", stranger, "50", Choice{Required: original}, time.Time{}, original},
 		{"a cluster without a base", restored, "51-60", Choice{}, time.Time{}, original},
 	} {
-		chosen, err := Choose(Clusters(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(c.other, "first", c.files)))), c.choice, c.at)
+		chosen, err := Choose(
+			Clusters(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(c.other, "first", c.files)))),
+			c.choice,
+			c.at,
+		)
 		if (err != nil) != (c.want == "") || err == nil && chosen.ID != c.want {
 			t.Errorf("%s: %+v, %v", c.name, chosen, err)
 		}
@@ -172,7 +176,8 @@ func TestRetentionKeepsTheWindow(t *testing.T) {
 		}
 		for _, gone := range expired {
 			files = slices.DeleteFunc(files, func(f File) bool { return f == gone })
-			if list := groupFiles(files)[0].Intervals(); len(list) != 1 || list[0].End().Last != 50 || list[0].Start().Last > uint64(max(cutoff, 10)) {
+			if list := groupFiles(files)[0].Intervals(); len(list) != 1 || list[0].End().Last != 50 ||
+				list[0].Start().Last > uint64(max(cutoff, 10)) {
 				t.Errorf("up to second %d, the files %s are left", cutoff, wordsOf(files...))
 			}
 		}
@@ -188,7 +193,11 @@ func TestFormer(t *testing.T) {
 }
 
 func TestRunningClusterIsNotFormer(t *testing.T) {
-	if former := Former(groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(restored, "first", "20 21-60")))); len(former) > 0 {
+	if former := Former(
+		groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(restored, "first", "20 21-60"))),
+	); len(
+		former,
+	) > 0 {
 		t.Errorf("beside a copy, the chain %v is offered for deletion", former[0].ID)
 	}
 }

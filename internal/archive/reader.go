@@ -28,7 +28,12 @@ type Reader struct {
 func (r *Reader) read(ctx context.Context, f File, onRead func(int64) error, use func(io.Reader) error) error {
 	content, _, err := r.Target.Open(ctx, f.Name())
 	if err != nil {
-		return fmt.Errorf("cannot read %s in %v: %w; if the retention has just deleted that file, run the command again", f.Name(), r.Target, err)
+		return fmt.Errorf(
+			"cannot read %s in %v: %w; if the retention has just deleted that file, run the command again",
+			f.Name(),
+			r.Target,
+			err,
+		)
 	}
 	defer content.Close()
 	source := &watchedReader{ctx: ctx, r: content, onRead: onRead}
@@ -81,7 +86,12 @@ func (r *Reader) LoadBase(ctx context.Context, f File, into *store.Store) error 
 			return err
 		}
 		if chain := ChainOf(into.Reader); chain != f.Chain || into.Index() != f.Last {
-			return wire.Errorf(wire.Code_SNAPSHOT_BAD, "it has another content than its name says: index %d of the chain %v", into.Index(), chain)
+			return wire.Errorf(
+				wire.Code_SNAPSHOT_BAD,
+				"it has another content than its name says: index %d of the chain %v",
+				into.Index(),
+				chain,
+			)
 		}
 		return nil
 	})

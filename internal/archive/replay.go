@@ -26,7 +26,12 @@ func (r *Reader) Replay(ctx context.Context, cut Cut, into *fsm.FSM) (Reached, e
 		return Reached{}, err
 	}
 	if cut.HasSum && into.Store().Cells().BackupPart().Sum != cut.Sum {
-		return Reached{}, wire.Errorf(wire.Code_BAD_REQUEST, "slots were leaving or entering cell %s at %s: choose an earlier moment", cut.Chain.ID.Cell, FormatTime(p.time))
+		return Reached{}, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"slots were leaving or entering cell %s at %s: choose an earlier moment",
+			cut.Chain.ID.Cell,
+			FormatTime(p.time),
+		)
 	}
 	return p.reached(), nil
 }
@@ -65,8 +70,14 @@ func (p *replayer) apply(f File, s *fsm.Segment, until Moment) (atEnd bool, err 
 		p.time = at
 	}
 	if s.End.GetHasHash() && st.Hash() != s.End.GetStateHash() {
-		return false, wire.Errorf(wire.Code_SNAPSHOT_BAD, "%s: the replay has the hash %016x at index %d, but the cluster had %016x. Restore an earlier moment, or a later base",
-			f.Name(), st.Hash(), st.Index(), s.End.GetStateHash())
+		return false, wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"%s: the replay has the hash %016x at index %d, but the cluster had %016x. Restore an earlier moment, or a later base",
+			f.Name(),
+			st.Hash(),
+			st.Index(),
+			s.End.GetStateHash(),
+		)
 	}
 	return true, nil
 }

@@ -30,7 +30,13 @@ type recorder struct {
 // newRecorder writes a base at index 1.
 func newRecorder(t *testing.T, cluster byte) *recorder {
 	r := &recorder{t: t, dir: backup.Folder(t.TempDir()), state: fsm.New(nil), segment: fsm.NewSegment(nil), hashes: map[uint64]uint64{}}
-	r.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: bytes.Repeat([]byte{cluster}, wire.IDBytes), FeatureLevel: 2}}})
+	r.apply(
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{
+				InitCluster: &wire.InitCluster{ClusterId: bytes.Repeat([]byte{cluster}, wire.IDBytes), FeatureLevel: 2},
+			},
+		},
+	)
 	r.writeBase()
 	r.beginSegment()
 	return r
@@ -135,7 +141,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 		r := record(t, 1, "abcdef")
 		rig.Must(t, c.damage(r))
 		err := (&Reader{Target: r.dir}).Verify(t.Context(), onlyCluster(t, r.dir), func(Verified) {})
-		if (err == nil) != (c.want == "") || err != nil && (wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD || !strings.Contains(err.Error(), c.want)) {
+		if (err == nil) != (c.want == "") ||
+			err != nil && (wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -64,8 +64,13 @@ func checkGapBefore(intervals []Interval, base *store.Store) (isReported bool, e
 	case progress.GetIndex() <= end.Last && len(intervals[0].Chain.SegmentsAfter(end.Last)) == 0: // the base has overtaken the segments
 		return false, nil
 	}
-	return false, wire.Errorf(wire.Code_SNAPSHOT_BAD, "a segment is missing after %s, so the moments from %s to %s cannot be restored: put that file back",
-		end.Name(), FormatTime(end.Time), FormatTime(start.Time))
+	return false, wire.Errorf(
+		wire.Code_SNAPSHOT_BAD,
+		"a segment is missing after %s, so the moments from %s to %s cannot be restored: put that file back",
+		end.Name(),
+		FormatTime(end.Time),
+		FormatTime(start.Time),
+	)
 }
 
 // verifyInterval replays an interval, whose first base state has loaded.
@@ -91,7 +96,13 @@ func (r *Reader) compareBase(ctx context.Context, f File, replayed *store.Store)
 		return err
 	}
 	if base.Hash() != replayed.Hash() {
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "%s has the hash %016x, but the replay up to it has %016x", f.Name(), base.Hash(), replayed.Hash())
+		return wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"%s has the hash %016x, but the replay up to it has %016x",
+			f.Name(),
+			base.Hash(),
+			replayed.Hash(),
+		)
 	}
 	return nil
 }

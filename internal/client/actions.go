@@ -63,7 +63,9 @@ func (q *actionQueue) take() []action {
 
 // attach opens r with a as its first frame. storm is the reconnect window, if any.
 func (q *actionQueue) attach(r *route, a *wire.AttachReq, storm time.Duration) {
-	q.add(action{kind: actDial, route: r.id, addr: r.addr, storm: storm, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}})
+	q.add(
+		action{kind: actDial, route: r.id, addr: r.addr, storm: storm, frame: &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}},
+	)
 }
 
 // send sends f on r.

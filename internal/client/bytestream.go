@@ -59,12 +59,22 @@ func (s *Session) OpenStream(ctx context.Context, method string, argument []byte
 	case rpcnet.CheckMethod(method) != nil:
 		return nil, rpcnet.CheckMethod(method)
 	case len(argument) > wire.StreamArgumentBytesMax:
-		return nil, badRequest("a stream's argument has at most %d bytes, this one %d: write it into the stream", wire.StreamArgumentBytesMax, len(argument))
+		return nil, badRequest(
+			"a stream's argument has at most %d bytes, this one %d: write it into the stream",
+			wire.StreamArgumentBytesMax,
+			len(argument),
+		)
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, streamExpired(err)
 	}
-	b := &ByteStream{r: &s.runner, method: method, argument: append([]byte(nil), argument...), changed: make(chan struct{}), opened: make(chan struct{})}
+	b := &ByteStream{
+		r:        &s.runner,
+		method:   method,
+		argument: append([]byte(nil), argument...),
+		changed:  make(chan struct{}),
+		opened:   make(chan struct{}),
+	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.release = context.AfterFunc(ctx, func() { b.end(streamExpired(ctx.Err())) })
 	if err := s.addStream(b); err != nil {
@@ -92,7 +102,10 @@ func (b *ByteStream) endUnopened() {
 	begun := b.begun
 	b.mu.Unlock()
 	if !begun {
-		b.end(wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not open the stream within %v", streamOpenTime).WithCause(context.DeadlineExceeded))
+		b.end(
+			wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not open the stream within %v", streamOpenTime).
+				WithCause(context.DeadlineExceeded),
+		)
 	}
 }
 

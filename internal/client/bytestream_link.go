@@ -78,7 +78,8 @@ func (b *ByteStream) handleLinkEnd(opened bool, err error) bool {
 	// nothing: the session may live elsewhere. If it does not, its end also ends
 	// the stream.
 	stranger := code == wire.Code_WRONG_CLUSTER
-	final := refused && !stranger && (!code.Retryable() && code != wire.Code_OK || code == wire.Code_TOO_MANY) || code == wire.Code_BAD_REQUEST
+	final := refused && !stranger && (!code.Retryable() && code != wire.Code_OK || code == wire.Code_TOO_MANY) ||
+		code == wire.Code_BAD_REQUEST
 	if b.in.Finished() {
 		// The stream counts against the session's limit until the owner, which may
 		// have changed, has received the final acknowledgement.
@@ -122,7 +123,10 @@ func (b *ByteStream) connect(s site, failures int) (opened bool, err error) {
 		link.reset(wire.Code_CANCELLED)
 		return false, err
 	}
-	silent := b.r.cfg.Clock.AfterFunc(b.r.cfg.ResponseTimeout<<min(failures, timeoutDoublingsMax), func() { link.reset(wire.Code_DEADLINE_EXCEEDED) })
+	silent := b.r.cfg.Clock.AfterFunc(
+		b.r.cfg.ResponseTimeout<<min(failures, timeoutDoublingsMax),
+		func() { link.reset(wire.Code_DEADLINE_EXCEEDED) },
+	)
 	written := make(chan struct{})
 	b.r.client.wg.Go(func() {
 		defer close(written)
@@ -160,9 +164,20 @@ func (b *ByteStream) begin(link *byteLink) ([]byte, error) {
 	b.link = link
 	c := &b.r.machine.cfg // the fields read here never change
 	return rpcnet.AppendFrame(nil, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &wire.StreamReq{
-		Version: wire.Version, ClusterId: []byte(link.site.cluster), Session: c.session, Instance: c.instance, Token: []byte(link.site.token),
-		Stream: b.id, Method: b.method, Argument: b.argument, Opened: b.begun, Born: b.born,
-		Received: b.in.ExpectedOffset(), Read: b.in.TakeAck(), Relay: link.site.relay, RelayTo: link.site.to,
+		Version:   wire.Version,
+		ClusterId: []byte(link.site.cluster),
+		Session:   c.session,
+		Instance:  c.instance,
+		Token:     []byte(link.site.token),
+		Stream:    b.id,
+		Method:    b.method,
+		Argument:  b.argument,
+		Opened:    b.begun,
+		Born:      b.born,
+		Received:  b.in.ExpectedOffset(),
+		Read:      b.in.TakeAck(),
+		Relay:     link.site.relay,
+		RelayTo:   link.site.to,
 	}}}, wire.FrameBytesMax)
 }
 

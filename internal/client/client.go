@@ -213,7 +213,12 @@ func (c *Client) connect(ctx context.Context) error {
 			_ = env.Sleep(ctx, c.cfg.Clock, d/2+c.jitter(d/2))
 		}
 		if ctx.Err() != nil {
-			e := wire.Errorf(wire.Code_UNAVAILABLE, "none of %v answered: %v; check that the addresses are user ports of a running cluster", c.cfg.Addrs, last)
+			e := wire.Errorf(
+				wire.Code_UNAVAILABLE,
+				"none of %v answered: %v; check that the addresses are user ports of a running cluster",
+				c.cfg.Addrs,
+				last,
+			)
 			return e.WithCause(cmp.Or(given.Err(), context.DeadlineExceeded))
 		}
 	}
@@ -329,7 +334,11 @@ func (c *Client) handleHello(addr string, h *wire.HelloOK, rtt time.Duration) er
 	same := len(h.GetClusterId()) == 0 || string(c.cluster) == string(h.GetClusterId())
 	c.mu.Unlock()
 	if !same {
-		return wire.Errorf(wire.Code_WRONG_CLUSTER, "%s belongs to another cluster than the first node that answered; check the addresses", addr)
+		return wire.Errorf(
+			wire.Code_WRONG_CLUSTER,
+			"%s belongs to another cluster than the first node that answered; check the addresses",
+			addr,
+		)
 	}
 	c.book.setNodes(c.cfg.Clock.Now(), rtt, h.GetSelf(), h.GetNodes())
 	c.book.markReached(addr)

@@ -30,7 +30,9 @@ func TestTicketOutlivesADeadNode(t *testing.T) {
 	c := dialFake(t, untimed, cl.nodes[0])
 	s := openFake(t, c, "a")
 	awaitTicket(t, c.cfg.TLS.ClientSessionCache)
-	impatient := rpcnet.NewConnPool(rpcnet.PoolConfig{Transport: c.socket, Clock: c.cfg.Clock, QUIC: rpcnet.QUICClientConfig(time.Hour), DialTimeout: 20 * ms})
+	impatient := rpcnet.NewConnPool(
+		rpcnet.PoolConfig{Transport: c.socket, Clock: c.cfg.Clock, QUIC: rpcnet.QUICClientConfig(time.Hour), DialTimeout: 20 * ms},
+	)
 	defer impatient.Close()
 	_, _, err := impatient.Open(context.Background(), deadAddr(t), c.cfg.TLS)
 	wantCode(t, err, wire.Code_UNAVAILABLE)

@@ -177,7 +177,12 @@ func (m *sessionMachine) handleFrame(now time.Duration, id int, f *wire.ServerFr
 func (m *sessionMachine) handleAttached(now time.Duration, r *route, a *wire.Attached) {
 	if a.GetEpoch() < m.epoch || a.GetSession() != m.cfg.session {
 		if r == m.lookup.attempt {
-			m.failAttempt(now, wire.Errorf(wire.Code_STALE_EPOCH, "%s serves epoch %d, but %d has been seen", r.addr, a.GetEpoch(), m.epoch), 0, false)
+			m.failAttempt(
+				now,
+				wire.Errorf(wire.Code_STALE_EPOCH, "%s serves epoch %d, but %d has been seen", r.addr, a.GetEpoch(), m.epoch),
+				0,
+				false,
+			)
 		}
 		return
 	}

@@ -167,7 +167,9 @@ func (h *herd) dial(cl *herdClient, id int, addr string, storm time.Duration) {
 		return
 	}
 	h.dials++
-	pool := rpcnet.NewConnPool(rpcnet.PoolConfig{QUIC: rpcnet.QUICClientConfig(rpcnet.IdleTimeoutDefault), DialTimeout: rpcnet.DialTimeoutDefault})
+	pool := rpcnet.NewConnPool(
+		rpcnet.PoolConfig{QUIC: rpcnet.QUICClientConfig(rpcnet.IdleTimeoutDefault), DialTimeout: rpcnet.DialTimeoutDefault},
+	)
 	defer pool.Close()
 	h.work = append(h.work, &herdWork{
 		left: herdHandshake, until: h.now + pool.DialTimeout(addr, storm > 0),
@@ -229,8 +231,19 @@ func TestHerd(t *testing.T) {
 	for _, spread := range []time.Duration{time.Second, 4 * time.Second, 12 * time.Second} {
 		h := newHerd(t, clients, spread)
 		h.run(2*work + 2*spread)
-		t.Logf("spread %v: %d of %d clients served within %v (%v of work) by %d handshakes, %d in vain, %d turned away, %d dials to others, %d waited at most",
-			spread, h.served, clients, h.now-time.Minute, work, h.dials, h.vain, h.refused, h.others, h.places.Peak)
+		t.Logf(
+			"spread %v: %d of %d clients served within %v (%v of work) by %d handshakes, %d in vain, %d turned away, %d dials to others, %d waited at most",
+			spread,
+			h.served,
+			clients,
+			h.now-time.Minute,
+			work,
+			h.dials,
+			h.vain,
+			h.refused,
+			h.others,
+			h.places.Peak,
+		)
 		if h.served != clients || h.vain > 0 || h.others > 0 || h.dials > clients {
 			t.Error("the storm is not served, or makes work")
 		}

@@ -62,7 +62,13 @@ func TestPoolOpensAnotherConnectionWhenOneIsFull(t *testing.T) {
 	cl := newFakeCluster(t, 1, func(c *rpcnet.ServerConfig) {
 		c.StreamsPerConnMax = 4
 		c.Serve = func(st *rpcnet.Stream, first *wire.ClientFrame) {
-			_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")}}})
+			_ = st.Send(
+				&wire.ServerFrame{
+					Kind: &wire.ServerFrame_Attached{
+						Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")},
+					},
+				},
+			)
 			for {
 				if _, err := st.Recv(); err != nil {
 					return
@@ -81,7 +87,13 @@ func TestPoolOpensAnotherConnectionWhenOneIsFull(t *testing.T) {
 // hostOfAll attaches whoever asks.
 func hostOfAll(c *rpcnet.ServerConfig) {
 	c.Serve = func(st *rpcnet.Stream, first *wire.ClientFrame) {
-		_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")}}})
+		_ = st.Send(
+			&wire.ServerFrame{
+				Kind: &wire.ServerFrame_Attached{
+					Attached: &wire.Attached{Session: first.GetAttach().GetSession(), Epoch: 1, Node: testNode("a")},
+				},
+			},
+		)
 		for {
 			f, err := st.Recv()
 			if err != nil {

@@ -219,10 +219,24 @@ func (m *sessionMachine) newRoute(addr string, relay bool) *route {
 // attachReq returns the first frame for a new route.
 func (m *sessionMachine) attachReq(relay bool, relayTo string) *wire.AttachReq {
 	return &wire.AttachReq{
-		Version: wire.Version, ClusterId: m.clusterID(), Session: m.cfg.session, Instance: m.cfg.instance,
-		Secret: m.cfg.secret, Fresh: !m.state.wasAttached(), Epoch: m.epoch, PushAck: m.pushes.resumeAfter(), Relay: relay, RelayTo: relayTo, Listen: m.cfg.listen,
-		Credentials: m.cfg.credentials, IdentityTag: m.identityTag, Pass: m.pass, Recovery: m.recovery,
-		Login: m.cfg.login, Open: m.cfg.mayOpen, Known: m.known,
+		Version:     wire.Version,
+		ClusterId:   m.clusterID(),
+		Session:     m.cfg.session,
+		Instance:    m.cfg.instance,
+		Secret:      m.cfg.secret,
+		Fresh:       !m.state.wasAttached(),
+		Epoch:       m.epoch,
+		PushAck:     m.pushes.resumeAfter(),
+		Relay:       relay,
+		RelayTo:     relayTo,
+		Listen:      m.cfg.listen,
+		Credentials: m.cfg.credentials,
+		IdentityTag: m.identityTag,
+		Pass:        m.pass,
+		Recovery:    m.recovery,
+		Login:       m.cfg.login,
+		Open:        m.cfg.mayOpen,
+		Known:       m.known,
 	}
 }
 

@@ -12,7 +12,9 @@ import (
 func lines(l ...string) string { return strings.Join(l, "\n") }
 
 func pivotFrame(migration uint64, target string, epoch uint64) *wire.ServerFrame {
-	return &wire.ServerFrame{Kind: &wire.ServerFrame_Pivot{Pivot: &wire.Pivot{Migration: migration, Target: testNode(target), Token: []byte("t"), Epoch: epoch}}}
+	return &wire.ServerFrame{
+		Kind: &wire.ServerFrame_Pivot{Pivot: &wire.Pivot{Migration: migration, Target: testNode(target), Token: []byte("t"), Epoch: epoch}},
+	}
 }
 
 func frozenFrame(migration uint64) *wire.ServerFrame {
@@ -305,7 +307,10 @@ func TestPathToOwnerCutIsRelayedAfterAWhile(t *testing.T) {
 			s.pass(10 * ms)
 		case a.relay:
 			s.opened(a.id)
-			s.want(s.frame(a.id, attachedFrame("a", 5)), lines("attempt "+a.addr+" ok", "send "+strconv.Itoa(a.id)+" write w seq=1 try=2 prev=0 ack=1"))
+			s.want(
+				s.frame(a.id, attachedFrame("a", 5)),
+				lines("attempt "+a.addr+" ok", "send "+strconv.Itoa(a.id)+" write w seq=1 try=2 prev=0 ack=1"),
+			)
 			if s.now-begin < time.Second {
 				t.Errorf("relayed already after %v: a crashed owner's successor would have been missed", s.now-begin)
 			}

@@ -95,7 +95,13 @@ func prompt(b *testing.B) *rpcnet.Server {
 				}
 				r := f.GetRequest()
 				_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{
-					Seq: r.GetSeq(), Attempt: r.GetAttempt(), Epoch: 5, Settled: true, Payload: value, LeaseLeftUs: 900_000, Change: 1 << 20,
+					Seq:         r.GetSeq(),
+					Attempt:     r.GetAttempt(),
+					Epoch:       5,
+					Settled:     true,
+					Payload:     value,
+					LeaseLeftUs: 900_000,
+					Change:      1 << 20,
 				}}})
 			}
 		},

@@ -113,13 +113,26 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 		m.out.release(p, Reply{}, m.ended)
 		return
 	case len(m.calls.waitWrite)+len(m.calls.waitRead) >= callsWaitingMax:
-		m.out.release(p, Reply{}, wire.Errorf(wire.Code_TOO_MANY, "%d calls of this session wait already; wait for some of them", callsWaitingMax))
+		m.out.release(
+			p,
+			Reply{},
+			wire.Errorf(wire.Code_TOO_MANY, "%d calls of this session wait already; wait for some of them", callsWaitingMax),
+		)
 		return
 	case rpcnet.CheckMethod(p.method) != nil:
 		m.out.release(p, Reply{}, rpcnet.CheckMethod(p.method))
 		return
 	case len(p.payload)+len(p.method)+requestOverheadBytes > m.frameLimit:
-		m.out.release(p, Reply{}, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a payload of %d bytes does not fit a frame of at most %d; send less at a time", len(p.payload), m.frameLimit))
+		m.out.release(
+			p,
+			Reply{},
+			wire.Errorf(
+				wire.Code_FRAME_TOO_LARGE,
+				"a payload of %d bytes does not fit a frame of at most %d; send less at a time",
+				len(p.payload),
+				m.frameLimit,
+			),
+		)
 		return
 	}
 	p.submitted = now

@@ -256,7 +256,13 @@ func (w *world) execute(st *worldStream, f *wire.ClientFrame) {
 			return
 		}
 		if w.faults && w.rng.IntN(12) == 0 {
-			refusals := []wire.Code{wire.Code_OVERLOADED, wire.Code_BUDGET_EXCEEDED, wire.Code_STATE_TOO_LARGE, wire.Code_FROZEN, wire.Code_STALE_EPOCH}
+			refusals := []wire.Code{
+				wire.Code_OVERLOADED,
+				wire.Code_BUDGET_EXCEEDED,
+				wire.Code_STATE_TOO_LARGE,
+				wire.Code_FROZEN,
+				wire.Code_STALE_EPOCH,
+			}
 			w.send(st, refusalFrame(seq, w.epoch, refusals[w.rng.IntN(len(refusals))], false))
 			return
 		}
@@ -456,7 +462,12 @@ func (w *world) released(p *call) {
 	if p.reply.Leased {
 		w.count["leased"]++
 		if p.reply.Epoch < w.fenced {
-			w.t.Fatalf("read %d took an answer under a lease of epoch %d, after epoch %d, which began by a fence, had acknowledged something", p.seq, p.reply.Epoch, w.fenced)
+			w.t.Fatalf(
+				"read %d took an answer under a lease of epoch %d, after epoch %d, which began by a fence, had acknowledged something",
+				p.seq,
+				p.reply.Epoch,
+				w.fenced,
+			)
 		}
 	}
 	if p.readOnly || p.seq == 0 {

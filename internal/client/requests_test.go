@@ -152,7 +152,14 @@ func describe(a *action) string {
 	case actGap:
 		return fmt.Sprintf("gap %d to %d", a.gap.From, a.gap.To)
 	case actMove:
-		return fmt.Sprintf("move %s>%s epoch %d planned %v pause %v", a.move.From.GetName(), a.move.To.GetName(), a.move.Epoch, a.move.Planned, a.move.Pause)
+		return fmt.Sprintf(
+			"move %s>%s epoch %d planned %v pause %v",
+			a.move.From.GetName(),
+			a.move.To.GetName(),
+			a.move.Epoch,
+			a.move.Planned,
+			a.move.Pause,
+		)
 	case actAttempt:
 		if a.attempt.Err != nil {
 			return fmt.Sprintf("attempt %s %s", a.attempt.Addr, wire.CodeOf(a.attempt.Err).Label())
@@ -233,11 +240,15 @@ func pivotedFrame(node string, epoch uint64) *wire.ServerFrame {
 }
 
 func replyFrame(seq, epoch uint64, payload string) *wire.ServerFrame {
-	return &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: seq, Epoch: epoch, Settled: true, Payload: []byte(payload)}}}
+	return &wire.ServerFrame{
+		Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: seq, Epoch: epoch, Settled: true, Payload: []byte(payload)}},
+	}
 }
 
 func refusalFrame(seq, epoch uint64, code wire.Code, settled bool) *wire.ServerFrame {
-	return &wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: seq, Epoch: epoch, Code: code, Settled: settled}}}
+	return &wire.ServerFrame{
+		Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: seq, Epoch: epoch, Code: code, Settled: settled}},
+	}
 }
 
 func byeFrame(code wire.Code) *wire.ServerFrame {

@@ -106,7 +106,13 @@ func (m *sessionMachine) handleRefusal(now time.Duration, p *call, err *wire.Err
 	case wire.Code_SEQ_MISMATCH:
 		// An earlier write is in flight, or was itself refused.
 		if p.mismatches++; p.mismatches > mismatchesMax && m.calls.order[0] == p {
-			m.end(wire.Errorf(wire.Code_SEQ_MISMATCH, "the session's record of this client's writes is not what this client wrote: %s; resume the session", err.Message))
+			m.end(
+				wire.Errorf(
+					wire.Code_SEQ_MISMATCH,
+					"the session's record of this client's writes is not what this client wrote: %s; resume the session",
+					err.Message,
+				),
+			)
 			return
 		}
 	case wire.Code_REPLY_GONE:

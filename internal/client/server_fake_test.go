@@ -210,7 +210,12 @@ func (n *fakeNode) relayTo(st *rpcnet.Stream, a *wire.AttachReq) {
 		}
 	}
 	n.cl.mu.Unlock()
-	_ = n.srv.Relay(context.Background(), st, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}}, rpcnet.RelayTarget{Addrs: []string{owner.addr()}, TLS: n.relay})
+	_ = n.srv.Relay(
+		context.Background(),
+		st,
+		&wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: a}},
+		rpcnet.RelayTarget{Addrs: []string{owner.addr()}, TLS: n.relay},
+	)
 }
 
 func (n *fakeNode) open(st *rpcnet.Stream, o *wire.OpenReq) bool {
@@ -441,7 +446,14 @@ func dialFake(t testing.TB, edit func(*ClientConfig), nodes ...*fakeNode) *Clien
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := ClientConfig{TLS: conf, Network: &blockNet{}, DialTimeout: 500 * ms, ResponseTimeout: 200 * ms, IdleTimeout: 5 * time.Second, RequestTimeout: time.Minute}
+	cfg := ClientConfig{
+		TLS:             conf,
+		Network:         &blockNet{},
+		DialTimeout:     500 * ms,
+		ResponseTimeout: 200 * ms,
+		IdleTimeout:     5 * time.Second,
+		RequestTimeout:  time.Minute,
+	}
 	for _, n := range nodes {
 		cfg.Addrs = append(cfg.Addrs, n.addr())
 	}

@@ -206,12 +206,18 @@ func (s *Session) Close(ctx context.Context) error {
 		return errListens
 	}
 	if s.Permission() == wire.Permission_PERMISSION_CALL {
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this client may call the session, but not close it: detach to leave, or present the opener's identity and the whole secret")
+		return wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"this client may call the session, but not close it: detach to leave, or present the opener's identity and the whole secret",
+		)
 	}
 	return s.leave(ctx, closing, errClosed)
 }
 
-var errListens = wire.Errorf(wire.Code_NOT_READ_ONLY, "a listener may only query: to call or close the session, resume it with a secret that permits that")
+var errListens = wire.Errorf(
+	wire.Code_NOT_READ_ONLY,
+	"a listener may only query: to call or close the session, resume it with a secret that permits that",
+)
 
 // leave detaches from the session or closes it, and waits for its end. It
 // returns nil if the session ended as requested.
@@ -241,5 +247,6 @@ func (s *Session) leave(ctx context.Context, how leaving, want *wire.Error) erro
 // unconfirmedLeaveErr returns the error for a Detach or Close that the owner
 // did not confirm in time.
 func unconfirmedLeaveErr(cause error) error {
-	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not answer in time; the session may live on until its TTL runs out").WithCause(cause)
+	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the session's owner did not answer in time; the session may live on until its TTL runs out").
+		WithCause(cause)
 }

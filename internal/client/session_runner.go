@@ -100,10 +100,26 @@ func (c *Client) newSession(ctx context.Context, want machineConfig) (*Session, 
 	s.ready, s.done = make(chan struct{}), make(chan struct{})
 	s.streams, s.bytes = map[int]*clientStream{}, newByteStreams()
 	s.machine = newSessionMachine(machineConfig{
-		session: id, secret: secret, login: want.login, mayOpen: want.mayOpen, credentials: credentials, renews: c.cfg.Credentials != nil, instance: instance, open: open, listen: listen, prefer: want.prefer, anyID: want.anyID, cluster: c.clusterID, adoptCluster: c.adoptCluster,
-		relay: c.cfg.Relay, responseTimeout: c.cfg.ResponseTimeout, book: c.book, jitter: c.jitter,
-		boot:    func() time.Duration { return env.BootTime(c.cfg.Clock) },
-		standby: c.cfg.Standby, slot: c.slot,
+		session:         id,
+		secret:          secret,
+		login:           want.login,
+		mayOpen:         want.mayOpen,
+		credentials:     credentials,
+		renews:          c.cfg.Credentials != nil,
+		instance:        instance,
+		open:            open,
+		listen:          listen,
+		prefer:          want.prefer,
+		anyID:           want.anyID,
+		cluster:         c.clusterID,
+		adoptCluster:    c.adoptCluster,
+		relay:           c.cfg.Relay,
+		responseTimeout: c.cfg.ResponseTimeout,
+		book:            c.book,
+		jitter:          c.jitter,
+		boot:            func() time.Duration { return env.BootTime(c.cfg.Clock) },
+		standby:         c.cfg.Standby,
+		slot:            c.slot,
 		gotPackets: func(route int) bool {
 			cs := s.streams[route]
 			return cs != nil && cs.gotPackets()

@@ -45,7 +45,8 @@ func TestStateTableMatchesDesign(t *testing.T) {
 // checkState fails unless the machine's routes and lookup agree with its state.
 func checkState(t *testing.T, m *sessionMachine) {
 	t.Helper()
-	if m.state.hasOwner() != (m.serving != nil) || (m.state == stateEnded) != (m.ended != nil) || !m.state.searching() && m.lookup != (lookup{}) {
+	if m.state.hasOwner() != (m.serving != nil) || (m.state == stateEnded) != (m.ended != nil) ||
+		!m.state.searching() && m.lookup != (lookup{}) {
 		t.Fatalf("state %d with serving route %v, lookup %+v, end %v", m.state, m.serving, m.lookup, m.ended)
 	}
 }

@@ -36,7 +36,14 @@ func TestSlowOwnerIsNotLeft(t *testing.T) {
 	s.want(s.frame(1, replyFrame(1, 5, "late")), `answer w1 ok "late"`)
 	s.write("w2") // and if it never answers, it is left in the end
 	s.want(s.pass(7*time.Second), lines(
-		"listen 1", "send 1 pushes<=0 ack=2", "listen 1", "send 1 pushes<=0 ack=2", "listen 1", "send 1 pushes<=0 ack=2", "dial 2 b:1 attach standby"))
+		"listen 1",
+		"send 1 pushes<=0 ack=2",
+		"listen 1",
+		"send 1 pushes<=0 ack=2",
+		"listen 1",
+		"send 1 pushes<=0 ack=2",
+		"dial 2 b:1 attach standby",
+	))
 }
 
 // A client that slept judges by what it hears after waking up, not by what it

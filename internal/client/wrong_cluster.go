@@ -58,7 +58,12 @@ func (m *sessionMachine) handleRestoredCluster(now time.Duration, r *route, clus
 	m.cfg.adoptCluster(cluster)
 	m.out.add(action{kind: actHello, addr: r.addr}) // for its list of nodes
 	if m.state.wasAttached() {
-		m.end(wire.Errorf(wire.Code_WRONG_CLUSTER, "the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to continue with its restored state, or open a new one"))
+		m.end(
+			wire.Errorf(
+				wire.Code_WRONG_CLUSTER,
+				"the cluster was restored from a backup, or recovered after a loss, and the latest writes may be missing: resume the session to continue with its restored state, or open a new one",
+			),
+		)
 		return
 	}
 	m.lookup.instead = r.addr
@@ -100,5 +105,12 @@ func (m *sessionMachine) failAttemptOrSession(now time.Duration, r *route, err e
 		m.failUnanswered(now, err)
 		return
 	}
-	m.end(wire.Errorf(wire.CodeOf(err), "the nodes at %v belong to another cluster now, which was restored or begun there; dial it and resume the session, or open a new one (%v)", s.addrs, err))
+	m.end(
+		wire.Errorf(
+			wire.CodeOf(err),
+			"the nodes at %v belong to another cluster now, which was restored or begun there; dial it and resume the session, or open a new one (%v)",
+			s.addrs,
+			err,
+		),
+	)
 }

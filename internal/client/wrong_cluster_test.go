@@ -103,7 +103,8 @@ func TestRestoredCluster(t *testing.T) {
 	began := s.now
 	outage(t, s, answer)
 	// While the former cluster may be choosing a new owner, the session goes on.
-	if took := s.now - began; wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER || took < 3*time.Second || took > 10*time.Second || !bytes.Equal(client, successorID) {
+	if took := s.now - began; wire.CodeOf(s.m.ended) != wire.Code_WRONG_CLUSTER || took < 3*time.Second || took > 10*time.Second ||
+		!bytes.Equal(client, successorID) {
 		t.Errorf("after %v the session has ended with %v, the client's cluster is %x", s.now-began, s.m.ended, client)
 	}
 	// A session that another one's end has left behind does not move to the new cluster.

@@ -152,7 +152,10 @@ func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) 
 			return c.rewriteTables(ctx, newValueSuspects, copyAllValues, progress)
 		}
 		if setbacks >= setbacksMax {
-			return fmt.Errorf("values are overwritten faster than their files are rewritten, and a copy of all values does not fit: %w", ErrNoRoom)
+			return fmt.Errorf(
+				"values are overwritten faster than their files are rewritten, and a copy of all values does not fit: %w",
+				ErrNoRoom,
+			)
 		}
 		if err := c.rewriteValueFile(ctx); err != nil {
 			return err

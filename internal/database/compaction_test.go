@@ -99,7 +99,13 @@ func TestReclaimFreesTheDisk(t *testing.T) {
 				t.Fatal(err)
 			}
 			if st := s.db.Stats(); st.DiskBytes+st.StaleBytes > total/5 {
-				t.Errorf("values of %d bytes: a tenth of %d bytes takes %d, and %d more in checkpoints", valueBytes, total, st.DiskBytes, st.StaleBytes)
+				t.Errorf(
+					"values of %d bytes: a tenth of %d bytes takes %d, and %d more in checkpoints",
+					valueBytes,
+					total,
+					st.DiskBytes,
+					st.StaleBytes,
+				)
 			}
 		})
 	}
@@ -382,7 +388,13 @@ func TestFailedRewriteOfValuesStopsTheDatabase(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := &rewriteFailingFS{FS: vfs.NewMem(), ready: make(chan struct{})}
 		var failure atomic.Value
-		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: lowRoom{}, OnFailure: func(err error) { failure.Store(errors.Is(err, errRewrite)) }}), nil)}
+		s := snapshotter{
+			db: open(
+				t,
+				openDir(t, Config{FS: fs, Room: lowRoom{}, OnFailure: func(err error) { failure.Store(errors.Is(err, errRewrite)) }}),
+				nil,
+			),
+		}
 		rng := rand.New(rand.NewPCG(1, 1))
 		fill(s.db, rng, 50, 4000)
 		s.take()

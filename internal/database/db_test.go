@@ -261,7 +261,13 @@ func TestDamagedBlockNeverReadsAsMissing(t *testing.T) {
 			}()
 			view.Close()
 			if _, err := d.fs.Stat(d.path(fullCheckFile)); aborted == nil || err != nil {
-				t.Errorf("read %d of a damaged %s file: aborted with %v; the next start checks all files: %v", i, suffix, aborted, err == nil)
+				t.Errorf(
+					"read %d of a damaged %s file: aborted with %v; the next start checks all files: %v",
+					i,
+					suffix,
+					aborted,
+					err == nil,
+				)
 			}
 			if inUse, err := d.CheckFiles(db, Unpaced); !inUse || err == nil {
 				t.Errorf("the check of a damaged %s file returns %v, %v", suffix, inUse, err)

@@ -56,7 +56,11 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		if detail == "" {
 			detail = req.Prefix + "*"
 		}
-		if _, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}); err != nil {
+		if _, err := CommitAuditRecord(
+			ctx,
+			o.cfg.Group,
+			&wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By},
+		); err != nil {
 			return admin.SessionContent{}, err
 		}
 	}
@@ -67,7 +71,13 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 	if len(req.SecretHash) > 0 && subtle.ConstantTimeCompare(req.SecretHash, row.GetSecretHash()) != 1 {
 		return admin.SessionContent{}, wire.Errorf(wire.Code_BAD_SECRET, "the secret is not that of session %q", req.ID)
 	}
-	out := admin.SessionContent{ID: req.ID, Epoch: row.GetEpoch(), Index: row.GetChange(), FirstEpoch: row.GetFirstEpoch(), Keys: []admin.KeyValue{}}
+	out := admin.SessionContent{
+		ID:         req.ID,
+		Epoch:      row.GetEpoch(),
+		Index:      row.GetChange(),
+		FirstEpoch: row.GetFirstEpoch(),
+		Keys:       []admin.KeyValue{},
+	}
 	if req.Timers {
 		for _, t := range row.GetTimers() {
 			out.Timers = append(out.Timers, admin.KeyValue{Key: t.GetId().Label(), Bytes: len(t.GetPayload()), Value: t.GetPayload()})

@@ -72,7 +72,10 @@ func (a apiTokens) revoke(ctx context.Context, req admin.APITokenRef) (out admin
 	if hash == nil {
 		return out, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "no token has the name %q: `baton token list` lists them", req.Name)
 	}
-	if out.Unreachable, _, err = a.commit(ctx, &wire.Command{Kind: &wire.Command_RevokeApiToken{RevokeApiToken: &wire.RevokeAPIToken{Hash: hash}}}); err == nil {
+	if out.Unreachable, _, err = a.commit(
+		ctx,
+		&wire.Command{Kind: &wire.Command_RevokeApiToken{RevokeApiToken: &wire.RevokeAPIToken{Hash: hash}}},
+	); err == nil {
 		a.cfg.Log.Info("an API token was revoked", "name", req.Name)
 	}
 	return out, err
@@ -85,7 +88,11 @@ func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable, 
 	defer cancel()
 	res, err := a.cfg.Group.ProposeWait(commitCtx, cmd)
 	if err != nil {
-		return nil, nil, wire.Errorf(wire.Code_UNAVAILABLE, "the change may or may not have been made: check with `baton token list` (%v)", err)
+		return nil, nil, wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the change may or may not have been made: check with `baton token list` (%v)",
+			err,
+		)
 	}
 	switch code := res[0].GetCode(); code {
 	case wire.Code_OK:
@@ -94,7 +101,10 @@ func (a apiTokens) commit(ctx context.Context, cmd *wire.Command) (unreachable, 
 	case wire.Code_TOO_MANY:
 		return nil, nil, wire.Errorf(code, "the cluster has %d API tokens, which is the most: revoke some", wire.APITokensMax)
 	default:
-		return nil, nil, wire.Errorf(code, "a token of this name exists, or a token of the same text: choose another name, or revoke it first (see `baton token list`)")
+		return nil, nil, wire.Errorf(
+			code,
+			"a token of this name exists, or a token of the same text: choose another name, or revoke it first (see `baton token list`)",
+		)
 	}
 	lagging := a.cfg.Cells.SpreadSettings(ctx)
 	workers := a.cfg.Roster.UnfencedWorkersOf(func(cell uint32) bool { return !slices.Contains(lagging, cell) })
@@ -109,7 +119,13 @@ func (a apiTokens) catchUp(ctx context.Context, _ struct{}) (struct{}, error) {
 }
 
 func describeAPIToken(t *wire.APIToken, nowUS uint64) admin.APITokenInfo {
-	info := admin.APITokenInfo{Name: t.GetName(), Role: t.GetRole().Label(), Prefix: t.GetPrefix(), By: t.GetBy(), At: time.UnixMicro(t.GetWallUs()).UTC()}
+	info := admin.APITokenInfo{
+		Name:   t.GetName(),
+		Role:   t.GetRole().Label(),
+		Prefix: t.GetPrefix(),
+		By:     t.GetBy(),
+		At:     time.UnixMicro(t.GetWallUs()).UTC(),
+	}
 	info.Limits = admin.TokenLimits{Sessions: t.GetQuota().GetSessions(), Bytes: t.GetQuota().GetBytes(), Rate: t.GetRate()}
 	if t.GetRole() == wire.TokenRole_TOKEN_ROLE_BACKEND {
 		info.Permission = t.GetPermission().Label()

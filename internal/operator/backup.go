@@ -42,7 +42,11 @@ func (o *Operator) serveBackup(w http.ResponseWriter, r *http.Request) error {
 	case o.backups <- struct{}{}:
 		defer func() { <-o.backups }()
 	default:
-		return wire.Errorf(wire.Code_OVERLOADED, "%d backups are being fetched from this node: try again in a minute, or use another node", backupsMax)
+		return wire.Errorf(
+			wire.Code_OVERLOADED,
+			"%d backups are being fetched from this node: try again in a minute, or use another node",
+			backupsMax,
+		)
 	}
 	if o.cells.enabled() {
 		return cellBackups{o}.serve(w, r, req)
@@ -130,9 +134,17 @@ func (o *Operator) awaitReasonToYield(ctx context.Context) error {
 		}
 		switch {
 		case erasureDelay > erasureDelayMax:
-			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the backup has delayed the erasure of deleted data for %v: use a faster target, or raise the limit erase-within", erasureDelayMax)
+			return wire.Errorf(
+				wire.Code_DEADLINE_EXCEEDED,
+				"the backup has delayed the erasure of deleted data for %v: use a faster target, or raise the limit erase-within",
+				erasureDelayMax,
+			)
 		case lowDiskDelay > lowDiskDelayMax:
-			return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the backup has kept deleted data on a low disk for %v: take it again", lowDiskDelayMax)
+			return wire.Errorf(
+				wire.Code_DEADLINE_EXCEEDED,
+				"the backup has kept deleted data on a low disk for %v: take it again",
+				lowDiskDelayMax,
+			)
 		}
 	}
 	return nil

@@ -95,7 +95,11 @@ func (c cellBackups) request(ctx context.Context, addr string, cell uint32, req 
 func (c cellBackups) checkEncrypted(content *bufio.Reader, addr string) error {
 	keys, err := backupPolicy{&c.o.cfg}.keys()
 	if len(keys) > 0 && !backup.IsEncrypted(content) {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the node at %s does not encrypt its backups: its cell lacks the backup policy so far, or it needs --backup-encrypt-to", addr)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the node at %s does not encrypt its backups: its cell lacks the backup policy so far, or it needs --backup-encrypt-to",
+			addr,
+		)
 	}
 	return err
 }
@@ -133,7 +137,12 @@ func (c cellBackups) fetchAll(ctx context.Context) ([]cellFile, error) {
 		for _, r := range forEachCell(c.o.cells.members(), func(cell uint32) (cellFile, error) { return c.fetch(ctx, cell) }) {
 			r.resp.info.Time = at
 			if r.err != nil {
-				err = wire.Errorf(wire.Code_RETRY, "no backup of cell %s: %s; with --cell, the cells can be saved one by one, which needs no room on the nodes", r.cell.GetName(), wire.AsError(r.err).Message)
+				err = wire.Errorf(
+					wire.Code_RETRY,
+					"no backup of cell %s: %s; with --cell, the cells can be saved one by one, which needs no room on the nodes",
+					r.cell.GetName(),
+					wire.AsError(r.err).Message,
+				)
 			}
 			files = append(files, r.resp)
 		}
@@ -145,7 +154,10 @@ func (c cellBackups) fetchAll(ctx context.Context) ([]cellFile, error) {
 			return nil, err
 		}
 	}
-	return nil, wire.Errorf(wire.Code_RETRY, "slots keep moving between the snapshots of the cells: retry, or run `baton cells pause` first")
+	return nil, wire.Errorf(
+		wire.Code_RETRY,
+		"slots keep moving between the snapshots of the cells: retry, or run `baton cells pause` first",
+	)
 }
 
 // fetch returns a snapshot of a cell with all writes that were acknowledged before the call.
@@ -186,7 +198,13 @@ func (c cellBackups) fetchOwn(ctx context.Context) (f cellFile, err error) {
 	}
 	defer content.Close()
 	defer context.AfterFunc(ctx, func() { _ = content.Close() })()
-	f.info = backup.Info{Time: cfg.Clock.Wall(), ClusterID: hex.EncodeToString(cfg.ClusterID()), Index: index, Cell: info.Cell, Sum: info.Sum}
+	f.info = backup.Info{
+		Time:      cfg.Clock.Wall(),
+		ClusterID: hex.EncodeToString(cfg.ClusterID()),
+		Index:     index,
+		Cell:      info.Cell,
+		Sum:       info.Sum,
+	}
 	f.file, f.info.Bytes, err = c.spool(func(w io.Writer) error {
 		_, err := io.Copy(w, content)
 		return err

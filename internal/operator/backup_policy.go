@@ -23,7 +23,13 @@ type backupPolicy struct{ cfg *Config }
 // current returns the policy, or the defaults.
 func (b backupPolicy) current() (p *wire.BackupPolicy) {
 	b.cfg.State.View(func(st *store.Reader) { p = st.BackupPolicy() })
-	return cmp.Or(p, &wire.BackupPolicy{IntervalUs: uint64(wire.BackupIntervalDefault.Microseconds()), RetainUs: uint64(wire.BackupRetainDefault.Microseconds())})
+	return cmp.Or(
+		p,
+		&wire.BackupPolicy{
+			IntervalUs: uint64(wire.BackupIntervalDefault.Microseconds()),
+			RetainUs:   uint64(wire.BackupRetainDefault.Microseconds()),
+		},
+	)
 }
 
 // keys returns the keys for each backup that this node writes or passes on. The node's own keys count only until the policy
@@ -67,7 +73,10 @@ func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) 
 		isFinal, recordsMakers = store.AllowsBackupPolicy(st), store.RecordsBackupMakers(st)
 	})
 	if !isFinal {
-		return admin.BackupPolicy{}, wire.Errorf(wire.Code_UPGRADE_NOT_FINAL, "a backup policy needs feature level 2 in all cells: run `baton upgrade finalize`")
+		return admin.BackupPolicy{}, wire.Errorf(
+			wire.Code_UPGRADE_NOT_FINAL,
+			"a backup policy needs feature level 2 in all cells: run `baton upgrade finalize`",
+		)
 	}
 	old := b.current()
 	next, err := b.prepare(ctx, old, change)
@@ -139,7 +148,10 @@ func (b backupPolicy) prepare(ctx context.Context, old *wire.BackupPolicy, chang
 
 // remainingPause returns the part of a pause that a change does not end, or nil. pause may be nil.
 func remainingPause(pause *wire.BackupPause, change admin.BackupPolicyChange) *wire.BackupPause {
-	rest := &wire.BackupPause{NeedsTarget: pause.GetNeedsTarget() && change.Target == nil, NeedsKeys: pause.GetNeedsKeys() && change.EncryptTo == nil}
+	rest := &wire.BackupPause{
+		NeedsTarget: pause.GetNeedsTarget() && change.Target == nil,
+		NeedsKeys:   pause.GetNeedsKeys() && change.EncryptTo == nil,
+	}
 	if !rest.NeedsTarget && !rest.NeedsKeys {
 		return nil
 	}
@@ -156,7 +168,12 @@ func (b backupPolicy) checkTarget(ctx context.Context, old, next *wire.BackupPol
 	ctx, cancel := context.WithTimeout(ctx, checkTargetTimeout)
 	defer cancel()
 	if err := b.cfg.CheckBackupTarget(ctx, next); err != nil {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the policy is unchanged, because node %s cannot use the target: %v. Check the location, and the credentials of the nodes", b.cfg.Name, err)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the policy is unchanged, because node %s cannot use the target: %v. Check the location, and the credentials of the nodes",
+			b.cfg.Name,
+			err,
+		)
 	}
 	return nil
 }

@@ -114,7 +114,12 @@ func TestBackupYieldsToLowDisk(t *testing.T) {
 			&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster")}}},
 			&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "w1", Nonce: []byte("n")}}},
 			&wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-				Session: "s", Nonce: []byte("n"), SecretHash: []byte("h"), TtlUs: 1 << 40, Owner: &wire.Owner{Worker: "w1", Incarnation: 1}, DeadlineUs: 1 << 20,
+				Session:    "s",
+				Nonce:      []byte("n"),
+				SecretHash: []byte("h"),
+				TtlUs:      1 << 40,
+				Owner:      &wire.Owner{Worker: "w1", Incarnation: 1},
+				DeadlineUs: 1 << 20,
 			}}},
 		)
 		status := func() LocalStatus { return LocalStatus{Storage: admin.Storage{DiskLow: true}} }

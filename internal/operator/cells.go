@@ -109,7 +109,11 @@ func (c cellAdmin) readRoster() (out admin.CellsStatus) {
 				Slots: record.SlotCount(), Share: shares[m.GetId()], Nodes: workerNames(record.GetWorkers()),
 			}
 			if h := record.GetOutgoing(); h != nil {
-				s.Handoff = &admin.Handoff{To: all.List().Member(h.GetTarget()).GetName(), FirstSlot: int(h.GetFirst()), Slots: int(h.GetCount())}
+				s.Handoff = &admin.Handoff{
+					To:        all.List().Member(h.GetTarget()).GetName(),
+					FirstSlot: int(h.GetFirst()),
+					Slots:     int(h.GetCount()),
+				}
 			}
 			if !all.Enabled() {
 				s.Slots, s.Share = wire.Slots, wire.Slots
@@ -149,12 +153,20 @@ func (c cellAdmin) balance(ctx context.Context, _ struct{}) (none struct{}, err 
 	if err := c.cfg.CatchUp(ctx); err != nil {
 		return none, err
 	}
-	fresh := slices.DeleteFunc(slices.Clone(c.dir.members()), func(m *wire.CellMember) bool { return m.GetState() != wire.CellState_CELL_STATE_NEW })
+	fresh := slices.DeleteFunc(
+		slices.Clone(c.dir.members()),
+		func(m *wire.CellMember) bool { return m.GetState() != wire.CellState_CELL_STATE_NEW },
+	)
 	var cmds []*wire.Command
 	for _, r := range forEachCell(fresh, func(cell uint32) (string, error) { return c.findLeader(ctx, cell) }) {
 		name := r.cell.GetName()
 		if r.err != nil {
-			return none, wire.Errorf(wire.Code_RETRY, "the new cell %s is unreachable or has no leader: start its nodes, or run `baton cells remove %s`", name, name)
+			return none, wire.Errorf(
+				wire.Code_RETRY,
+				"the new cell %s is unreachable or has no leader: start its nodes, or run `baton cells remove %s`",
+				name,
+				name,
+			)
 		}
 		cmds = append(cmds, setCellState(r.cell.GetId(), wire.CellState_CELL_STATE_ACTIVE))
 	}
@@ -170,7 +182,10 @@ func (c cellAdmin) remove(ctx context.Context, ref admin.CellRef) (none struct{}
 		return none, err
 	}
 	if cell == wire.FirstCell {
-		return none, wire.Errorf(wire.Code_BAD_REQUEST, "the first cell cannot be removed, because it holds the list of cells and the settings: name another cell")
+		return none, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the first cell cannot be removed, because it holds the list of cells and the settings: name another cell",
+		)
 	}
 	return none, c.commit(ctx, setCellState(cell, wire.CellState_CELL_STATE_LEAVING))
 }

@@ -39,7 +39,11 @@ func (o *Operator) listConnections(ctx context.Context, f admin.ConnectionFilter
 }
 
 // listConnectionsOf merges the connections of the reachable nodes among workers.
-func (o *Operator) listConnectionsOf(ctx context.Context, workers []*wire.WorkerRow, f admin.ConnectionFilter) ([]admin.ConnectionInfo, error) {
+func (o *Operator) listConnectionsOf(
+	ctx context.Context,
+	workers []*wire.WorkerRow,
+	f admin.ConnectionFilter,
+) ([]admin.ConnectionInfo, error) {
 	only := ""
 	if f.Node != "" {
 		w, err := o.cfg.Roster.FindWorker(f.Node)
@@ -65,7 +69,11 @@ func (o *Operator) listConnectionsOf(ctx context.Context, workers []*wire.Worker
 		return out[i].Node < out[j].Node || out[i].Node == out[j].Node && out[i].ID < out[j].ID
 	})
 	if out = out[:min(len(out), limitOrAll(f.Limit))]; len(out) > admin.ConnectionsListMax {
-		return nil, wire.Errorf(wire.Code_TOO_MANY, "more than %d connections match: name a node or a session, or set a limit", admin.ConnectionsListMax)
+		return nil, wire.Errorf(
+			wire.Code_TOO_MANY,
+			"more than %d connections match: name a node or a session, or set a limit",
+			admin.ConnectionsListMax,
+		)
 	}
 	return out, nil
 }
@@ -104,7 +112,12 @@ func (o *Operator) moveConnection(ctx context.Context, req admin.ConnMoveReq) ([
 		}
 	}
 	if !found {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "node %s has no connection %d, or not any more: `baton connections` lists them", o.cfg.Name, req.ID)
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"node %s has no connection %d, or not any more: `baton connections` lists them",
+			o.cfg.Name,
+			req.ID,
+		)
 	}
 	if req.Session != "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "name a connection or a session, not both")
@@ -130,7 +143,14 @@ func (o *Operator) moveAndReport(ctx context.Context, req admin.MigrateRequest) 
 	info, err := o.Migrate(ctx, req)
 	code := wire.CodeOf(err)
 	if err = admin.NoLeader(err); err != nil {
-		info = admin.MigrationInfo{Session: req.Session, To: req.To, State: "Failed", Why: err.Error(), Code: wire.CodeOf(err).Label(), Steps: []admin.MigrationStep{}}
+		info = admin.MigrationInfo{
+			Session: req.Session,
+			To:      req.To,
+			State:   "Failed",
+			Why:     err.Error(),
+			Code:    wire.CodeOf(err).Label(),
+			Steps:   []admin.MigrationStep{},
+		}
 		if code == wire.Code_UNAVAILABLE || code == wire.Code_DEADLINE_EXCEEDED {
 			info.State = "Unknown" // the leader may have moved it before the connection failed
 		}

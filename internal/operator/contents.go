@@ -10,7 +10,13 @@ import (
 // returns the name of the worker with an id.
 func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) string) *admin.SessionContents {
 	state := row.GetState()
-	c := &admin.SessionContents{Keys: []admin.KeySize{}, KeyCount: len(state), Alarms: []admin.AlarmInfo{}, Tasks: []admin.TaskInfo{}, Failures: []admin.FailureInfo{}}
+	c := &admin.SessionContents{
+		Keys:     []admin.KeySize{},
+		KeyCount: len(state),
+		Alarms:   []admin.AlarmInfo{},
+		Tasks:    []admin.TaskInfo{},
+		Failures: []admin.FailureInfo{},
+	}
 	c.Collections = []admin.CollectionInfo{}
 	for _, l := range row.GetCollections() {
 		c.Collections = append(c.Collections, collectionInfo(l))
@@ -28,10 +34,26 @@ func listContents(row *wire.SessionRow, nowUS uint64, nodeName func(id string) s
 			continue // it is never due
 		}
 		if !isTask {
-			c.Alarms = append(c.Alarms, admin.AlarmInfo{Name: id.Label(), DueInUS: dueIn, EveryUS: progress.GetEveryUs(), Bytes: bytes, Failures: progress.GetFailures()})
+			c.Alarms = append(
+				c.Alarms,
+				admin.AlarmInfo{
+					Name:     id.Label(),
+					DueInUS:  dueIn,
+					EveryUS:  progress.GetEveryUs(),
+					Bytes:    bytes,
+					Failures: progress.GetFailures(),
+				},
+			)
 			continue
 		}
-		info := admin.TaskInfo{Name: id.GetName(), Key: id.GetKey(), State: admin.TaskWaiting, Attempts: progress.GetAttempts(), DueInUS: dueIn, Bytes: bytes}
+		info := admin.TaskInfo{
+			Name:     id.GetName(),
+			Key:      id.GetKey(),
+			State:    admin.TaskWaiting,
+			Attempts: progress.GetAttempts(),
+			DueInUS:  dueIn,
+			Bytes:    bytes,
+		}
 		if a.KeepsFailure() {
 			info.State, info.DueInUS = admin.TaskKept, 0
 		} else if progress.GetResult() != nil {

@@ -13,8 +13,19 @@ func (o *Operator) Failovers() []admin.Failover {
 	out := []admin.Failover{}
 	for _, f := range o.cfg.Director.Failovers() {
 		out = append(out, admin.Failover{
-			Node: o.cfg.Roster.WorkerName(f.Worker), Incarnation: f.Incarnation, Why: f.Why, LostAt: f.Lost, ElectionUS: f.Election.Microseconds(),
-			SuspectedAt: f.Suspected, PromisesOutAt: f.PromisesOut, FencedAt: f.Fenced, AssignedAt: f.Assigned, Sessions: f.Sessions, OtherSessions: f.Others,
+			Node: o.cfg.Roster.WorkerName(
+				f.Worker,
+			),
+			Incarnation:   f.Incarnation,
+			Why:           f.Why,
+			LostAt:        f.Lost,
+			ElectionUS:    f.Election.Microseconds(),
+			SuspectedAt:   f.Suspected,
+			PromisesOutAt: f.PromisesOut,
+			FencedAt:      f.Fenced,
+			AssignedAt:    f.Assigned,
+			Sessions:      f.Sessions,
+			OtherSessions: f.Others,
 		})
 	}
 	return out
@@ -41,7 +52,10 @@ func (o *Operator) killNode(ctx context.Context, ref admin.NodeRef) (admin.Kille
 		return none, err
 	}
 	if !st.Healthy || st.FailureTolerance < 1 {
-		return none, wire.Errorf(wire.Code_QUORUM_AT_RISK, "the cluster is not healthy, or cannot lose a voter: see `baton status`, and rehearse when it can")
+		return none, wire.Errorf(
+			wire.Code_QUORUM_AT_RISK,
+			"the cluster is not healthy, or cannot lose a voter: see `baton status`, and rehearse when it can",
+		)
 	}
 	if _, err := callKill.Call(ctx, o.cfg.Roster.Peers, mgmtAddr(w), killReq{}); err != nil {
 		return none, err

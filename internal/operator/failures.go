@@ -40,21 +40,36 @@ func failureInfo(k worker.Kept) admin.FailureInfo {
 }
 
 // resolveFailures returns the handler that records an act, and calls resolve for the failures that a request selects.
-func (o *Operator) resolveFailures(act string, resolve func(Failures, context.Context, string, worker.Kept) (backend.Resolution, error)) handler[admin.FailureRequest, []admin.FailureOutcome] {
+func (o *Operator) resolveFailures(
+	act string,
+	resolve func(Failures, context.Context, string, worker.Kept) (backend.Resolution, error),
+) handler[admin.FailureRequest, []admin.FailureOutcome] {
 	return func(ctx context.Context, req admin.FailureRequest) ([]admin.FailureOutcome, error) {
 		row, _, _, err := o.loadSession(ctx, req.ID)
 		if err != nil {
 			return nil, err
 		}
 		outcomes := []admin.FailureOutcome{}
-		selected := slices.DeleteFunc(worker.ListKept(row), func(k worker.Kept) bool { return req.Failure != "" && failureInfo(k).ID != req.Failure })
+		selected := slices.DeleteFunc(
+			worker.ListKept(row),
+			func(k worker.Kept) bool { return req.Failure != "" && failureInfo(k).ID != req.Failure },
+		)
 		switch {
 		case len(selected) == 0 && req.Failure != "":
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "session %q keeps no failure %q: baton session show lists its failures", req.ID, wire.Clip(req.Failure, 32))
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"session %q keeps no failure %q: baton session show lists its failures",
+				req.ID,
+				wire.Clip(req.Failure, 32),
+			)
 		case len(selected) == 0:
 			return outcomes, nil
 		}
-		if _, err := CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: act, Detail: req.Failure, By: req.By}); err != nil {
+		if _, err := CommitAuditRecord(
+			ctx,
+			o.cfg.Group,
+			&wire.NoteAct{Session: req.ID, Act: act, Detail: req.Failure, By: req.By},
+		); err != nil {
 			return nil, err
 		}
 		for _, k := range selected {
@@ -65,7 +80,19 @@ func (o *Operator) resolveFailures(act string, resolve func(Failures, context.Co
 			if err != nil {
 				out.Outcome, out.Error = admin.OutcomeFailed, err.Error()
 			}
-			o.cfg.Log.Info("an operator resolves a kept failure", "session", req.ID, "alarm", k.Timer.Label(), "act", act, "outcome", out.Outcome, "by", req.By)
+			o.cfg.Log.Info(
+				"an operator resolves a kept failure",
+				"session",
+				req.ID,
+				"alarm",
+				k.Timer.Label(),
+				"act",
+				act,
+				"outcome",
+				out.Outcome,
+				"by",
+				req.By,
+			)
 			outcomes = append(outcomes, out)
 		}
 		return outcomes, nil

@@ -85,7 +85,10 @@ func retryWhileNotLeader[Resp any](ctx context.Context, clock env.Clock, attempt
 			return resp, err
 		}
 		if clock.Now() >= until || env.Sleep(ctx, clock, leaderPoll) != nil {
-			return resp, wire.Errorf(wire.Code_NOT_LEADER, "the cluster has no leader at the moment: retry; if this lasts, it has lost its quorum, and `baton status` shows the nodes that are down")
+			return resp, wire.Errorf(
+				wire.Code_NOT_LEADER,
+				"the cluster has no leader at the moment: retry; if this lasts, it has lost its quorum, and `baton status` shows the nodes that are down",
+			)
 		}
 	}
 }

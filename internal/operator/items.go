@@ -26,7 +26,11 @@ func (o *Operator) readItems(ctx context.Context, req admin.ItemsRequest) (out a
 		return out, wire.Errorf(wire.Code_BAD_REQUEST, "invalid name of a collection: `baton session show` lists them")
 	}
 	if len(req.SecretHash) == 0 {
-		_, err = CommitAuditRecord(ctx, o.cfg.Group, &wire.NoteAct{Session: req.ID, Act: "read", Detail: "items of " + req.Collection, By: req.By})
+		_, err = CommitAuditRecord(
+			ctx,
+			o.cfg.Group,
+			&wire.NoteAct{Session: req.ID, Act: "read", Detail: "items of " + req.Collection, By: req.By},
+		)
 	}
 	if err = cmp.Or(err, wire.CheckSessionID(req.ID)); err == nil {
 		err = o.cfg.CatchUp(ctx)
@@ -51,7 +55,12 @@ func (o *Operator) readItems(ctx context.Context, req admin.ItemsRequest) (out a
 func readItemPage(s *state.SessionView, req admin.ItemsRequest) (admin.ItemPage, error) {
 	l := cmp.Or(s.Collection(req.Collection), s.Collection(wire.AppCollectionPrefix+req.Collection))
 	if l == nil {
-		return admin.ItemPage{}, wire.Errorf(wire.Code_KEY_NOT_FOUND, "session %q has no collection %q: `baton session show` lists them", req.ID, req.Collection)
+		return admin.ItemPage{}, wire.Errorf(
+			wire.Code_KEY_NOT_FOUND,
+			"session %q has no collection %q: `baton session show` lists them",
+			req.ID,
+			req.Collection,
+		)
 	}
 	r, err := selectionOf(req, l.GetList())
 	if err != nil {
@@ -70,7 +79,13 @@ func readItemPage(s *state.SessionView, req admin.ItemsRequest) (admin.ItemPage,
 }
 
 func selectionOf(req admin.ItemsRequest, isList bool) (*wire.Read, error) {
-	r := &wire.Read{Prefix: req.Prefix, After: req.After, Before: req.Before, Reverse: req.Reverse, Limit: uint32(cmp.Or(req.Limit, wire.PageItemsMax))}
+	r := &wire.Read{
+		Prefix:  req.Prefix,
+		After:   req.After,
+		Before:  req.Before,
+		Reverse: req.Reverse,
+		Limit:   uint32(cmp.Or(req.Limit, wire.PageItemsMax)),
+	}
 	switch {
 	case req.Limit < 0 || req.Limit > wire.PageItemsMax:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a page has 1 to %d items: request more page by page", wire.PageItemsMax)

@@ -21,7 +21,11 @@ func (o *Operator) startJobCommand(req admin.JobReq) (*wire.StartJob, error) {
 		policy = wire.Placement_PLACEMENT_UNSPECIFIED // use the director's policy
 	}
 	if req.Priority > migrate.PriorityMax || req.DeadlineUS < 0 || req.MaxPauseUS < 0 || req.MaxMoves < 0 {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the priority must be 1 to %d, and deadline, pause and moves not negative", migrate.PriorityMax)
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the priority must be 1 to %d, and deadline, pause and moves not negative",
+			migrate.PriorityMax,
+		)
 	}
 	if req.By == "" {
 		req.By = "operator"
@@ -85,7 +89,14 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 		return admin.RebalancePlan{}, err
 	}
 	plan := o.cfg.Director.PlanRebalance(director.RebalanceOptions{Policy: c.Placement, MovesMax: req.MaxMoves})
-	out := admin.RebalancePlan{Cell: o.cells.ownName(), DryRun: req.DryRun, Planned: len(plan.Moves), Left: plan.Left, Before: map[string]int{}, After: map[string]int{}}
+	out := admin.RebalancePlan{
+		Cell:    o.cells.ownName(),
+		DryRun:  req.DryRun,
+		Planned: len(plan.Moves),
+		Left:    plan.Left,
+		Before:  map[string]int{},
+		After:   map[string]int{},
+	}
 	names := map[string]string{}
 	for id := range plan.Before {
 		names[id] = o.cfg.Roster.WorkerName(id)
@@ -113,11 +124,21 @@ func (o *Operator) rebalance(ctx context.Context, req admin.JobReq) (admin.Rebal
 	switch code := res[0].GetCode(); {
 	case code == wire.Code_OK && res[0].GetDuplicate():
 		// The response to an earlier attempt was lost. Its job is running or done.
-		return admin.RebalancePlan{Cell: out.Cell, Job: res[0].GetJob().GetId(), Planned: int(res[0].GetJob().GetPlanned()), Before: map[string]int{}, After: map[string]int{}}, nil
+		return admin.RebalancePlan{
+			Cell:    out.Cell,
+			Job:     res[0].GetJob().GetId(),
+			Planned: int(res[0].GetJob().GetPlanned()),
+			Before:  map[string]int{},
+			After:   map[string]int{},
+		}, nil
 	case code != wire.Code_OK && len(plan.Moves) == 0:
 		return out, nil // the empty plan was proposed only to detect an earlier attempt
 	case code != wire.Code_OK:
-		return admin.RebalancePlan{}, wire.Errorf(code, "the rebalance was not started: job %d is under way, see `baton jobs`", res[0].GetJob().GetId())
+		return admin.RebalancePlan{}, wire.Errorf(
+			code,
+			"the rebalance was not started: job %d is under way, see `baton jobs`",
+			res[0].GetJob().GetId(),
+		)
 	}
 	out.Job = res[0].GetJob().GetId()
 	return out, nil

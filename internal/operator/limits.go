@@ -32,7 +32,9 @@ func (o *Operator) getLimits(ctx context.Context, _ struct{}) (out admin.Limits,
 }
 
 func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.Limits, error) {
-	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.SessionItems == 0 && c.EraseWithinUS == 0 && c.Identity == nil && c.Address == nil && c.Keys == nil {
+	if c.ByteBudget == 0 && c.DiskBudget == 0 && c.LeaseUS == 0 && c.SessionItems == 0 && c.EraseWithinUS == 0 && c.Identity == nil &&
+		c.Address == nil &&
+		c.Keys == nil {
 		return admin.Limits{}, wire.Errorf(wire.Code_BAD_REQUEST, "no limit to change is given")
 	}
 	if c.ByteBudget != 0 || c.DiskBudget != 0 {
@@ -43,7 +45,11 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	}
 	if c.LeaseUS > 0 {
 		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
-		if err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}, fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax)); err != nil {
+		if err := o.proposeOne(
+			ctx,
+			&wire.Command{Kind: &wire.Command_SetLease{SetLease: set}},
+			fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax),
+		); err != nil {
 			return admin.Limits{}, err
 		}
 	}
@@ -92,7 +98,11 @@ func (o *Operator) setQuotas(ctx context.Context, c admin.LimitsChange) error {
 	if c.Keys != nil {
 		set.KeyQuota = &wire.KeyQuota{Prefix: c.Keys.Prefix, Bytes: c.Keys.Limit}
 	}
-	err := o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}}, "the quotas were refused: at most 100 patterns of keys have one, of 1 KiB each")
+	err := o.proposeOne(
+		ctx,
+		&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: set}},
+		"the quotas were refused: at most 100 patterns of keys have one, of 1 KiB each",
+	)
 	for err == nil && o.isCountingQuotaUsage() { // each log entry advances the count
 		err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_Tick{Tick: &wire.Tick{}}}, "")
 	}

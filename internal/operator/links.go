@@ -18,7 +18,11 @@ type LocalLinks struct {
 
 // listBrokenLinks returns the broken links from the nodes that have sent a report. It leaves out the links to a node of
 // which there is no sign of life, because that node is simply down. worker returns the row of a node of any cell, or nil.
-func listBrokenLinks(nodes []admin.NodeStatus, reports map[string]nodeReport, worker func(id string) *wire.WorkerRow) (links []admin.BrokenLink) {
+func listBrokenLinks(
+	nodes []admin.NodeStatus,
+	reports map[string]nodeReport,
+	worker func(id string) *wire.WorkerRow,
+) (links []admin.BrokenLink) {
 	var running []string
 	for id, r := range reports {
 		running = append(append(running, id), r.Links.Heard...)
@@ -27,12 +31,18 @@ func listBrokenLinks(nodes []admin.NodeStatus, reports map[string]nodeReport, wo
 		own := reports[from.ID].Links
 		for _, id := range own.NoManagementPort {
 			if to := worker(id); to != nil && slices.Contains(running, id) {
-				links = append(links, admin.BrokenLink{From: from.Name, To: to.GetName(), Port: admin.PortManagement, Addr: to.GetEndpoint().MgmtAddr()})
+				links = append(
+					links,
+					admin.BrokenLink{From: from.Name, To: to.GetName(), Port: admin.PortManagement, Addr: to.GetEndpoint().MgmtAddr()},
+				)
 			}
 		}
 		for _, id := range own.NoUserPort {
 			if to := worker(id); to != nil {
-				links = append(links, admin.BrokenLink{From: from.Name, To: to.GetName(), Port: admin.PortUser, Addr: to.GetEndpoint().RelayAddrs()[0]})
+				links = append(
+					links,
+					admin.BrokenLink{From: from.Name, To: to.GetName(), Port: admin.PortUser, Addr: to.GetEndpoint().RelayAddrs()[0]},
+				)
 			}
 		}
 	}

@@ -20,7 +20,11 @@ func requireCell[Req, Resp any](o *Operator, m admin.Method[Req, Resp]) handler[
 	return func(ctx context.Context, req Req) (resp Resp, err error) {
 		cells := o.cells.members()
 		if len(cells) > 1 {
-			return resp, wire.Errorf(wire.Code_BAD_REQUEST, "this request applies to one cell, and the cluster has %d: name it with --cell, or with /cells/NAME before the path", len(cells))
+			return resp, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"this request applies to one cell, and the cluster has %d: name it with --cell, or with /cells/NAME before the path",
+				len(cells),
+			)
 		}
 		return callCell(ctx, o, cells[0].GetId(), m, req)
 	}
@@ -28,11 +32,23 @@ func requireCell[Req, Resp any](o *Operator, m admin.Method[Req, Resp]) handler[
 
 // mergeLists returns the first limit elements of all cells' lists, in the order of compare; all for a limit of 0.
 // It fails if any cell does, because the result would look complete.
-func mergeLists[Req, T any](ctx context.Context, o *Operator, m admin.Method[Req, []T], req Req, limit int, compare func(a, b T) int) ([]T, error) {
+func mergeLists[Req, T any](
+	ctx context.Context,
+	o *Operator,
+	m admin.Method[Req, []T],
+	req Req,
+	limit int,
+	compare func(a, b T) int,
+) ([]T, error) {
 	all := []T{}
 	for _, r := range callAllCells(ctx, o, m, req) {
 		if wire.CodeOf(r.err).Retryable() {
-			return nil, wire.Errorf(wire.Code_RETRY, "%s; meanwhile, --cell lists a cell other than %s", wire.AsError(r.err).Message, r.cell.GetName())
+			return nil, wire.Errorf(
+				wire.Code_RETRY,
+				"%s; meanwhile, --cell lists a cell other than %s",
+				wire.AsError(r.err).Message,
+				r.cell.GetName(),
+			)
 		}
 		if r.err != nil {
 			return nil, r.err
@@ -63,7 +79,14 @@ func (a allCells) listMembers(ctx context.Context, req struct{}) ([]admin.Member
 }
 
 func (a allCells) listFailovers(ctx context.Context, req struct{}) ([]admin.Failover, error) {
-	return mergeLists(ctx, a.o, admin.MethodFailovers, req, 0, func(a, b admin.Failover) int { return a.SuspectedAt.Compare(b.SuspectedAt) })
+	return mergeLists(
+		ctx,
+		a.o,
+		admin.MethodFailovers,
+		req,
+		0,
+		func(a, b admin.Failover) int { return a.SuspectedAt.Compare(b.SuspectedAt) },
+	)
 }
 
 func (a allCells) listMigrations(ctx context.Context, req admin.MigrationsReq) ([]admin.MigrationInfo, error) {
@@ -113,9 +136,22 @@ func (a allCells) status(ctx context.Context, req struct{}) (admin.Status, error
 	}
 	cells := <-listed
 	out := admin.Status{
-		ClusterID: own.ClusterID, Cell: own.Cell, Leader: own.Leader, LeaderAddr: own.LeaderAddr, Term: own.Term, AppliedIndex: own.AppliedIndex,
-		FeatureLevel: own.FeatureLevel, BuildFeatureLevel: own.BuildFeatureLevel, Quorum: own.Quorum, FailureTolerance: own.FailureTolerance,
-		Healthy: true, NodesHealthy: true, SurvivesZoneLoss: true, Cells: cells.Cells, HandoffsPaused: cells.Paused, AdvisedQuota: own.AdvisedQuota,
+		ClusterID:         own.ClusterID,
+		Cell:              own.Cell,
+		Leader:            own.Leader,
+		LeaderAddr:        own.LeaderAddr,
+		Term:              own.Term,
+		AppliedIndex:      own.AppliedIndex,
+		FeatureLevel:      own.FeatureLevel,
+		BuildFeatureLevel: own.BuildFeatureLevel,
+		Quorum:            own.Quorum,
+		FailureTolerance:  own.FailureTolerance,
+		Healthy:           true,
+		NodesHealthy:      true,
+		SurvivesZoneLoss:  true,
+		Cells:             cells.Cells,
+		HandoffsPaused:    cells.Paused,
+		AdvisedQuota:      own.AdvisedQuota,
 	}
 	for i := range out.Cells {
 		cell := &out.Cells[i]

@@ -23,7 +23,11 @@ func parseReason(s string) (wire.Reason, error) {
 	if r, ok := wire.Reason_value["REASON_"+strings.ToUpper(s)]; ok && r != 0 {
 		return wire.Reason(r), nil
 	}
-	return 0, wire.Errorf(wire.Code_BAD_REQUEST, "invalid reason %q: use planned_maintenance, load_balancing, health_degradation, admin_request, user_requested or emergency", s)
+	return 0, wire.Errorf(
+		wire.Code_BAD_REQUEST,
+		"invalid reason %q: use planned_maintenance, load_balancing, health_degradation, admin_request, user_requested or emergency",
+		s,
+	)
 }
 
 // ReasonName returns the name of a reason in the admin API.
@@ -75,15 +79,34 @@ func (o *Operator) refuseForeignTarget(ctx context.Context, req admin.MigrateReq
 		return err // the session may be in the target's cell
 	}
 	own := o.cells.ownName()
-	return wire.Errorf(wire.Code_BAD_REQUEST, "session %q is in cell %s, and node %s in cell %s: the id of a session determines its cell, so choose a node of cell %s",
-		req.Session, own, req.To, o.cfg.Cells.Name(cell), own)
+	return wire.Errorf(
+		wire.Code_BAD_REQUEST,
+		"session %q is in cell %s, and node %s in cell %s: the id of a session determines its cell, so choose a node of cell %s",
+		req.Session,
+		own,
+		req.To,
+		o.cfg.Cells.Name(cell),
+		own,
+	)
 }
 
 func (o *Operator) reportInfo(r migrate.Report) admin.MigrationInfo {
 	info := admin.MigrationInfo{
-		Migration: r.Migration, Cell: o.cells.ownName(), Session: r.Session, State: r.State.String(), From: o.cfg.Roster.WorkerName(r.From), To: o.cfg.Roster.WorkerName(r.To),
-		Epoch: r.Epoch, Reason: ReasonName(r.Reason), By: r.By, Why: r.Why, PauseUS: r.PauseUS,
-		Sessions: r.Sessions, Priority: r.Priority, Metadata: metadataOf(r.Metadata), Steps: []admin.MigrationStep{},
+		Migration: r.Migration,
+		Cell:      o.cells.ownName(),
+		Session:   r.Session,
+		State:     r.State.String(),
+		From:      o.cfg.Roster.WorkerName(r.From),
+		To:        o.cfg.Roster.WorkerName(r.To),
+		Epoch:     r.Epoch,
+		Reason:    ReasonName(r.Reason),
+		By:        r.By,
+		Why:       r.Why,
+		PauseUS:   r.PauseUS,
+		Sessions:  r.Sessions,
+		Priority:  r.Priority,
+		Metadata:  metadataOf(r.Metadata),
+		Steps:     []admin.MigrationStep{},
 	}
 	for _, c := range r.Connections {
 		info.Connections = append(info.Connections, admin.MovedConnection{
@@ -143,7 +166,10 @@ func (o *Operator) migrationInfo(m *wire.Migration) admin.MigrationInfo {
 }
 
 func (o *Operator) abortMigration(ctx context.Context, req admin.AbortReq) (admin.MigrationInfo, error) {
-	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: req.Migration, Reason: "aborted by an operator"}}})
+	res, err := o.cfg.Group.ProposeWait(
+		ctx,
+		&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: req.Migration, Reason: "aborted by an operator"}}},
+	)
 	if err != nil {
 		return admin.MigrationInfo{}, err
 	}

@@ -163,7 +163,13 @@ type Operator struct {
 
 // New returns an Operator, and registers its calls in cfg.Services. It starts no goroutine.
 func New(cfg Config) *Operator {
-	o := &Operator{cfg: cfg, routes: map[string]guardedRoute{}, handlers: map[string]any{}, cellHandlers: map[string]any{}, backups: make(chan struct{}, backupsMax)}
+	o := &Operator{
+		cfg:          cfg,
+		routes:       map[string]guardedRoute{},
+		handlers:     map[string]any{},
+		cellHandlers: map[string]any{},
+		backups:      make(chan struct{}, backupsMax),
+	}
 	o.cells = cellDirectory{&o.cfg}
 	o.addRoutes()
 	o.registerPeerCalls()

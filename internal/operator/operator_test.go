@@ -95,25 +95,54 @@ func (idleDirector) DetectionStatus() director.Detection { return director.Detec
 // a client of n2. edit may be nil.
 func startOperators(t *testing.T, edit func(*testLog, *Config)) (*testLog, *admin.Client) {
 	log := &testLog{store: store.New(), addrs: map[string]string{}, leader: "n1"}
-	log.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), ByteBudget: 1 << 30}}})
+	log.apply(
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), ByteBudget: 1 << 30}},
+		},
+	)
 	for _, id := range []string{"n1", "n2"} {
 		identity, quiet := pkitest.Node(t, id), slog.New(slog.DiscardHandler)
 		mgmt, err := peer.ListenMgmt(peer.MgmtConfig{Addr: "127.0.0.1:0", TLS: identity.MgmtServer(rpcnet.ALPNPeer, rpcnet.ALPNAdmin)})
 		rig.Must(t, err)
 		log.addrs[id] = mgmt.Addr().String()
 		log.apply(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
-			Id: id, Name: id, Nonce: []byte(id), Endpoint: &wire.Endpoint{Host: "127.0.0.1", UserPort: 1, MgmtPort: uint32(mgmt.Addr().(*net.TCPAddr).Port)},
+			Id:       id,
+			Name:     id,
+			Nonce:    []byte(id),
+			Endpoint: &wire.Endpoint{Host: "127.0.0.1", UserPort: 1, MgmtPort: uint32(mgmt.Addr().(*net.TCPAddr).Port)},
 		}}})
 		services, group := peer.NewServices(), testGroup{log: log, self: id}
 		peers := peer.New(peer.Config{Self: id, Services: services, TLS: identity.PeerClient(rpcnet.ALPNPeer)})
 		cfg := Config{
-			ID: id, Name: id, Data: t.TempDir(), ClusterID: func() []byte { return nil }, Group: group, State: log,
-			CatchUp: func(context.Context) error { return nil }, Director: idleDirector{}, Keys: struct{ Keys }{}, Access: struct{ Access }{}, Levels: struct{ Levels }{},
-			Local:  Local{Ready: func() error { return nil }, Status: func() LocalStatus { return LocalStatus{LeaseUS: 7} }},
-			Roster: &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
-			Alive:  func(string) (alive, known bool) { return true, true }, Services: services, Clock: env.OSClock{}, Log: quiet,
+			ID:        id,
+			Name:      id,
+			Data:      t.TempDir(),
+			ClusterID: func() []byte { return nil },
+			Group:     group,
+			State:     log,
+			CatchUp:   func(context.Context) error { return nil },
+			Director:  idleDirector{},
+			Keys:      struct{ Keys }{},
+			Access:    struct{ Access }{},
+			Levels:    struct{ Levels }{},
+			Local:     Local{Ready: func() error { return nil }, Status: func() LocalStatus { return LocalStatus{LeaseUS: 7} }},
+			Roster:    &roster.Roster{Self: id, View: log.View, Servers: group.Servers, Peers: peers},
+			Alive:     func(string) (alive, known bool) { return true, true },
+			Services:  services,
+			Clock:     env.OSClock{},
+			Log:       quiet,
 		}
-		cfg.Audit, cfg.Trust = quiet, trust.New(trust.Config{HasCaughtUp: func() bool { return true }, IsStale: func() bool { return false }, Identity: identity, View: log.View, CatchUp: cfg.CatchUp, Roster: cfg.Roster, Clock: cfg.Clock})
+		cfg.Audit, cfg.Trust = quiet, trust.New(
+			trust.Config{
+				HasCaughtUp: func() bool { return true },
+				IsStale:     func() bool { return false },
+				Identity:    identity,
+				View:        log.View,
+				CatchUp:     cfg.CatchUp,
+				Roster:      cfg.Roster,
+				Clock:       cfg.Clock,
+			},
+		)
 		if edit != nil {
 			edit(log, &cfg)
 		}
@@ -151,7 +180,9 @@ func TestDrainIsForwarded(t *testing.T) {
 		t.Errorf("started %+v", job)
 	}
 	log.View(func(st *store.Reader) {
-		if state := st.Worker("n2").GetState(); state != wire.WorkerState_WORKER_STATE_DRAINING || !slices.Equal(log.proposers, []string{"n1"}) {
+		if state := st.Worker("n2").
+			GetState(); state != wire.WorkerState_WORKER_STATE_DRAINING ||
+			!slices.Equal(log.proposers, []string{"n1"}) {
 			t.Errorf("n2 is %v, proposed by %v", state, log.proposers)
 		}
 	})
@@ -192,10 +223,19 @@ func TestStatusHasAllNodes(t *testing.T) {
 func TestEveryMethodIsServed(t *testing.T) {
 	t.Parallel()
 	registry := trust.New(trust.Config{HasCaughtUp: func() bool { return true }, IsStale: func() bool { return false }})
-	o := New(Config{Trust: registry, Keys: struct{ Keys }{}, Access: struct{ Access }{}, Levels: struct{ Levels }{}, Services: peer.NewServices(), Local: Local{
-		Ready: func() error { return wire.Errorf(wire.Code_NOT_LEADER, "starting") },
-		Debug: func(context.Context, struct{}) (admin.Debug, error) { return admin.Debug{}, nil },
-	}})
+	o := New(
+		Config{
+			Trust:    registry,
+			Keys:     struct{ Keys }{},
+			Access:   struct{ Access }{},
+			Levels:   struct{ Levels }{},
+			Services: peer.NewServices(),
+			Local: Local{
+				Ready: func() error { return wire.Errorf(wire.Code_NOT_LEADER, "starting") },
+				Debug: func(context.Context, struct{}) (admin.Debug, error) { return admin.Debug{}, nil },
+			},
+		},
+	)
 	source, err := os.ReadFile("../../admin/methods.go")
 	rig.Must(t, err)
 	declared := regexp.MustCompile(`Path: "(.*?)"`).FindAllStringSubmatch(string(source), -1)

@@ -33,7 +33,12 @@ func (r releases) await(ctx context.Context, session string, owner *wire.Owner) 
 			return nil
 		}
 		if env.Sleep(ctx, r.cfg.Clock, releasePause) != nil {
-			return wire.Errorf(wire.Code_UNAVAILABLE, "the change of session %q is committed, but its owner %s has not confirmed it", session, w.GetName())
+			return wire.Errorf(
+				wire.Code_UNAVAILABLE,
+				"the change of session %q is committed, but its owner %s has not confirmed it",
+				session,
+				w.GetName(),
+			)
 		}
 	}
 }

@@ -28,7 +28,12 @@ var restoreRefusals = map[wire.Code]string{
 }
 
 func errNotRestored(session string, code wire.Code) error {
-	return wire.Errorf(code, "cannot restore session %q: %s", session, cmp.Or(restoreRefusals[code], "its content is invalid: use another backup"))
+	return wire.Errorf(
+		code,
+		"cannot restore session %q: %s",
+		session,
+		cmp.Or(restoreRefusals[code], "its content is invalid: use another backup"),
+	)
 }
 
 func (r restores) propose(ctx context.Context, cmd *wire.Command) (*wire.Result, error) {
@@ -63,7 +68,11 @@ func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.Re
 func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, error) {
 	page := &wire.RestorePage{}
 	// An unknown field in the log would stop all nodes. Here it makes the sizes differ.
-	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(req.Content, page); err != nil || proto.Size(page) != len(req.Content) {
+	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(
+		req.Content,
+		page,
+	); err != nil ||
+		proto.Size(page) != len(req.Content) {
 		return struct{}{}, wire.Errorf(wire.Code_BAD_REQUEST, "this node cannot read the page: use a command of the node's version")
 	}
 	if code := store.CheckRestorePage(page); code != wire.Code_OK {
@@ -77,11 +86,26 @@ func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, e
 
 func (r restores) end(ctx context.Context, req admin.RestoreEnd) (restored bool, err error) {
 	if len(req.Revocations) > wire.RestoreRevocationsMax {
-		return false, wire.Errorf(wire.Code_TOO_MANY, "cannot restore session %q: it has more than %d revocations", req.ID, wire.RestoreRevocationsMax)
+		return false, wire.Errorf(
+			wire.Code_TOO_MANY,
+			"cannot restore session %q: it has more than %d revocations",
+			req.ID,
+			wire.RestoreRevocationsMax,
+		)
 	}
-	c := &wire.EndRestore{Session: req.ID, Nonce: req.Nonce, Restore: req.Number, Pages: req.Pages, Abort: req.Abort, By: cmp.Or(req.By, "operator")}
+	c := &wire.EndRestore{
+		Session: req.ID,
+		Nonce:   req.Nonce,
+		Restore: req.Number,
+		Pages:   req.Pages,
+		Abort:   req.Abort,
+		By:      cmp.Or(req.By, "operator"),
+	}
 	for _, v := range req.Revocations {
-		c.Revocations = append(c.Revocations, &wire.Revocation{Identity: v.Identity, IssuedUs: v.At.UnixMicro(), UntilUs: uint64(max(v.EndsInUS, 0)), By: v.By})
+		c.Revocations = append(
+			c.Revocations,
+			&wire.Revocation{Identity: v.Identity, IssuedUs: v.At.UnixMicro(), UntilUs: uint64(max(v.EndsInUS, 0)), By: v.By},
+		)
 	}
 	res, err := r.propose(ctx, &wire.Command{Kind: &wire.Command_EndRestore{EndRestore: c}})
 	if err != nil || req.Abort && !res.GetDuplicate() {

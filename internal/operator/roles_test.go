@@ -14,8 +14,10 @@ import (
 
 // A method that is added to the list must change nothing, and return no value or secret.
 func TestEveryMethodDeclaresItsAccess(t *testing.T) {
-	readOnly := strings.Fields(`backup/policy cells clients connections failovers jobs join-tokens keys limits members migrations operators ownership-intervals
-		report revocations sessions sessions/explain sessions/show sessions/unowned status tokens top verify`)
+	readOnly := strings.Fields(
+		`backup/policy cells clients connections failovers jobs join-tokens keys limits members migrations operators ownership-intervals
+		report revocations sessions sessions/explain sessions/show sessions/unowned status tokens top verify`,
+	)
 	var cfg Config
 	startOperators(t, func(_ *testLog, c *Config) { cfg = *c })
 	cfg.Services = peer.NewServices()
@@ -32,7 +34,9 @@ func TestForwardedCallerIsCheckedAgain(t *testing.T) {
 	var peers *peer.Peers
 	log, _ := startOperators(t, func(_ *testLog, c *Config) { peers = c.Roster.Peers })
 	log.apply(&wire.Command{Kind: &wire.Command_SetTrust{SetTrust: &wire.SetTrust{Trust: &wire.Trust{
-		Version: 1, Credentials: []*wire.Credential{{Id: "revoked", Revoked: true}}, Succession: &wire.Succession{Authorities: [][]byte{{2}, {1}}},
+		Version:     1,
+		Credentials: []*wire.Credential{{Id: "revoked", Revoked: true}},
+		Succession:  &wire.Succession{Authorities: [][]byte{{2}, {1}}},
 	}}}})
 	for who, want := range map[trust.Caller]wire.Code{
 		{ID: "a", Role: pki.RoleAdmin}:                                         wire.Code_UNKNOWN_WORKER,

@@ -213,7 +213,13 @@ func (o *Operator) serveGuarded(w http.ResponseWriter, r *http.Request, g guarde
 
 func checkRole(who trust.Caller, access admin.Access, path string) error {
 	if !access.Allows(who.Role) {
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "operator %s has the role %s, which may not call %s: use a credential with a role that may", who.Name, who.Role, path)
+		return wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"operator %s has the role %s, which may not call %s: use a credential with a role that may",
+			who.Name,
+			who.Role,
+			path,
+		)
 	}
 	return nil
 }

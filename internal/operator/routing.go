@@ -125,7 +125,13 @@ func callCell[Req, Resp any](ctx context.Context, o *Operator, cell uint32, m ad
 }
 
 // callNamedCell executes m in the cell with the given name, or in this node's cell for "".
-func callNamedCell[Req, Resp any](ctx context.Context, o *Operator, name string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
+func callNamedCell[Req, Resp any](
+	ctx context.Context,
+	o *Operator,
+	name string,
+	m admin.Method[Req, Resp],
+	req Req,
+) (resp Resp, err error) {
 	cell, err := o.cells.findID(name)
 	if err != nil {
 		return resp, err
@@ -147,7 +153,13 @@ func callNodeCell[Req, Resp any](ctx context.Context, o *Operator, node string, 
 var methodNextCell = admin.Method[admin.SessionRef, uint32]{Path: "/next-cell", Access: admin.Inspects}
 
 // callSessionCell executes m in the cell that answers for a session. m must have been added with addSessionRoute.
-func callSessionCell[Req, Resp any](ctx context.Context, o *Operator, session string, m admin.Method[Req, Resp], req Req) (resp Resp, err error) {
+func callSessionCell[Req, Resp any](
+	ctx context.Context,
+	o *Operator,
+	session string,
+	m admin.Method[Req, Resp],
+	req Req,
+) (resp Resp, err error) {
 	err = o.cfg.Cells.Follow(session, func(cell uint32) (next uint32, elsewhere bool, err error) {
 		if resp, err = callCell(ctx, o, cell, m, req); wire.CodeOf(err) != wire.Code_OTHER_CELL {
 			return 0, false, err

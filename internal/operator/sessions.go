@@ -45,7 +45,11 @@ func (o *Operator) listSessions(_ context.Context, f admin.SessionFilter) ([]adm
 
 func parsePage(f admin.SessionFilter) (store.Page, error) {
 	if f.Limit < 1 || f.Limit > admin.SessionsPageMax {
-		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "a page has 1 to %d sessions: request longer lists page by page", admin.SessionsPageMax)
+		return store.Page{}, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"a page has 1 to %d sessions: request longer lists page by page",
+			admin.SessionsPageMax,
+		)
 	}
 	if f.Failures && f.Owner != "" {
 		return store.Page{}, wire.Errorf(wire.Code_BAD_REQUEST, "select sessions either by their owner or by their failures")
@@ -91,8 +95,20 @@ func (o *Operator) sessionInfos(rows []store.Summary, now uint64) []admin.Sessio
 
 func (o *Operator) sessionInfo(s store.Summary, now uint64) admin.SessionInfo {
 	i := admin.SessionInfo{
-		ID: s.ID, Incarnation: s.Owner.GetIncarnation(), Epoch: s.Epoch, Identity: s.Identity, Attached: s.Attached, Asleep: s.Asleep,
-		TTLS: int64(s.TTLUS / 1e6), ExpiresInS: -1, Bytes: s.Bytes, Migration: s.Migration, StateVersion: s.StateVersion, KeptFailures: s.KeptFailures,
+		ID:          s.ID,
+		Incarnation: s.Owner.GetIncarnation(),
+		Epoch:       s.Epoch,
+		Identity:    s.Identity,
+		Attached:    s.Attached,
+		Asleep:      s.Asleep,
+		TTLS: int64(
+			s.TTLUS / 1e6,
+		),
+		ExpiresInS:   -1,
+		Bytes:        s.Bytes,
+		Migration:    s.Migration,
+		StateVersion: s.StateVersion,
+		KeptFailures: s.KeptFailures,
 	}
 	if s.Valid {
 		i.Owner = o.cfg.Roster.WorkerName(s.Owner.GetWorker())

@@ -62,7 +62,10 @@ func (o *Operator) localReport(context.Context, struct{}) (nodeReport, error) {
 	}
 	for i, counted := 0, uint64(0); counted < st.BatchSizes.Count(); i++ {
 		counted += st.BatchSizes.Counts[i]
-		r.Batch.Histogram = append(r.Batch.Histogram, admin.BatchBucket{Max: uint64(st.BatchSizes.Bound(i)), Entries: st.BatchSizes.Counts[i]})
+		r.Batch.Histogram = append(
+			r.Batch.Histogram,
+			admin.BatchBucket{Max: uint64(st.BatchSizes.Bound(i)), Entries: st.BatchSizes.Counts[i]},
+		)
 	}
 	return r, nil
 }
@@ -79,14 +82,26 @@ func (o *Operator) Status(ctx context.Context) admin.Status {
 		voters[s.ID] = s.Voter
 	}
 	out := admin.Status{
-		ClusterID: hex.EncodeToString(o.cfg.ClusterID()), Cell: o.cells.ownName(), LeaderAddr: leaderAddr, Term: stats.Term, AppliedIndex: stats.Applied,
+		ClusterID: hex.EncodeToString(
+			o.cfg.ClusterID(),
+		),
+		Cell:         o.cells.ownName(),
+		LeaderAddr:   leaderAddr,
+		Term:         stats.Term,
+		AppliedIndex: stats.Applied,
 	}
 	var missingApps map[string][]string
 	o.cfg.State.View(func(st *store.Reader) {
 		counts, c := st.Counts(), st.Cluster()
 		missingApps = st.MissingApps()
 		out.FeatureLevel, out.BuildFeatureLevel, out.Epoch = c.GetFeatureLevel(), wire.FeatureLevel, st.Epochs()
-		out.Sessions = admin.SessionTotal{Total: counts.Sessions, Attached: counts.Attached, Migrating: counts.Migrating, Asleep: counts.Asleep, Unreadable: st.UnreadableSessions()}
+		out.Sessions = admin.SessionTotal{
+			Total:      counts.Sessions,
+			Attached:   counts.Attached,
+			Migrating:  counts.Migrating,
+			Asleep:     counts.Asleep,
+			Unreadable: st.UnreadableSessions(),
+		}
 		out.Keys, _ = st.KeyCount()
 		out.TimeJump = timeJumpOf(st)
 		out.ShortOfDisk = st.IsShortOfDisk()
@@ -201,14 +216,20 @@ func addDeployFaults(st *admin.Status, reports map[string]nodeReport) {
 		add := func(code string, subjects []string, format string) {
 			if len(subjects) > 0 {
 				st.Healthy = false
-				n.Faults = append(n.Faults, admin.Fault{Code: code, Message: fmt.Sprintf(format, wire.Clip(strings.Join(subjects, ", "), 200))})
+				n.Faults = append(
+					n.Faults,
+					admin.Fault{Code: code, Message: fmt.Sprintf(format, wire.Clip(strings.Join(subjects, ", "), 200))},
+				)
 			}
 		}
 		r := reports[n.ID]
 		add(admin.FaultNoHandler, r.MissingHandlers,
 			"no connected app has a handler for %s (no_handler): deploy an app that has it, or the work that waits for it fails")
-		add(admin.FaultStateTooNew, r.NewerSessions,
-			"the connected apps are too old for sessions such as %s (state_too_new): start an app with their state version, or a higher one")
+		add(
+			admin.FaultStateTooNew,
+			r.NewerSessions,
+			"the connected apps are too old for sessions such as %s (state_too_new): start an app with their state version, or a higher one",
+		)
 		add(admin.FaultUpgradeFailed, r.FailedUpgrades,
 			"sessions such as %s cannot be migrated to the new state version (upgrade_failed): the node's log has the reason")
 	}

@@ -29,7 +29,11 @@ func (o *Operator) decideTimeJump(ctx context.Context, d admin.TimeJumpDecision)
 	if d.Dismiss {
 		c.Decision = wire.JumpDecision_JUMP_DECISION_DISMISS
 	}
-	err = o.proposeOne(ctx, &wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}}, "the jump has been decided meanwhile; see the cluster's status")
+	err = o.proposeOne(
+		ctx,
+		&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: c}},
+		"the jump has been decided meanwhile; see the cluster's status",
+	)
 	o.cfg.State.View(func(st *store.Reader) { out = timeJumpOf(st) })
 	return out, err
 }

@@ -24,16 +24,21 @@ func addUpgradeRoutes(o *Operator) {
 		}
 	}
 	addCellMethod(o, methodCheckUpgrade, serve(o.cfg.Levels.Check))
-	addRouteVia(o, admin.MethodFinalizeUpgrade, serve(o.cfg.Levels.Finalize), func(ctx context.Context, req struct{}) (admin.Upgrade, error) {
-		if u, err := combineUpgrades(callAllCells(ctx, o, methodCheckUpgrade, req)); err != nil || u.From == u.To {
+	addRouteVia(
+		o,
+		admin.MethodFinalizeUpgrade,
+		serve(o.cfg.Levels.Finalize),
+		func(ctx context.Context, req struct{}) (admin.Upgrade, error) {
+			if u, err := combineUpgrades(callAllCells(ctx, o, methodCheckUpgrade, req)); err != nil || u.From == u.To {
+				return u, err
+			}
+			u, err := combineUpgrades(callAllCells(ctx, o, admin.MethodFinalizeUpgrade, req))
+			if err != nil {
+				err = wire.Errorf(wire.CodeOf(err), "the upgrade is partly final, so run the command again: %s", wire.AsError(err).Message)
+			}
 			return u, err
-		}
-		u, err := combineUpgrades(callAllCells(ctx, o, admin.MethodFinalizeUpgrade, req))
-		if err != nil {
-			err = wire.Errorf(wire.CodeOf(err), "the upgrade is partly final, so run the command again: %s", wire.AsError(err).Message)
-		}
-		return u, err
-	})
+		},
+	)
 }
 
 // combineUpgrades returns the first error of a cell, or WRONG_VERSION if the cells' builds have different levels.
@@ -46,8 +51,14 @@ func combineUpgrades(results []cellResult[admin.Upgrade]) (admin.Upgrade, error)
 		case r.err != nil:
 			return admin.Upgrade{}, wire.Errorf(wire.CodeOf(r.err), "cell %s cannot be finalized: %s", name, wire.AsError(r.err).Message)
 		case r.resp.To != all.To:
-			return admin.Upgrade{}, wire.Errorf(wire.Code_WRONG_VERSION, "cell %s runs a build of feature level %d, and cell %s of level %d: upgrade all nodes",
-				first.cell.GetName(), all.To, name, r.resp.To)
+			return admin.Upgrade{}, wire.Errorf(
+				wire.Code_WRONG_VERSION,
+				"cell %s runs a build of feature level %d, and cell %s of level %d: upgrade all nodes",
+				first.cell.GetName(),
+				all.To,
+				name,
+				r.resp.To,
+			)
 		}
 		all.From = min(all.From, r.resp.From)
 	}

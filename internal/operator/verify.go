@@ -144,7 +144,10 @@ func checkIntervals(v *admin.Verdict, intervals []admin.OwnershipInterval) {
 			epoch = s
 		case s.Worker != epoch.Worker || s.Incarnation != epoch.Incarnation:
 			v.DoubleOwned++
-			v.Violations = append(v.Violations, fmt.Sprintf("session %q has two owners in epoch %d: %s and %s", s.Session, s.Epoch, epoch.Worker, s.Worker))
+			v.Violations = append(
+				v.Violations,
+				fmt.Sprintf("session %q has two owners in epoch %d: %s and %s", s.Session, s.Epoch, epoch.Worker, s.Worker),
+			)
 		}
 		if latest.Last >= s.First {
 			v.Overlaps++
@@ -171,7 +174,8 @@ func (o *Operator) checkIntervalsAgainstLog(v *admin.Verdict, intervals []admin.
 			})
 			owners[s.Session] = byEpoch
 		}
-		if owner := byEpoch[s.Epoch]; owner != nil && (owner.GetIncarnation() != s.Incarnation || o.cfg.Roster.WorkerName(owner.GetWorker()) != s.Worker) {
+		if owner := byEpoch[s.Epoch]; owner != nil &&
+			(owner.GetIncarnation() != s.Incarnation || o.cfg.Roster.WorkerName(owner.GetWorker()) != s.Worker) {
 			v.DoubleOwned++
 			v.Violations = append(v.Violations, fmt.Sprintf("session %q: %s served epoch %d, which the log gave to %s",
 				s.Session, s.Worker, s.Epoch, o.cfg.Roster.WorkerName(owner.GetWorker())))
@@ -212,7 +216,10 @@ func (o *Operator) compareHashes(ctx context.Context, v *admin.Verdict) error {
 			}
 			continue
 		}
-		v.Hashes = append(v.Hashes, admin.StateHash{Node: w.GetName(), Cell: o.cells.ownName(), Index: resp.GetIndex(), Hash: fmt.Sprintf("%016x", resp.GetHash())})
+		v.Hashes = append(
+			v.Hashes,
+			admin.StateHash{Node: w.GetName(), Cell: o.cells.ownName(), Index: resp.GetIndex(), Hash: fmt.Sprintf("%016x", resp.GetHash())},
+		)
 		if resp.GetHash() != own.GetHash() {
 			v.Violations = append(v.Violations, fmt.Sprintf("the replicated state of %s differs at index %d", w.GetName(), own.GetIndex()))
 		}

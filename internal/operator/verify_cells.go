@@ -128,7 +128,10 @@ func findStrayRows(row *wire.CellRow, sessionsIn func(*wire.Handoff) int) []stri
 }
 
 func hasSlot(r *wire.CellRecord, slot uint32) bool {
-	return slices.ContainsFunc(r.GetSlots(), func(run *wire.SlotRange) bool { return slot >= run.GetFirst() && slot-run.GetFirst() < run.GetCount() })
+	return slices.ContainsFunc(
+		r.GetSlots(),
+		func(run *wire.SlotRange) bool { return slot >= run.GetFirst() && slot-run.GetFirst() < run.GetCount() },
+	)
 }
 
 // describeSlots returns one line for each run of slots for which fault returns the same text, other than "".

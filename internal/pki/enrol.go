@@ -168,7 +168,11 @@ func (t JoinToken) Enrol(dir, name string, cs tls.ConnectionState, resp *wire.En
 	}
 	all := secrets(slices.Collect(slices.Chunk(secret, clusterKeyBytes)))
 	if !key.PublicKey.Equal(cert.PublicKey) || len(secret)%clusterKeyBytes != 0 || all.forAuthority(ca) == nil {
-		return newError(Mismatched, "", "the certificate and secret from the cluster do not match this node's key or the authority: create another token")
+		return newError(
+			Mismatched,
+			"",
+			"the certificate and secret from the cluster do not match this node's key or the authority: create another token",
+		)
 	}
 	for _, f := range []newFile{{caName + certSuffix, encodeCert(ca.Raw), 0o644}, all.encodeAsFile()} {
 		if err := createIfMissing(dir, f); err != nil {

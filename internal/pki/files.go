@@ -42,7 +42,12 @@ func createAllOrNone(dir string, files []newFile) (err error) {
 		path := filepath.Join(dir, f.name)
 		out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, f.mode)
 		if errors.Is(err, fs.ErrExist) {
-			return newError(Exists, path, "%s exists already, and is never overwritten; choose another name or directory, or move it away", path)
+			return newError(
+				Exists,
+				path,
+				"%s exists already, and is never overwritten; choose another name or directory, or move it away",
+				path,
+			)
 		}
 		if err != nil {
 			return newError(Unreadable, path, "cannot create %s: %w", path, err)
@@ -194,7 +199,13 @@ func parseSecrets(path string, data []byte) (s secrets, err error) {
 	for line := range bytes.Lines(append(bytes.TrimSpace(data), '\n')) {
 		secret, err := hex.DecodeString(string(bytes.TrimSpace(line)))
 		if err != nil || len(secret) != clusterKeyBytes {
-			return nil, newError(Unreadable, path, "%s does not hold %d bytes in hex on each line; copy it again from where the cluster's files were made", path, clusterKeyBytes)
+			return nil, newError(
+				Unreadable,
+				path,
+				"%s does not hold %d bytes in hex on each line; copy it again from where the cluster's files were made",
+				path,
+				clusterKeyBytes,
+			)
 		}
 		s = append(s, secret)
 	}

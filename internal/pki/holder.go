@@ -49,7 +49,12 @@ func (id *Identity) Verify(certificate []byte) (Holder, error) {
 	}
 	h, issuer := HolderOf(cert), id.current.Load().trusts.issuer(cert)
 	if issuer == nil {
-		return h, newError(Foreign, "", "the certificate of %s was not issued by the cluster's current authority", describeHolder(h.Role, h.Name))
+		return h, newError(
+			Foreign,
+			"",
+			"the certificate of %s was not issued by the cluster's current authority",
+			describeHolder(h.Role, h.Name),
+		)
 	}
 	h.Authority = wire.Fingerprint(issuer.Raw)
 	return h, nil

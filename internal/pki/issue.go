@@ -270,7 +270,14 @@ func isAlphanumeric(c byte) bool {
 // part of two file names and a URI.
 func checkName(name string) error {
 	bad := func(why string) error {
-		return newError(Invalid, "", "%q cannot be a node's name: %s; use 1 to %d letters, digits, dots, dashes and underscores, such as node-1", name, why, nameBytesMax)
+		return newError(
+			Invalid,
+			"",
+			"%q cannot be a node's name: %s; use 1 to %d letters, digits, dots, dashes and underscores, such as node-1",
+			name,
+			why,
+			nameBytesMax,
+		)
 	}
 	if name == "" {
 		return bad("it is empty")

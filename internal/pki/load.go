@@ -70,7 +70,13 @@ func loadAt(dir, name string, now time.Time) (*Identity, error) {
 		key := m.secrets.forAuthority(ca)
 		if key == nil {
 			path := filepath.Join(dir, clusterKeyFile)
-			return nil, newError(Mismatched, path, "%s does not belong to %s; copy both from where `baton pki init` or `baton pki replace` was run last", path, caName+certSuffix)
+			return nil, newError(
+				Mismatched,
+				path,
+				"%s does not belong to %s; copy both from where `baton pki init` or `baton pki replace` was run last",
+				path,
+				caName+certSuffix,
+			)
 		}
 		m.keys = append(m.keys, key)
 	}
@@ -175,7 +181,10 @@ func (a authorities) pool() *x509.CertPool {
 // have expired.
 func loadAuthorities(dir string, now time.Time) (authorities, error) {
 	path := filepath.Join(dir, caName+certSuffix)
-	data, err := readFile(path, "make a cluster's files with `baton pki init "+dir+"`, copy them from where that was done, or name their directory (--pki, BATON_PKI)")
+	data, err := readFile(
+		path,
+		"make a cluster's files with `baton pki init "+dir+"`, copy them from where that was done, or name their directory (--pki, BATON_PKI)",
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -207,27 +216,53 @@ func checkLeaf(path string, trusts authorities, cert *x509.Certificate, role Rol
 	if h := HolderOf(cert); name == adminName && h.IsNamedOperator() {
 		// The issuer may be missing from ca.crt, because a lock-out keeps such certificates.
 		if now.After(cert.NotAfter) {
-			return newError(Expired, path, "%s expired on %s; ask for a new credential, which `baton operator create %s` makes", path, cert.NotAfter.UTC().Format(time.RFC3339), h.Name)
+			return newError(
+				Expired,
+				path,
+				"%s expired on %s; ask for a new credential, which `baton operator create %s` makes",
+				path,
+				cert.NotAfter.UTC().Format(time.RFC3339),
+				h.Name,
+			)
 		}
 		return checkValidityPeriod(path, cert, now)
 	}
 	if trusts.issuer(cert) == nil {
-		return newError(Foreign, path, "%s was not issued by the authority in %s; copy both again from where `baton pki init` was run", path, caName+certSuffix)
+		return newError(
+			Foreign,
+			path,
+			"%s was not issued by the authority in %s; copy both again from where `baton pki init` was run",
+			path,
+			caName+certSuffix,
+		)
 	}
 	if err := checkValidityPeriod(path, cert, now); err != nil {
 		return err
 	}
 	gotRole, gotName := roleOfCert(cert)
 	if gotRole != role || gotName != name {
-		return newError(Foreign, path, "%s is the certificate of %s, not of %s; issue a certificate under that name instead of renaming files", path, describeHolder(gotRole, gotName), describeHolder(role, name))
+		return newError(
+			Foreign,
+			path,
+			"%s is the certificate of %s, not of %s; issue a certificate under that name instead of renaming files",
+			path,
+			describeHolder(gotRole, gotName),
+			describeHolder(role, name),
+		)
 	}
 	return nil
 }
 
 func checkValidityPeriod(path string, cert *x509.Certificate, now time.Time) error {
 	if now.After(cert.NotAfter) {
-		return newError(Expired, path, "%s expired on %s; renew it with `baton pki renew` where the authority's key is, and copy it here (or correct this machine's clock: it shows %s)",
-			path, cert.NotAfter.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return newError(
+			Expired,
+			path,
+			"%s expired on %s; renew it with `baton pki renew` where the authority's key is, and copy it here (or correct this machine's clock: it shows %s)",
+			path,
+			cert.NotAfter.UTC().Format(time.RFC3339),
+			now.UTC().Format(time.RFC3339),
+		)
 	}
 	if now.Before(cert.NotBefore) {
 		return newError(Expired, path, "%s is not valid before %s; correct this machine's clock: it shows %s",

@@ -68,7 +68,10 @@ func openTokenMAC(key []byte, signed string) []byte {
 // TOKEN_UNKNOWN if this cluster did not sign the token or has since dropped the
 // key; t then has only the Generation that the text names. It does not check expiry.
 func (r *Ring) ReadOpenToken(text string) (t OpenToken, err error) {
-	unknown := wire.Errorf(wire.Code_TOKEN_UNKNOWN, "this cluster did not make the open token, or has dropped its key since: get another one")
+	unknown := wire.Errorf(
+		wire.Code_TOKEN_UNKNOWN,
+		"this cluster did not make the open token, or has dropped its key since: get another one",
+	)
 	signed, sum := text, ""
 	if i := strings.LastIndexByte(text, '.'); i > 0 {
 		signed, sum = text[:i], text[i+1:]

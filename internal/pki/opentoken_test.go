@@ -24,7 +24,15 @@ func TestOpenTokens(t *testing.T) {
 	plain, err := base64.RawURLEncoding.DecodeString(body)
 	rig.Must(t, err)
 	other := base64.RawURLEncoding.EncodeToString([]byte(strings.Replace(string(plain), "cart-7", "cart-8", 1)))
-	forged := []string{"", openTokenPrefix, openTokenPrefix + body, openTokenPrefix + body + ".", openTokenPrefix + other + "." + sum, text[:len(text)-2], text + "AA"}
+	forged := []string{
+		"",
+		openTokenPrefix,
+		openTokenPrefix + body,
+		openTokenPrefix + body + ".",
+		openTokenPrefix + other + "." + sum,
+		text[:len(text)-2],
+		text + "AA",
+	}
 	for _, f := range forged {
 		if got, err := mustRing(t, n2, rows).ReadOpenToken(f); wire.CodeOf(err) != wire.Code_TOKEN_UNKNOWN || got.Session != "" {
 			t.Errorf("%q is read as %+v: %v", f, got, err)

@@ -23,7 +23,13 @@ type Operator struct {
 func NewOperator(dir, out, name string, role Role, life time.Duration) (*Operator, error) {
 	switch {
 	case checkName(name) != nil:
-		return nil, newError(Invalid, "", "%q cannot be an operator's name: use 1 to %d letters, digits, dots, dashes and underscores, and not admin, ca or cluster", name, nameBytesMax)
+		return nil, newError(
+			Invalid,
+			"",
+			"%q cannot be an operator's name: use 1 to %d letters, digits, dots, dashes and underscores, and not admin, ca or cluster",
+			name,
+			nameBytesMax,
+		)
 	case !role.IsOperator():
 		return nil, newError(Invalid, "", "invalid role %q: use %s, %s or %s", role, RoleReadOnly, RoleBackup, RoleAdmin)
 	case life < time.Second || life > OperatorLifeMax:

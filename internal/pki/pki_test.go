@@ -154,7 +154,11 @@ func TestLoadFaults(t *testing.T) {
 		{"other cluster's secret", func(t *testing.T, dir string) { copyFile(t, other+"/cluster.key", dir+"/cluster.key") }, Mismatched},
 		{"garbage cert", func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/n1.crt", []byte("x"), 0o600)) }, Unreadable},
 		{"garbage key", func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/n1.key", nil, 0o600)) }, Unreadable},
-		{"garbage secret", func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/cluster.key", []byte("zz"), 0o600)) }, Unreadable},
+		{
+			"garbage secret",
+			func(t *testing.T, dir string) { rig.Must(t, os.WriteFile(dir+"/cluster.key", []byte("zz"), 0o600)) },
+			Unreadable,
+		},
 		{"huge cert", func(t *testing.T, dir string) {
 			rig.Must(t, os.WriteFile(dir+"/n1.crt", make([]byte, fileBytesMax+1), 0o600))
 		}, Unreadable},

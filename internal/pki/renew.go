@@ -169,7 +169,13 @@ func (id *Identity) refreshAt(now time.Time) (bool, error) {
 	own := fresh.current.Load()
 	next := id.current.Load().withCertificate(own.Leaf, own.PrivateKey)
 	if next.issuer == nil {
-		return false, newError(Foreign, path, "%s was issued by an authority that was not in %s when this process started; restart the process", path, caName+certSuffix)
+		return false, newError(
+			Foreign,
+			path,
+			"%s was issued by an authority that was not in %s when this process started; restart the process",
+			path,
+			caName+certSuffix,
+		)
 	}
 	id.current.Store(next)
 	return true, nil

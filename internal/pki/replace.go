@@ -26,7 +26,13 @@ func replaceAuthorityAt(dir string, now time.Time) error {
 		return err
 	}
 	if len(former.trusts) > 1 {
-		return newError(Exists, dir, "the authority in %s is being replaced already; finish that with `baton pki replace %s --finish`", dir, dir)
+		return newError(
+			Exists,
+			dir,
+			"the authority in %s is being replaced already; finish that with `baton pki replace %s --finish`",
+			dir,
+			dir,
+		)
 	}
 	old, err := readSecrets(dir)
 	if err != nil {
@@ -46,7 +52,10 @@ func replaceAuthorityAt(dir string, now time.Time) error {
 	if err := replaceFile(dir, append(secrets{secret}, old...).encodeAsFile()); err != nil {
 		return err
 	}
-	if err := replaceFile(dir, newFile{caName + certSuffix, slices.Concat(encodeCert(next.cert.Raw), encodeCert(former.cert.Raw)), 0o644}); err != nil {
+	if err := replaceFile(
+		dir,
+		newFile{caName + certSuffix, slices.Concat(encodeCert(next.cert.Raw), encodeCert(former.cert.Raw)), 0o644},
+	); err != nil {
 		return err
 	}
 	return replaceFile(dir, newFile{caName + keySuffix, key, 0o600})
@@ -69,12 +78,23 @@ func finishReplacementAt(dir string, now time.Time) error {
 		return err
 	}
 	if len(left) > 0 && signer.cert != signer.trusts[0] {
-		return newError(Mismatched, dir, "%s in %s belongs to the former authority, but the new authority issued the certificates of %s; finish where `baton pki replace` was run",
-			caName+keySuffix, dir, strings.Join(left, ", "))
+		return newError(
+			Mismatched,
+			dir,
+			"%s in %s belongs to the former authority, but the new authority issued the certificates of %s; finish where `baton pki replace` was run",
+			caName+keySuffix,
+			dir,
+			strings.Join(left, ", "),
+		)
 	}
 	if len(left) > 0 {
-		return newError(Mismatched, dir, "the former authority issued the certificates of %s: run `baton pki renew %s` and copy them to their hosts; remove any that should no longer be accepted",
-			strings.Join(left, ", "), dir)
+		return newError(
+			Mismatched,
+			dir,
+			"the former authority issued the certificates of %s: run `baton pki renew %s` and copy them to their hosts; remove any that should no longer be accepted",
+			strings.Join(left, ", "),
+			dir,
+		)
 	}
 	return replaceFile(dir, newFile{caName + certSuffix, encodeCert(signer.cert.Raw), 0o644})
 }

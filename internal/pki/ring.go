@@ -77,9 +77,12 @@ func (id *Identity) OpenRing(clusterID []byte, keys []*wire.KeyGeneration) (*Rin
 		g := ringGeneration{number: k.GetGeneration(), kinds: k.GetKinds(), endUS: k.GetReplacedUs()}
 		if g.number > 0 {
 			if g.root, g.former = id.unwrapRootKey(k.GetRoot(), wrapAdditionalData(clusterID, g.number)); g.root == nil {
-				return nil, wire.Errorf(wire.Code_KEYS_UNREADABLE,
+				return nil, wire.Errorf(
+					wire.Code_KEYS_UNREADABLE,
 					"generation %d of the cluster's key ring cannot be decrypted with this node's %s: the file or the data belongs to another cluster; start the node with the PKI files and the data directory that belong together",
-					g.number, clusterKeyFile)
+					g.number,
+					clusterKeyFile,
+				)
 			}
 		}
 		r.addGeneration(g)
@@ -213,7 +216,8 @@ func (r *Ring) SealOf(generation uint64) (key []byte, ok bool) {
 // ring or the replicated state is older than the node's files.
 func (r *Ring) IsLockedOut(generation uint64) bool {
 	s := r.id.Succession()
-	return s != r.lockOut || s != nil && slices.ContainsFunc(r.gens, func(g ringGeneration) bool { return g.number == generation && g.former })
+	return s != r.lockOut ||
+		s != nil && slices.ContainsFunc(r.gens, func(g ringGeneration) bool { return g.number == generation && g.former })
 }
 
 // replacedAt returns the log time at which a generation was replaced, or 0 if

@@ -139,7 +139,8 @@ func TestResetKey(t *testing.T) {
 	_, n1, n2 := twoNodes(t)
 	foreign, err := Load(newCluster(t), "n1")
 	rig.Must(t, err)
-	if n1.ResetKey("id-1") != n2.ResetKey("id-1") || n1.ResetKey("id-1") == n1.ResetKey("id-2") || n1.ResetKey("id-1") == foreign.ResetKey("id-1") {
+	if n1.ResetKey("id-1") != n2.ResetKey("id-1") || n1.ResetKey("id-1") == n1.ResetKey("id-2") ||
+		n1.ResetKey("id-1") == foreign.ResetKey("id-1") {
 		t.Error("a reset key does not depend on the cluster and the node's id alone")
 	}
 }

@@ -80,7 +80,12 @@ func listCertsAt(dir string, now time.Time) ([]CertInfo, error) {
 
 func describeCert(name string, cert *x509.Certificate) CertInfo {
 	sum := sha256.Sum256(cert.Raw)
-	info := CertInfo{Name: name, Hosts: append([]string{}, cert.DNSNames...), NotAfter: cert.NotAfter.UTC(), Fingerprint: hex.EncodeToString(sum[:])}
+	info := CertInfo{
+		Name:        name,
+		Hosts:       append([]string{}, cert.DNSNames...),
+		NotAfter:    cert.NotAfter.UTC(),
+		Fingerprint: hex.EncodeToString(sum[:]),
+	}
 	if h := HolderOf(cert); h.Role != RoleNone {
 		info.Role, info.ID = h.Role, h.ID
 	}

@@ -85,7 +85,10 @@ func (id *Identity) Authority() string { return hex.EncodeToString(id.Fingerprin
 
 // Accepts reports whether a handshake accepts the certificate with the given Holder.ID and Holder.Authority.
 func (id *Identity) Accepts(credential, authority string) bool {
-	return slices.ContainsFunc(id.current.Load().trusts, func(ca *x509.Certificate) bool { return wire.Fingerprint(ca.Raw) == authority }) ||
+	return slices.ContainsFunc(
+		id.current.Load().trusts,
+		func(ca *x509.Certificate) bool { return wire.Fingerprint(ca.Raw) == authority },
+	) ||
 		slices.Contains(id.Succession().GetKept(), credential)
 }
 
@@ -122,7 +125,13 @@ func (id *Identity) CheckInstall() error {
 	const byHand = "replace the authority by hand, as `baton pki replace --help` describes"
 	switch {
 	case !id.IsShared() || !exists(id.dir, caName+keySuffix):
-		return newError(Invalid, "", "node %s does not manage its own certificates, as the nodes of a cluster do that began with --init: %s", id.name, byHand)
+		return newError(
+			Invalid,
+			"",
+			"node %s does not manage its own certificates, as the nodes of a cluster do that began with --init: %s",
+			id.name,
+			byHand,
+		)
 	case !CanSign(id.dir) || len(id.current.Load().trusts) > 1:
 		return newError(Invalid, "", "node %s cannot sign with its ca.key: finish `baton pki replace` if it has begun", id.name)
 	case len(id.Succession().GetLinks()) >= lockOutsMax:
@@ -217,7 +226,13 @@ func (s *succession) unseal(dir, name string) (*authority, secrets, error) {
 			return &authority{cert: ca, key: key, trusts: s.authorities}, all, nil
 		}
 	}
-	return nil, nil, newError(Foreign, dir, "the keys of node %s in %s were locked out of the cluster; to use this machine again, delete that directory and the node's data, and join with a new token", name, dir)
+	return nil, nil, newError(
+		Foreign,
+		dir,
+		"the keys of node %s in %s were locked out of the cluster; to use this machine again, delete that directory and the node's data, and join with a new token",
+		name,
+		dir,
+	)
 }
 
 // Install makes the node use the authority and the secret of a lock-out, on disk and for later handshakes. It reports

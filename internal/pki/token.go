@@ -75,11 +75,18 @@ func ParseJoinToken(text string) (t JoinToken, err error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	raw, err := base64.RawURLEncoding.Strict().DecodeString(rest)
 	if !ok || err != nil || len(raw) != tokenBytes+tokenSumBytes {
-		return t, wire.Errorf(wire.Code_BAD_REQUEST, "invalid join token: copy the whole line that `baton join-token create` prints, from %q on", tokenPrefix)
+		return t, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"invalid join token: copy the whole line that `baton join-token create` prints, from %q on",
+			tokenPrefix,
+		)
 	}
 	b, sum := raw[:tokenBytes], sha256.Sum256(raw[:tokenBytes])
 	if !bytes.Equal(sum[:tokenSumBytes], raw[tokenBytes:]) {
-		return t, wire.Errorf(wire.Code_BAD_REQUEST, "the join token is damaged: copy the whole line that `baton join-token create` printed once more")
+		return t, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the join token is damaged: copy the whole line that `baton join-token create` printed once more",
+		)
 	}
 	for _, part := range [][]byte{t.Cluster[:], t.Authority[:], t.ID[:], t.Secret[:]} {
 		b = b[copy(part, b):]
@@ -105,7 +112,10 @@ func (t JoinToken) EnrolClient() *tls.Config {
 // authority's certificate.
 func (t JoinToken) verifyServerCert(cs tls.ConnectionState) (*x509.Certificate, error) {
 	if cs.NegotiatedProtocol != alpnEnrol {
-		return nil, wire.Errorf(wire.Code_WRONG_VERSION, "the server does not accept join tokens: check that both nodes run the same version")
+		return nil, wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"the server does not accept join tokens: check that both nodes run the same version",
+		)
 	}
 	for _, ca := range cs.PeerCertificates {
 		if sha256.Sum256(ca.Raw) != t.Authority {
@@ -118,9 +128,16 @@ func (t JoinToken) verifyServerCert(cs tls.ConnectionState) (*x509.Certificate, 
 			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the server is not a node of the token's cluster: %v", err)
 		}
 		if role, name := roleOfCert(leaf); role != RoleNode {
-			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the server's certificate (%s) is not a node certificate", describeHolder(role, name))
+			return nil, wire.Errorf(
+				wire.Code_NOT_AUTHORISED,
+				"the server's certificate (%s) is not a node certificate",
+				describeHolder(role, name),
+			)
 		}
 		return ca, nil
 	}
-	return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the server and the join token belong to different clusters, or the token is older than a lock-out: check --join, or create a token in that cluster")
+	return nil, wire.Errorf(
+		wire.Code_WRONG_CLUSTER,
+		"the server and the join token belong to different clusters, or the token is older than a lock-out: check --join, or create a token in that cluster",
+	)
 }

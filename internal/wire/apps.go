@@ -14,7 +14,8 @@ func (w *WorkerRow) HasApp(session string) bool {
 
 // HadApp is like HasApp, but also counts the apps that the worker has lost.
 func (w *WorkerRow) HadApp(session string) bool {
-	return w.HasApp(session) || slices.ContainsFunc(w.GetFormerApps(), func(prefix string) bool { return strings.HasPrefix(session, prefix) })
+	return w.HasApp(session) ||
+		slices.ContainsFunc(w.GetFormerApps(), func(prefix string) bool { return strings.HasPrefix(session, prefix) })
 }
 
 // HasExpiryHook reports whether the app for a session had an expiry hook when the worker last had that app.

@@ -32,7 +32,13 @@ func CheckLevel(c *Command, level uint32) error { return checkFieldLevels(c.Prot
 
 // ErrNeedsLevel returns the UPGRADE_NOT_FINAL for a command or field that needs a higher level than the cluster has.
 func ErrNeedsLevel(name protoreflect.Name, needed, level uint32) error {
-	return Errorf(Code_UPGRADE_NOT_FINAL, "%s needs feature level %d, and the cluster has %d: run `baton upgrade finalize`", name, needed, level)
+	return Errorf(
+		Code_UPGRADE_NOT_FINAL,
+		"%s needs feature level %d, and the cluster has %d: run `baton upgrade finalize`",
+		name,
+		needed,
+		level,
+	)
 }
 
 func checkFieldLevels(m protoreflect.Message, level uint32) (err error) {

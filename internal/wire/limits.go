@@ -260,7 +260,8 @@ const ResolveMethod = "baton.failure.resolve"
 // neither register nor call such a method.
 func IsReservedMethod(name string) bool {
 	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod || name == ResolveMethod || name == ReadMethod ||
-		name == RoomCallMethod || name == TaskCallMethod
+		name == RoomCallMethod ||
+		name == TaskCallMethod
 }
 
 // SuspectsBytesMax bounds NoteRun.Suspects.

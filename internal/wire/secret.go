@@ -30,7 +30,13 @@ func SecretPermission(secret []byte) Permission {
 // CheckSecret returns BAD_SECRET if a secret is malformed.
 func CheckSecret(secret []byte) error {
 	if SecretPermission(secret) == Permission_PERMISSION_UNSPECIFIED {
-		return Errorf(Code_BAD_SECRET, "invalid secret of %d bytes: a session's secret has %d, and a narrowed one %d", len(secret), SecretBytes, 1+SecretBytes)
+		return Errorf(
+			Code_BAD_SECRET,
+			"invalid secret of %d bytes: a session's secret has %d, and a narrowed one %d",
+			len(secret),
+			SecretBytes,
+			1+SecretBytes,
+		)
 	}
 	return nil
 }

@@ -80,7 +80,11 @@ var cellNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
 // CheckCellName returns BAD_REQUEST unless a cell may have that name.
 func CheckCellName(name string) error {
 	if !cellNamePattern.MatchString(name) {
-		return Errorf(Code_BAD_REQUEST, "a cell's name has 1 to 63 lower-case letters, digits and hyphens, and begins with no hyphen: %q is not valid", name)
+		return Errorf(
+			Code_BAD_REQUEST,
+			"a cell's name has 1 to 63 lower-case letters, digits and hyphens, and begins with no hyphen: %q is not valid",
+			name,
+		)
 	}
 	return nil
 }

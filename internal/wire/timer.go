@@ -12,7 +12,11 @@ func TaskTimer(name, key string) *TimerID {
 
 // Compare orders ids by kind, name and key, like cmp.Compare.
 func (id *TimerID) Compare(other *TimerID) int {
-	return cmp.Or(cmp.Compare(id.GetKind(), other.GetKind()), strings.Compare(id.GetName(), other.GetName()), strings.Compare(id.GetKey(), other.GetKey()))
+	return cmp.Or(
+		cmp.Compare(id.GetKind(), other.GetKind()),
+		strings.Compare(id.GetName(), other.GetName()),
+		strings.Compare(id.GetKey(), other.GetKey()),
+	)
 }
 
 // Equal reports whether two ids name the same timer.

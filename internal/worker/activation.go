@@ -68,7 +68,9 @@ func (a *activation) isFarAheadOfReplica() bool {
 // pushFrame returns the frame that delivers p to a client.
 func (a *activation) pushFrame(p *wire.Push) *wire.ServerFrame {
 	if a.sent.GetPush().GetSeq() != p.GetSeq() {
-		a.sent = &wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: p.GetSeq(), Epoch: a.epoch, Payload: p.GetPayload()}}}
+		a.sent = &wire.ServerFrame{
+			Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: p.GetSeq(), Epoch: a.epoch, Payload: p.GetPayload()}},
+		}
 	}
 	return a.sent
 }
@@ -87,11 +89,23 @@ type window struct {
 // newActivation returns the activation of a row that was committed at position. A partial row must have been completed.
 func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
-		epoch: row.GetEpoch(), owner: row.GetOwner(), life: row.Life(), first: position,
-		opener: row.GetIdentity(), opening: xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
-		stateVersion: row.GetStateVersion(), label: handler.NewLabel(), closing: row.GetClosing(),
-		committed: committed{bytes: int(row.GetStateBytes()), timers: row.GetTimers(), members: row.GetMembers(), collections: row.GetCollections(), expulsions: row.GetExpulsions()},
-		outbox:    outbox{next: row.GetPushNext(), last: row.GetOutbox()},
+		epoch:        row.GetEpoch(),
+		owner:        row.GetOwner(),
+		life:         row.Life(),
+		first:        position,
+		opener:       row.GetIdentity(),
+		opening:      xxhash.Sum64(row.GetOpenNonce()) + row.GetFirstEpoch(),
+		stateVersion: row.GetStateVersion(),
+		label:        handler.NewLabel(),
+		closing:      row.GetClosing(),
+		committed: committed{
+			bytes:       int(row.GetStateBytes()),
+			timers:      row.GetTimers(),
+			members:     row.GetMembers(),
+			collections: row.GetCollections(),
+			expulsions:  row.GetExpulsions(),
+		},
+		outbox: outbox{next: row.GetPushNext(), last: row.GetOutbox()},
 	}
 	if !row.GetShared() {
 		a.ttlUS = row.GetTtlUs()

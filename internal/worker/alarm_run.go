@@ -67,13 +67,17 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 // hook. It returns the Client of the run's Fence.
 func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wire.Reply) (client string) {
 	id, result := a.GetId(), state.GetResult()
-	r.origin, r.method, r.payload, r.traceparent, r.event = handler.FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{timer: id}
+	r.origin, r.method, r.payload, r.traceparent, r.event = handler.FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{
+		timer: id,
+	}
 	switch {
 	case failure != nil:
 		r.origin, r.method, r.event.err, r.event.result = handler.FromAlarmFailure, id.Label(), handler.ReplyError(failure), result
 		return "failure of " + id.Label()
 	case id.IsTask():
-		r.origin, r.payload, r.event.peer, r.event.err = handler.FromTaskResult, result.GetPayload(), id.GetKey(), handler.ReplyError(result)
+		r.origin, r.payload, r.event.peer, r.event.err = handler.FromTaskResult, result.GetPayload(), id.GetKey(), handler.ReplyError(
+			result,
+		)
 	}
 	return "alarm " + id.Label()
 }
@@ -83,7 +87,21 @@ func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wir
 func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.TimerChange {
 	w, state, id := s.w, run.state, run.alarm.GetId()
 	log := func(outcome Outcome, text string) {
-		w.cfg.Logger.Log(w.ctx, outcome.logLevel(), text, "session", s.id, "alarm", id.Label(), "attempt", state.GetFailures(), "code", reply.GetCode().Label(), "err", reply.GetMessage())
+		w.cfg.Logger.Log(
+			w.ctx,
+			outcome.logLevel(),
+			text,
+			"session",
+			s.id,
+			"alarm",
+			id.Label(),
+			"attempt",
+			state.GetFailures(),
+			"code",
+			reply.GetCode().Label(),
+			"err",
+			reply.GetMessage(),
+		)
 		run.committed = func(*wire.Result) { w.counters.add(outcome) }
 	}
 	state.ScheduledUs = cmp.Or(state.GetScheduledUs(), run.alarm.GetDueUs())

@@ -184,8 +184,20 @@ func TestAlarms(t *testing.T) {
 				p.Apply()
 			}
 			writes.Lift()
-			w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "w1", Incarnation: w.workers["w1"].Incarnation(), VoterConfig: 1 << 40}}})
-			w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: w.row("s").GetEpoch(), Owner: w.workers["w2"].selfAsOwner()}}})
+			w.must(
+				&wire.Command{
+					Kind: &wire.Command_FenceWorker{
+						FenceWorker: &wire.FenceWorker{Id: "w1", Incarnation: w.workers["w1"].Incarnation(), VoterConfig: 1 << 40},
+					},
+				},
+			)
+			w.must(
+				&wire.Command{
+					Kind: &wire.Command_Assign{
+						Assign: &wire.Assign{Session: "s", Replaces: w.row("s").GetEpoch(), Owner: w.workers["w2"].selfAsOwner()},
+					},
+				},
+			)
 			w.run(time.Second)
 			p.Apply().Answer() // the former owner's command comes late
 			w.run(time.Second)

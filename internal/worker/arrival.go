@@ -145,7 +145,11 @@ func (t *Target) findOrCreateArrival(in *incoming, req *wire.TransferReq) (*arri
 	t.releaseArrivalBytes(in)
 	size := int64(min(req.GetTotal(), migrate.SealedBytesMax))
 	if !t.arriving.reserve(size) {
-		return nil, wire.Errorf(wire.Code_OVERLOADED, "%d bytes of snapshots arrive at this node already: send it again in a moment", arrivingBytesMax)
+		return nil, wire.Errorf(
+			wire.Code_OVERLOADED,
+			"%d bytes of snapshots arrive at this node already: send it again in a moment",
+			arrivingBytesMax,
+		)
 	}
 	arriving, err := migrate.NewIncoming(req)
 	if err != nil {
@@ -201,7 +205,13 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 		t.proposeBatchPivot(in, a, state, digest)
 		return
 	}
-	pivot := &wire.CommitPivot{Migration: in.m.GetId(), Change: state.GetChange(), Digest: digest, Attested: state.GetMigration(), Warm: warm}
+	pivot := &wire.CommitPivot{
+		Migration: in.m.GetId(),
+		Change:    state.GetChange(),
+		Digest:    digest,
+		Attested:  state.GetMigration(),
+		Warm:      warm,
+	}
 	cmd := &wire.Command{Kind: &wire.Command_Pivot{Pivot: pivot}}
 	var exported *wire.Migration // set if the pivot is committed in another cell, and cmd is the import
 	var with carried
@@ -318,8 +328,12 @@ func (t *Target) awaitSealKey(ctx context.Context, generation uint64) (migrate.S
 		}
 		newest := t.w.cfg.Seals.Newest().Generation
 		if generation <= newest {
-			return migrate.SealKey{}, wire.Errorf(wire.Code_KEY_UNKNOWN,
-				"the snapshot was sealed with generation %d of the key ring, which this node has no longer: the newest is %d", generation, newest)
+			return migrate.SealKey{}, wire.Errorf(
+				wire.Code_KEY_UNKNOWN,
+				"the snapshot was sealed with generation %d of the key ring, which this node has no longer: the newest is %d",
+				generation,
+				newest,
+			)
 		}
 		select {
 		case <-changed:

@@ -141,11 +141,19 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 	if seen := cmp.Or(g.GetFirstEpoch(), f.GetEpoch()); seen != 0 && seen < loc.GetFirstEpoch() {
 		// The new session numbers pushes and requests from 1 again, so continuing
 		// would hide a gap (P5).
-		return nil, wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: resume the new one", f.GetSession())
+		return nil, wire.Errorf(
+			wire.Code_SESSION_EXPIRED,
+			"session %q has ended, and another was opened with its id: resume the new one",
+			f.GetSession(),
+		)
 	}
 	if seen := f.GetRecovery(); seen != 0 && seen != loc.GetRecovery() {
 		// The session uses the numbers of its lost pushes again (P5).
-		return nil, wire.Errorf(wire.Code_CLIENT_GONE, "session %q was restored or recovered, and its latest writes and pushes may be lost: resume it, or listen again", f.GetSession())
+		return nil, wire.Errorf(
+			wire.Code_CLIENT_GONE,
+			"session %q was restored or recovered, and its latest writes and pushes may be lost: resume it, or listen again",
+			f.GetSession(),
+		)
 	}
 	g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
 	return loc, w.access.checkGrant(ctx, f.GetSession(), g)
@@ -290,9 +298,19 @@ func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached c
 			}
 			att.setNumber(loc.GetEpoch(), s.w.numbers.Add(1))
 			return []*wire.Command{{Kind: &wire.Command_Attach{Attach: &wire.Attach{
-				Session: s.id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner(), Number: att.number,
-				Client: att.client, Fresh: f.GetFresh(), Returns: !f.GetFresh(), Guest: att.guest, Tab: att.tab,
-				Identity: att.grant.GetIdentity(), IssuedUs: att.grant.GetIssuedUs(), SecretVersion: att.grant.GetSecretVersion(), Login: att.grant.GetLogin(),
+				Session:       s.id,
+				Epoch:         loc.GetEpoch(),
+				Owner:         loc.GetOwner(),
+				Number:        att.number,
+				Client:        att.client,
+				Fresh:         f.GetFresh(),
+				Returns:       !f.GetFresh(),
+				Guest:         att.guest,
+				Tab:           att.tab,
+				Identity:      att.grant.GetIdentity(),
+				IssuedUs:      att.grant.GetIssuedUs(),
+				SecretVersion: att.grant.GetSecretVersion(),
+				Login:         att.grant.GetLogin(),
 			}}}}
 		},
 		local: func(s *session, c *wire.Command) *wire.Result { return s.resumeInherited(att, c.GetAttach()) },

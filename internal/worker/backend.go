@@ -97,7 +97,15 @@ func (w *Worker) isOwner(o *wire.Owner) bool {
 }
 
 func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
-	r := &request{origin: handler.FromNode, seq: c.GetSeq(), again: c.GetAgain(), method: c.GetMethod(), payload: c.GetPayload(), internal: true, traceparent: c.GetTraceparent()}
+	r := &request{
+		origin:      handler.FromNode,
+		seq:         c.GetSeq(),
+		again:       c.GetAgain(),
+		method:      c.GetMethod(),
+		payload:     c.GetPayload(),
+		internal:    true,
+		traceparent: c.GetTraceparent(),
+	}
 	r.resent, r.cause, r.old = c.GetAgain(), c.GetFirstSeq(), c.GetEarlierOwners() >= 2
 	if c.GetCaller() != nil {
 		r.setExternalCaller(session, c)
@@ -110,7 +118,14 @@ func (b Backend) newRequest(session string, c *wire.NodeCall) *request {
 	return r
 }
 
-func (b Backend) serveCalls(ctx context.Context, sum store.Summary, life wire.Life, caller *wire.Owner, client string, calls []*wire.NodeCall) (*wire.CallResp, error) {
+func (b Backend) serveCalls(
+	ctx context.Context,
+	sum store.Summary,
+	life wire.Life,
+	caller *wire.Owner,
+	client string,
+	calls []*wire.NodeCall,
+) (*wire.CallResp, error) {
 	l := &callList{life: life, caller: caller, client: client, window: state.NodeWindowName(caller), done: make(chan struct{})}
 	for _, c := range calls {
 		r := b.newRequest(sum.ID, c)
@@ -162,7 +177,9 @@ func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) erro
 		s.enqueueOp(op{
 			refuse: func() { close(done) },
 			build: func(*session) []*wire.Command {
-				return []*wire.Command{{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}}}
+				return []*wire.Command{
+					{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: id, Epoch: loc.GetEpoch(), Owner: loc.GetOwner()}}},
+				}
 			},
 			done: func(s *session, res []*wire.Result, err error) {
 				if closed = err == nil && res[0].GetCode() == wire.Code_OK; closed {

@@ -34,7 +34,10 @@ type caller struct {
 
 var (
 	errGaveUp  error = wire.Errorf(wire.Code_CANCELLED, "the caller gave up before the handler had returned; nothing was changed")
-	errTooLate error = wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "the call's deadline passed before the handler had returned; nothing was changed")
+	errTooLate error = wire.Errorf(
+		wire.Code_DEADLINE_EXCEEDED,
+		"the call's deadline passed before the handler had returned; nothing was changed",
+	)
 	// errNotServed cancels the handlers of a session that this node no longer
 	// serves. Their failures are not committed: the client retries at the next
 	// owner.

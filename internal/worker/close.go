@@ -11,7 +11,9 @@ func closeAfterHandlerOp() op {
 	return op{
 		retry: true,
 		build: func(s *session) []*wire.Command {
-			return []*wire.Command{{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner}}}}
+			return []*wire.Command{
+				{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner}}},
+			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
 			switch {

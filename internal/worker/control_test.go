@@ -55,12 +55,20 @@ func TestOpenRefusals(t *testing.T) {
 func TestRepeatedOpenGoesToTheOwner(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.newClient("s", fresh(32))
-	open := &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance}}}
+	open := &wire.ClientFrame{
+		Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance}},
+	}
 	c.serve("a", open)
 	c.attached()
 	c.hangUp()
 	c.serve("b", open)
-	if f := c.until("redirect", func(f *wire.ServerFrame) bool { return f.GetRedirect() != nil }); f.GetRedirect().GetOwner().GetId() != "a" {
+	if f := c.until(
+		"redirect",
+		func(f *wire.ServerFrame) bool { return f.GetRedirect() != nil },
+	); f.GetRedirect().
+		GetOwner().
+		GetId() !=
+		"a" {
 		t.Fatalf("%v", f)
 	}
 	c.bye(wire.Code_NOT_OWNER)
@@ -81,7 +89,11 @@ func TestRepeatedOpenNeedsTheSecret(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	c := w.newClient("s", fresh(32))
 	open := func(secret []byte) *wire.ClientFrame {
-		return &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Session: "s", Secret: secret, Nonce: []byte("nonce of the open"[:16]), Instance: c.instance}}}
+		return &wire.ClientFrame{
+			Kind: &wire.ClientFrame_Open{
+				Open: &wire.OpenReq{Session: "s", Secret: secret, Nonce: []byte("nonce of the open"[:16]), Instance: c.instance},
+			},
+		}
 	}
 	c.serve("a", open(c.secret))
 	c.attached()
@@ -392,7 +404,13 @@ func TestRestoredSnapshotIsLookedAt(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
 	w.replicas["a"].Pause()
-	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].selfAsOwner()}}})
+	w.must(
+		&wire.Command{
+			Kind: &wire.Command_Close{
+				Close: &wire.CloseSession{Session: "s", Epoch: w.row("s").GetEpoch(), Owner: w.workers["a"].selfAsOwner()},
+			},
+		},
+	)
 	w.replicas["a"].InstallSnapshot()
 	c.bye(wire.Code_SESSION_CLOSED)
 }

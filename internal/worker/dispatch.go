@@ -17,7 +17,11 @@ func (w *Worker) checkMethod(r *request) (handler.Method, error) {
 	case m.Kind != handler.MethodWrite && m.Kind != handler.MethodRead:
 		return m, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q", r.method)
 	case m.Internal && !r.internal:
-		return m, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal and the whole secret, or Node.Call", r.method)
+		return m, wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"method %q is internal: it needs the permission internal and the whole secret, or Node.Call",
+			r.method,
+		)
 	}
 	return m, nil
 }
@@ -74,7 +78,12 @@ func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte,
 		call.InApp = e.inApp
 		if e.timer.IsTask() && r.origin == handler.FromAlarmFailure {
 			call.Task = &handler.EndedTask{
-				TaskID: handler.TaskID{Name: e.timer.GetName(), Key: e.timer.GetKey()}, Result: bytes.Clone(e.result.GetPayload()), Err: handler.ReplyError(e.result),
+				TaskID: handler.TaskID{
+					Name: e.timer.GetName(),
+					Key:  e.timer.GetKey(),
+				},
+				Result: bytes.Clone(e.result.GetPayload()),
+				Err:    handler.ReplyError(e.result),
 			}
 		}
 	}

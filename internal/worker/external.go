@@ -102,7 +102,12 @@ func (b *batch) prepareExternalCall(r *request) {
 	case code != wire.Code_OK:
 		r.outcome = &wire.Reply{Seq: r.seq, Code: code, Message: refusalMessage(code)}
 	case first != nil:
-		r.outcome, x.replayed = &wire.Reply{Seq: r.seq, Code: first.GetCode(), Message: first.GetMessage(), Payload: first.GetPayload()}, true
+		r.outcome, x.replayed = &wire.Reply{
+			Seq:     r.seq,
+			Code:    first.GetCode(),
+			Message: first.GetMessage(),
+			Payload: first.GetPayload(),
+		}, true
 	default:
 		x.isNew = true
 	}

@@ -47,7 +47,13 @@ func newExternalWorld(t *testing.T) *externalWorld {
 // keyed returns a back end's call of the method "count".
 func (x *externalWorld) keyed(key, input string) *wire.NodeCall {
 	x.seq++
-	return &wire.NodeCall{Seq: x.seq, Method: "count", Payload: []byte(input), Key: key, Caller: &wire.ExternalCaller{Credential: "shop", Backend: true}}
+	return &wire.NodeCall{
+		Seq:     x.seq,
+		Method:  "count",
+		Payload: []byte(input),
+		Key:     key,
+		Caller:  &wire.ExternalCaller{Credential: "shop", Backend: true},
+	}
 }
 
 func (x *externalWorld) send(from string, calls ...*wire.NodeCall) <-chan *wire.CallResp {
@@ -170,16 +176,31 @@ func TestExternalCallersAccess(t *testing.T) {
 	x := newExternalWorld(t)
 	first := x.row("s").GetFirstEpoch()
 	as := func(method string, change func(*wire.Grant)) *wire.NodeCall {
-		c, g := x.keyed("k"+fmt.Sprint(x.seq), ""), &wire.Grant{Identity: "ada", Requested: wire.Permission_PERMISSION_CLOSE, FirstEpoch: first}
+		c, g := x.keyed(
+			"k"+fmt.Sprint(x.seq),
+			"",
+		), &wire.Grant{
+			Identity:   "ada",
+			Requested:  wire.Permission_PERMISSION_CLOSE,
+			FirstEpoch: first,
+		}
 		change(g)
 		c.Method, c.Caller = method, &wire.ExternalCaller{Credential: g.GetIdentity(), Grant: g}
 		return c
 	}
 	unchanged := func(*wire.Grant) {}
 	listens := func(g *wire.Grant) { g.Requested = wire.Permission_PERMISSION_LISTEN }
-	x.want(x.send("b",
-		as("count", listens), as("internal", unchanged), as("internal", func(g *wire.Grant) { g.Allowed = wire.Permission_PERMISSION_INTERNAL }),
-		as("count", func(g *wire.Grant) { g.FirstEpoch-- }), as("count", func(g *wire.Grant) { g.ExpiresUs = 1 }), as("push", unchanged),
+	x.want(x.send(
+		"b",
+		as(
+			"count",
+			listens,
+		),
+		as("internal", unchanged),
+		as("internal", func(g *wire.Grant) { g.Allowed = wire.Permission_PERMISSION_INTERNAL }),
+		as("count", func(g *wire.Grant) { g.FirstEpoch-- }),
+		as("count", func(g *wire.Grant) { g.ExpiresUs = 1 }),
+		as("push", unchanged),
 	), "permission_denied", "permission_denied", "", "bad_secret", "token_expired", "")
 
 	backend, internal, revoked := x.keyed("", ""), x.keyed("", ""), x.keyed("", "")
@@ -207,7 +228,11 @@ func TestExternalCallersAccess(t *testing.T) {
 	x.must(&wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Identity: "ada", IssuedUs: 1}}})
 	x.want(x.send("b", as("count", unchanged)), "revoked")
 	x.want(query(), "revoked")
-	x.must(&wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{Session: "s", FirstEpoch: first, SecretHash: fresh(32)}}})
+	x.must(
+		&wire.Command{
+			Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{Session: "s", FirstEpoch: first, SecretHash: fresh(32)}},
+		},
+	)
 	x.want(x.send("b", as("count", func(g *wire.Grant) { g.Identity = "bob" })), "bad_secret")
 	x.wantRuns(0)
 }

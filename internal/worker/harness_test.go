@@ -68,7 +68,12 @@ func (l *fakeLink) CountMemory(bytes int) { l.memory.Add(int64(bytes)) }
 type handshake struct{ asked, done chan struct{} }
 
 func newLink() *fakeLink {
-	return &fakeLink{in: make(chan *wire.ClientFrame, 4096), out: make(chan *wire.ServerFrame, 4096), ended: make(chan struct{}), gone: make(chan struct{})}
+	return &fakeLink{
+		in:    make(chan *wire.ClientFrame, 4096),
+		out:   make(chan *wire.ServerFrame, 4096),
+		ended: make(chan struct{}),
+		gone:  make(chan struct{}),
+	}
 }
 
 func (l *fakeLink) Recv() (*wire.ClientFrame, error) {
@@ -236,7 +241,16 @@ func newWorldWith(t testing.TB, register func(*testApp), names ...string) *world
 }
 
 func newWorldOn(t testing.TB, log *testLog, register func(*testApp), names ...string) *world {
-	w := &world{t: t, log: log, replicas: map[string]*memlog.Replica{}, clock: newFakeClock(), workers: map[string]*Worker{}, procs: map[string]*process{}, block: make(chan struct{}), running: make(chan struct{}, 64)}
+	w := &world{
+		t:        t,
+		log:      log,
+		replicas: map[string]*memlog.Replica{},
+		clock:    newFakeClock(),
+		workers:  map[string]*Worker{},
+		procs:    map[string]*process{},
+		block:    make(chan struct{}),
+		running:  make(chan struct{}, 64),
+	}
 	w.partial.Store(*partialRows)
 	w.mux = testMux(w)
 	register(w.mux)
@@ -248,10 +262,21 @@ func newWorldOn(t testing.TB, log *testLog, register func(*testApp), names ...st
 		replica.Sync()
 		w.procs[name], w.replicas[name] = p, replica
 		wk := New(Config{
-			ID: name, Self: func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} }, ClusterID: func() []byte { return []byte("cluster-of-tests") }, Log: processLog{resultLog{w.log, w}, p}, View: replica.View,
-			Peers: peers{w}, App: w.mux, Clock: w.clock, Rand: rand.Reader, Seals: w.sealsOf(name), Lease: w.leases.of(name),
-			WaitApplied: replica.WaitApplied, CatchUp: replica.CatchUp, LogTime: w.log.committedTimeUS,
-			Alive: func(id string) (alive, known bool) { return id != w.dead, true },
+			ID:          name,
+			Self:        func() *wire.NodeInfo { return &wire.NodeInfo{Id: name, Name: name} },
+			ClusterID:   func() []byte { return []byte("cluster-of-tests") },
+			Log:         processLog{resultLog{w.log, w}, p},
+			View:        replica.View,
+			Peers:       peers{w},
+			App:         w.mux,
+			Clock:       w.clock,
+			Rand:        rand.Reader,
+			Seals:       w.sealsOf(name),
+			Lease:       w.leases.of(name),
+			WaitApplied: replica.WaitApplied,
+			CatchUp:     replica.CatchUp,
+			LogTime:     w.log.committedTimeUS,
+			Alive:       func(id string) (alive, known bool) { return id != w.dead, true },
 		})
 		wk.SetIncarnation(res.GetEpoch())
 		w.workers[name] = wk
@@ -584,7 +609,8 @@ func (c *client) attached() *wire.Attached {
 
 func (c *client) response(seq uint64) *wire.Response {
 	c.t.Helper()
-	return c.until(fmt.Sprintf("response %d", seq), func(f *wire.ServerFrame) bool { return f.GetResponse().GetSeq() == seq && seq != 0 }).GetResponse()
+	return c.until(fmt.Sprintf("response %d", seq), func(f *wire.ServerFrame) bool { return f.GetResponse().GetSeq() == seq && seq != 0 }).
+		GetResponse()
 }
 
 func (c *client) bye(code wire.Code) {

@@ -38,7 +38,14 @@ func (run *handlerRun) Protect(first bool) error {
 
 // handlerRequest returns the request as its handler sees it.
 func (run *handlerRun) handlerRequest() handler.Request {
-	return handler.Request{Fence: run.fence, IsStored: run.req.origin.IsStored(), Internal: run.req.internal, Tab: run.req.tab, User: run.req.user(), Caller: run}
+	return handler.Request{
+		Fence:    run.fence,
+		IsStored: run.req.origin.IsStored(),
+		Internal: run.req.internal,
+		Tab:      run.req.tab,
+		User:     run.req.user(),
+		Caller:   run,
+	}
 }
 
 // invokeHandler runs a request's handler on top of the changes of the batch's earlier handlers. It returns the
@@ -82,7 +89,12 @@ func (run *handlerRun) runHandler() (*wire.Write, error) {
 		err = handler.NotRunError{Err: why}
 	}
 	if err == nil && len(payload) > wire.SharedReplyBytesMax {
-		err = wire.Errorf(wire.Code_REPLY_TOO_LARGE, "the reply has %d bytes, at most %d fit the reply cache: read it with a query instead", len(payload), wire.SharedReplyBytesMax)
+		err = wire.Errorf(
+			wire.Code_REPLY_TOO_LARGE,
+			"the reply has %d bytes, at most %d fit the reply cache: read it with a query instead",
+			len(payload),
+			wire.SharedReplyBytesMax,
+		)
 	}
 	if err != nil {
 		tx.Discard()

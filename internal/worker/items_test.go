@@ -103,7 +103,12 @@ func TestItemsOfAWriteWithoutAResult(t *testing.T) {
 		x.rest()
 		reader.silent()
 		held.Answer()
-		if written, read := writer.response(write), reader.response(query); string(read.GetPayload()) != "1=a 2=b" || read.GetChange() != written.GetChange() {
+		if written, read := writer.response(
+			write,
+		), reader.response(
+			query,
+		); string(read.GetPayload()) != "1=a 2=b" ||
+			read.GetChange() != written.GetChange() {
 			t.Errorf("the query returned %v after the write's %v", read, written)
 		}
 	})

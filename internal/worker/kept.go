@@ -83,7 +83,11 @@ func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.Ti
 		return nil
 	}
 	kept := &wire.KeptFailure{
-		Cause: m.GetCause(), Error: &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()}, WallUs: now.UnixMicro(), To: m.GetTo(), Method: m.GetMethod(),
+		Cause:  m.GetCause(),
+		Error:  &wire.Reply{Code: m.GetFailure(), Message: m.GetFailureText()},
+		WallUs: now.UnixMicro(),
+		To:     m.GetTo(),
+		Method: m.GetMethod(),
 	}
 	return &wire.TimerChange{
 		Id:      &wire.TimerID{Kind: wire.TimerKind_TIMER_KIND_RETURNED, Name: fmt.Sprintf("%016x", m.GetCause())},
@@ -117,7 +121,11 @@ func (w *Worker) runKeptFailure(tx *handler.Tx, a *wire.Timer, hook bool) error 
 	switch {
 	case kept.GetTo() != "":
 		r = w.newMessageRequest(tx.Session(), &wire.Message{
-			To: kept.GetTo(), Method: kept.GetMethod(), Payload: a.GetPayload(), Failure: kept.GetError().GetCode(), FailureText: kept.GetError().GetMessage(),
+			To:          kept.GetTo(),
+			Method:      kept.GetMethod(),
+			Payload:     a.GetPayload(),
+			Failure:     kept.GetError().GetCode(),
+			FailureText: kept.GetError().GetMessage(),
 		}, false)
 		client, exists = r.messageClient(), r.outcome == nil
 	case hook:
@@ -125,7 +133,11 @@ func (w *Worker) runKeptFailure(tx *handler.Tx, a *wire.Timer, hook bool) error 
 	default:
 		client = r.aimAtAlarm(a, state, nil)
 		if !a.GetId().BelongsToApp() && !w.canRunAlarm(a) {
-			return wire.Errorf(wire.Code_UNKNOWN_METHOD, "the session's owner has no handler for %q: deploy a build that has it", a.GetId().Label())
+			return wire.Errorf(
+				wire.Code_UNKNOWN_METHOD,
+				"the session's owner has no handler for %q: deploy a build that has it",
+				a.GetId().Label(),
+			)
 		}
 	}
 	if !exists {

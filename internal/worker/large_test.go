@@ -119,7 +119,9 @@ func (c *client) attachAfter(worker string, isFresh bool, pushAck uint64) {
 
 // failOver gives the session to the worker "b".
 func (x *largeWorld) failOver() {
-	x.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: x.workers["a"].Incarnation()}}})
+	x.must(
+		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: x.workers["a"].Incarnation()}}},
+	)
 	if _, err := (peers{x.world}).Assign(context.Background(), "s"); err != nil {
 		x.t.Fatal(err)
 	}
@@ -149,7 +151,12 @@ func (x *largeWorld) measureRequests(pushAck uint64) map[string]cost {
 		now := x.total()
 		costs[name], before = cost{now.rows - before.rows, now.bytes - before.bytes}, now
 	}
-	wantOutcomes(x.t.(*testing.T), <-x.sendFromNode("a", "a", &wire.CallReq{Query: &wire.NodeCall{Seq: 1, Method: "get", Payload: []byte("key000007")}}), wire.Code_OK, "old")
+	wantOutcomes(
+		x.t.(*testing.T),
+		<-x.sendFromNode("a", "a", &wire.CallReq{Query: &wire.NodeCall{Seq: 1, Method: "get", Payload: []byte("key000007")}}),
+		wire.Code_OK,
+		"old",
+	)
 	note("a query of the inactive session")
 	c := x.join("a", pushAck)
 	note("the first attach")
@@ -386,7 +393,10 @@ func TestAttachAfterEviction(t *testing.T) {
 	header := func(window *wire.ClientWindow) *wire.SessionRow {
 		return &wire.SessionRow{PushNext: 1, Clients: []*wire.ClientWindow{window}}
 	}
-	a := newActivation(header(&wire.ClientWindow{Client: []byte("c"), Last: 1, Replies: []*wire.CachedReply{{Reply: &wire.Reply{Seq: 1}}}}), 1)
+	a := newActivation(
+		header(&wire.ClientWindow{Client: []byte("c"), Last: 1, Replies: []*wire.CachedReply{{Reply: &wire.Reply{Seq: 1}}}}),
+		1,
+	)
 	a.adoptHeader(header(&wire.ClientWindow{Client: []byte("c"), Last: 1}), 2)
 	if len(a.windows["c"].replies) != 1 {
 		t.Error("the client's reply is gone")
@@ -426,7 +436,14 @@ func TestLayeredKeys(t *testing.T) {
 			}
 			return list
 		}
-		if got, want := read(handler.Layered[recentChange]{Changes: &recent.latest, Older: &replica}), read(&all); !slices.Equal(got, want) {
+		if got, want := read(
+			handler.Layered[recentChange]{Changes: &recent.latest, Older: &replica},
+		), read(
+			&all,
+		); !slices.Equal(
+			got,
+			want,
+		) {
 			t.Fatalf("%q, want %q", got, want)
 		}
 		recent.dropUpTo(uint64(len(changes)))

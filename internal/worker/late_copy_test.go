@@ -54,7 +54,11 @@ func TestLateCopyOfARefusedNodeCall(t *testing.T) {
 	w := newWorld(t, "a", "b")
 	w.open("a", "s", false)
 	send := func(again bool) wire.Code {
-		resp := <-w.sendFromNode("b", "a", &wire.CallReq{Calls: []*wire.NodeCall{{Seq: 1, Method: "put", Payload: []byte("k=v"), Again: again}}})
+		resp := <-w.sendFromNode(
+			"b",
+			"a",
+			&wire.CallReq{Calls: []*wire.NodeCall{{Seq: 1, Method: "put", Payload: []byte("k=v"), Again: again}}},
+		)
 		return append(resp.GetReplies(), resp.GetRefusal())[0].GetCode()
 	}
 	w.setBudget(1)

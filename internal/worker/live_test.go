@@ -113,9 +113,19 @@ func TestLiveStateRefused(t *testing.T) {
 		calls []string
 	}{
 		{"error", func(a *liveApp) { a.freeze = func() error { return errors.New("busy") } }, wire.Code_HANDLER_ERROR, nil},
-		{"typed error", func(a *liveApp) { a.freeze = func() error { return wire.Errorf(wire.Code_OVERLOADED, "busy") } }, wire.Code_OVERLOADED, nil},
+		{
+			"typed error",
+			func(a *liveApp) { a.freeze = func() error { return wire.Errorf(wire.Code_OVERLOADED, "busy") } },
+			wire.Code_OVERLOADED,
+			nil,
+		},
 		{"panic", func(a *liveApp) { a.freeze = func() error { panic("on purpose") } }, wire.Code_HANDLER_PANIC, nil},
-		{"too large", func(a *liveApp) { a.size = wire.LiveBytesMax + 1 }, wire.Code_SNAPSHOT_TOO_LARGE, []string{"freeze one", "resume \x00\x00\x00\x00\x00\x00\x00\x00 true"}},
+		{
+			"too large",
+			func(a *liveApp) { a.size = wire.LiveBytesMax + 1 },
+			wire.Code_SNAPSHOT_TOO_LARGE,
+			[]string{"freeze one", "resume \x00\x00\x00\x00\x00\x00\x00\x00 true"},
+		},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {

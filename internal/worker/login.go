@@ -108,9 +108,16 @@ func (h loginHooks) Authorize(ctx context.Context, session string, user login.Us
 		return a, wire.Errorf(wire.Code_UNAVAILABLE, "this node cannot read the session's state version: try another node")
 	}
 	replica.session.AddWork(row)
-	a = login.Answer{Login: &wire.Login{Expulsions: row.GetExpulsions().GetCount(), Recovery: row.GetRecovery()}, FirstEpoch: row.GetFirstEpoch(), Change: row.GetChange()}
+	a = login.Answer{
+		Login:      &wire.Login{Expulsions: row.GetExpulsions().GetCount(), Recovery: row.GetRecovery()},
+		FirstEpoch: row.GetFirstEpoch(),
+		Change:     row.GetChange(),
+	}
 	return a, h.run(ctx, row, contents{Ordered: replica.keys(), replica: replica}, user.Name, func(v *handler.View) error {
-		permission, err := h.w.app.Authorize(v, handler.SessionInfo{Opener: row.GetIdentity(), StateVersion: row.GetStateVersion(), Claims: []byte(user.Claims)})
+		permission, err := h.w.app.Authorize(
+			v,
+			handler.SessionInfo{Opener: row.GetIdentity(), StateVersion: row.GetStateVersion(), Claims: []byte(user.Claims)},
+		)
 		if err == nil && permission > wire.Permission_PERMISSION_CLOSE {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "a login gives at most the permission close")
 		}
@@ -120,12 +127,22 @@ func (h loginHooks) Authorize(ctx context.Context, session string, user login.Us
 }
 
 func (h loginHooks) AuthorizeOpen(ctx context.Context, session string, user login.User) (ttl time.Duration, err error) {
-	err = h.run(ctx, &wire.SessionRow{Id: session, PushNext: 1}, contents{Ordered: state.Empty{}}, user.Name, func(v *handler.View) (err error) {
-		if ttl, err = h.w.app.AuthorizeOpen(v, []byte(user.Claims)); err == nil && ttl != 0 && !wire.IsValidTTL(uint64(ttl/time.Microsecond)) {
-			return wire.ErrBadTTL
-		}
-		return err
-	})
+	err = h.run(
+		ctx,
+		&wire.SessionRow{Id: session, PushNext: 1},
+		contents{Ordered: state.Empty{}},
+		user.Name,
+		func(v *handler.View) (err error) {
+			if ttl, err = h.w.app.AuthorizeOpen(
+				v,
+				[]byte(user.Claims),
+			); err == nil && ttl != 0 &&
+				!wire.IsValidTTL(uint64(ttl/time.Microsecond)) {
+				return wire.ErrBadTTL
+			}
+			return err
+		},
+	)
 	return ttl, err
 }
 
@@ -143,7 +160,11 @@ func (h loginHooks) run(ctx context.Context, row *wire.SessionRow, c contents, u
 		return hook(&view)
 	}()
 	switch code := wire.CodeOf(err); {
-	case err == nil, err == handler.ErrNoAuthorizer, code == wire.Code_NO_APP, code == wire.Code_APPLICATION_ERROR, code == wire.Code_UPGRADE_FAILED:
+	case err == nil,
+		err == handler.ErrNoAuthorizer,
+		code == wire.Code_NO_APP,
+		code == wire.Code_APPLICATION_ERROR,
+		code == wire.Code_UPGRADE_FAILED:
 		return err
 	case code.RefusesCredentials():
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "%s", errorMessage(err))

@@ -31,7 +31,14 @@ func newLoginWorld(t *testing.T, names ...string) (*world, *atomic.Int64) {
 func (w *world) logIn(worker string, g *wire.Grant, listen bool) *client {
 	c := w.newClient("s", nil)
 	c.who.Grant = g
-	c.serve(worker, &wire.ClientFrame{Kind: &wire.ClientFrame_Attach{Attach: &wire.AttachReq{Session: "s", Instance: c.instance, Login: true, Fresh: true, Listen: listen}}})
+	c.serve(
+		worker,
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Attach{
+				Attach: &wire.AttachReq{Session: "s", Instance: c.instance, Login: true, Fresh: true, Listen: listen},
+			},
+		},
+	)
 	return c
 }
 

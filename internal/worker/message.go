@@ -56,7 +56,16 @@ func (src messageSource) offer(b *batch) {
 // newMessageRequest returns the request that runs a message's handler or hook. expiring reports
 // whether the announcement of an expiry still holds.
 func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring bool) *request {
-	r := &request{origin: handler.FromMessage, internal: true, seq: m.GetId(), cause: m.GetCause(), method: m.GetMethod(), payload: m.GetPayload(), event: &event{peer: m.GetFrom()}, traceparent: m.GetTraceparent()}
+	r := &request{
+		origin:      handler.FromMessage,
+		internal:    true,
+		seq:         m.GetId(),
+		cause:       m.GetCause(),
+		method:      m.GetMethod(),
+		payload:     m.GetPayload(),
+		event:       &event{peer: m.GetFrom()},
+		traceparent: m.GetTraceparent(),
+	}
 	switch {
 	case m.GetExpiresUs() != 0:
 		r.origin, r.method = handler.FromExpiry, "OnExpiry"
@@ -64,7 +73,10 @@ func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring boo
 			r.outcome = &wire.Reply{}
 		}
 	case m.GetFailure() != wire.Code_OK:
-		r.origin, r.event = handler.FromUndeliverable, &event{peer: m.GetTo(), err: &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()}}
+		r.origin, r.event = handler.FromUndeliverable, &event{
+			peer: m.GetTo(),
+			err:  &wire.Error{Code: m.GetFailure(), Message: m.GetFailureText()},
+		}
 		if r.event.inApp = w.app.AppHooks(session).Takes(r.origin); !r.event.inApp && !w.app.Hooks().Undeliverable {
 			r.outcome = handler.ErrorReply(handler.ErrNoFailureHook)
 		}
@@ -127,10 +139,26 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Rep
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error("the expiry hook failed", "session", session, "code", reply.GetCode().Label(), "err", reply.GetMessage())
 	case m.GetFailure() != wire.Code_OK && isMissingHook(reply):
-		w.cfg.Logger.Error("a message has returned, and the application has neither Mux.OnUndeliverable nor onFailure", "session", session, "to", m.GetTo(), "method", m.GetMethod())
+		w.cfg.Logger.Error(
+			"a message has returned, and the application has neither Mux.OnUndeliverable nor onFailure",
+			"session",
+			session,
+			"to",
+			m.GetTo(),
+			"method",
+			m.GetMethod(),
+		)
 	case m.GetFailure() != wire.Code_OK && failed:
 		w.counters.add(HookFailed)
-		w.cfg.Logger.Error("the hook for undeliverable messages failed", "session", session, "code", reply.GetCode().Label(), "err", reply.GetMessage())
+		w.cfg.Logger.Error(
+			"the hook for undeliverable messages failed",
+			"session",
+			session,
+			"code",
+			reply.GetCode().Label(),
+			"err",
+			reply.GetMessage(),
+		)
 	case m.GetExpiresUs() != 0 || m.GetFailure() != wire.Code_OK:
 	case failed:
 		w.counters.add(MessageReturned)
@@ -145,6 +173,18 @@ func (w *Worker) reportDroppedMessage(e store.Event) {
 	m := e.Message
 	if e.Worker == w.cfg.ID && w.Incarnation() != 0 {
 		w.counters.add(MessageDropped)
-		w.cfg.Logger.Error("an undeliverable message is dropped", "from", m.GetFrom(), "to", m.GetTo(), "method", m.GetMethod(), "code", m.GetFailure().Label(), "err", m.GetFailureText())
+		w.cfg.Logger.Error(
+			"an undeliverable message is dropped",
+			"from",
+			m.GetFrom(),
+			"to",
+			m.GetTo(),
+			"method",
+			m.GetMethod(),
+			"code",
+			m.GetFailure().Label(),
+			"err",
+			m.GetFailureText(),
+		)
 	}
 }

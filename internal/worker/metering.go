@@ -76,7 +76,13 @@ func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error
 	}
 	kind, name := r.meterName()
 	w.cfg.Meter.RecordRun(meter.Run{
-		Session: run.fence.Session, Kind: kind, Method: name, Known: isKnownMethod(r), Took: now - run.began, Bytes: len(r.payload) + len(reply), Code: code,
+		Session: run.fence.Session,
+		Kind:    kind,
+		Method:  name,
+		Known:   isKnownMethod(r),
+		Took:    now - run.began,
+		Bytes:   len(r.payload) + len(reply),
+		Code:    code,
 	})
 }
 
@@ -97,7 +103,16 @@ func (b *batch) recordCutOff(code wire.Code) {
 }
 
 func recordCutOff(cfg *Config, f handler.Fence, method meter.Method, began time.Duration, why string) {
-	cfg.Meter.RecordCutOff(meter.CutOff{At: cfg.Clock.Wall(), Session: f.Session, Identity: f.Identity, Method: method, Ran: cfg.Clock.Now() - began, Why: why})
+	cfg.Meter.RecordCutOff(
+		meter.CutOff{
+			At:       cfg.Clock.Wall(),
+			Session:  f.Session,
+			Identity: f.Identity,
+			Method:   method,
+			Ran:      cfg.Clock.Now() - began,
+			Why:      why,
+		},
+	)
 }
 
 // recordRun counts a query whose handler has returned.
@@ -108,7 +123,13 @@ func (rd *read) recordRun(took time.Duration, reply []byte, code wire.Code) {
 	r := rd.req
 	_, name := r.meterName()
 	rd.run.w.cfg.Meter.RecordRun(meter.Run{
-		Session: rd.run.fence.Session, Kind: meter.Query, Method: name, Known: r.hasHandler(), Took: took, Bytes: len(r.payload) + len(reply), Code: code,
+		Session: rd.run.fence.Session,
+		Kind:    meter.Query,
+		Method:  name,
+		Known:   r.hasHandler(),
+		Took:    took,
+		Bytes:   len(r.payload) + len(reply),
+		Code:    code,
 	})
 }
 

@@ -43,7 +43,8 @@ func (w *world) beginBatch(sessions ...string) *batchMove {
 	if err := b.to.Target().Prepare(&wire.PrepareReq{Migration: b.m, Batch: b.planned, Token: token}); err != nil {
 		w.t.Fatal(err)
 	}
-	resp, err := b.from.Source().Invite(&wire.InviteReq{Migration: b.m, Batch: b.planned, Token: token, Endpoint: &wire.Endpoint{Host: "x"}})
+	resp, err := b.from.Source().
+		Invite(&wire.InviteReq{Migration: b.m, Batch: b.planned, Token: token, Endpoint: &wire.Endpoint{Host: "x"}})
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -28,7 +28,11 @@ func TestSessionClosedMidMove(t *testing.T) {
 	ch := mv.sendSession(c)
 	c.frozen()
 	p := pivot.Next(t)
-	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource()}}})
+	w.must(
+		&wire.Command{
+			Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource()}},
+		},
+	)
 	p.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	warm.bye(wire.Code_MIGRATION_ENDED)
@@ -52,7 +56,13 @@ func TestSourceFencedMidMove(t *testing.T) {
 	c.frozen()
 	p := pivot.Next(t)
 	w.fence("a")
-	w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: mv.m.GetSourceEpoch(), Owner: w.workers["c"].selfAsOwner()}}})
+	w.must(
+		&wire.Command{
+			Kind: &wire.Command_Assign{
+				Assign: &wire.Assign{Session: "s", Replaces: mv.m.GetSourceEpoch(), Owner: w.workers["c"].selfAsOwner()},
+			},
+		},
+	)
 	p.Apply().Answer()
 	mv.failed(ch, wire.Code_MIGRATION_ENDED)
 	c.bye(wire.Code_RETRY)
@@ -318,7 +328,10 @@ func TestPrepareAfterTheEnd(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	w.forgotten("b")
-	if _, err := mv.from.Source().SendSession(context.Background(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
+	if _, err := mv.from.Source().
+		SendSession(context.Background(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(
+		err,
+	) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
 }

@@ -227,7 +227,11 @@ func TestWarmClientGoneBeforeThePivot(t *testing.T) {
 	warm := mv.invite(c)
 	warm.hangUp()
 	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
-	rig.ShortTimeout.Eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
+	rig.ShortTimeout.Eventually(
+		t,
+		"the target has noticed",
+		func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 },
+	)
 	mv.failed(mv.sendSession(c), wire.Code_CLIENT_CANNOT_REACH)
 	c.unfrozen()
 	c.ok(c.write("incr", "n"), "1")
@@ -246,7 +250,11 @@ func TestWarmClientGoneAtThePivot(t *testing.T) {
 	p := pivot.Next(t)
 	in := w.workers["b"].target.findOrRegisterIncoming(mv.m.GetId(), "")
 	warm.hangUp()
-	rig.ShortTimeout.Eventually(t, "the target has noticed", func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 })
+	rig.ShortTimeout.Eventually(
+		t,
+		"the target has noticed",
+		func() bool { clients, _ := in.listWarmClients(nil); return len(clients) == 0 },
+	)
 	p.Apply().Answer()
 	mv.moved(ch)
 	rig.ShortTimeout.Eventually(t, "detached", func() bool { return len(w.row("s").GetAttachments()) == 0 })

@@ -47,7 +47,8 @@ func (mv *move) invite(c *client) *client {
 	if err := mv.to.Target().Prepare(&wire.PrepareReq{Migration: mv.m, Attached: true}); err != nil {
 		mv.t.Fatal(err)
 	}
-	resp, err := mv.from.Source().Invite(&wire.InviteReq{Migration: mv.m, Token: mv.token[:], Endpoint: &wire.Endpoint{Host: "x"}, TargetName: "x"})
+	resp, err := mv.from.Source().
+		Invite(&wire.InviteReq{Migration: mv.m, Token: mv.token[:], Endpoint: &wire.Endpoint{Host: "x"}, TargetName: "x"})
 	if err != nil || len(resp.GetClients()) == 0 {
 		mv.t.Fatalf("%v %v", resp, err)
 	}
@@ -107,7 +108,11 @@ func (mv *move) moved(ch chan handed) {
 	if h.err != nil || h.resp.GetMigration().GetPhase() != wire.Phase_PHASE_PIVOTED {
 		mv.t.Fatalf("%v %v", h.resp, h.err)
 	}
-	if res := mv.w.must(&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{Migration: mv.m.GetId()}}}); res.GetMigration().GetPhase() != wire.Phase_PHASE_COMPLETED {
+	if res := mv.w.must(
+		&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{Migration: mv.m.GetId()}}},
+	); res.GetMigration().
+		GetPhase() !=
+		wire.Phase_PHASE_COMPLETED {
 		mv.t.Fatalf("%v", res)
 	}
 }

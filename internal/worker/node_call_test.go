@@ -100,7 +100,9 @@ func TestNodeCallAfterRefusedCall(t *testing.T) {
 			return len(s.calls) == len(done)
 		})
 	}
-	w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation()}}})
+	w.must(
+		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation()}}},
+	)
 	close(w.block)
 	wantOutcomes(t, <-done[0], wire.Code_CLIENT_GONE)
 	wantOutcomes(t, <-done[1], wire.Code_OK, "1", "2")
@@ -121,7 +123,11 @@ func TestNodeQueryOfFencedOwner(t *testing.T) {
 	case resp := <-done:
 		t.Fatalf("answered without a marker: %v", resp)
 	case marker := <-markers.Held():
-		w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}}})
+		w.must(
+			&wire.Command{
+				Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}},
+			},
+		)
 		marker.Apply().Answer()
 	}
 	wantOutcomes(t, <-done, wire.Code_RETRY)

@@ -183,7 +183,12 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 		return nil, err
 	}
 	last := rd.lastPush
-	return &wire.CallResp{Replies: []*wire.Reply{reply}, LastSeq: last.Seq, FirstEpoch: last.Life.FirstEpoch, Recovery: last.Life.Recovery}, nil
+	return &wire.CallResp{
+		Replies:    []*wire.Reply{reply},
+		LastSeq:    last.Seq,
+		FirstEpoch: last.Life.FirstEpoch,
+		Recovery:   last.Life.Recovery,
+	}, nil
 }
 
 // confirm reports whether the query's version was the session's latest when it was bound. At

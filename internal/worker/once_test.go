@@ -69,7 +69,11 @@ func TestRepliesAreKeptUntilAcknowledged(t *testing.T) {
 		c.request(seq, seq-1, "incr", "n")
 		c.ok(seq, fmt.Sprint(seq))
 	}
-	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 21, Prev: 20, Ack: 21, Method: "incr", Payload: []byte("n")}}})
+	c.send(
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 21, Prev: 20, Ack: 21, Method: "incr", Payload: []byte("n")}},
+		},
+	)
 	c.ok(21, "21")
 	if n := len(w.row("s").GetClients()[0].GetReplies()); n != 1 {
 		t.Fatalf("%d replies are kept", n)

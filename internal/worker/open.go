@@ -47,9 +47,20 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 		return
 	}
 	res, err := w.router.Open(w.ctx, &wire.OpenSession{
-		Session: f.GetSession(), Nonce: nonce, DeadlineUs: who.DeadlineUS, SecretHash: wire.HashSecret(f.GetSecret()), TtlUs: ttlOrDefault(f),
-		Shared: f.GetShared(), Disposable: f.GetDisposable(), Checked: !mayCloseOwn(grant), By: "client", Again: f.GetAgain(),
-		Identity: grant.GetIdentity(), Address: grant.GetAddress(), IssuedUs: grant.GetIssuedUs(), Token: who.Issuer,
+		Session:    f.GetSession(),
+		Nonce:      nonce,
+		DeadlineUs: who.DeadlineUS,
+		SecretHash: wire.HashSecret(f.GetSecret()),
+		TtlUs:      ttlOrDefault(f),
+		Shared:     f.GetShared(),
+		Disposable: f.GetDisposable(),
+		Checked:    !mayCloseOwn(grant),
+		By:         "client",
+		Again:      f.GetAgain(),
+		Identity:   grant.GetIdentity(),
+		Address:    grant.GetAddress(),
+		IssuedUs:   grant.GetIssuedUs(),
+		Token:      who.Issuer,
 	})
 	if err != nil {
 		if wire.CodeOf(err) != wire.Code_RETRY || who.Nonce != nil || !w.offerOtherID(link, errorMessage(err)) {
@@ -66,14 +77,26 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	}
 	switch code {
 	case wire.Code_OK:
-		req := &wire.AttachReq{Session: f.GetSession(), Instance: f.GetInstance(), Secret: f.GetSecret(), Fresh: true, Guest: f.GetGuest(), Tab: f.GetTab(), Grant: grant}
+		req := &wire.AttachReq{
+			Session:  f.GetSession(),
+			Instance: f.GetInstance(),
+			Secret:   f.GetSecret(),
+			Fresh:    true,
+			Guest:    f.GetGuest(),
+			Tab:      f.GetTab(),
+			Grant:    grant,
+		}
 		grant.FirstEpoch, grant.SecretVersion = row.GetFirstEpoch(), row.GetSecretVersion()
 		if !w.isOwner(row.GetOwner()) {
 			// The session is in another cell; this node drains; or this is a repeated Open
 			// whose first response was lost, and the session has or had an owner.
 			return w.handleAttach(link, req)
 		}
-		return w.attachLocally(link, req, &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true})
+		return w.attachLocally(
+			link,
+			req,
+			&wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true},
+		)
 	case wire.Code_STALE_INCARNATION:
 		w.fenceIfIncarnationEnded(w.Incarnation())
 	}

@@ -92,7 +92,11 @@ func TestEarlyCommitIsRefused(t *testing.T) {
 		done := w.sendFromNode("c", "a", &wire.CallReq{Calls: []*wire.NodeCall{{Seq: 1, Method: "blockget", Payload: []byte("n")}}})
 		synctest.Wait()
 		w.finishHandler()
-		w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation()}}})
+		w.must(
+			&wire.Command{
+				Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "b", Incarnation: w.workers["b"].Incarnation()}},
+			},
+		)
 		w.beginOvertime()
 		wantOutcomes(t, <-refused, wire.Code_CLIENT_GONE)
 		close(w.block)

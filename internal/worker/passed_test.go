@@ -13,7 +13,9 @@ func (w *world) closeHeld(p *memlog.Proposal, session string) {
 	w.t.Helper()
 	p.Apply()
 	row := w.row(session)
-	w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: session, Epoch: row.GetEpoch(), Owner: row.GetOwner()}}})
+	w.must(
+		&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: session, Epoch: row.GetEpoch(), Owner: row.GetOwner()}}},
+	)
 	w.log.Flush()
 	p.Answer()
 }

@@ -41,5 +41,6 @@ func checkMayCall(g *wire.Grant) error {
 // and its current secret. The member may also hold a pass for an earlier
 // secret, or for an earlier session of the same id.
 func (a *activation) matchesGrant(client string, g *wire.Grant) bool {
-	return g.GetIdentity() == a.clientIdentity(client) && g.Life().IsSameSession(a.life) && g.GetSecretVersion() == a.secretVersion && a.admitsLogin(g)
+	return g.GetIdentity() == a.clientIdentity(client) && g.Life().IsSameSession(a.life) && g.GetSecretVersion() == a.secretVersion &&
+		a.admitsLogin(g)
 }

@@ -175,7 +175,10 @@ func (s *session) updateMissingMembers(attached []handler.Member) {
 // join has failed is removed without a hook.
 func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
-		changes = append(changes, &wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}})
+		changes = append(
+			changes,
+			&wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}},
+		)
 	}
 	for _, e := range recorded.members {
 		switch m := handler.MemberOf(e); {
@@ -241,6 +244,18 @@ func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {
 	w := b.s.w
 	if err == nil && r.reply.GetCode() != wire.Code_OK {
 		w.counters.add(HookFailed)
-		w.cfg.Logger.Error("a hook failed", "hook", r.method, "session", b.s.id, "member", r.event.member.ID, "code", r.reply.GetCode().Label(), "err", r.reply.GetMessage())
+		w.cfg.Logger.Error(
+			"a hook failed",
+			"hook",
+			r.method,
+			"session",
+			b.s.id,
+			"member",
+			r.event.member.ID,
+			"code",
+			r.reply.GetCode().Label(),
+			"err",
+			r.reply.GetMessage(),
+		)
 	}
 }

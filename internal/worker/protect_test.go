@@ -66,7 +66,11 @@ func TestHostedRoomWaitsForAcknowledgements(t *testing.T) {
 	c := w.open("a", "s", true)
 	w.workers["a"].OccupiedRooms()[0].Host()
 	for seq, want := range []wire.Code{wire.Code_OK, wire.Code_REPLY_CACHE_FULL} {
-		c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: uint64(seq + 1), Prev: uint64(seq), Ack: 1, Method: "large"}}})
+		c.send(
+			&wire.ClientFrame{
+				Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: uint64(seq + 1), Prev: uint64(seq), Ack: 1, Method: "large"}},
+			},
+		)
 		if got := c.response(uint64(seq + 1)).GetCode(); got != want {
 			t.Fatalf("call %d has ended with %v, want %v", seq+1, got, want)
 		}

@@ -65,7 +65,9 @@ func (s *session) sendHiddenRun(att *attachment) bool {
 	if run.count > 1 {
 		h.inFlight, h.saved = append(h.inFlight, run), h.saved+run.count-1
 	}
-	_ = att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: run.last(), Epoch: s.act.epoch, Hidden: run.count}}})
+	_ = att.link.Send(
+		&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: run.last(), Epoch: s.act.epoch, Hidden: run.count}}},
+	)
 	return true
 }
 

@@ -60,7 +60,9 @@ func TestStandbyListenerResumesAfterItsAck(t *testing.T) {
 	for seq := range uint64(pushes) {
 		w.mustCallFromNode("a", "s", &wire.NodeCall{Seq: seq + 1, Method: "push"})
 	}
-	w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}}})
+	w.must(
+		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: w.workers["a"].Incarnation()}}},
+	)
 	w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
 		Session: "s", Replaces: member.epochSeen(), Owner: &wire.Owner{Worker: "b", Incarnation: w.workers["b"].Incarnation()},
 	}}})

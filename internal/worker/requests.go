@@ -126,9 +126,20 @@ func (s *session) abandonRequest(q *queue, r *request) {
 // the caller to run without the mutex.
 func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 	r := &request{
-		client: q.att.client, seq: f.GetSeq(), prev: f.GetPrev(), ack: f.GetAck(), pushAck: f.GetPushAck(),
-		attempt: f.GetAttempt(), again: f.GetAttempt() > 1, old: f.GetAttempt() > 2, confirmed: f.GetConfirmed(), method: f.GetMethod(), payload: f.GetPayload(),
-		traceparent: f.GetTraceparent(), internal: q.att.permission == wire.Permission_PERMISSION_INTERNAL, tab: q.att.authenticatedTab(),
+		client:      q.att.client,
+		seq:         f.GetSeq(),
+		prev:        f.GetPrev(),
+		ack:         f.GetAck(),
+		pushAck:     f.GetPushAck(),
+		attempt:     f.GetAttempt(),
+		again:       f.GetAttempt() > 1,
+		old:         f.GetAttempt() > 2,
+		confirmed:   f.GetConfirmed(),
+		method:      f.GetMethod(),
+		payload:     f.GetPayload(),
+		traceparent: f.GetTraceparent(),
+		internal:    q.att.permission == wire.Permission_PERMISSION_INTERNAL,
+		tab:         q.att.authenticatedTab(),
 	}
 	if us := f.GetTimeoutUs(); us > 0 && us < timeoutUSMax && r.method != wire.StreamCommitMethod {
 		r.caller.expires = s.w.cfg.Clock.Now() + time.Duration(us)*time.Microsecond
@@ -145,7 +156,15 @@ func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 		return s.admitQuery(q, r)
 	}
 	if q.att.listens {
-		s.sendResponse(q, r, &wire.Response{Code: wire.Code_NOT_READ_ONLY, Settled: true, Message: "a listener may only query: attach to the session to call it"})
+		s.sendResponse(
+			q,
+			r,
+			&wire.Response{
+				Code:    wire.Code_NOT_READ_ONLY,
+				Settled: true,
+				Message: "a listener may only query: attach to the session to call it",
+			},
+		)
 		return nil
 	}
 	s.admitWrite(q, r)

@@ -76,7 +76,15 @@ func (s *session) waitsForRoom(r *request, code wire.Code) bool {
 	t, now := s.retryOf(r.lane), s.w.cfg.Clock.Now()
 	if !t.waits {
 		t.waits, t.roomSince = true, now
-		s.w.cfg.Logger.Error("the writes of a handler were refused; it runs again until there is room", "session", s.id, "method", r.method, "why", refusalMessage(code))
+		s.w.cfg.Logger.Error(
+			"the writes of a handler were refused; it runs again until there is room",
+			"session",
+			s.id,
+			"method",
+			r.method,
+			"why",
+			refusalMessage(code),
+		)
 	}
 	return now-t.roomSince < r.policy.roomWait
 }

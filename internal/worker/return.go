@@ -51,7 +51,8 @@ func (s *session) takeOverAttachment(att *attachment, f *wire.AttachReq, loc *wi
 
 // hasRoleOf reports whether the log would judge the Attach of a as it has judged that of former.
 func (a *attachment) hasRoleOf(former *attachment) bool {
-	return a.authenticatedTab() == former.authenticatedTab() && a.guest == former.guest && (a.grant.GetLogin() == nil) == (former.grant.GetLogin() == nil)
+	return a.authenticatedTab() == former.authenticatedTab() && a.guest == former.guest &&
+		(a.grant.GetLogin() == nil) == (former.grant.GetLogin() == nil)
 }
 
 // detachAwaitedIfFull detaches the awaited clients of a session that has no place for a new client. s.mu is held.

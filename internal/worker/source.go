@@ -52,7 +52,12 @@ func (src *Source) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 
 func targetOf(req *wire.InviteReq) *wire.NodeInfo {
 	at := req.GetEndpoint()
-	return &wire.NodeInfo{Id: req.GetMigration().GetTarget().GetWorker(), Name: req.GetTargetName(), Host: at.GetHost(), UserPort: at.GetUserPort()}
+	return &wire.NodeInfo{
+		Id:       req.GetMigration().GetTarget().GetWorker(),
+		Name:     req.GetTargetName(),
+		Host:     at.GetHost(),
+		UserPort: at.GetUserPort(),
+	}
 }
 
 // inviteClients is Invite for one session.
@@ -267,7 +272,12 @@ func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if s.running != nil {
-			return wire.Errorf(wire.Code_OVERLOADED, "the handler of %q has not returned for %v", s.running.reqs[0].method, handler.FreezeGrace)
+			return wire.Errorf(
+				wire.Code_OVERLOADED,
+				"the handler of %q has not returned for %v",
+				s.running.reqs[0].method,
+				handler.FreezeGrace,
+			)
 		}
 		return wire.Errorf(wire.Code_OVERLOADED, "the log has not answered for %v", handler.FreezeGrace)
 	case <-src.w.ctx.Done():
@@ -352,7 +362,12 @@ func (s *session) connections() []*wire.Connection {
 // pivot won (H3). Until then the session stays frozen. It returns the
 // migration, or nil if the node is stopping.
 func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
-	return src.resumeOrDrop(s, f, m, &wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}})
+	return src.resumeOrDrop(
+		s,
+		f,
+		m,
+		&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}},
+	)
 }
 
 // resumeOrDrop ends a freeze: the session is served again if the log still gives it to this worker. Without an abort

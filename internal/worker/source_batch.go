@@ -43,7 +43,11 @@ func (src *Source) inviteToBatch(req *wire.InviteReq) *wire.InviteResp {
 	for _, planned := range req.GetBatch() {
 		id := planned.GetSession()
 		token := migrate.SessionToken(req.GetToken(), id)
-		clients, _ := src.inviteClients(migrate.PartOf(req.GetMigration(), id, planned.GetEpoch()), target, token[:]) // a session of another epoch stays
+		clients, _ := src.inviteClients(
+			migrate.PartOf(req.GetMigration(), id, planned.GetEpoch()),
+			target,
+			token[:],
+		) // a session of another epoch stays
 		for _, instance := range clients {
 			resp.Clients = append(resp.Clients, migrate.BatchClient(instance, id))
 		}
@@ -223,7 +227,12 @@ func (b *outgoingBatch) takeLiveStates() {
 // captureStates returns the batch's snapshot. Sessions that it cannot hold leave the batch.
 func (b *outgoingBatch) captureStates() *wire.ConnectionState {
 	w := b.src.w
-	batch := &wire.ConnectionState{Version: migrate.SnapshotVersion, ClusterId: w.cfg.ClusterID(), Migration: b.m.GetId(), Target: b.m.GetTarget().GetWorker()}
+	batch := &wire.ConnectionState{
+		Version:   migrate.SnapshotVersion,
+		ClusterId: w.cfg.ClusterID(),
+		Migration: b.m.GetId(),
+		Target:    b.m.GetTarget().GetWorker(),
+	}
 	b.keepIf(func(l *leavingSession) bool {
 		state := l.captureState()
 		if state != nil {

@@ -29,7 +29,13 @@ func (w *Worker) watchProgress() {
 		if w.progress.check(w.cfg.Clock.Now(), w.hasLease(w.Incarnation())) {
 			w.stallBegan.wakeAll()
 			sent, _ := w.sendClientsAway((*session).owesResponse)
-			w.cfg.Logger.Warn("the log does not answer: sending the clients that wait to other nodes", "limit", w.cfg.StallAfter, "clients", sent)
+			w.cfg.Logger.Warn(
+				"the log does not answer: sending the clients that wait to other nodes",
+				"limit",
+				w.cfg.StallAfter,
+				"clients",
+				sent,
+			)
 		}
 		if w.progress.needsProbe() {
 			w.probeLog()
@@ -87,7 +93,8 @@ func (w *Worker) sendClientsAway(isDue func(*session, *queue) bool) (sent, kept 
 
 // owesResponse reports whether a client waits for a response. s.mu is held.
 func (s *session) owesResponse(q *queue) bool {
-	return len(q.bySeq) > 0 || q.att.pendingQueries > 0 || q.leaving || slices.ContainsFunc(s.held, func(h held) bool { return h.att == q.att })
+	return len(q.bySeq) > 0 || q.att.pendingQueries > 0 || q.leaving ||
+		slices.ContainsFunc(s.held, func(h held) bool { return h.att == q.att })
 }
 
 // sendAway ends a client's stream because of a stall, and keeps its attachment. s.mu is held.

@@ -211,7 +211,14 @@ func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wir
 		link.Bye(wire.Code_NOT_OWNER, "attach at the owner")
 		return
 	}
-	sb := &standby{att: newAttachmentFromRequest(link, f), req: f, identity: f.GetGrant().GetIdentity(), renew: renew, owner: loc.GetOwner(), epoch: loc.GetEpoch()}
+	sb := &standby{
+		att:      newAttachmentFromRequest(link, f),
+		req:      f,
+		identity: f.GetGrant().GetIdentity(),
+		renew:    renew,
+		owner:    loc.GetOwner(),
+		epoch:    loc.GetEpoch(),
+	}
 	if f.GetEpoch() > 0 && f.GetEpoch() < loc.GetEpoch() && loc.GetValid() {
 		// The client has missed a change of owner. Keep its older epoch, so that
 		// followFailover attaches or redirects it at once.

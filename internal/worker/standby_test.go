@@ -38,7 +38,11 @@ func (w *world) assign(session, worker string) *wire.Result {
 func (w *world) assignAfter(session, worker string, processEnded bool) *wire.Result {
 	w.t.Helper()
 	return w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{
-		Session: session, Replaces: w.row(session).GetEpoch(), Owner: w.workers[worker].selfAsOwner(), Reason: "test", ProcessEnded: processEnded,
+		Session:      session,
+		Replaces:     w.row(session).GetEpoch(),
+		Owner:        w.workers[worker].selfAsOwner(),
+		Reason:       "test",
+		ProcessEnded: processEnded,
 	}}})
 }
 
@@ -46,8 +50,13 @@ func (w *world) assignAfter(session, worker string, processEnded bool) *wire.Res
 func (w *world) begun(session, from, to string) *wire.Migration {
 	w.t.Helper()
 	return w.must(&wire.Command{Kind: &wire.Command_Begin{Begin: &wire.BeginMigration{
-		Session: session, SourceEpoch: w.row(session).GetEpoch(), Source: w.workers[from].selfAsOwner(), Target: w.workers[to].selfAsOwner(),
-		Nonce: fresh(16), TokenHash: fresh(32), DeadlineUs: 1e9,
+		Session:     session,
+		SourceEpoch: w.row(session).GetEpoch(),
+		Source:      w.workers[from].selfAsOwner(),
+		Target:      w.workers[to].selfAsOwner(),
+		Nonce:       fresh(16),
+		TokenHash:   fresh(32),
+		DeadlineUs:  1e9,
 	}}}).GetMigration()
 }
 
@@ -251,7 +260,12 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 		return Spread{Members: time.Duration(spread.Load()), Listeners: 9 * time.Duration(spread.Load())}
 	}
 	c := w.newClient("s", fresh(32))
-	c.serve("a", &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance}}})
+	c.serve(
+		"a",
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance}},
+		},
+	)
 	first := c.attached().GetSuccessor().GetId()
 	second := map[string]string{"b": "c", "c": "b"}[first]
 	if second == "" {
@@ -272,7 +286,13 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 	again := w.register(first, was)
 	told(first, 0)
 	w.moved(first, again.GetEpoch(), "elsewhere")
-	if f := c.until("Successor", func(f *wire.ServerFrame) bool { return f.GetSuccessor() != nil }); f.GetSuccessor().GetNode().GetHost() != "elsewhere" {
+	if f := c.until(
+		"Successor",
+		func(f *wire.ServerFrame) bool { return f.GetSuccessor() != nil },
+	); f.GetSuccessor().
+		GetNode().
+		GetHost() !=
+		"elsewhere" {
 		t.Errorf("told %v", f)
 	}
 	spread.Store(int64(time.Second))

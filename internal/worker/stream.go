@@ -49,7 +49,11 @@ func (w *Worker) authenticateAndConnectStream(link Link, f *wire.StreamReq) (*st
 		return nil, streams.ErrFrozen
 	}
 	return w.streams.Connect(link, f, streams.Attachment{
-		Epoch: s.act.epoch, First: s.act.first, Since: s.act.streamsSince, Shared: s.act.isShared(), Identity: s.act.clientIdentity(q.att.name),
+		Epoch:    s.act.epoch,
+		First:    s.act.first,
+		Since:    s.act.streamsSince,
+		Shared:   s.act.isShared(),
+		Identity: s.act.clientIdentity(q.att.name),
 	})
 }
 

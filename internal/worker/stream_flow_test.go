@@ -139,8 +139,16 @@ func (f *flow) connect(c *client, worker string) {
 	f.c = &link
 	f.req.Token, f.req.Received, f.req.Read = c.at.GetStreamToken(), f.in.ExpectedOffset(), f.in.TakeAck()
 	req := wire.StreamReq{
-		Session: f.req.Session, Instance: f.req.Instance, Token: f.req.Token, Stream: f.req.Stream, Method: f.req.Method, Argument: f.req.Argument,
-		Opened: f.req.Opened, Born: f.req.Born, Received: f.req.Received, Read: f.req.Read,
+		Session:  f.req.Session,
+		Instance: f.req.Instance,
+		Token:    f.req.Token,
+		Stream:   f.req.Stream,
+		Method:   f.req.Method,
+		Argument: f.req.Argument,
+		Opened:   f.req.Opened,
+		Born:     f.req.Born,
+		Received: f.req.Received,
+		Read:     f.req.Read,
 	}
 	f.c.serve(worker, &wire.ClientFrame{Kind: &wire.ClientFrame_Stream{Stream: &req}})
 }
@@ -166,7 +174,13 @@ func (f *flow) pump() {
 		if !ok {
 			return
 		}
-		f.c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_StreamData{StreamData: &wire.StreamData{Offset: c.Offset, Payload: bytes.Clone(c.Data), Fin: c.Fin}}})
+		f.c.send(
+			&wire.ClientFrame{
+				Kind: &wire.ClientFrame_StreamData{
+					StreamData: &wire.StreamData{Offset: c.Offset, Payload: bytes.Clone(c.Data), Fin: c.Fin},
+				},
+			},
+		)
 	}
 }
 

@@ -342,7 +342,11 @@ func TestStreamMessagesAreNotTorn(t *testing.T) {
 	c := w.open("a", "s", false)
 	f := c.flow("a", "talk")
 	f.opened()
-	rig.ShortTimeout.Eventually(t, "the window is full", func() bool { return w.workers["a"].streams.Status("s").Streams[0].Writable < size })
+	rig.ShortTimeout.Eventually(
+		t,
+		"the window is full",
+		func() bool { return w.workers["a"].streams.Status("s").Streams[0].Writable < size },
+	)
 	mv := w.begin("s", "a", "b")
 	warm := mv.invite(c)
 	mv.moved(mv.sendSession(c))

@@ -91,7 +91,13 @@ func TestStreamsAreBounded(t *testing.T) {
 	f = d.flow("a", "stubborn")
 	f.opened()
 	for off := uint64(0); off <= bytestream.WindowBytes; off += bytestream.ChunkBytesMax {
-		f.c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_StreamData{StreamData: &wire.StreamData{Offset: off, Payload: make([]byte, bytestream.ChunkBytesMax)}}})
+		f.c.send(
+			&wire.ClientFrame{
+				Kind: &wire.ClientFrame_StreamData{
+					StreamData: &wire.StreamData{Offset: off, Payload: make([]byte, bytestream.ChunkBytesMax)},
+				},
+			},
+		)
 	}
 	f.bye(wire.Code_BAD_REQUEST)
 	close(w.block)

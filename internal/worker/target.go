@@ -330,7 +330,10 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 	}
 	for {
 		changed := in.changed.nextWake()
-		if clients, all := in.listWarmClients(req.GetClients()); all || in.isClosed() || late.Load() && in.isAnyClientWarm(req.GetClients()) {
+		if clients, all := in.listWarmClients(
+			req.GetClients(),
+		); all || in.isClosed() ||
+			late.Load() && in.isAnyClientWarm(req.GetClients()) {
 			return &wire.WarmResp{Clients: clients}, nil
 		}
 		select {
@@ -457,7 +460,9 @@ func (t *Target) rejectIncoming(in *incoming, code wire.Code) {
 		in.closed = true
 		t.releaseArrivalBytes(in)
 		for _, c := range in.warm {
-			_ = c.att.link.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Bounced{Bounced: &wire.Bounced{Migration: in.m.GetId(), Code: code}}})
+			_ = c.att.link.Send(
+				&wire.ServerFrame{Kind: &wire.ServerFrame_Bounced{Bounced: &wire.Bounced{Migration: in.m.GetId(), Code: code}}},
+			)
 			c.att.link.Bye(wire.Code_MIGRATION_ENDED, "the move was aborted: continue at the source")
 		}
 		in.changed.wakeAll()

@@ -17,7 +17,14 @@ func (in *incoming) addParts(req *wire.PrepareReq, clusterID []byte) {
 	parts := make(map[string]*incoming, len(req.GetBatch()))
 	for _, planned := range req.GetBatch() {
 		m := migrate.PartOf(in.m, planned.GetSession(), planned.GetEpoch())
-		m.TokenHash = migrate.HashToken(migrate.SessionToken(req.GetToken(), m.Session), clusterID, m.Session, m.SourceEpoch, m.Source, m.Target)
+		m.TokenHash = migrate.HashToken(
+			migrate.SessionToken(req.GetToken(), m.Session),
+			clusterID,
+			m.Session,
+			m.SourceEpoch,
+			m.Source,
+			m.Target,
+		)
 		parts[m.Session] = newIncoming(m)
 	}
 	in.mu.Lock()

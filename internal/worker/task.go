@@ -54,14 +54,29 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	countLoss := func(*wire.Result) {
 		if lost {
 			w.counters.add(TaskLost)
-			w.cfg.Logger.Warn("an attempt of a task timed out, or its node was lost", "session", b.s.id, "task", name, "key", key, "runner", run.alarm.GetAttempt().GetRunner().GetWorker())
+			w.cfg.Logger.Warn(
+				"an attempt of a task timed out, or its node was lost",
+				"session",
+				b.s.id,
+				"task",
+				name,
+				"key",
+				key,
+				"runner",
+				run.alarm.GetAttempt().GetRunner().GetWorker(),
+			)
 		}
 	}
 	if lost && state.GetAttempts()-state.GetLosses().GetExcused() >= limits.Attempts {
-		failure = handler.ErrorReply(wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()))
+		failure = handler.ErrorReply(
+			wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()),
+		)
 	}
 	if failure != nil {
-		state.Result, state.Checkpoint, state.CheckpointOutputs = &wire.Reply{Code: failure.GetCode(), Message: failure.GetMessage()}, nil, 0
+		state.Result, state.Checkpoint, state.CheckpointOutputs = &wire.Reply{
+			Code:    failure.GetCode(),
+			Message: failure.GetMessage(),
+		}, nil, 0
 		next.State, run.committed = state, countLoss
 		return write, nil
 	}
@@ -72,15 +87,36 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	next.State, next.AfterUs = state, microseconds(limits.Timeout+reportGrace)
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.OwnCell(), run.alarm.GetSet())}
 	if state.GetAttempts() > 1 {
-		write.Pushes = [][]byte{topic.EncodeOutput(name, topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true})}
+		write.Pushes = [][]byte{
+			topic.EncodeOutput(
+				name,
+				topic.Output{Key: key, Attempt: int(state.GetAttempts()), Index: state.GetCheckpointOutputs(), Discard: true},
+			),
+		}
 		write.Collections = keepDiscard(b.act.collections, wire.OutputList(name, key))
 	}
 	run.committed = func(res *wire.Result) {
 		countLoss(res)
 		w.cfg.Tasks.Start(handler.TaskAttempt{
-			Session: b.s.id, Name: name, Key: key, Policy: *limits, Traceparent: state.GetTraceparent(), Identity: b.act.opener, Epoch: b.act.epoch, Cause: state.GetCause(), Number: state.GetAttempts(),
-			Ref: &wire.AttemptRef{Task: next.GetId(), Token: next.GetAttempt().GetToken()}, Runner: b.act.owner, Index: res.GetPosition() >> store.PositionBits,
-			Losses: state.GetLosses(), Input: run.alarm.GetPayload(), Checkpoint: state.GetCheckpoint(), Outputs: state.GetCheckpointOutputs(),
+			Session:     b.s.id,
+			Name:        name,
+			Key:         key,
+			Policy:      *limits,
+			Traceparent: state.GetTraceparent(),
+			Identity:    b.act.opener,
+			Epoch:       b.act.epoch,
+			Cause:       state.GetCause(),
+			Number:      state.GetAttempts(),
+			Ref: &wire.AttemptRef{
+				Task:  next.GetId(),
+				Token: next.GetAttempt().GetToken(),
+			},
+			Runner:     b.act.owner,
+			Index:      res.GetPosition() >> store.PositionBits,
+			Losses:     state.GetLosses(),
+			Input:      run.alarm.GetPayload(),
+			Checkpoint: state.GetCheckpoint(),
+			Outputs:    state.GetCheckpointOutputs(),
 		})
 	}
 	return write, nil
@@ -101,7 +137,9 @@ func keepDiscard(collections []*wire.Collection, list string) []*wire.Collection
 	for _, l := range collections {
 		number := l.GetLast() + 1
 		if l.GetName() == list {
-			return []*wire.CollectionChange{{Name: list, List: true, Last: number, Items: []*wire.ItemChange{{Key: wire.ListKey(number), Push: 1}}}}
+			return []*wire.CollectionChange{
+				{Name: list, List: true, Last: number, Items: []*wire.ItemChange{{Key: wire.ListKey(number), Push: 1}}},
+			}
 		}
 	}
 	return nil

@@ -54,7 +54,15 @@ func (l timeLimit) recordExcess() {
 		kind = meter.Query
 	}
 	recordCutOff(&w.cfg, *l.fence, meter.Method{Kind: kind.String(), Name: name}, l.began, meter.TimeLimit)
-	w.cfg.Logger.Error("a handler exceeded its time limit; the session waits until it returns", "session", l.fence.Session, "method", l.r.method, "limit", w.cfg.HandlerTimeout)
+	w.cfg.Logger.Error(
+		"a handler exceeded its time limit; the session waits until it returns",
+		"session",
+		l.fence.Session,
+		"method",
+		l.r.method,
+		"limit",
+		w.cfg.HandlerTimeout,
+	)
 }
 
 // stop ends the limit when the handler has returned err, and logs a slow handler.

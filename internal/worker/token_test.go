@@ -49,10 +49,20 @@ func TestTokenRefusals(t *testing.T) {
 			mv.to.SetIncarnation(res.GetEpoch())
 		}, want: wire.Code_TOKEN_WRONG_TARGET},
 		{name: "epoch", change: func(r *wire.AttachReq) { r.Epoch += 5 }, want: wire.Code_TOKEN_WRONG_EPOCH},
-		{name: "replayed after the move", before: func(mv *move, c *client) { mv.invite(c); mv.moved(mv.sendSession(c)) }, want: wire.Code_TOKEN_USED},
+		{
+			name:   "replayed after the move",
+			before: func(mv *move, c *client) { mv.invite(c); mv.moved(mv.sendSession(c)) },
+			want:   wire.Code_TOKEN_USED,
+		},
 		{name: "revoked", before: func(mv *move, _ *client) { mv.abort() }, want: wire.Code_TOKEN_REVOKED},
 		{name: "revoked by the session's end", before: func(mv *move, _ *client) {
-			mv.w.must(&wire.Command{Kind: &wire.Command_Close{Close: &wire.CloseSession{Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource()}}})
+			mv.w.must(
+				&wire.Command{
+					Kind: &wire.Command_Close{
+						Close: &wire.CloseSession{Session: "s", Epoch: mv.m.GetSourceEpoch(), Owner: mv.m.GetSource()},
+					},
+				},
+			)
 		}, want: wire.Code_TOKEN_REVOKED},
 		{name: "expired", before: func(mv *move, _ *client) {
 			mv.w.log.pass(2 * time.Hour)

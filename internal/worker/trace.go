@@ -14,8 +14,17 @@ import (
 
 // spanKinds names the spans of requests by their origin.
 var spanKinds = [...]string{
-	handler.FromClient: "call", handler.FromNode: "call", handler.FromMessage: "message", handler.FromAlarm: "alarm", handler.FromAlarmFailure: "alarm_failure",
-	handler.FromUndeliverable: "undeliverable", handler.FromTaskResult: "task_result", handler.FromJoin: "join", handler.FromLeave: "leave", handler.FromExpiry: "expiry", handler.FromUpgrade: "upgrade",
+	handler.FromClient:        "call",
+	handler.FromNode:          "call",
+	handler.FromMessage:       "message",
+	handler.FromAlarm:         "alarm",
+	handler.FromAlarmFailure:  "alarm_failure",
+	handler.FromUndeliverable: "undeliverable",
+	handler.FromTaskResult:    "task_result",
+	handler.FromJoin:          "join",
+	handler.FromLeave:         "leave",
+	handler.FromExpiry:        "expiry",
+	handler.FromUpgrade:       "upgrade",
 }
 
 // requestSpan traces one run of a request. A write has the children "handler" and "commit". The methods
@@ -34,7 +43,11 @@ func (w *Worker) startSpan(kind string, r *request, f *handler.Fence) *requestSp
 		return nil
 	}
 	method := wire.Clip(r.method, wire.MethodBytesMax)
-	ctx, span := w.cfg.Tracer.Start(tracing.WithParent(context.Background(), r.traceparent), kind+" "+method, trace.WithSpanKind(trace.SpanKindServer))
+	ctx, span := w.cfg.Tracer.Start(
+		tracing.WithParent(context.Background(), r.traceparent),
+		kind+" "+method,
+		trace.WithSpanKind(trace.SpanKindServer),
+	)
 	r.caller.span = span // also if it is not sampled, so that the handler's own spans follow that decision
 	if !span.IsRecording() {
 		return nil

@@ -168,7 +168,8 @@ func TestTransferOfOneMessage(t *testing.T) {
 		t.Errorf("%d messages", l.calls)
 	}
 	// The director receives the connections that the clients had.
-	if list := h.resp.GetConnections(); len(list) != 1 || string(list[0].GetClient()) != string(c.instance) || list[0].GetAlpn() != "test/1" {
+	if list := h.resp.GetConnections(); len(list) != 1 || string(list[0].GetClient()) != string(c.instance) ||
+		list[0].GetAlpn() != "test/1" {
 		t.Errorf("connections %v", list)
 	}
 }

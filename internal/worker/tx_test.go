@@ -109,7 +109,8 @@ func TestApplicationErrors(t *testing.T) {
 		t.Helper()
 		r := c.response(seq)
 		err := &wire.Error{Code: r.GetCode(), Message: r.GetMessage()}
-		if !r.GetSettled() || !errors.Is(err, funds) || errors.Is(err, wire.AppError("other", "")) || err.Error() != "insufficient_funds: you have 3" {
+		if !r.GetSettled() || !errors.Is(err, funds) || errors.Is(err, wire.AppError("other", "")) ||
+			err.Error() != "insufficient_funds: you have 3" {
 			t.Fatalf("%v", r)
 		}
 	}

@@ -63,8 +63,14 @@ func (u *upgrade) refusal(s *session) *wire.Error {
 func (u *upgrade) offer(b *batch) {
 	w := b.s.w
 	r := &request{
-		work: u, lane: u, policy: &upgradePolicy,
-		origin: handler.FromUpgrade, method: "upgrade", seq: uint64(w.stateVersion), again: true, event: &event{stateVersion: b.act.stateVersion},
+		work:   u,
+		lane:   u,
+		policy: &upgradePolicy,
+		origin: handler.FromUpgrade,
+		method: "upgrade",
+		seq:    uint64(w.stateVersion),
+		again:  true,
+		event:  &event{stateVersion: b.act.stateVersion},
 	}
 	r.event.inApp = b.act.stateVersion >= w.stateVersion
 	if !r.event.inApp && !w.app.Hooks().Upgrade {
@@ -101,14 +107,42 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 	s.w.unupgraded.Add(s.id)
 	switch {
 	case wire.CodeOf(err) == wire.Code_BUDGET_EXCEEDED:
-		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "there is no room for the session's new state version: %s", refusalMessage(wire.Code_BUDGET_EXCEEDED))
+		u.failure = wire.Errorf(
+			wire.Code_UPGRADE_FAILED,
+			"there is no room for the session's new state version: %s",
+			refusalMessage(wire.Code_BUDGET_EXCEEDED),
+		)
 		s.w.cfg.Logger.Error("there is no room to upgrade a session; its handlers do not run until there is", "session", s.id)
 	case r.event.inApp:
-		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the migrate of the session's type has failed: see the logs of app and node, and call again later")
-		s.w.cfg.Logger.Error("the migrate of an app failed; the session's handlers do not run until it succeeds", "session", s.id, "err", err)
+		u.failure = wire.Errorf(
+			wire.Code_UPGRADE_FAILED,
+			"the migrate of the session's type has failed: see the logs of app and node, and call again later",
+		)
+		s.w.cfg.Logger.Error(
+			"the migrate of an app failed; the session's handlers do not run until it succeeds",
+			"session",
+			s.id,
+			"err",
+			err,
+		)
 	default:
-		u.failure = wire.Errorf(wire.Code_UPGRADE_FAILED, "the session's state could not be upgraded from version %d to %d: see the node's log, and call again later", b.act.stateVersion, s.w.stateVersion)
-		s.w.cfg.Logger.Error("the upgrade hook failed; the session's handlers do not run until it succeeds", "session", s.id, "from", b.act.stateVersion, "to", s.w.stateVersion, "err", err)
+		u.failure = wire.Errorf(
+			wire.Code_UPGRADE_FAILED,
+			"the session's state could not be upgraded from version %d to %d: see the node's log, and call again later",
+			b.act.stateVersion,
+			s.w.stateVersion,
+		)
+		s.w.cfg.Logger.Error(
+			"the upgrade hook failed; the session's handlers do not run until it succeeds",
+			"session",
+			s.id,
+			"from",
+			b.act.stateVersion,
+			"to",
+			s.w.stateVersion,
+			"err",
+			err,
+		)
 	}
 	s.w.counters.add(HookFailed)
 	s.keepActive() // so that the next call finds the failure and its pause

@@ -73,10 +73,16 @@ func newWorkWorld(t *testing.T, hooks handler.Hooks) *workWorld {
 		wk.sources = append(wk.sources, todoSource{})
 	}
 	// A worker with state version 0 opens the session.
-	res := w.must(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "old", Name: "old", Nonce: fresh(16)}}})
+	res := w.must(
+		&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "old", Name: "old", Nonce: fresh(16)}}},
+	)
 	w.must(&wire.Command{Kind: &wire.Command_Open{Open: &wire.OpenSession{
-		Session: "s", Nonce: fresh(16), SecretHash: wire.HashSecret(w.secret), TtlUs: microseconds(time.Hour), DeadlineUs: microseconds(time.Hour),
-		Owner: &wire.Owner{Worker: "old", Incarnation: res.GetEpoch()},
+		Session:    "s",
+		Nonce:      fresh(16),
+		SecretHash: wire.HashSecret(w.secret),
+		TtlUs:      microseconds(time.Hour),
+		DeadlineUs: microseconds(time.Hour),
+		Owner:      &wire.Owner{Worker: "old", Incarnation: res.GetEpoch()},
 	}}})
 	w.failOver("a")
 	return w
@@ -85,8 +91,18 @@ func newWorkWorld(t *testing.T, hooks handler.Hooks) *workWorld {
 // failOver fences the session's owner, and assigns the session to a worker.
 func (w *workWorld) failOver(to string) {
 	row := w.row("s")
-	w.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: row.GetOwner().GetWorker(), Incarnation: row.GetOwner().GetIncarnation()}}})
-	w.must(&wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: row.GetEpoch(), Owner: w.workers[to].selfAsOwner()}}})
+	w.must(
+		&wire.Command{
+			Kind: &wire.Command_FenceWorker{
+				FenceWorker: &wire.FenceWorker{Id: row.GetOwner().GetWorker(), Incarnation: row.GetOwner().GetIncarnation()},
+			},
+		},
+	)
+	w.must(
+		&wire.Command{
+			Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: "s", Replaces: row.GetEpoch(), Owner: w.workers[to].selfAsOwner()}},
+		},
+	)
 	w.owner = to
 	synctest.Wait()
 }
@@ -168,7 +184,11 @@ var workFaults = map[string]func(*workWorld, *memlog.Proposal){
 	"stale activation": func(w *workWorld, p *memlog.Proposal) {
 		row := w.row("s")
 		w.must(&wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{
-			Session: "s", Epoch: row.GetEpoch(), Owner: row.GetOwner(), Seen: row.GetChange(), Origin: &wire.Write_Hook{Hook: &wire.HookOrigin{}},
+			Session: "s",
+			Epoch:   row.GetEpoch(),
+			Owner:   row.GetOwner(),
+			Seen:    row.GetChange(),
+			Origin:  &wire.Write_Hook{Hook: &wire.HookOrigin{}},
 		}}})
 		p.Apply().Answer()
 	},

@@ -251,10 +251,33 @@ func New(cfg Config) *Worker {
 	w.successors.w, w.access.w, w.markers.w, w.wakeups.w = w, w, w, w
 	w.target = Target{w: w, incoming: make(map[incomingKey]*incoming)}
 	w.router = locate.New(w.ctx, locate.Config{
-		Self: w.selfAsOwner, Serving: w.isServing, View: cfg.View, Changed: w.changed.nextWake, CatchUp: cfg.CatchUp, Leader: cfg.Leader, Unused: cfg.Unused, Propose: w.proposeAndWait,
-		AwaitApplied: w.awaitReplica, Assign: cfg.Peers.Assign, Alive: cfg.Alive, Cells: cfg.Cells, Clock: cfg.Clock, Rand: cfg.Rand, Spawn: w.spawn,
+		Self:         w.selfAsOwner,
+		Serving:      w.isServing,
+		View:         cfg.View,
+		Changed:      w.changed.nextWake,
+		CatchUp:      cfg.CatchUp,
+		Leader:       cfg.Leader,
+		Unused:       cfg.Unused,
+		Propose:      w.proposeAndWait,
+		AwaitApplied: w.awaitReplica,
+		Assign:       cfg.Peers.Assign,
+		Alive:        cfg.Alive,
+		Cells:        cfg.Cells,
+		Clock:        cfg.Clock,
+		Rand:         cfg.Rand,
+		Spawn:        w.spawn,
 	})
-	w.logins = login.New(login.Config{Self: cfg.ID, View: cfg.View, Router: w.router, Hooks: loginHooks{w}, Peers: cfg.Logins, Open: w.openForLogin, Clock: cfg.Clock})
+	w.logins = login.New(
+		login.Config{
+			Self:   cfg.ID,
+			View:   cfg.View,
+			Router: w.router,
+			Hooks:  loginHooks{w},
+			Peers:  cfg.Logins,
+			Open:   w.openForLogin,
+			Clock:  cfg.Clock,
+		},
+	)
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}

@@ -70,7 +70,11 @@ func TestAcknowledgedReplyIsGone(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", false)
 	c.ok(c.write("incr", "n"), "1")
-	c.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 2, Prev: 1, Ack: 2, Method: "incr", Payload: []byte("n")}}})
+	c.send(
+		&wire.ClientFrame{
+			Kind: &wire.ClientFrame_Request{Request: &wire.Request{Seq: 2, Prev: 1, Ack: 2, Method: "incr", Payload: []byte("n")}},
+		},
+	)
 	c.ok(2, "2")
 	c.request(1, 0, "incr", "n")
 	if r := c.response(1); r.GetCode() != wire.Code_REPLY_GONE || !r.GetSettled() {

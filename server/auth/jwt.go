@@ -191,7 +191,11 @@ func readKeys(file string) (set jwt.VerificationKeySet, err error) {
 		set.Keys = append(set.Keys, key)
 	}
 	if len(set.Keys) == 0 {
-		return set, wire.Errorf(wire.Code_BAD_REQUEST, "%s has no public key: it must be a PEM file with blocks like -----BEGIN PUBLIC KEY-----", file)
+		return set, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"%s has no public key: it must be a PEM file with blocks like -----BEGIN PUBLIC KEY-----",
+			file,
+		)
 	}
 	return set, nil
 }

@@ -94,7 +94,12 @@ func TestTokensByKeyFile(t *testing.T) {
 	rig.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	for range 2 {
 		for signer, want := range map[*ecdsa.PrivateKey]wire.Code{key: wire.Code_NOT_AUTHORISED, next: wire.Code_OK} {
-			if _, err := authorize(t.Context(), server.AuthRequest{Resume: true, Credentials: []byte(token(t, signer, es, nil))}); wire.CodeOf(err) != want {
+			if _, err := authorize(
+				t.Context(),
+				server.AuthRequest{Resume: true, Credentials: []byte(token(t, signer, es, nil))},
+			); wire.CodeOf(
+				err,
+			) != want {
 				t.Errorf("after the rotation: %v, want %v", err, want)
 			}
 		}
@@ -157,7 +162,12 @@ func TestSessionIDs(t *testing.T) {
 		{"ada", []string{"lobby", "room-*"}, "room-7", true},
 		{"ada", []string{"lobby", "room-*"}, "lobby-2", false},
 	} {
-		text := token(t, key, jwt.SigningMethodES256, func(_ map[string]any, m jwt.MapClaims) { m["sub"], m["baton_sessions"] = c.subject, c.claim })
+		text := token(
+			t,
+			key,
+			jwt.SigningMethodES256,
+			func(_ map[string]any, m jwt.MapClaims) { m["sub"], m["baton_sessions"] = c.subject, c.claim },
+		)
 		r := server.AuthRequest{Credentials: []byte(text), Session: c.id}
 		if _, err := authorize(t.Context(), r); (err == nil) != c.want {
 			t.Errorf("%q with the claim %v opens %q: %v", c.subject, c.claim, c.id, err)

@@ -76,7 +76,9 @@ func (i *issuer) countFetches(fn func()) int {
 // expect checks the result for a token that key has signed under an id.
 func (i *issuer) expect(when, id string, key *ecdsa.PrivateKey, want wire.Code) {
 	i.t.Helper()
-	r := server.AuthRequest{Credentials: []byte(token(i.t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id }))}
+	r := server.AuthRequest{
+		Credentials: []byte(token(i.t, key, jwt.SigningMethodES256, func(h map[string]any, _ jwt.MapClaims) { h["kid"] = id })),
+	}
 	err := i.set.verify(i.t.Context(), r, func(keys jwt.Keyfunc) error { return new(claims).parse(r, keys, nil) })
 	if err != nil {
 		err = refusalOf(err)

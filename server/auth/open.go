@@ -33,12 +33,18 @@ func (o *openRule) check(r server.AuthRequest, user string, ofToken []string) er
 		return notAuthorised("the token does not let %q open the session %q: let the authorizeOpen of its type decide, by a login, "+
 			"or name the id in the claim baton_sessions or in --auth-sessions", user, r.Session)
 	case r.FeatureLevel == 0 || r.FeatureLevel >= generatedIDsLevel:
-		return notAuthorised("the token does not let %q open a session with a generated id: use the id of a session type that has authorizeOpen, "+
-			"or add %s to the claim baton_sessions or to --auth-sessions", user, GeneratedIDs)
+		return notAuthorised(
+			"the token does not let %q open a session with a generated id: use the id of a session type that has authorizeOpen, "+
+				"or add %s to the claim baton_sessions or to --auth-sessions",
+			user,
+			GeneratedIDs,
+		)
 	}
 	if o.log != nil {
 		o.warning.Do(func() {
-			o.log.Warn("users open sessions with generated ids, which will be refused after `baton upgrade finalize`: to allow them, add " + GeneratedIDs + " to --auth-sessions")
+			o.log.Warn(
+				"users open sessions with generated ids, which will be refused after `baton upgrade finalize`: to allow them, add " + GeneratedIDs + " to --auth-sessions",
+			)
 		})
 	}
 	return nil

@@ -133,7 +133,11 @@ func parseRedisUser(rules []string) (*redisUser, string) {
 			u.keys++
 		case rule == "+@all", rule == "allcommands":
 			u.commands = true
-		case strings.HasPrefix(rule, "&"), rule == "allchannels", rule == "resetchannels", rule == "sanitize-payload", rule == "-@all" && !u.commands:
+		case strings.HasPrefix(rule, "&"),
+			rule == "allchannels",
+			rule == "resetchannels",
+			rule == "sanitize-payload",
+			rule == "-@all" && !u.commands:
 		default:
 			return nil, fmt.Sprintf("the rule %s is not supported", rule)
 		}

@@ -44,7 +44,9 @@ const (
 	timeLayout = "20060102T150405Z"
 )
 
-var namePattern = regexp.MustCompile(`^` + NamePrefix + `(\d{8}T\d{6}Z)-([0-9a-f]+)-(\d+)(?:\.([a-z0-9-]+)\.([0-9a-f]{16}))?` + regexp.QuoteMeta(NameSuffix) + `$`)
+var namePattern = regexp.MustCompile(
+	`^` + NamePrefix + `(\d{8}T\d{6}Z)-([0-9a-f]+)-(\d+)(?:\.([a-z0-9-]+)\.([0-9a-f]{16}))?` + regexp.QuoteMeta(NameSuffix) + `$`,
+)
 
 // Info describes a backup by the parts of its name.
 type Info struct {
@@ -101,9 +103,19 @@ func List(ctx context.Context, t Target) ([]Info, error) {
 	}
 	slices.SortFunc(list, func(a, b Info) int {
 		if a.Cell != "" && b.Cell != "" {
-			return cmp.Or(cmp.Compare(a.ClusterID, b.ClusterID), a.Time.Compare(b.Time), cmp.Compare(a.Cell, b.Cell), cmp.Compare(a.Index, b.Index))
+			return cmp.Or(
+				cmp.Compare(a.ClusterID, b.ClusterID),
+				a.Time.Compare(b.Time),
+				cmp.Compare(a.Cell, b.Cell),
+				cmp.Compare(a.Index, b.Index),
+			)
 		}
-		return cmp.Or(cmp.Compare(a.ClusterID, b.ClusterID), cmp.Compare(a.Cell, b.Cell), cmp.Compare(a.Index, b.Index), a.Time.Compare(b.Time))
+		return cmp.Or(
+			cmp.Compare(a.ClusterID, b.ClusterID),
+			cmp.Compare(a.Cell, b.Cell),
+			cmp.Compare(a.Index, b.Index),
+			a.Time.Compare(b.Time),
+		)
 	})
 	return list, nil
 }

@@ -39,7 +39,11 @@ func ParsePublicKeys(texts ...string) (keys PublicKeys, err error) {
 	for i, text := range texts {
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "key %d is not a public key: use the text age1… that `baton snapshot keygen` prints", i+1)
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"key %d is not a public key: use the text age1… that `baton snapshot keygen` prints",
+				i+1,
+			)
 		}
 		keys = append(keys, parsed...)
 	}
@@ -120,7 +124,10 @@ func decrypt(r io.Reader, keys []PrivateKey, read func(io.Reader) error) error {
 	}
 	switch {
 	case errors.As(plain.err, new(*age.NoIdentityMatchError)):
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the backup was encrypted to another key, or its header is damaged: check --backup-key-file")
+		return wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"the backup was encrypted to another key, or its header is damaged: check --backup-key-file",
+		)
 	case plain.err != nil:
 		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the encrypted backup is damaged or incomplete (%w): use another backup", plain.err)
 	}

@@ -84,7 +84,9 @@ func WriteArchive(w io.Writer, set Set, open func(Info) (io.ReadCloser, error)) 
 		if err != nil {
 			return err
 		}
-		if err = archive.WriteHeader(&tar.Header{Name: b.Name(), Size: b.Bytes, Mode: 0o600, ModTime: b.Time, Format: tar.FormatGNU}); err == nil {
+		if err = archive.WriteHeader(
+			&tar.Header{Name: b.Name(), Size: b.Bytes, Mode: 0o600, ModTime: b.Time, Format: tar.FormatGNU},
+		); err == nil {
 			_, err = io.Copy(archive, r)
 		}
 		_ = r.Close()
@@ -101,7 +103,10 @@ func WriteArchive(w io.Writer, set Set, open func(Info) (io.ReadCloser, error)) 
 func ReadArchive(r io.Reader, visit func(Info, io.Reader) error) error {
 	const magicAt, magic = 257, "ustar" // in a tar header (POSIX.1-2017, pax)
 	buffered := bufio.NewReader(r)
-	if head, _ := buffered.Peek(magicAt + len(magic)); len(head) < magicAt || string(head[magicAt:]) != magic || string(head[:len("BATON")]) == "BATON" {
+	if head, _ := buffered.Peek(
+		magicAt + len(magic),
+	); len(head) < magicAt || string(head[magicAt:]) != magic ||
+		string(head[:len("BATON")]) == "BATON" {
 		return visit(Info{}, buffered)
 	}
 	for archive := tar.NewReader(buffered); ; {

@@ -33,7 +33,14 @@ func (e *eval) openEdit(key []byte, kind byte) (d *edit, ok bool) {
 	if f.ok && f.kind != kind {
 		return nil, false
 	}
-	d = &edit{found: f, finder: e.finderFor(key, f), size: len(f.value), fields: f.count, former: map[string]string{}, places: map[string]int{}}
+	d = &edit{
+		found:  f,
+		finder: e.finderFor(key, f),
+		size:   len(f.value),
+		fields: f.count,
+		former: map[string]string{},
+		places: map[string]int{},
+	}
 	if f.replaces {
 		d.charged = chargedBytesOf(f.row.rec)
 	}

@@ -21,14 +21,22 @@ func TestEvents(t *testing.T) {
 	}
 	w.write(lasting(op(set, "short", "v"), 5*second), op(set, "k", "v"), op(hset, "h", "f", "1"), op(sadd, "s", "m"))
 	want()
-	repeated := &wire.KeyWrite{Writer: 1, Seq: w.seq + 1, Ops: []*wire.KeyOp{op(del, "k"), op(del, "k"), op(publish, "news", "text"), op(hdel, "h", "f"), op(srem, "s", "m")}}
+	repeated := &wire.KeyWrite{
+		Writer: 1,
+		Seq:    w.seq + 1,
+		Ops:    []*wire.KeyOp{op(del, "k"), op(del, "k"), op(publish, "news", "text"), op(hdel, "h", "f"), op(srem, "s", "m")},
+	}
 	for range 2 {
 		if _, code := w.t.Apply(repeated, w.pos+1, w.now, room); code != wire.Code_OK {
 			t.Fatal(code)
 		}
 	}
 	want(Event{Deleted, "k", ""}, Event{Published, "news", "text"}, Event{Deleted, "h", ""}, Event{Deleted, "s", ""})
-	refused := &wire.KeyWrite{Writer: 1, Seq: w.seq + 2, Ops: []*wire.KeyOp{op(publish, "news", "text"), op(set, "k", strings.Repeat("v", 1000))}}
+	refused := &wire.KeyWrite{
+		Writer: 1,
+		Seq:    w.seq + 2,
+		Ops:    []*wire.KeyOp{op(publish, "news", "text"), op(set, "k", strings.Repeat("v", 1000))},
+	}
 	if _, code := w.t.Apply(refused, w.pos+2, w.now, 500); code != wire.Code_OK {
 		t.Fatal(code)
 	}

@@ -150,7 +150,8 @@ func (e *eval) runExpect(op *wire.KeyOp) *wire.KeyReply {
 		return needsWriteReply()
 	}
 	f := e.findKey(op.GetKey())
-	if f.ok != (op.GetFlags()&ExpectPresent != 0) || op.GetFlags()&ExpectUnchanged != 0 && e.lastChangeRevision(op.GetKey(), f) > uint64(op.GetNumber()) {
+	if f.ok != (op.GetFlags()&ExpectPresent != 0) ||
+		op.GetFlags()&ExpectUnchanged != 0 && e.lastChangeRevision(op.GetKey(), f) > uint64(op.GetNumber()) {
 		return noneReply()
 	}
 	return &wire.KeyReply{}

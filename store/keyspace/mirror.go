@@ -67,7 +67,13 @@ func Open(m Mirror) (t *Table, err error) {
 		return err == nil
 	})
 	h := &t.history
-	t.changed = &changes{keys: map[string]bool{}, writers: map[uint64]bool{}, firstRemoval: h.dropped, endRemoval: h.dropped + uint64(len(h.removals)), revision: h.revision}
+	t.changed = &changes{
+		keys:         map[string]bool{},
+		writers:      map[uint64]bool{},
+		firstRemoval: h.dropped,
+		endRemoval:   h.dropped + uint64(len(h.removals)),
+		revision:     h.revision,
+	}
 	t.changed.quotas, _ = t.Quotas()
 	return t, err
 }

@@ -147,7 +147,11 @@ func (d *finder) fieldOffsets() []int32 {
 func (d *finder) splice(from, to int, added []field) *finder {
 	old := d.fieldOffsets()
 	d.meter.spendWork(len(d.packed)/2 + 2*len(old))
-	s := &finder{meter: d.meter, packed: d.packed[:old[from]] + joinFields(added) + d.packed[old[to]:], packedFields: d.packedFields + from - to + len(added)}
+	s := &finder{
+		meter:        d.meter,
+		packed:       d.packed[:old[from]] + joinFields(added) + d.packed[old[to]:],
+		packedFields: d.packedFields + from - to + len(added),
+	}
 	s.begins = append(make([]int32, 0, len(old)+len(added)), old[:from]...)
 	next := old[from]
 	for _, f := range added {

@@ -77,7 +77,8 @@ func (s *scanner) matchRow(e *eval, r row) (key string, ok bool) {
 	e.spendWork(workKey)
 	db, key := SplitQualifiedKey(keyOf(r.rec))
 	expires := uint64At(r.rec, atExpires)
-	if db != s.db || !strings.HasPrefix(key, s.prefix) || expires != 0 && expires <= e.clock || s.kind != "" && s.kind != kindNames[r.rec[0]] {
+	if db != s.db || !strings.HasPrefix(key, s.prefix) || expires != 0 && expires <= e.clock ||
+		s.kind != "" && s.kind != kindNames[r.rec[0]] {
 		return "", false
 	}
 	e.spendWork(MatchGlobWork(s.pattern, key))

@@ -205,7 +205,11 @@ func (t *Table) UsedBytes() uint64 { return t.used }
 // Snapshot returns a read-only snapshot of the table. Its cost depends on the writers' unacknowledged
 // answers, not on the number of keys.
 func (t *Table) Snapshot() *Table {
-	c := &Table{contents: contents{rows: t.rows.Copy(), sum: t.sum, used: t.used}, history: t.history, writers: make(map[uint64]*writer, len(t.writers))}
+	c := &Table{
+		contents: contents{rows: t.rows.Copy(), sum: t.sum, used: t.used},
+		history:  t.history,
+		writers:  make(map[uint64]*writer, len(t.writers)),
+	}
 	c.history.latest = nil
 	for id, w := range t.writers {
 		c.writers[id] = w.clone()
@@ -243,7 +247,14 @@ func asRowVisitor(fn func(*wire.KeyRow) bool) func(row) bool {
 // LoadRow adds a key from a snapshot. It reports false if the key exists already, exceeds the size
 // limits, or has malformed fields.
 func (t *Table) LoadRow(p *wire.KeyRow) bool {
-	i := item{kind: kindString, expires: p.GetExpiresUs(), ttl: p.GetTtlUs(), revision: p.GetRevision(), key: string(p.GetKey()), value: string(p.GetValue())}
+	i := item{
+		kind:     kindString,
+		expires:  p.GetExpiresUs(),
+		ttl:      p.GetTtlUs(),
+		revision: p.GetRevision(),
+		key:      string(p.GetKey()),
+		value:    string(p.GetValue()),
+	}
 	if p.GetAbsolute() {
 		i.flags |= flagAbsolute
 	}

@@ -115,7 +115,12 @@ func TestARepeatedWriteTakesEffectOnce(t *testing.T) {
 	}
 	w.want(op(get, "n"), value("7"))
 
-	if _, code := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: 3, Ack: 3, Ops: []*wire.KeyOp{op(del, "x")}}, 5, w.now, room); code != wire.Code_OK {
+	if _, code := w.t.Apply(
+		&wire.KeyWrite{Writer: 1, Seq: 3, Ack: 3, Ops: []*wire.KeyOp{op(del, "x")}},
+		5,
+		w.now,
+		room,
+	); code != wire.Code_OK {
 		t.Fatal(code)
 	}
 	if _, code := w.t.Apply(first, 6, w.now, room); code != wire.Code_REPLY_GONE {
@@ -206,7 +211,12 @@ func TestAnswersOfUsersAreBounded(t *testing.T) {
 	const shops = 10
 	seq := func(writer, seq uint64, user string, ops ...*wire.KeyOp) {
 		w.pos++
-		if _, code := w.t.Apply(&wire.KeyWrite{Writer: writer, Seq: seq, Ops: ops, User: []byte(user)}, w.pos, w.now, room); code != wire.Code_OK {
+		if _, code := w.t.Apply(
+			&wire.KeyWrite{Writer: writer, Seq: seq, Ops: ops, User: []byte(user)},
+			w.pos,
+			w.now,
+			room,
+		); code != wire.Code_OK {
 			t.Fatal(code)
 		}
 	}
@@ -649,7 +659,10 @@ func TestDrafts(t *testing.T) {
 	}
 	late := draft()
 	do(late, op(set, "none", "x"))
-	if replies, ok := d.StripConditionReplies(w.write(d.Write(nil)...)); !ok || len(replies) != d.Len() || !proto.Equal(replies[1], numberReply(3)) {
+	if replies, ok := d.StripConditionReplies(
+		w.write(d.Write(nil)...),
+	); !ok || len(replies) != d.Len() ||
+		!proto.Equal(replies[1], numberReply(3)) {
 		t.Fatalf("nothing changed, but the answers are %v", replies)
 	}
 	w.want(op(get, "a"), value("3"))
@@ -674,11 +687,47 @@ func TestAWritePacksItsChangesOnce(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	pick := func(list ...string) string { return list[rng.IntN(len(list))] }
 	kinds := []wire.KeyOpKind{
-		sadd, sadd, sadd, srem, srem, spop, smembers, wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, hset, hset, hset, hdel, hdel, hget,
-		wire.KeyOpKind_KEY_OP_KIND_HGETALL, wire.KeyOpKind_KEY_OP_KIND_HINCR, wire.KeyOpKind_KEY_OP_KIND_TYPE, wire.KeyOpKind_KEY_OP_KIND_COUNT,
-		wire.KeyOpKind_KEY_OP_KIND_RECORD, scan, get, set, del, ttl, expire, rename, flush,
-		lpush, lpush, lpush, lcut, lrange, lrem, zadd, zadd, zadd, zrem, zcut, zrange,
-		wire.KeyOpKind_KEY_OP_KIND_ZSCORE, wire.KeyOpKind_KEY_OP_KIND_ZRANK,
+		sadd,
+		sadd,
+		sadd,
+		srem,
+		srem,
+		spop,
+		smembers,
+		wire.KeyOpKind_KEY_OP_KIND_SISMEMBER,
+		hset,
+		hset,
+		hset,
+		hdel,
+		hdel,
+		hget,
+		wire.KeyOpKind_KEY_OP_KIND_HGETALL,
+		wire.KeyOpKind_KEY_OP_KIND_HINCR,
+		wire.KeyOpKind_KEY_OP_KIND_TYPE,
+		wire.KeyOpKind_KEY_OP_KIND_COUNT,
+		wire.KeyOpKind_KEY_OP_KIND_RECORD,
+		scan,
+		get,
+		set,
+		del,
+		ttl,
+		expire,
+		rename,
+		flush,
+		lpush,
+		lpush,
+		lpush,
+		lcut,
+		lrange,
+		lrem,
+		zadd,
+		zadd,
+		zadd,
+		zrem,
+		zcut,
+		zrange,
+		wire.KeyOpKind_KEY_OP_KIND_ZSCORE,
+		wire.KeyOpKind_KEY_OP_KIND_ZRANK,
 	}
 	whole, parts := New(), New()
 	for now := range uint64(5000) {

@@ -217,7 +217,12 @@ func (t *Table) evictWriter(cost func(*writer) int) {
 		byUser[w.user] += cost(w)
 	}
 	w := slices.MinFunc(slices.Collect(maps.Values(t.writers)), func(a, b *writer) int {
-		return cmp.Or(cmp.Compare(byUser[b.user], byUser[a.user]), cmp.Compare(a.user, b.user), cmp.Compare(a.used, b.used), cmp.Compare(a.id, b.id))
+		return cmp.Or(
+			cmp.Compare(byUser[b.user], byUser[a.user]),
+			cmp.Compare(a.user, b.user),
+			cmp.Compare(a.used, b.used),
+			cmp.Compare(a.id, b.id),
+		)
 	})
 	delete(t.writers, w.id)
 	t.changed.noteWriter(w)

@@ -241,6 +241,7 @@ func (c Cells) hasReleased(other *wire.CellRecord) bool {
 func (c Cells) CanRemove(id uint32) bool {
 	return c.hasReleased(c.Copy(id)) && !slices.ContainsFunc(c.List().GetMembers(), func(m *wire.CellMember) bool {
 		r := c.Copy(m.GetId())
-		return m.GetId() != c.ID() && m.GetState() != wire.CellState_CELL_STATE_NEW && !r.GetRetired() && !slices.Contains(r.GetReleased(), id)
+		return m.GetId() != c.ID() && m.GetState() != wire.CellState_CELL_STATE_NEW && !r.GetRetired() &&
+			!slices.Contains(r.GetReleased(), id)
 	})
 }

@@ -27,7 +27,11 @@ func (c Cells) Recovering() bool { return c.Row().GetRecovery() != nil }
 // credentials, because tokens, secrets and revocations are those of the backup until then (P7).
 func (c Cells) CheckServing() error {
 	if c.Recovering() {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "cell %s is recovering, and serves nothing until it has reconciled with all other cells: retry", c.Row().GetRecord().GetName())
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"cell %s is recovering, and serves nothing until it has reconciled with all other cells: retry",
+			c.Row().GetRecord().GetName(),
+		)
 	}
 	return nil
 }
@@ -58,7 +62,11 @@ func (c Cells) Report(to uint32) *wire.CellReport {
 	}
 	return &wire.CellReport{
 		Record: &wire.CellRecord{
-			Id: own.GetId(), Slots: own.GetSlots(), Generation: own.GetGeneration(), Outgoing: own.GetOutgoing(), Incoming: own.GetIncoming(),
+			Id:          own.GetId(),
+			Slots:       own.GetSlots(),
+			Generation:  own.GetGeneration(),
+			Outgoing:    own.GetOutgoing(),
+			Incoming:    own.GetIncoming(),
 			RecoveredUs: own.GetRecoveredUs(),
 		},
 		Unreconciled: c.Unreconciled(), Highest: highest, ClockUs: c.OpenClockUS(), Imported: uint64(c.Imported()),

@@ -49,7 +49,10 @@ func ClampLease(us uint64) uint64 {
 
 // AuditRecords returns the audit records of a session, oldest first, or all records for the empty id.
 func (r *Reader) AuditRecords(session string) []*wire.OperatorAct {
-	return slices.DeleteFunc(slices.Clone(r.cluster.GetActs()), func(a *wire.OperatorAct) bool { return session != "" && a.GetSession() != session })
+	return slices.DeleteFunc(
+		slices.Clone(r.cluster.GetActs()),
+		func(a *wire.OperatorAct) bool { return session != "" && a.GetSession() != session },
+	)
 }
 
 // WallClock returns the record of the voters' wall clocks and of jumps, or nil if there is none yet.

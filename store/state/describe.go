@@ -69,8 +69,17 @@ func (r *Reader) Location(id string) *wire.Location {
 		return &wire.Location{Gone: r.MissingSessionCode(id), Cell: cell}
 	}
 	return &wire.Location{
-		Found: true, SecretHash: s.SecretHash, Owner: s.Owner.Proto(), Epoch: s.Epoch, Valid: r.IsValid(s.Owner), Cell: r.Cells().ID(),
-		FirstEpoch: s.FirstEpoch, Recovery: s.Recovery, SecretVersion: s.SecretVersion, Expulsions: s.Expulsions, Endpoint: r.Worker(s.Owner.Worker).GetEndpoint(),
+		Found:         true,
+		SecretHash:    s.SecretHash,
+		Owner:         s.Owner.Proto(),
+		Epoch:         s.Epoch,
+		Valid:         r.IsValid(s.Owner),
+		Cell:          r.Cells().ID(),
+		FirstEpoch:    s.FirstEpoch,
+		Recovery:      s.Recovery,
+		SecretVersion: s.SecretVersion,
+		Expulsions:    s.Expulsions,
+		Endpoint:      r.Worker(s.Owner.Worker).GetEndpoint(),
 	}
 }
 
@@ -97,20 +106,55 @@ func (r *Reader) Describe(s *Session) *wire.SessionRow {
 // describeHeader returns a partial row.
 func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 	p := &wire.SessionRow{
-		Id: s.ID, SecretHash: s.SecretHash, SecretVersion: s.SecretVersion, OpenNonce: s.Nonce, OpenDeadlineUs: s.OpenDeadlineUS,
-		Identity: s.Identity, Address: s.Address, TtlUs: s.TTLUS, Shared: s.Shared, FirstEpoch: s.FirstEpoch, Recovery: s.Recovery,
-		Token: s.Token, Disposable: s.Disposable, SlotGeneration: s.Opened.Generation, SlotRecord: s.Opened.Record, StateVersion: s.StateVersion,
-		Expulsions: s.Expulsions,
-		Owner:      s.Owner.Proto(), Epoch: s.Epoch, Migration: s.Migration, Change: s.Change, ExpiresUs: s.ExpiresUS, Closing: s.Closing,
-		AttachHigh: s.AttachHigh, Suspects: s.Suspects, SuspectsNumber: s.SuspectsNumber, Bytes: uint64(s.Bytes()), StateBytes: uint64(s.stateBytes),
-		PushNext: s.Pushes.Last + 1, OutboxPushes: uint32(s.Pushes.Outbox.Count), History: historyOf(r, s), Collections: s.Collections(), Partial: true,
+		Id:             s.ID,
+		SecretHash:     s.SecretHash,
+		SecretVersion:  s.SecretVersion,
+		OpenNonce:      s.Nonce,
+		OpenDeadlineUs: s.OpenDeadlineUS,
+		Identity:       s.Identity,
+		Address:        s.Address,
+		TtlUs:          s.TTLUS,
+		Shared:         s.Shared,
+		FirstEpoch:     s.FirstEpoch,
+		Recovery:       s.Recovery,
+		Token:          s.Token,
+		Disposable:     s.Disposable,
+		SlotGeneration: s.Opened.Generation,
+		SlotRecord:     s.Opened.Record,
+		StateVersion:   s.StateVersion,
+		Expulsions:     s.Expulsions,
+		Owner:          s.Owner.Proto(),
+		Epoch:          s.Epoch,
+		Migration:      s.Migration,
+		Change:         s.Change,
+		ExpiresUs:      s.ExpiresUS,
+		Closing:        s.Closing,
+		AttachHigh:     s.AttachHigh,
+		Suspects:       s.Suspects,
+		SuspectsNumber: s.SuspectsNumber,
+		Bytes:          uint64(s.Bytes()),
+		StateBytes:     uint64(s.stateBytes),
+		PushNext:       s.Pushes.Last + 1,
+		OutboxPushes:   uint32(s.Pushes.Outbox.Count),
+		History:        historyOf(r, s),
+		Collections:    s.Collections(),
+		Partial:        true,
 	}
 	for _, a := range s.Attachments {
 		p.Attachments = append(p.Attachments, &wire.Attachment{Number: a.Number, Client: []byte(a.Client)})
 	}
 	for _, w := range s.Windows {
 		p.Clients = append(p.Clients, &wire.ClientWindow{
-			Client: []byte(w.Client), Last: w.Last, Ack: w.Ack, PushAck: w.PushAck, Attached: w.Attached, Identity: w.Identity, Guest: w.Guest, Tab: w.Tab,
+			Client: []byte(
+				w.Client,
+			),
+			Last:     w.Last,
+			Ack:      w.Ack,
+			PushAck:  w.PushAck,
+			Attached: w.Attached,
+			Identity: w.Identity,
+			Guest:    w.Guest,
+			Tab:      w.Tab,
 		})
 	}
 	return p

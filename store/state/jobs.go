@@ -22,8 +22,11 @@ var Plans = table.Declare(&table.Table[wire.Job]{
 })
 
 var (
-	jobsByNonce = &table.Index[wire.Job]{ID: 70, Key: func(k table.Key, j *wire.Job) table.Key { return k.Text(string(j.GetNonce())).Uint(j.GetId()) }}
-	openJobs    = &table.Index[wire.Job]{ID: 71, Key: func(k table.Key, j *wire.Job) table.Key {
+	jobsByNonce = &table.Index[wire.Job]{
+		ID:  70,
+		Key: func(k table.Key, j *wire.Job) table.Key { return k.Text(string(j.GetNonce())).Uint(j.GetId()) },
+	}
+	openJobs = &table.Index[wire.Job]{ID: 71, Key: func(k table.Key, j *wire.Job) table.Key {
 		if !IsOpen(j) {
 			return nil
 		}

@@ -83,11 +83,15 @@ func (q Queues) Plus(other Queues) Queues {
 
 // HasRoom reports whether the sender may add messages of a size.
 func (q Queues) HasRoom(added Size) bool {
-	return !q.OfSender.Plus(added).Exceeds(wire.SendsMax, wire.SendBytesMax) && !q.OfAll.Plus(added).Exceeds(wire.InboxMax, wire.InboxBytesMax)
+	return !q.OfSender.Plus(added).Exceeds(wire.SendsMax, wire.SendBytesMax) &&
+		!q.OfAll.Plus(added).Exceeds(wire.InboxMax, wire.InboxBytesMax)
 }
 
 func (q queueSums) read(r *Reader, from, to string) Queues {
-	return Queues{queueSize(q.ofSender.Get(r, table.NewKey().Text(to).Tail(from))), queueSize(q.ofInbox.Get(r, table.NewKey().Text(to).Uint(0)))}
+	return Queues{
+		queueSize(q.ofSender.Get(r, table.NewKey().Text(to).Tail(from))),
+		queueSize(q.ofInbox.Get(r, table.NewKey().Text(to).Uint(0))),
+	}
 }
 
 // WaitingQueues returns the sizes of the messages that wait in the inbox of to.

@@ -46,7 +46,10 @@ func (p *ParcelReader) Read(c Cells, parcel *wire.Parcel, into *wire.ImportSessi
 			rows, more = table.Traveling(c.r, from, append(from[:len(from)-1:len(from)-1], 1), p.after, maxBytes-added)
 			into.Rows = append(into.Rows, wireRows(rows)...)
 		} else if rows, more = spaces[p.part-1].Page(c.r, p.after, maxBytes-added); len(rows) > 0 {
-			into.Pages = append(into.Pages, &wire.ParcelPage{Session: s.ID, Space: uint32(p.part - 1), Hash: spaces[p.part-1].Hash(), Rows: wireRows(rows)})
+			into.Pages = append(
+				into.Pages,
+				&wire.ParcelPage{Session: s.ID, Space: uint32(p.part - 1), Hash: spaces[p.part-1].Hash(), Rows: wireRows(rows)},
+			)
 		}
 		for _, row := range rows {
 			p.after, added = row.Key, added+len(row.Key)+len(row.Value)

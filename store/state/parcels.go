@@ -80,7 +80,10 @@ var (
 		Indexes: []*table.Index[exportedSession]{exportedByIdentity},
 		Sums:    []*table.Sum[exportedSession]{exportedCount, coldInExported},
 	})
-	exportedCount = &table.Sum[exportedSession]{ID: 84, Term: func(k table.Key, e *exportedSession) (table.Key, table.Counts) { return e.count(k) }}
+	exportedCount = &table.Sum[exportedSession]{
+		ID:   84,
+		Term: func(k table.Key, e *exportedSession) (table.Key, table.Counts) { return e.count(k) },
+	}
 
 	// imported holds the ids of the sessions that the incoming handoff has brought.
 	imported = table.Declare(&table.Table[handoffKey]{
@@ -196,8 +199,14 @@ func (c Cells) ExportedAfter(after string, limit int) (ids []string) {
 // NewParcel returns the parcel of a session, without header and target.
 func (r *Reader) NewParcel(s *Session) *wire.Parcel {
 	return &wire.Parcel{
-		Session: s.ID, Migration: s.Migration, Inbox: r.Inbox(s.ID, 0, -1), Outgoing: r.Cells().SentBy(s.ID), Revocations: r.SessionRevocations(s.ID),
-		TimeUs: r.TimeUS(), EntryTimeUs: r.EntryTimeUS(), Epochs: r.Epochs(),
+		Session:     s.ID,
+		Migration:   s.Migration,
+		Inbox:       r.Inbox(s.ID, 0, -1),
+		Outgoing:    r.Cells().SentBy(s.ID),
+		Revocations: r.SessionRevocations(s.ID),
+		TimeUs:      r.TimeUS(),
+		EntryTimeUs: r.EntryTimeUS(),
+		Epochs:      r.Epochs(),
 	}
 }
 

@@ -197,8 +197,14 @@ var (
 	lastPushesByOldest = &table.Index[lastPushes]{ID: 31, Key: func(k table.Key, p *lastPushes) table.Key {
 		return k.Uint(p.log.oldestUS).Uint(p.firstEpoch)
 	}}
-	historyOfSessions = &table.Sum[Session]{ID: 29, Term: func(k table.Key, s *Session) (table.Key, table.Counts) { return k, s.Pushes.historyBytes() }}
-	historyOfEnded    = &table.Sum[lastPushes]{ID: 32, Term: func(k table.Key, p *lastPushes) (table.Key, table.Counts) { return k, p.log.historyBytes() }}
+	historyOfSessions = &table.Sum[Session]{
+		ID:   29,
+		Term: func(k table.Key, s *Session) (table.Key, table.Counts) { return k, s.Pushes.historyBytes() },
+	}
+	historyOfEnded = &table.Sum[lastPushes]{
+		ID:   32,
+		Term: func(k table.Key, p *lastPushes) (table.Key, table.Counts) { return k, p.log.historyBytes() },
+	}
 )
 
 func (l *PushLog) historyBytes() table.Counts {

@@ -87,7 +87,10 @@ var (
 		}
 		return k.Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
-	allRecords = &table.Sum[Record]{ID: 46, Term: func(k table.Key, v *Record) (table.Key, table.Counts) { return k, table.Counts{1, int64(v.charge())} }}
+	allRecords = &table.Sum[Record]{
+		ID:   46,
+		Term: func(k table.Key, v *Record) (table.Key, table.Counts) { return k, table.Counts{1, int64(v.charge())} },
+	}
 )
 
 // scopeOf returns the first epoch of the session in which a credential's records hold, or 0 for all sessions of the id.

@@ -33,7 +33,8 @@ func (r *Reader) Revocation(session, identity string) *wire.Revocation {
 // Credentials of unknown age have issuedUS 0.
 func (r *Reader) Revoked(session, identity string, issuedUS int64) bool {
 	covers := func(v *wire.Revocation) bool { return v != nil && issuedUS <= v.GetIssuedUs() }
-	return r.RevocationCount() > 0 && (covers(r.Revocation(session, "")) || covers(r.Revocation("", identity)) || covers(r.Revocation(session, identity)))
+	return r.RevocationCount() > 0 &&
+		(covers(r.Revocation(session, "")) || covers(r.Revocation("", identity)) || covers(r.Revocation(session, identity)))
 }
 
 // Revocations returns up to limit records that follow the record of session and identity, ordered by session and then by

@@ -182,7 +182,8 @@ func IsValidHandoff(h *wire.Handoff) bool {
 func IsValidRecord(r *wire.CellRecord) bool {
 	settings := r.GetSettings()
 	return !slices.ContainsFunc(slices.Concat(r.GetSlots(), r.GetGiven()), func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }) &&
-		(r.GetOutgoing() == nil || IsValidHandoff(r.GetOutgoing())) && (r.GetIncoming() == nil || IsValidHandoff(r.GetIncoming())) &&
+		(r.GetOutgoing() == nil || IsValidHandoff(r.GetOutgoing())) &&
+		(r.GetIncoming() == nil || IsValidHandoff(r.GetIncoming())) &&
 		(settings == nil || IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust()) &&
 			settings.GetByteBudget() != 0 && settings.GetDiskBudget() != 0)
 }

@@ -39,7 +39,14 @@ var (
 	}}
 
 	sessionsOfOwner = &table.Sum[Session]{ID: 16, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
-		return k.Text(s.Owner.Worker).Uint(s.Owner.Incarnation).Uint(uint64(s.StateVersion)), table.Counts{1, one(s.HasAttachedClient()), int64(s.kept)}
+		return k.Text(s.Owner.Worker).
+				Uint(s.Owner.Incarnation).
+				Uint(uint64(s.StateVersion)),
+			table.Counts{
+				1,
+				one(s.HasAttachedClient()),
+				int64(s.kept),
+			}
 	}}
 	sessionsInSlot = &table.Sum[Session]{ID: 17, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
 		return k.Uint(uint64(wire.SlotOf(s.ID))), table.Counts{1}
@@ -105,7 +112,12 @@ type Counts struct {
 
 // Counts returns the sizes of the tables, in O(workers).
 func (r *Reader) Counts() Counts {
-	c := Counts{Migrating: int(migrationCounts.Get(r, nil)[0]), Jobs: r.OpenJobCount(), Owned: map[string]int{}, OwnedAttached: map[string]int{}}
+	c := Counts{
+		Migrating:     int(migrationCounts.Get(r, nil)[0]),
+		Jobs:          r.OpenJobCount(),
+		Owned:         map[string]int{},
+		OwnedAttached: map[string]int{},
+	}
 	for _, g := range r.ownerGroups() {
 		c.Sessions, c.Attached = c.Sessions+g.sessions, c.Attached+g.attached
 		if g.owner.isNobody() {
@@ -229,7 +241,14 @@ func (r *Reader) mergePage(p Page, x *table.Index[Session], match func(Owner) bo
 	var ids []string
 	for _, g := range r.ownerGroups() {
 		if omitted := g.countNewerThan(newest); match(g.owner) && omitted < g.sessions {
-			ids = appendPage(ids, p, r, x, g.owner.key(nil), func(id string) bool { return omitted == 0 || r.Header(id).StateVersion <= newest })
+			ids = appendPage(
+				ids,
+				p,
+				r,
+				x,
+				g.owner.key(nil),
+				func(id string) bool { return omitted == 0 || r.Header(id).StateVersion <= newest },
+			)
 		}
 	}
 	slices.Sort(ids)

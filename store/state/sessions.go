@@ -12,17 +12,38 @@ import (
 
 // Sessions holds the headers of the sessions, by slot and id. Commands reach them through Tx.Edit.
 var Sessions = table.Declare(&table.Table[Session]{
-	ID: 10, Name: "sessions",
-	Key: func(k table.Key, s *Session) table.Key { return SessionKey(k, s.ID) },
+	ID:   10,
+	Name: "sessions",
+	Key:  func(k table.Key, s *Session) table.Key { return SessionKey(k, s.ID) },
 	Code: func(s *Session, c *table.Coder) {
 		if key, ok := c.Decoding(); ok {
 			s.ID, _ = CutSessionKey(key)
 		}
 		s.code(c)
 	},
-	Valid: (*Session).isValid, Charge: (*Session).Bytes, Spaces: (*Session).Spaces, Hot: (*Session).hasCallers,
-	Indexes: []*table.Index[Session]{sessionsByOwner, sessionsInUse, sessionsByDue, sessionsByExpiry, idleSessions, sessionsWithFailures, sessionsByOldestPush, sessionsByIdentity},
-	Sums:    []*table.Sum[Session]{sessionsOfOwner, sessionsInSlot, usageOfIdentity, usageOfAddress, usageOfToken, historyOfSessions, coldInSessions},
+	Valid:  (*Session).isValid,
+	Charge: (*Session).Bytes,
+	Spaces: (*Session).Spaces,
+	Hot:    (*Session).hasCallers,
+	Indexes: []*table.Index[Session]{
+		sessionsByOwner,
+		sessionsInUse,
+		sessionsByDue,
+		sessionsByExpiry,
+		idleSessions,
+		sessionsWithFailures,
+		sessionsByOldestPush,
+		sessionsByIdentity,
+	},
+	Sums: []*table.Sum[Session]{
+		sessionsOfOwner,
+		sessionsInSlot,
+		usageOfIdentity,
+		usageOfAddress,
+		usageOfToken,
+		historyOfSessions,
+		coldInSessions,
+	},
 })
 
 // SessionKey appends the slot and the id of a session. The keys of tables that travel begin with it.
@@ -137,7 +158,9 @@ func (s *Session) isValid() bool {
 		}
 		exclusive += one(s.IsExclusive(w))
 	}
-	return exclusive <= 1 && CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() && s.hasValidCollections() && hasValidExpulsions(s) &&
+	return exclusive <= 1 && CheckSessionID(s.ID) == wire.Code_OK && s.IsInUse() == (s.ExpiresUS == 0) && s.Pushes.isValid() &&
+		s.hasValidCollections() &&
+		hasValidExpulsions(s) &&
 		slices.IsSortedFunc(s.Windows, func(a, b Window) int { return strings.Compare(a.Client, b.Client) })
 }
 

@@ -30,7 +30,14 @@ type Snapshot struct {
 func (m *Machine) Snapshot() *Snapshot {
 	r := &m.reader
 	quotas, _ := r.KeyQuotas()
-	return &Snapshot{View: r.View(), hash: r.Hash(), level: r.FeatureLevel(), part: r.Cells().BackupPart(), keyspace: r.keyspace.Snapshot(), keyQuotas: quotas}
+	return &Snapshot{
+		View:      r.View(),
+		hash:      r.Hash(),
+		level:     r.FeatureLevel(),
+		part:      r.Cells().BackupPart(),
+		keyspace:  r.keyspace.Snapshot(),
+		keyQuotas: quotas,
+	}
 }
 
 // SingleUse makes WriteRecords drop Redis keys from p once they are written, and returns p. The garbage
@@ -85,7 +92,11 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 		key.Key = k
 		return emit(record)
 	})
-	emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: records, StateHash: p.hash, LastSpace: p.tables.LastSpace()}}})
+	emit(
+		&wire.SnapshotRecord{
+			Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: records, StateHash: p.hash, LastSpace: p.tables.LastSpace()}},
+		},
+	)
 	return err
 }
 
@@ -109,7 +120,10 @@ func (m *Machine) Load(next func() (*wire.SnapshotRecord, error)) error {
 }
 
 // visitRecords calls visit for each record of a Snapshot. It verifies the feature level and the number of records.
-func visitRecords(next func() (*wire.SnapshotRecord, error), visit func(*wire.SnapshotRecord) error) (begin *wire.SnapshotBegin, end *wire.SnapshotEnd, _ error) {
+func visitRecords(
+	next func() (*wire.SnapshotRecord, error),
+	visit func(*wire.SnapshotRecord) error,
+) (begin *wire.SnapshotBegin, end *wire.SnapshotEnd, _ error) {
 	for n := uint64(0); ; n++ {
 		rec, err := next()
 		switch level := rec.GetBegin().GetFeatureLevel(); {
@@ -124,7 +138,12 @@ func visitRecords(next func() (*wire.SnapshotRecord, error), visit func(*wire.Sn
 		case end != nil || (n == 0) != (rec.GetBegin() != nil):
 			return nil, nil, fmt.Errorf("record %d is out of place", n)
 		case level > wire.FeatureLevel:
-			return nil, nil, wire.Errorf(wire.Code_WRONG_VERSION, "the cluster has feature level %d, this build knows %d", level, wire.FeatureLevel)
+			return nil, nil, wire.Errorf(
+				wire.Code_WRONG_VERSION,
+				"the cluster has feature level %d, this build knows %d",
+				level,
+				wire.FeatureLevel,
+			)
 		case n == 0:
 			begin = rec.GetBegin()
 		}
@@ -160,7 +179,13 @@ func (m *Machine) finishLoad(rows *table.Loader, begin *wire.SnapshotBegin, end 
 	}
 	m.readResident()
 	if r := &m.reader; r.Hash() != end.GetStateHash() || r.FeatureLevel() != begin.GetFeatureLevel() {
-		return fmt.Errorf("state hash %016x and feature level %d, but the snapshot claims %016x and %d", r.Hash(), r.FeatureLevel(), end.GetStateHash(), begin.GetFeatureLevel())
+		return fmt.Errorf(
+			"state hash %016x and feature level %d, but the snapshot claims %016x and %d",
+			r.Hash(),
+			r.FeatureLevel(),
+			end.GetStateHash(),
+			begin.GetFeatureLevel(),
+		)
 	}
 	m.commitEngine()
 	return nil

@@ -94,7 +94,10 @@ func (c *sessionScan) visitContent(space uint64, row table.Row) error {
 		return nil
 	}
 	if space == s.Rows.Number() {
-		return errors.Join(visitIfIn(entries, row, func(e *entry) { c.visitor.Key(e.key, e.value) }), visitIfIn(timers, row, c.visitor.Timer))
+		return errors.Join(
+			visitIfIn(entries, row, func(e *entry) { c.visitor.Key(e.key, e.value) }),
+			visitIfIn(timers, row, c.visitor.Timer),
+		)
 	}
 	i := slices.IndexFunc(s.collections, func(l collection) bool { return l.items.Number() == space })
 	if i < 0 {

@@ -26,7 +26,11 @@ var timers = table.Declare(&table.Table[wire.Timer]{
 })
 
 var (
-	timersByDue   = &table.Index[wire.Timer]{ID: 23, PerSpace: true, Key: func(k table.Key, t *wire.Timer) table.Key { return k.Uint(t.GetDueUs()) }}
+	timersByDue = &table.Index[wire.Timer]{
+		ID:       23,
+		PerSpace: true,
+		Key:      func(k table.Key, t *wire.Timer) table.Key { return k.Uint(t.GetDueUs()) },
+	}
 	tasksByRunner = &table.Index[wire.Timer]{ID: 24, Key: func(k table.Key, t *wire.Timer) table.Key {
 		if t.GetAttempt() == nil {
 			return nil

@@ -42,7 +42,9 @@ var apiTokens = table.Declare(&table.Table[wire.APIToken]{
 		At: func(t *wire.APIToken) *uint64 { return &t.ExpiresUs }, Prompt: true,
 		Removed: func(w table.Writable, expired *wire.APIToken) {
 			tx := w.(*Tx)
-			tx.apiTokens = newAPITokenIndex(slices.DeleteFunc(slices.Clone(tx.APITokens()), func(t *wire.APIToken) bool { return t.GetName() == expired.GetName() }))
+			tx.apiTokens = newAPITokenIndex(
+				slices.DeleteFunc(slices.Clone(tx.APITokens()), func(t *wire.APIToken) bool { return t.GetName() == expired.GetName() }),
+			)
 			tx.Emit(Event{Kind: EventAPITokens})
 		},
 	},
@@ -104,7 +106,11 @@ func (r *Reader) APITokenByHash(hash []byte) *wire.APIToken { return r.apiTokens
 // APITokenByName is like APITokenByHash for a token's name.
 func (r *Reader) APITokenByName(name string) *wire.APIToken {
 	list := r.apiTokens.list
-	if i, ok := slices.BinarySearchFunc(list, name, func(t *wire.APIToken, name string) int { return strings.Compare(t.GetName(), name) }); ok {
+	if i, ok := slices.BinarySearchFunc(
+		list,
+		name,
+		func(t *wire.APIToken, name string) int { return strings.Compare(t.GetName(), name) },
+	); ok {
 		return list[i]
 	}
 	return nil

@@ -68,7 +68,12 @@ func TestRecurringAlarmOutlivesFailures(t *testing.T) {
 	}), func(t *testing.T, a *app) {
 		s := a.open("s")
 		a.do(s, func(tx *server.Tx) error {
-			return tx.SetRecurringAlarm("tick", time.Now().Truncate(time.Hour).Add(time.Minute+100*time.Millisecond), time.Minute, []byte("!"))
+			return tx.SetRecurringAlarm(
+				"tick",
+				time.Now().Truncate(time.Hour).Add(time.Minute+100*time.Millisecond),
+				time.Minute,
+				[]byte("!"),
+			)
 		})
 		s.Leave()
 		a.Advance(90 * time.Second)

@@ -18,9 +18,19 @@ type feature struct{ what, golang, typescript, python string }
 
 var features = []feature{
 	{"handle a call", "Mux.Handle server.Handle", "calls", "@call"},
-	{"handle a call that only back ends and sessions may make", "Mux.HandleInternal server.HandleInternal", "call.internal", "call.internal"},
+	{
+		"handle a call that only back ends and sessions may make",
+		"Mux.HandleInternal server.HandleInternal",
+		"call.internal",
+		"call.internal",
+	},
 	{"handle a query", "Mux.HandleRead server.HandleRead", "queries", "@query"},
-	{"read and change the state", "Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key", "state tx.state", "SessionType.state tx.state"},
+	{
+		"read and change the state",
+		"Tx.Get Tx.Scan Tx.Put Tx.Delete Tx.Incr Tx.CompareAndSet server.Key",
+		"state tx.state",
+		"SessionType.state tx.state",
+	},
 	{"keep [lists and maps](../guides/collections.md)", "server.List server.Map", "collections", "baton.List baton.Map"},
 	{"know the session and the user", "Tx.Session Tx.Identity", "tx.session tx.identity", "tx.session tx.identity"},
 	{"give other systems a key or a fencing token", "Tx.Fence", "tx.fence", "tx.fence"},
@@ -30,15 +40,35 @@ var features = []feature{
 	{"[push to one member or tab](../guides/members.md#private-pushes)", "Tx.To", "tx.to", "tx.push_to"},
 	{"know the [members](../guides/members.md), and who calls", "Tx.Members Tx.Member", "tx.members tx.member", "tx.members tx.member"},
 	{"act when a member joins or leaves", "Mux.OnJoin Mux.OnLeave", "onJoin onLeave", "@on_join @on_leave"},
-	{"admit a [login](../guides/logins.md), and let it open a session", "Mux.HandleLogins", "authorize authorizeOpen", "@authorize @authorize_open"},
+	{
+		"admit a [login](../guides/logins.md), and let it open a session",
+		"Mux.HandleLogins",
+		"authorize authorizeOpen",
+		"@authorize @authorize_open",
+	},
 	{"put a user out", "Tx.Expel", "tx.expel", "tx.expel"},
 	{"send a message to another session", "Tx.Send Tx.Sender", "tx.send tx.sender", "tx.send tx.sender"},
 	{"open the receiver of a message", "Tx.Opening", "send.open", "send.open"},
 	{"take back a message that had no effect", "Mux.OnUndeliverable", "onFailure", "@on_failure"},
-	{"set alarms with any name, also at a time of day", "Mux.OnAlarm Tx.SetAlarm Tx.CancelAlarm", "alarms inputs tx.setAlarm setAlarm.key setAlarm.at tx.cancelAlarm", "@alarm tx.set_alarm tx.key set_alarm.at tx.cancel_alarm"},
+	{
+		"set alarms with any name, also at a time of day",
+		"Mux.OnAlarm Tx.SetAlarm Tx.CancelAlarm",
+		"alarms inputs tx.setAlarm setAlarm.key setAlarm.at tx.cancelAlarm",
+		"@alarm tx.set_alarm tx.key set_alarm.at tx.cancel_alarm",
+	},
 	{"repeat an alarm", "Tx.SetRecurringAlarm", "setAlarm.everyMs", "set_alarm.every"},
-	{"run slow work as a task", "server.Task Tx.TaskKey", "tasks tx.startTask tx.cancelTask tx.task", "@task @done tx.start_task tx.cancel_task tx.task"},
-	{"emit a task's output, and save its progress", "TaskCtx.Emit TaskCtx.Checkpoint TaskCtx.Resume", "task.emit task.checkpoint task.resume", "t.emit t.checkpoint t.resume"},
+	{
+		"run slow work as a task",
+		"server.Task Tx.TaskKey",
+		"tasks tx.startTask tx.cancelTask tx.task",
+		"@task @done tx.start_task tx.cancel_task tx.task",
+	},
+	{
+		"emit a task's output, and save its progress",
+		"TaskCtx.Emit TaskCtx.Checkpoint TaskCtx.Resume",
+		"task.emit task.checkpoint task.resume",
+		"t.emit t.checkpoint t.resume",
+	},
 	{"read what a task has emitted", "TypedTask.Output", "tx.output task.output", "tx.output t.output"},
 	{"call the session from its task", "TaskCtx.Call TaskCtx.Query", "task.call", "t.call"},
 	{"act when an alarm or a task's result keeps failing", "Mux.OnAlarmFailure Tx.TaskResult", "onFailure", "@on_failure"},
@@ -111,9 +141,11 @@ You write handlers [in Go](../start/go.md), where they run in the nodes, or [in 
 	for _, f := range features {
 		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", f.what, renderNames(f.golang), renderNames(f.typescript), renderNames(f.python))
 	}
-	b.WriteString("\nIn the column for TypeScript, a single word is a field of `defineSession`, and `send.open` is the option `open` of `send`. " +
-		"In the column for Python, `@call` is a decorator of a `SessionType`. A handler in Python is cancelled like any `asyncio` task.\n\n" +
-		"`TestFeatures` in `test/application` writes this page. Tests fail if a name does not exist, or if a new method or field is missing here.\n")
+	b.WriteString(
+		"\nIn the column for TypeScript, a single word is a field of `defineSession`, and `send.open` is the option `open` of `send`. " +
+			"In the column for Python, `@call` is a decorator of a `SessionType`. A handler in Python is cancelled like any `asyncio` task.\n\n" +
+			"`TestFeatures` in `test/application` writes this page. Tests fail if a name does not exist, or if a new method or field is missing here.\n",
+	)
 	return b.Bytes()
 }
 

@@ -117,7 +117,11 @@ func TestFailureHookGetsTheResult(t *testing.T) {
 		a.AwaitTasks("s")
 		d.breakKinds(server.KindTaskResult)
 		a.retry("s")
-		a.wantJournal("s", `baton.task/charge/k k 1 "receipt 1" <nil> handler_error`, `baton.task/charge/k k 2 "receipt 2" <nil> handler_error`)
+		a.wantJournal(
+			"s",
+			`baton.task/charge/k k 1 "receipt 1" <nil> handler_error`,
+			`baton.task/charge/k k 2 "receipt 2" <nil> handler_error`,
+		)
 	})
 }
 

@@ -69,7 +69,12 @@ func runEveryCause(t *testing.T, l *keyLog, crashIn server.RequestKind) {
 	run(t, func(mux *server.Mux) {
 		mux.Use(l.middleware)
 		registerPresence(mux)
-		work = server.Task(mux, "work", func(*server.TaskCtx, none) (none, error) { return none{}, nil }, func(*server.Tx, none, error) error { return nil })
+		work = server.Task(
+			mux,
+			"work",
+			func(*server.TaskCtx, none) (none, error) { return none{}, nil },
+			func(*server.Tx, none, error) error { return nil },
+		)
 		mux.OnAlarm(func(*server.Tx, string, []byte) error { return server.Permanent(errors.New("no")) })
 		mux.OnAlarmFailure(func(*server.Tx, string, []byte, error) error { return nil })
 		mux.Handle("refuse", func(*server.Tx, []byte) ([]byte, error) { return nil, errors.New("no") })

@@ -52,7 +52,11 @@ func TestMessagesArriveOnceAndInOrder(t *testing.T) {
 	run(t, registerMail, func(t *testing.T, a *app) {
 		from := a.open("a")
 		a.open("b").Leave()
-		wantCode(t, a.try(from, func(tx *server.Tx) error { return errors.Join(send("b", "void")(tx), errors.New("no")) }), baton.CodeHandlerError)
+		wantCode(
+			t,
+			a.try(from, func(tx *server.Tx) error { return errors.Join(send("b", "void")(tx), errors.New("no")) }),
+			baton.CodeHandlerError,
+		)
 		a.do(from, send("b", "1", "wait", "2"))
 		a.do(from, func(tx *server.Tx) error { return errors.Join(send("b", "3")(tx), tx.Close()) })
 		a.CrashOwner("b") // during the handler that waits
@@ -93,7 +97,11 @@ func TestFullInboxFailsOnlyItsSender(t *testing.T) {
 		a.open("b")
 		a.do(from, send("b", "wait"))
 		a.do(from, send("b", strings.Fields(strings.Repeat("x ", wire.SendsMax-1))...))
-		wantCode(t, a.try(from, func(tx *server.Tx) error { return errors.Join(note(tx, "sent"), send("b", "y")(tx)) }), baton.CodeInboxFull)
+		wantCode(
+			t,
+			a.try(from, func(tx *server.Tx) error { return errors.Join(note(tx, "sent"), send("b", "y")(tx)) }),
+			baton.CodeInboxFull,
+		)
 		a.do(other, send("b", "z"))
 		a.do(from, send("other", "z"))
 		a.wantJournal("a")

@@ -103,7 +103,8 @@ func TestClientReadsOutputsAsLargeAsAValue(t *testing.T) {
 			if err := errors.Join(err, json.Unmarshal(reply.Payload, &page)); err != nil {
 				t.Fatal(err)
 			}
-			if len(page.Outputs) != 1 || len(page.Outputs[0].Value) != len(largest) || page.Next != i+1 || page.More != (i < 2) || !page.Running {
+			if len(page.Outputs) != 1 || len(page.Outputs[0].Value) != len(largest) || page.Next != i+1 || page.More != (i < 2) ||
+				!page.Running {
 				t.Fatalf("page %d has %d outputs; next %d, more %t, running %t", i, len(page.Outputs), page.Next, page.More, page.Running)
 			}
 		}

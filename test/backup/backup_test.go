@@ -55,7 +55,11 @@ func TestBackupsToS3(t *testing.T) {
 	if err != nil || st.Backup.Error == "" || st.Backup.Last.IsZero() {
 		t.Errorf("the status without a store: %+v, %v", st.Backup, err)
 	}
-	t.Logf("%d sessions were opened without the store; the alert is raised, and the status has the error %q", len(counters), st.Backup.Error)
+	t.Logf(
+		"%d sessions were opened without the store; the alert is raised, and the status has the error %q",
+		len(counters),
+		st.Backup.Error,
+	)
 }
 
 // testMultipart uploads a file of two parts, and removes an abandoned upload.

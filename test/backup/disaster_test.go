@@ -89,7 +89,19 @@ func restoreAll(t *testing.T, c *localcluster.Cluster, store *store) {
 	var further []string
 	for i := 0; i < len(c.Nodes); i += localcluster.Size {
 		n := c.Nodes[i]
-		args := []string{"snapshot", "restore", location, "--backup-endpoint", store.endpoint, "--name", n.Name, "--data", filepath.Join(c.Dir, n.Name), "--mgmt-addr", n.Mgmt}
+		args := []string{
+			"snapshot",
+			"restore",
+			location,
+			"--backup-endpoint",
+			store.endpoint,
+			"--name",
+			n.Name,
+			"--data",
+			filepath.Join(c.Dir, n.Name),
+			"--mgmt-addr",
+			n.Mgmt,
+		}
 		if n.Cell != "" {
 			args = append(append(args, "--cell", n.Cell), further...)
 		}

@@ -80,7 +80,13 @@ func Register(mux *server.Mux, others func(tx *server.Tx, name string, payload [
 		}
 		return struct{}{}, errors.Join(
 			state.Set(tx, account{Plan: p, Coins: coinsEach, Sent: map[string]int{}, Received: map[string]int{}}),
-			tx.SetRecurringAlarm(tickAlarm, time.Now().Add(p.Period*time.Duration(p.index(tx.Session()))/time.Duration(p.Accounts)), p.Period, nil))
+			tx.SetRecurringAlarm(
+				tickAlarm,
+				time.Now().Add(p.Period*time.Duration(p.index(tx.Session()))/time.Duration(p.Accounts)),
+				p.Period,
+				nil,
+			),
+		)
 	})
 	server.Handle(mux, stop, func(tx *server.Tx, _ struct{}) (struct{}, error) {
 		tx.CancelAlarm(tickAlarm)

@@ -204,9 +204,18 @@ func (b *Bank) audit(ctx context.Context, c *baton.Client) (t total, err error) 
 		mu.Lock()
 		defer mu.Unlock()
 		n := a.Counts
-		t = total{Counts{
-			t.Sent + n.Sent, t.Received + n.Received, t.Returned + n.Returned, t.Results + n.Results, t.Cancelled + n.Cancelled, t.Retried + n.Retried,
-		}, t.Coins + a.Coins, t.Held + a.Held}
+		t = total{
+			Counts{
+				t.Sent + n.Sent,
+				t.Received + n.Received,
+				t.Returned + n.Returned,
+				t.Results + n.Results,
+				t.Cancelled + n.Cancelled,
+				t.Retried + n.Retried,
+			},
+			t.Coins + a.Coins,
+			t.Held + a.Held,
+		}
 		return err
 	})
 	return t, err

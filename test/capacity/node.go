@@ -33,7 +33,11 @@ func runBaton() {
 			return nil, err
 		}
 		<-started
-		return nil, forEach(context.Background(), to-from, func(ctx context.Context, i int) error { return openSmall(ctx, node, smallID(from+i)) })
+		return nil, forEach(
+			context.Background(),
+			to-from,
+			func(ctx context.Context, i int) error { return openSmall(ctx, node, smallID(from+i)) },
+		)
 	})
 	cli.Main(mux, cli.Started(func(n *server.Node) {
 		node = n

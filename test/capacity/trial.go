@@ -73,7 +73,10 @@ func (t *trial) dial(ctx context.Context) (err error) {
 	if t.client != nil {
 		_ = t.client.Close()
 	}
-	t.client, err = baton.Dial(ctx, baton.ClientConfig{Addrs: t.nodes.UserAddrs(0), PKI: t.nodes.PKI, RequestTimeout: 2 * time.Minute, NoStandby: true})
+	t.client, err = baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: t.nodes.UserAddrs(0), PKI: t.nodes.PKI, RequestTimeout: 2 * time.Minute, NoStandby: true},
+	)
 	return err
 }
 
@@ -191,8 +194,25 @@ func (t *trial) replaceNode(ctx context.Context) error {
 		return err
 	}
 	dir := t.nodes.Dir
-	n := &localcluster.Node{Name: "n4", User: localcluster.HostPort(ports[0].User), Mgmt: localcluster.HostPort(ports[0].Mgmt), Log: filepath.Join(dir, "n4.log")}
-	n.Args = append(slices.Clone(old.Args), "--name", n.Name, "--data", filepath.Join(dir, n.Name), "--user-addr", n.User, "--mgmt-addr", n.Mgmt, "--bootstrap-expect", "0")
+	n := &localcluster.Node{
+		Name: "n4",
+		User: localcluster.HostPort(ports[0].User),
+		Mgmt: localcluster.HostPort(ports[0].Mgmt),
+		Log:  filepath.Join(dir, "n4.log"),
+	}
+	n.Args = append(
+		slices.Clone(old.Args),
+		"--name",
+		n.Name,
+		"--data",
+		filepath.Join(dir, n.Name),
+		"--user-addr",
+		n.User,
+		"--mgmt-addr",
+		n.Mgmt,
+		"--bootstrap-expect",
+		"0",
+	)
 	t.nodes.Nodes = append(t.nodes.Nodes, n)
 	err = t.underLoad(ctx, func() error {
 		if err := t.nodes.StartNode(n); err != nil {
@@ -213,7 +233,12 @@ func (t *trial) replaceNode(ctx context.Context) error {
 // command runs a command of baton against the cluster, under the same limit of memory as the nodes.
 func (t *trial) command(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", args...)
-	cmd.Env = append(os.Environ(), "BATON_PKI="+t.nodes.PKI, "BATON_ADDR="+strings.Join(t.nodes.MgmtAddrs(), ","), "BATON_TIMEOUT="+timeLimit.String())
+	cmd.Env = append(
+		os.Environ(),
+		"BATON_PKI="+t.nodes.PKI,
+		"BATON_ADDR="+strings.Join(t.nodes.MgmtAddrs(), ","),
+		"BATON_TIMEOUT="+timeLimit.String(),
+	)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Start(); err != nil {
 		return err
@@ -237,7 +262,18 @@ func (t *trial) restore(ctx context.Context) error {
 		return err
 	}
 	n := t.nodes.Nodes[0]
-	if err := t.command(ctx, "snapshot", "restore", file, "--data", filepath.Join(t.nodes.Dir, n.Name), "--name", n.Name, "--mgmt-addr", n.Mgmt); err != nil {
+	if err := t.command(
+		ctx,
+		"snapshot",
+		"restore",
+		file,
+		"--data",
+		filepath.Join(t.nodes.Dir, n.Name),
+		"--name",
+		n.Name,
+		"--mgmt-addr",
+		n.Mgmt,
+	); err != nil {
 		return err
 	}
 	logf("the backup is restored; two empty nodes join")

@@ -28,7 +28,8 @@ func (s *scenario) runCommand(t *testing.T, args ...string) string {
 	t.Helper()
 	self, err := os.Executable()
 	rig.Must(t, err)
-	out, err := exec.Command(self, append(args, "--addr", strings.Join(s.cluster.MgmtAddrs(), ","), "--pki", s.cluster.PKI)...).CombinedOutput()
+	out, err := exec.Command(self, append(args, "--addr", strings.Join(s.cluster.MgmtAddrs(), ","), "--pki", s.cluster.PKI)...).
+		CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %v: %s", args, err, out)
 	}
@@ -84,7 +85,8 @@ func (s *scenario) testReport(t *testing.T) {
 	f := s.faults
 	r := runJSON[admin.Report](t, s, "report", f.CutSession, f.CutIdentity, f.CutMethod, "v1 -> v2", "forced stop")
 	if !slices.ContainsFunc(r.CutOff, func(c admin.CutOffCall) bool {
-		return c.Session == f.CutSession && c.Identity == f.CutIdentity && c.Method == f.CutMethod && c.Node == f.CutNode && c.Why == "shutdown"
+		return c.Session == f.CutSession && c.Identity == f.CutIdentity && c.Method == f.CutMethod && c.Node == f.CutNode &&
+			c.Why == "shutdown"
 	}) {
 		t.Errorf("cut off: %+v", r.CutOff)
 	}
@@ -109,7 +111,10 @@ func (s *scenario) testReport(t *testing.T) {
 func (s *scenario) testJobs(t *testing.T) {
 	rig.Must(t, s.cluster.WithAdmin(t.Context(), func(ctx context.Context, a *admin.Client) error {
 		jobs, err := a.Jobs(ctx, 0)
-		if !slices.ContainsFunc(jobs, func(j admin.JobInfo) bool { return j.Node == s.faults.CutNode && j.State == "failed" && j.Failed == 1 }) {
+		if !slices.ContainsFunc(
+			jobs,
+			func(j admin.JobInfo) bool { return j.Node == s.faults.CutNode && j.State == "failed" && j.Failed == 1 },
+		) {
 			t.Errorf("no drain has failed: %+v", jobs)
 		}
 		return err

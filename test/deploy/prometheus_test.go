@@ -28,7 +28,18 @@ global: { scrape_interval: 1s, evaluation_interval: 1s }
 rule_files: [%q]
 scrape_configs: [{ job_name: baton, static_configs: [{ targets: ['%s'] }] }]
 `, alerts, strings.Join(targets, "', '")), 0o600))
-	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file", config, "--storage.tsdb.path", t.TempDir(), "--web.listen-address", addrs[0], "--log.level", "warn")
+	cmd := exec.CommandContext(
+		t.Context(),
+		"prometheus",
+		"--config.file",
+		config,
+		"--storage.tsdb.path",
+		t.TempDir(),
+		"--web.listen-address",
+		addrs[0],
+		"--log.level",
+		"warn",
+	)
 	cmd.Stderr = os.Stderr
 	rig.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })

@@ -96,7 +96,10 @@ func (s *scenario) startNodes(ctx context.Context, profile string) error {
 	s.cluster.EnableWeb()
 	for i, n := range s.cluster.Nodes {
 		n.Args = append(n.Args, "--http", addrs[i], "--redis", addrs[localcluster.Size+i], "--handler-timeout", "10m")
-		n.Args = append(n.Args, "--spread=false")                                       // the session of the hanging call must stay on its node
+		n.Args = append(
+			n.Args,
+			"--spread=false",
+		) // the session of the hanging call must stay on its node
 		n.Args = append(n.Args, "--backup-to", filepath.Join(s.cluster.Dir, "backups")) // for the panel of backups
 	}
 	if err := errors.Join(os.Setenv(envVersion, "v1"), os.Setenv(envSlow, s.faults.SlowMethod)); err != nil {
@@ -106,7 +109,10 @@ func (s *scenario) startNodes(ctx context.Context, profile string) error {
 }
 
 func (s *scenario) openSession(ctx context.Context, identity, id, node string) (*baton.Session, error) {
-	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: s.cluster.UserAddrs(0), PKI: s.cluster.PKI, Credentials: baton.Token(identity), RequestTimeout: patience})
+	c, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: s.cluster.UserAddrs(0), PKI: s.cluster.PKI, Credentials: baton.Token(identity), RequestTimeout: patience},
+	)
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,11 @@ func TestFillAndDelete(t *testing.T) {
 				l.awaitGrowth()
 				l.check()
 			}
-			c.awaitStatus("healthy, with a backup", c.Nodes[0], func(st admin.Status, _ admin.NodeStatus) bool { return st.Healthy && !st.Backup.Last.IsZero() })
+			c.awaitStatus(
+				"healthy, with a backup",
+				c.Nodes[0],
+				func(st admin.Status, _ admin.NodeStatus) bool { return st.Healthy && !st.Backup.Last.IsZero() },
+			)
 			c.verify()
 		})
 	}
@@ -64,7 +68,11 @@ func TestOneSmallDisk(t *testing.T) {
 		t.Errorf("%d writes were refused, although two of three voters have room", n)
 	}
 	l.remove(40)
-	c.awaitStatus("the node has caught up", small, func(st admin.Status, n admin.NodeStatus) bool { return st.Healthy && n.State == "active" })
+	c.awaitStatus(
+		"the node has caught up",
+		small,
+		func(st admin.Status, n admin.NodeStatus) bool { return st.Healthy && n.State == "active" },
+	)
 	c.awaitSmallFiles(l.liveBytes())
 	l.check()
 	c.verify()

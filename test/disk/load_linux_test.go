@@ -212,5 +212,12 @@ func (l *load) report(when string) {
 	for _, n := range l.c.Nodes {
 		used = append(used, l.c.usedBytes(n)/mib)
 	}
-	l.c.t.Logf("%s: %d MiB live, %d MiB written, %d refusals; the nodes use %v MiB", when, l.liveBytes()/mib, l.written.Load()/mib, l.refusals.Load(), used)
+	l.c.t.Logf(
+		"%s: %d MiB live, %d MiB written, %d refusals; the nodes use %v MiB",
+		when,
+		l.liveBytes()/mib,
+		l.written.Load()/mib,
+		l.refusals.Load(),
+		used,
+	)
 }

@@ -80,7 +80,12 @@ func (h httpCaller) Query(ctx context.Context, method string, input []byte, _ ..
 func (h httpCaller) post(ctx context.Context, path string, input []byte) (reply baton.Reply, err error) {
 	header := http.Header{"Authorization": {"Bearer " + h.token}, "Idempotency-Key": {fmt.Sprint(rand.Uint64())}}
 	err = retry(ctx, func() error {
-		req, err := http.NewRequestWithContext(ctx, "POST", h.urls[rand.IntN(len(h.urls))]+"/v1/sessions/"+h.session+path, bytes.NewReader(input))
+		req, err := http.NewRequestWithContext(
+			ctx,
+			"POST",
+			h.urls[rand.IntN(len(h.urls))]+"/v1/sessions/"+h.session+path,
+			bytes.NewReader(input),
+		)
 		if err != nil {
 			return err
 		}

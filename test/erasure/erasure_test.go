@@ -99,7 +99,10 @@ func (c *cluster) checkFound(b *batch) {
 func (c *cluster) findCompressed(b *batch) error {
 	files := c.files(c.Nodes...)
 	for _, kind := range []string{".sst", ".blob"} {
-		if !slices.ContainsFunc(files, func(f file) bool { return filepath.Ext(f.path) == kind && slices.ContainsFunc(b.markers, f.hides) }) {
+		if !slices.ContainsFunc(
+			files,
+			func(f file) bool { return filepath.Ext(f.path) == kind && slices.ContainsFunc(b.markers, f.hides) },
+		) {
 			return fmt.Errorf("no %s file has a compressed marker", kind)
 		}
 	}

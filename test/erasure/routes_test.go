@@ -132,7 +132,11 @@ func (b *batch) storeItems() {
 
 func (b *batch) storeReplies() {
 	b.call(b.openToClose(), "reply", input{Value: b.long("reply to a Go client")})
-	if _, err := method("fail").Call(b.ctx, b.openToClose(), input{Value: b.short("error for a Go client")}); baton.AppCode(err) != "refused" {
+	if _, err := method(
+		"fail",
+	).Call(b.ctx, b.openToClose(), input{Value: b.short("error for a Go client")}); baton.AppCode(
+		err,
+	) != "refused" {
 		b.t.Fatalf("a handler's error: %v", err)
 	}
 	for _, keyed := range []bool{false, true} {
@@ -179,7 +183,11 @@ func (b *batch) storeAlarms() {
 	b.awaitFailures(s, 1)
 	b.discardLater(s)
 
-	b.call(b.openToClose(), "alarm-later", input{Name: b.short("name of a closed session's alarm"), Value: b.long("payload of a closed session's alarm")})
+	b.call(
+		b.openToClose(),
+		"alarm-later",
+		input{Name: b.short("name of a closed session's alarm"), Value: b.long("payload of a closed session's alarm")},
+	)
 }
 
 func (b *batch) discardLater(s *baton.Session) {
@@ -277,7 +285,11 @@ func (b *batch) beginRestore(route string) admin.RestoreRef {
 	nonce, err := admin.NewNonce()
 	b.must(err)
 	ref, err := b.admin().BeginRestore(b.ctx, admin.RestoreRequest{
-		ID: b.newID(), Nonce: nonce, SecretHash: admin.HashSecret(make([]byte, 32)), TTLUS: uint64(time.Hour.Microseconds()), Bytes: 4 << 10,
+		ID:         b.newID(),
+		Nonce:      nonce,
+		SecretHash: admin.HashSecret(make([]byte, 32)),
+		TTLUS:      uint64(time.Hour.Microseconds()),
+		Bytes:      4 << 10,
 	})
 	b.must(err)
 	page, err := proto.Marshal(&wire.RestorePage{Keys: []*wire.Change{{Key: "a", Value: []byte(b.long(route))}}})

@@ -197,9 +197,25 @@ func (o *office) enter(h *migrate.Move, at moveState) uint32 {
 		flight = fmt.Sprintf("%T", c.GetKind())
 	}
 	key := fmt.Sprint(
-		h.State(), " ", h.Migration().GetId(), " ", h.Migration().GetPhase(), " ", h.Migration().GetTargetEpoch(), " ",
-		v.FieldByName("cause").IsNil(), v.FieldByName("inCall").Bool(), v.FieldByName("calling").Uint(), v.FieldByName("pivotSeen").Bool(), " ",
-		warm.Len(), " ", flight, " ", o.origin(at),
+		h.State(),
+		" ",
+		h.Migration().GetId(),
+		" ",
+		h.Migration().GetPhase(),
+		" ",
+		h.Migration().GetTargetEpoch(),
+		" ",
+		v.FieldByName("cause").
+			IsNil(),
+		v.FieldByName("inCall").Bool(),
+		v.FieldByName("calling").Uint(),
+		v.FieldByName("pivotSeen").Bool(),
+		" ",
+		warm.Len(),
+		" ",
+		flight,
+		" ",
+		o.origin(at),
 	)
 	n := o.list.number(key)
 	o.all.get(n, func() moveState { return at })

@@ -74,7 +74,25 @@ var wide = []scope{
 
 // deep are searched as far as the limit goes.
 var deep = []scope{
-	{name: "all at once", nodes: 3, clients: 2, shared: true, plan: "wr", moves: 2, cuts: 1, losses: 1, copies: 1, crashes: 1, fences: 1, directors: 1, deaths: 1, ticks: 1, closes: 1, fails: 1, gone: 1},
+	{
+		name:      "all at once",
+		nodes:     3,
+		clients:   2,
+		shared:    true,
+		plan:      "wr",
+		moves:     2,
+		cuts:      1,
+		losses:    1,
+		copies:    1,
+		crashes:   1,
+		fences:    1,
+		directors: 1,
+		deaths:    1,
+		ticks:     1,
+		closes:    1,
+		fails:     1,
+		gone:      1,
+	},
 	{name: "two moves and a crash", nodes: 3, clients: 1, plan: "wr", moves: 2, crashes: 1, fences: 1},
 }
 
@@ -120,8 +138,21 @@ func TestExplore(t *testing.T) {
 				end = "as far as it went"
 			}
 			here := all.add(w.b)
-			fmt.Fprintf(&table, "%-33s %9d states %10d steps %3d deep, %s, %4.0f s, bounds %s; of the tables %d states, a move completed in %d, aborted in %d, the session gone in %d\n",
-				sc.name, rep.States, rep.Edges, rep.Depth, end, time.Since(began).Seconds(), sc.bounds(), here.tables, here.moved, here.aborted, here.gone)
+			fmt.Fprintf(
+				&table,
+				"%-33s %9d states %10d steps %3d deep, %s, %4.0f s, bounds %s; of the tables %d states, a move completed in %d, aborted in %d, the session gone in %d\n",
+				sc.name,
+				rep.States,
+				rep.Edges,
+				rep.Depth,
+				end,
+				time.Since(began).Seconds(),
+				sc.bounds(),
+				here.tables,
+				here.moved,
+				here.aborted,
+				here.gone,
+			)
 			if rep.Wrong != "" {
 				t.Fatalf("keep this as a file of testdata:\n%s", &story{sc, rep.Wrong, rep.Story})
 			}

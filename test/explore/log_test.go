@@ -363,7 +363,12 @@ func content(s *store.Store) string {
 }
 
 func (b *book) read(s *store.Store) facts {
-	f := facts{row: b.row(s.Row(session)), gone: uint16(s.Location(session).GetGone()), time: uint8(s.TimeUS() / tickUS), index: uint8(s.Index())}
+	f := facts{
+		row:   b.row(s.Row(session)),
+		gone:  uint16(s.Location(session).GetGone()),
+		time:  uint8(s.TimeUS() / tickUS),
+		index: uint8(s.Index()),
+	}
 	for n := range uint8(nodesMax) {
 		w := s.Worker(worker(n))
 		f.inc[n] = uint8(w.GetIncarnation())
@@ -446,19 +451,33 @@ func (b *book) command(c cmd) *wire.Command {
 	case kRegister:
 		return register(c.node, c.num, c.inc, c.away)
 	case kFence:
-		return &wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: worker(c.node), Incarnation: uint64(c.inc)}}}
+		return &wire.Command{
+			Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: worker(c.node), Incarnation: uint64(c.inc)}},
+		}
 	case kAssign:
-		return &wire.Command{Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: session, Replaces: uint64(c.epoch), Owner: owner(c.to, c.toInc)}}}
+		return &wire.Command{
+			Kind: &wire.Command_Assign{Assign: &wire.Assign{Session: session, Replaces: uint64(c.epoch), Owner: owner(c.to, c.toInc)}},
+		}
 	case kInherit:
 		return &wire.Command{Kind: &wire.Command_Inherit{Inherit: &wire.Inherit{
 			Sessions: []*wire.PlannedMove{{Session: session, Epoch: uint64(c.epoch)}}, Heirs: []*wire.Owner{owner(c.to, c.toInc)},
 		}}}
 	case kAttach:
 		return &wire.Command{Kind: &wire.Command_Attach{Attach: &wire.Attach{
-			Session: session, Epoch: uint64(c.epoch), Owner: o, Number: loggedNumber(c.num), Client: clientOf(c.client), Fresh: c.fresh, Returns: !c.fresh,
+			Session: session,
+			Epoch:   uint64(c.epoch),
+			Owner:   o,
+			Number:  loggedNumber(c.num),
+			Client:  clientOf(c.client),
+			Fresh:   c.fresh,
+			Returns: !c.fresh,
 		}}}
 	case kDetach:
-		return &wire.Command{Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: session, Epoch: uint64(c.epoch), Owner: o, Number: loggedNumber(c.num)}}}
+		return &wire.Command{
+			Kind: &wire.Command_Detach{
+				Detach: &wire.Detach{Session: session, Epoch: uint64(c.epoch), Owner: o, Number: loggedNumber(c.num)},
+			},
+		}
 	case kClaim:
 		return &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: session, Epoch: uint64(c.epoch), Owner: o}}}
 	case kWrite:
@@ -467,7 +486,13 @@ func (b *book) command(c cmd) *wire.Command {
 		return &wire.Command{Kind: &wire.Command_Write{Write: b.ring(c)}}
 	case kCancel:
 		return &wire.Command{Kind: &wire.Command_Cancel{Cancel: &wire.Cancel{
-			Session: session, Epoch: uint64(c.epoch), Owner: o, Client: clientOf(c.client), Seq: uint64(c.seq), Prev: uint64(c.prev), Ack: uint64(c.seq),
+			Session: session,
+			Epoch:   uint64(c.epoch),
+			Owner:   o,
+			Client:  clientOf(c.client),
+			Seq:     uint64(c.seq),
+			Prev:    uint64(c.prev),
+			Ack:     uint64(c.seq),
 		}}}
 	case kMarker:
 		return &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: o}}}
@@ -482,7 +507,12 @@ func (b *book) command(c cmd) *wire.Command {
 		}}}
 	case kPivot:
 		p := &wire.CommitPivot{
-			Migration: b.position(c.mig), Change: b.position(c.change), Attested: b.position(c.attested), Digest: uint64(c.mig)<<8 | uint64(c.change),
+			Migration: b.position(
+				c.mig,
+			),
+			Change:   b.position(c.change),
+			Attested: b.position(c.attested),
+			Digest:   uint64(c.mig)<<8 | uint64(c.change),
 		}
 		for i := range uint8(clientsMax) {
 			if c.warm>>i&1 == 1 {

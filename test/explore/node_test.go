@@ -127,7 +127,15 @@ func (w *world) group(s *state, i uint8) {
 		}
 		n.wait[c] = waitRuns
 		n.grp = w.propose(cmd{
-			kind: kWrite, node: i, inc: r.inc, epoch: r.epoch, client: c, seq: cl.last + 1, prev: cl.last, value: r.value + 1, pushAck: cl.push,
+			kind:    kWrite,
+			node:    i,
+			inc:     r.inc,
+			epoch:   r.epoch,
+			client:  c,
+			seq:     cl.last + 1,
+			prev:    cl.last,
+			value:   r.value + 1,
+			pushAck: cl.push,
 		}, cmd{})
 		return
 	}

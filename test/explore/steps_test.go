@@ -211,7 +211,14 @@ func (x *stepper) node(i uint8) {
 		r := w.row(n)
 		for c := range w.clients {
 			if n.wait[c] == waitMarker {
-				x.add(fairClient, stMarker, i, c, 0, func(t *state) { t.n[i].mrk = w.propose(cmd{kind: kMarker, node: i, inc: r.inc}, cmd{}) })
+				x.add(
+					fairClient,
+					stMarker,
+					i,
+					c,
+					0,
+					func(t *state) { t.n[i].mrk = w.propose(cmd{kind: kMarker, node: i, inc: r.inc}, cmd{}) },
+				)
 				break
 			}
 		}
@@ -254,7 +261,14 @@ func (x *stepper) cluster() {
 			}
 			for i := range w.nodes {
 				if f.ok[i] {
-					x.add(fairAssign, stAssign, i, 0, 0, func(t *state) { w.lead(t, cmd{kind: assign, epoch: r.epoch, to: i, toInc: f.inc[i]}) })
+					x.add(
+						fairAssign,
+						stAssign,
+						i,
+						0,
+						0,
+						func(t *state) { w.lead(t, cmd{kind: assign, epoch: r.epoch, to: i, toInc: f.inc[i]}) },
+					)
 				}
 			}
 		}

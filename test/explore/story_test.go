@@ -25,14 +25,31 @@ type story struct {
 // numbers are a scope's bounds by name.
 func (sc *scope) numbers() map[string]*uint8 {
 	return map[string]*uint8{
-		"nodes": &sc.nodes, "clients": &sc.clients, "cuts": &sc.cuts, "gone": &sc.gone, "losses": &sc.losses, "copies": &sc.copies,
-		"crashes": &sc.crashes, "fences": &sc.fences, "proofs": &sc.proofs, "moves": &sc.moves, "directors": &sc.directors, "deaths": &sc.deaths,
-		"ticks": &sc.ticks, "closes": &sc.closes, "fails": &sc.fails, "alarms": &sc.alarms, "inherits": &sc.inherits, "batches": &sc.batches,
+		"nodes":     &sc.nodes,
+		"clients":   &sc.clients,
+		"cuts":      &sc.cuts,
+		"gone":      &sc.gone,
+		"losses":    &sc.losses,
+		"copies":    &sc.copies,
+		"crashes":   &sc.crashes,
+		"fences":    &sc.fences,
+		"proofs":    &sc.proofs,
+		"moves":     &sc.moves,
+		"directors": &sc.directors,
+		"deaths":    &sc.deaths,
+		"ticks":     &sc.ticks,
+		"closes":    &sc.closes,
+		"fails":     &sc.fails,
+		"alarms":    &sc.alarms,
+		"inherits":  &sc.inherits,
+		"batches":   &sc.batches,
 	}
 }
 
 // inOrder are the names of numbers as they are printed.
-var inOrder = strings.Fields("nodes clients moves cuts gone losses copies crashes fences proofs directors deaths ticks closes fails alarms inherits batches")
+var inOrder = strings.Fields(
+	"nodes clients moves cuts gone losses copies crashes fences proofs directors deaths ticks closes fails alarms inherits batches",
+)
 
 // bounds describes a scope in one line.
 func (sc scope) bounds() string {
@@ -55,7 +72,13 @@ func (sc scope) bounds() string {
 }
 
 func (st *story) String() string {
-	return fmt.Sprintf("scope %s\nwithout %s\nwrong %s\n\n%s\n", st.scope.bounds(), st.scope.without, st.wrong, strings.Join(st.steps, "\n"))
+	return fmt.Sprintf(
+		"scope %s\nwithout %s\nwrong %s\n\n%s\n",
+		st.scope.bounds(),
+		st.scope.without,
+		st.wrong,
+		strings.Join(st.steps, "\n"),
+	)
 }
 
 func readStory(path string) (st story, err error) {
@@ -122,7 +145,13 @@ func TestStories(t *testing.T) {
 			if st.scope.without != "" {
 				wrong, skipped, _ := search.Follow[state](newWorld(st.scope), st.steps)
 				if wrong != st.wrong {
-					t.Errorf("without %q it comes to %q, want %q; steps that there were not: %q", st.scope.without, wrong, st.wrong, skipped)
+					t.Errorf(
+						"without %q it comes to %q, want %q; steps that there were not: %q",
+						st.scope.without,
+						wrong,
+						st.wrong,
+						skipped,
+					)
 				}
 			}
 			st.scope.without = ""

@@ -22,7 +22,11 @@ func (w *world) Describe(s *state, st *step) string {
 	case stStray, stStrayAgain:
 		p := s.stray[a]
 		after, ans := w.b.commit(s.head, p, s.now)
-		return fmt.Sprintf("late, %s: %s", w.tellProp(p), w.tellAnswer(s.head, after, ans)) + [...]string{stStray: "", stStrayAgain: ", and a copy of it is still on its way"}[st.Kind]
+		return fmt.Sprintf(
+			"late, %s: %s",
+			w.tellProp(p),
+			w.tellAnswer(s.head, after, ans),
+		) + [...]string{stStray: "", stStrayAgain: ", and a copy of it is still on its way"}[st.Kind]
 	case stObserve:
 		return fmt.Sprintf("node %d applies what is committed", n)
 	case stRegister:
@@ -52,7 +56,12 @@ func (w *world) Describe(s *state, st *step) string {
 	case stAttach:
 		return fmt.Sprintf("client %c attaches at node %d", 'a'+b, n)
 	case stSend:
-		return fmt.Sprintf("client %c sends its %s to node %d", 'a'+b, [...]string{'w': "write", 'r': "query", 'R': "query to be confirmed"}[w.ask(&s.c[b])], n)
+		return fmt.Sprintf(
+			"client %c sends its %s to node %d",
+			'a'+b,
+			[...]string{'w': "write", 'r': "query", 'R': "query to be confirmed"}[w.ask(&s.c[b])],
+			n,
+		)
 	case stVersion:
 		return fmt.Sprintf("node %d runs the query of client %c", n, 'a'+b)
 	case stUnderLease:
@@ -77,7 +86,10 @@ func (w *world) tellMove(s *state, st *step) string {
 	case stTakeSendSession:
 		return fmt.Sprintf("node %d gets the order to send the session", n)
 	case stTakeTransfer, stLetterAgain:
-		return fmt.Sprintf("the snapshot arrives at node %d", n) + [...]string{stTakeTransfer: "", stLetterAgain: ", and a copy of it is still on its way"}[st.Kind]
+		return fmt.Sprintf(
+			"the snapshot arrives at node %d",
+			n,
+		) + [...]string{stTakeTransfer: "", stLetterAgain: ", and a copy of it is still on its way"}[st.Kind]
 	case stGiveUp:
 		return fmt.Sprintf("node %d waits no longer and asks the log to decide", n)
 	case stPrepare:
@@ -119,8 +131,24 @@ func (w *world) tellProp(p uint16) string {
 }
 
 var kindWords = [...]string{
-	kRegister: "Register", kFence: "Fence", kAssign: "Assign", kInherit: "Inherit", kAttach: "Attach", kDetach: "Detach", kClaim: "Claim", kWrite: "Write",
-	kCancel: "Cancel", kMarker: "Marker", kClose: "Close", kExpire: "Expire", kBegin: "Begin", kPivot: "Pivot", kAbort: "Abort", kEnd: "End", kTick: "Tick", kRing: "the outcome of the alarm",
+	kRegister: "Register",
+	kFence:    "Fence",
+	kAssign:   "Assign",
+	kInherit:  "Inherit",
+	kAttach:   "Attach",
+	kDetach:   "Detach",
+	kClaim:    "Claim",
+	kWrite:    "Write",
+	kCancel:   "Cancel",
+	kMarker:   "Marker",
+	kClose:    "Close",
+	kExpire:   "Expire",
+	kBegin:    "Begin",
+	kPivot:    "Pivot",
+	kAbort:    "Abort",
+	kEnd:      "End",
+	kTick:     "Tick",
+	kRing:     "the outcome of the alarm",
 }
 
 func (w *world) tellCmd(c cmd) string {

@@ -29,7 +29,11 @@ func newMachine(t *testing.T, number int) *machine {
 
 // wrap returns a command line that runs command on the machine, in a clean environment.
 func (m *machine) wrap(command string) string {
-	return fmt.Sprintf(`ip netns exec %[1]s unshare --uts sh -ec 'hostname %[1]s; mount --bind /var/lib/%[1]s /var/lib; cd /; exec env -i PATH=/run/release %[2]s'`, m.name, command)
+	return fmt.Sprintf(
+		`ip netns exec %[1]s unshare --uts sh -ec 'hostname %[1]s; mount --bind /var/lib/%[1]s /var/lib; cd /; exec env -i PATH=/run/release %[2]s'`,
+		m.name,
+		command,
+	)
 }
 
 func (m *machine) run(command string) string {

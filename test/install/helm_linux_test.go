@@ -38,7 +38,9 @@ func prepareChart(t *testing.T) {
 	startKubernetes(t)
 	importImage(t, "baton:release", "/run/release/baton", "/usr/local/bin/baton")
 	t.Cleanup(func() {
-		out, _ := tryShell("kubectl get pods -o wide; kubectl get events --field-selector type=Warning; cp -r /var/log/pods /var/log/last-pods")
+		out, _ := tryShell(
+			"kubectl get pods -o wide; kubectl get events --field-selector type=Warning; cp -r /var/log/pods /var/log/last-pods",
+		)
 		if t.Failed() {
 			t.Log(out)
 		}

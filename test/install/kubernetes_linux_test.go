@@ -32,16 +32,28 @@ func startKubernetes(t *testing.T) {
 		cover /proc/sys/kernel/panic 10; cover /proc/sys/kernel/panic_on_oops 1
 		cover /proc/sys/kernel/keys/root_maxkeys 1000000; cover /proc/sys/kernel/keys/root_maxbytes 25000000`)
 	spawn(t, "containerd", "containerd --config test/install/testdata/containerd.toml")
-	spawn(t, "etcd", "etcd --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379")
+	spawn(
+		t,
+		"etcd",
+		"etcd --data-dir /var/lib/etcd --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379",
+	)
 	spawn(t, "apiserver", "kube-apiserver --etcd-servers http://127.0.0.1:2379 --cert-dir /run/apiserver --token-auth-file /run/tokens"+
 		" --service-account-key-file /run/accounts.key --service-account-signing-key-file /run/accounts.key --service-account-issuer https://machine"+
 		" --service-cluster-ip-range 10.96.0.0/24 --kubelet-preferred-address-types InternalIP --feature-gates PodTopologyLabelsAdmission=true")
 	awaitShell(t, "ctr version")
 	importImage(t, "pause:1", shell(t, `printf %s "$(command -v catatonit)"`), "/pause", "-P")
 	awaitShell(t, "kubectl get --raw /readyz")
-	spawn(t, "controllers", "kube-controller-manager --kubeconfig $KUBECONFIG --leader-elect=false --secure-port 0 --flex-volume-plugin-dir /run/flex")
+	spawn(
+		t,
+		"controllers",
+		"kube-controller-manager --kubeconfig $KUBECONFIG --leader-elect=false --secure-port 0 --flex-volume-plugin-dir /run/flex",
+	)
 	spawn(t, "scheduler", "kube-scheduler --kubeconfig $KUBECONFIG --leader-elect=false --secure-port 0")
-	spawn(t, "kubelet", "kubelet --kubeconfig $KUBECONFIG --config test/install/testdata/kubelet.yaml --node-labels topology.kubernetes.io/zone=east --node-ip "+hostIP)
+	spawn(
+		t,
+		"kubelet",
+		"kubelet --kubeconfig $KUBECONFIG --config test/install/testdata/kubelet.yaml --node-labels topology.kubernetes.io/zone=east --node-ip "+hostIP,
+	)
 	spawn(t, "coredns", "coredns -conf test/install/testdata/Corefile")
 	for i := range 6 {
 		shell(t, fmt.Sprintf(`mkdir /var/lib/volume-%[1]d; kubectl create -f - <<END
@@ -70,7 +82,11 @@ func importImage(t *testing.T, name, program string, entrypoint ...string) {
 		"config": map[string]any{"Entrypoint": entrypoint},
 		"rootfs": map[string]any{"type": "layers", "diff_ids": []string{fmt.Sprintf("sha256:%x", sha256.Sum256(layer))}},
 	})
-	writeJSON(t, dir+"/manifest.json", []map[string]any{{"Config": "config.json", "RepoTags": []string{"localhost/" + name}, "Layers": []string{"layer.tar"}}})
+	writeJSON(
+		t,
+		dir+"/manifest.json",
+		[]map[string]any{{"Config": "config.json", "RepoTags": []string{"localhost/" + name}, "Layers": []string{"layer.tar"}}},
+	)
 	shell(t, "tar -c -C "+dir+" manifest.json config.json layer.tar | ctr --namespace k8s.io images import -")
 }
 

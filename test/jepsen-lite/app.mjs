@@ -19,7 +19,10 @@ net.connect = options => {
   return connect({ ...options, localAddress })
 }
 
-const summarize = ids => ({ count: ids.length, digest: createHash('sha256').update(ids.join()).digest('hex').slice(0, 16) })
+const summarize = ids => ({
+  count: ids.length,
+  digest: createHash('sha256').update(ids.join()).digest('hex').slice(0, 16),
+})
 
 // The pause lets kills and deploys find runs in progress.
 async function append(tx, id) {

@@ -116,7 +116,12 @@ func (a *apps) Start(i int) error {
 	}
 	a.started++
 	log := filepath.Join(c.dir, fmt.Sprintf("app-%03d.log", a.started))
-	p, err := c.spawner.Start("node", []string{a.script(), a.sdk, c.mesh.ClientIP(host), strings.Join(nodes, ","), a.tokenFile()}, log, enter)
+	p, err := c.spawner.Start(
+		"node",
+		[]string{a.script(), a.sdk, c.mesh.ClientIP(host), strings.Join(nodes, ","), a.tokenFile()},
+		log,
+		enter,
+	)
 	if err == nil {
 		a.procs[i] = &appProcess{p, log}
 	}

@@ -50,7 +50,13 @@ type cellNemesis struct {
 }
 
 func newCellNemesis(t *torture) *cellNemesis {
-	n := &cellNemesis{torture: t, enabled: len(t.kinds) > 0, rng: rand.New(rand.NewPCG(t.seed, 4<<20)), order: slices.Clone(aimedCommands), down: map[int]bool{}}
+	n := &cellNemesis{
+		torture: t,
+		enabled: len(t.kinds) > 0,
+		rng:     rand.New(rand.NewPCG(t.seed, 4<<20)),
+		order:   slices.Clone(aimedCommands),
+		down:    map[int]bool{},
+	}
 	n.rng.Shuffle(len(n.order), func(i, j int) { n.order[i], n.order[j] = n.order[j], n.order[i] })
 	return n
 }

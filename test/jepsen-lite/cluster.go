@@ -71,10 +71,21 @@ var errNoSpaces = errors.New("network namespaces cannot be had")
 // newCluster makes certificates and proxies and starts every node of the first cell.
 func newCluster(ctx context.Context, bin, dir string, nodes, cells, clients int, seed uint64, spaces bool) (*cluster, error) {
 	c := &cluster{
-		bin: bin, dir: dir, pki: filepath.Join(dir, "pki"), n: nodes, cells: cells, voters: nodes/cells - 1 + nodes/cells%2, clients: clients,
-		spawner: proc.NewSpawner(), procs: make([]*proc.Process, nodes), expected: make([]bool, nodes),
-		names: map[string]string{}, intervals: map[intervalKey]check.OwnershipInterval{}, live: func() []string { return nil }, displace: func() {},
-		complain: func(string, string) {},
+		bin:       bin,
+		dir:       dir,
+		pki:       filepath.Join(dir, "pki"),
+		n:         nodes,
+		cells:     cells,
+		voters:    nodes/cells - 1 + nodes/cells%2,
+		clients:   clients,
+		spawner:   proc.NewSpawner(),
+		procs:     make([]*proc.Process, nodes),
+		expected:  make([]bool, nodes),
+		names:     map[string]string{},
+		intervals: map[intervalKey]check.OwnershipInterval{},
+		live:      func() []string { return nil },
+		displace:  func() {},
+		complain:  func(string, string) {},
 	}
 	var err error
 	if c.sockets, err = os.MkdirTemp("", "jl-"); err != nil {
@@ -288,7 +299,14 @@ func (c *cluster) dial(ctx context.Context, i int) (*baton.Client, error) {
 // dialPinned makes a client that connects only to node i, whatever happens to that node.
 func (c *cluster) dialPinned(ctx context.Context, i int) (*baton.Client, error) {
 	return baton.Dial(ctx, baton.ClientConfig{
-		Addrs: []string{c.mesh.PublicUser(i)}, RelayOnly: true, NoStandby: true, PKI: c.pki, Network: c.network(i % c.clients), Credentials: userCredentials,
+		Addrs: []string{
+			c.mesh.PublicUser(i),
+		},
+		RelayOnly:   true,
+		NoStandby:   true,
+		PKI:         c.pki,
+		Network:     c.network(i % c.clients),
+		Credentials: userCredentials,
 	})
 }
 
@@ -338,7 +356,15 @@ func (c *cluster) note(list []admin.OwnershipInterval, cell int) {
 		k := intervalKey{s.Session, s.Epoch, s.Worker, s.Incarnation}
 		v, had := c.intervals[k]
 		if !had {
-			v = check.OwnershipInterval{Session: s.Session, Epoch: s.Epoch, Node: s.Worker, Incarnation: s.Incarnation, Cell: cell, First: s.First, Last: s.Last}
+			v = check.OwnershipInterval{
+				Session:     s.Session,
+				Epoch:       s.Epoch,
+				Node:        s.Worker,
+				Incarnation: s.Incarnation,
+				Cell:        cell,
+				First:       s.First,
+				Last:        s.Last,
+			}
 		}
 		v.First, v.Last = min(v.First, s.First), max(v.Last, s.Last)
 		c.intervals[k] = v

@@ -47,7 +47,8 @@ func clientGoroutines() (n int) {
 	buf := make([]byte, 16<<20)
 	buf = buf[:runtime.Stack(buf, true)]
 	for stack := range bytes.SplitSeq(buf, []byte("\n\n")) {
-		if bytes.Contains(stack, []byte("baton/rpcnet.")) || bytes.Contains(stack, []byte("baton/internal/client.")) || bytes.Contains(stack, []byte("quic-go")) {
+		if bytes.Contains(stack, []byte("baton/rpcnet.")) || bytes.Contains(stack, []byte("baton/internal/client.")) ||
+			bytes.Contains(stack, []byte("quic-go")) {
 			n++
 		}
 	}
@@ -96,7 +97,9 @@ func (t *torture) grown(ctx context.Context) {
 		return nil
 	})
 	if err != nil {
-		t.complain(check.Violation{Check: classify("growth", err), Detail: fmt.Sprintf("%v after all clients had gone: %v", growthLimit, err)})
+		t.complain(
+			check.Violation{Check: classify("growth", err), Detail: fmt.Sprintf("%v after all clients had gone: %v", growthLimit, err)},
+		)
 		t.keepStacks()
 	}
 }

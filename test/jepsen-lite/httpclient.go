@@ -148,7 +148,12 @@ func (r *eventReader) follow(ctx context.Context, last uint64, rng *rand.Rand) e
 
 // readStream reads the events of one connection. A connection that fails is not an error.
 func (r *eventReader) readStream(ctx context.Context, node int, last uint64) error {
-	resp, err := r.client.do(ctx, httpRequest{method: http.MethodGet, path: r.session + "/pushes"}, node, http.Header{"Last-Event-Id": {r.last.String()}})
+	resp, err := r.client.do(
+		ctx,
+		httpRequest{method: http.MethodGet, path: r.session + "/pushes"},
+		node,
+		http.Header{"Last-Event-Id": {r.last.String()}},
+	)
 	if err != nil {
 		return nil
 	}

@@ -25,7 +25,12 @@ func (t *torture) checkAll(ctx context.Context, r *report) {
 	defer cancel()
 	t.say("healing")
 	if err := t.cluster.recover(heal); err != nil {
-		t.complain(check.Violation{Check: check.Undecided, Detail: fmt.Sprintf("the cluster is not whole within %v after all was healed: %v", recoverLimit, err)})
+		t.complain(
+			check.Violation{
+				Check:  check.Undecided,
+				Detail: fmt.Sprintf("the cluster is not whole within %v after all was healed: %v", recoverLimit, err),
+			},
+		)
 	}
 	t.say("reading %d sessions", len(t.load.finished))
 	by := history.BySession(t.rec.Ops())
@@ -113,14 +118,22 @@ func (t *torture) finalRead(ctx context.Context, n *lane, ops []history.Op) {
 	}
 	s, err := t.load.clients[(n.home+1)%len(t.load.clients)].Resume(limited, n.id, n.secret)
 	if err != nil {
-		t.complain(check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: fmt.Sprintf("cannot be resumed within %v after healing: %v", finalLimit, err)})
+		t.complain(
+			check.Violation{
+				Check:   classify("unavailable", err),
+				Session: n.id,
+				Detail:  fmt.Sprintf("cannot be resumed within %v after healing: %v", finalLimit, err),
+			},
+		)
 		return
 	}
 	n.adopt(s)
 	_, client := n.current()
 	if n.kind == streams { // now nothing may end one
 		if _, err := exchange(limited, s, "mirror", makeNoise(1, streamMax)); err != nil {
-			t.complain(check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "a stream after healing: " + err.Error()})
+			t.complain(
+				check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "a stream after healing: " + err.Error()},
+			)
 		}
 	}
 	if n.kind == items {
@@ -244,7 +257,13 @@ func (t *torture) goneForGood(ctx context.Context) {
 			return err
 		})
 		if err != nil {
-			t.complain(check.Violation{Check: classify("not gone", err), Session: g.id, Detail: fmt.Sprintf("closed, or left to expire (%v): %v", g.expires, err)})
+			t.complain(
+				check.Violation{
+					Check:   classify("not gone", err),
+					Session: g.id,
+					Detail:  fmt.Sprintf("closed, or left to expire (%v): %v", g.expires, err),
+				},
+			)
 		}
 	}
 }
@@ -270,7 +289,12 @@ func (t *torture) verify(ctx context.Context) admin.Verdict {
 	}
 	for i := 1; i < len(v.Hashes); i++ {
 		if g, h := v.Hashes[i-1], v.Hashes[i]; g.Cell == h.Cell && g.Index == h.Index && g.Hash != h.Hash {
-			t.complain(check.Violation{Check: "hashes", Detail: fmt.Sprintf("at index %d %s has %s, %s has %s", h.Index, g.Node, g.Hash, h.Node, h.Hash)})
+			t.complain(
+				check.Violation{
+					Check:  "hashes",
+					Detail: fmt.Sprintf("at index %d %s has %s, %s has %s", h.Index, g.Node, g.Hash, h.Node, h.Hash),
+				},
+			)
 		}
 	}
 	return v
@@ -284,7 +308,9 @@ func (t *torture) histories(ctx context.Context, ops []history.Op) {
 	for _, n := range t.load.finished {
 		e, err := t.cluster.admin.Explain(ctx, n.id)
 		if err != nil {
-			t.complain(check.Violation{Check: classify("explain", err), Session: n.id, Detail: "its owners cannot be listed: " + err.Error()})
+			t.complain(
+				check.Violation{Check: classify("explain", err), Session: n.id, Detail: "its owners cannot be listed: " + err.Error()},
+			)
 			continue
 		}
 		var changes []check.Change
@@ -295,7 +321,11 @@ func (t *torture) histories(ctx context.Context, ops []history.Op) {
 			}
 			node, _ := t.cluster.index(owner) // check.Epochs finds unknown owners
 			changes = append(changes, check.Change{
-				Epoch: c.Epoch, Owner: owner, Cell: t.cluster.cellOf(node), Index: c.Index, Fenced: strings.HasPrefix(c.Reason, "owner fenced"),
+				Epoch:  c.Epoch,
+				Owner:  owner,
+				Cell:   t.cluster.cellOf(node),
+				Index:  c.Index,
+				Fenced: strings.HasPrefix(c.Reason, "owner fenced"),
 			})
 		}
 		t.complain(check.Epochs(n.id, changes, by[n.id])...)
@@ -358,5 +388,9 @@ func quantiles(all []time.Duration) admin.Quantiles {
 		return admin.Quantiles{}
 	}
 	slices.Sort(all)
-	return admin.Quantiles{P50: all[len(all)/2].Microseconds(), P99: all[len(all)*99/100].Microseconds(), Max: all[len(all)-1].Microseconds()}
+	return admin.Quantiles{
+		P50: all[len(all)/2].Microseconds(),
+		P99: all[len(all)*99/100].Microseconds(),
+		Max: all[len(all)-1].Microseconds(),
+	}
 }

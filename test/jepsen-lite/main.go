@@ -120,7 +120,12 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.SetOutput(stderr)
 	f.StringVar(&o.node, "node", "", "node program, as ./node builds it (default: built from this repository)")
 	f.StringVar(&o.sdk, "sdk", "", "directory of the built TypeScript SDK, for the apps (default: that of this repository)")
-	f.DurationVar(&o.duration, "duration", time.Minute, "how long load and faults last; waits for service, healing and checking come on top")
+	f.DurationVar(
+		&o.duration,
+		"duration",
+		time.Minute,
+		"how long load and faults last; waits for service, healing and checking come on top",
+	)
 	f.Uint64Var(&o.seed, "seed", 0, "what draws faults and load (0: a new one, which is printed)")
 	f.IntVar(&o.nodes, "nodes", 3, "node processes; of an even number all but one vote")
 	f.IntVar(&o.cells, "cells", 1, "grow to so many cells of three nodes and shrink back, under a lighter load, however long that takes")
@@ -130,7 +135,12 @@ func parse(args []string, stderr io.Writer) (options, bool, error) {
 	f.DurationVar(&o.think, "think", 20*time.Millisecond, "mean pause of a worker between its operations")
 	f.StringVar(&kinds, "faults", "all", "comma-separated kinds of faults, all or none")
 	f.StringVar(&o.dir, "keep", "", "put data and logs here, and leave them")
-	f.StringVar(&o.page, "report", "", "write the report as one HTML page to this file (default: into the directory of --keep, or else run/jepsen in the repository)")
+	f.StringVar(
+		&o.page,
+		"report",
+		"",
+		"write the report as one HTML page to this file (default: into the directory of --keep, or else run/jepsen in the repository)",
+	)
 	f.BoolVar(&o.spaces, "namespaces", false, "give hosts network namespaces and a firewall, where this is root on a Linux that has them")
 	f.BoolVar(&o.inside, "inside", false, "for itself: it runs in the namespace already")
 	f.BoolVar(&asJSON, "json", false, "print the report as one JSON object")
@@ -231,9 +241,27 @@ func printCounts(w io.Writer, r report) {
 	fmt.Fprintf(w, "%d Redis keys: %d writes acknowledged, %d unknown; %d reads; lost %d, duplicated %d\n",
 		r.Keys, r.KeyCounts.Acked, r.KeyCounts.Unknown, r.KeyCounts.Reads, r.KeyCounts.Lost, r.KeyCounts.Duplicated)
 	if h := r.HTTP; h != nil {
-		fmt.Fprintf(w, "%d journals over HTTP, %d app processes: %d calls acknowledged, %d unknown, %d rolled back; %d reads; lost %d, duplicated %d\n",
-			h.Journals, h.Apps, h.Acked, h.Unknown, h.Failed, h.Reads, h.Lost, h.Duplicated)
-		fmt.Fprintf(w, "%d HTTP retries, %d repeated keys; %d tasks and alarms of apps; %d server-sent events, %d of them gaps\n", h.Retries, h.Repeats, h.Settled, h.Events, h.Gaps)
+		fmt.Fprintf(
+			w,
+			"%d journals over HTTP, %d app processes: %d calls acknowledged, %d unknown, %d rolled back; %d reads; lost %d, duplicated %d\n",
+			h.Journals,
+			h.Apps,
+			h.Acked,
+			h.Unknown,
+			h.Failed,
+			h.Reads,
+			h.Lost,
+			h.Duplicated,
+		)
+		fmt.Fprintf(
+			w,
+			"%d HTTP retries, %d repeated keys; %d tasks and alarms of apps; %d server-sent events, %d of them gaps\n",
+			h.Retries,
+			h.Repeats,
+			h.Settled,
+			h.Events,
+			h.Gaps,
+		)
 	}
 	fmt.Fprintf(w, "%d short lives, %d streams with %.0f MB, %d cut; %d thefts tried\n",
 		r.Tally.Lives, r.Tally.Streams, float64(r.Tally.StreamBytes)/1e6, r.Tally.StreamsCut, sum(r.Tally.Thefts))
@@ -244,7 +272,12 @@ func printCounts(w io.Writer, r report) {
 	fmt.Fprintf(w, "%d alarms, late by p50 %.1f ms, p99 %.1f ms, longest %.1f ms\n",
 		r.Alarms, float64(r.LateUS.P50)/1e3, float64(r.LateUS.P99)/1e3, float64(r.LateUS.Max)/1e3)
 	fmt.Fprintf(w, "%d nodes were fenced because their processes had ended\n", r.Proofs)
-	fmt.Fprintf(w, "%d records of who owned a session compared; state hashes of %d nodes compared\n", r.OwnershipIntervals, len(r.Verify.Hashes))
+	fmt.Fprintf(
+		w,
+		"%d records of who owned a session compared; state hashes of %d nodes compared\n",
+		r.OwnershipIntervals,
+		len(r.Verify.Hashes),
+	)
 	fmt.Fprintf(w, "goroutines %d before, %d after; heap %.1f and %.1f MB; of the clients %d and %d goroutines\n",
 		r.Size.Before.Goroutines, r.Size.After.Goroutines, float64(r.Size.Before.HeapBytes)/1e6, float64(r.Size.After.HeapBytes)/1e6,
 		r.Size.ClientsBefore, r.Size.ClientsAfter)

@@ -22,7 +22,21 @@ import (
 func tryMutant(t *testing.T, bin, faults, seed, duration string, more ...string) (int, report) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	args := append([]string{"--node", bin, "--faults", faults, "--seed", seed, "--duration", duration, "--json", "--report", filepath.Join(t.TempDir(), "report.html")}, more...)
+	args := append(
+		[]string{
+			"--node",
+			bin,
+			"--faults",
+			faults,
+			"--seed",
+			seed,
+			"--duration",
+			duration,
+			"--json",
+			"--report",
+			filepath.Join(t.TempDir(), "report.html"),
+		},
+		more...)
 	code := program(t.Context(), args, &out, &errs)
 	var r report
 	if code != exitOK && code != exitViolation && code != exitUndecided {
@@ -140,7 +154,9 @@ func catchMutant(t *testing.T, m mutants.Mutant, bin string, more ...string) {
 
 // staleCache is a mutant of the built SDK. Its files are relative to the SDK's directory.
 var staleCache = mutants.Mutant{
-	Name: "app-ignores-version", Fault: "an app runs a handler on its latest cached state, whatever the version", Nemesis: "app-deploy,app-kill,migrate",
+	Name:    "app-ignores-version",
+	Fault:   "an app runs a handler on its latest cached state, whatever the version",
+	Nemesis: "app-deploy,app-kill,migrate",
 	Edits: []mutants.Edit{
 		{File: "dist/cache.js", Old: "entry.version === version", New: "true"},
 		{File: "dist/cache.js", Old: " || this.get(session, version)", New: ""},

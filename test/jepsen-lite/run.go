@@ -309,9 +309,16 @@ const denseRun = 5 * time.Minute
 
 func (t *torture) dialAll(ctx context.Context) error {
 	t.load = &load{
-		rec: t.rec, seed: t.seed, think: t.think, skewed: t.cells == 1 && slices.Contains(t.kinds, nemesis.Skew), live: map[string]bool{}, lanes: map[string]*lane{}, poke: make(chan struct{}),
+		rec:     t.rec,
+		seed:    t.seed,
+		think:   t.think,
+		skewed:  t.cells == 1 && slices.Contains(t.kinds, nemesis.Skew),
+		live:    map[string]bool{},
+		lanes:   map[string]*lane{},
+		poke:    make(chan struct{}),
 		pace:    max(1, float64(t.duration)/float64(denseRun)),
-		cluster: t.cluster, tally: tally{Thefts: map[string]int{}},
+		cluster: t.cluster,
+		tally:   tally{Thefts: map[string]int{}},
 		complain: func(kind, session, detail string) {
 			t.complain(check.Violation{Check: kind, Session: session, Detail: detail})
 		},

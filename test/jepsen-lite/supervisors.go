@@ -81,7 +81,13 @@ func falseProofs(logs []byte) (proofs int, out []check.Violation) {
 		at, n := string(m[1]), string(m[2])
 		if dead, ok := proven[n]; ok && at > dead && !alive[n] {
 			alive[n] = true
-			out = append(out, check.Violation{Check: "false proof", Detail: fmt.Sprintf("incarnation %s was fenced because its process had ended, and the process went on", n)})
+			out = append(
+				out,
+				check.Violation{
+					Check:  "false proof",
+					Detail: fmt.Sprintf("incarnation %s was fenced because its process had ended, and the process went on", n),
+				},
+			)
 		}
 	}
 	return len(proven), out

@@ -143,5 +143,6 @@ func isOutOfTime(err error) bool {
 	case interface{ Unwrap() error }:
 		return isOutOfTime(e.Unwrap())
 	}
-	return errors.Is(err, admin.ErrNoAnswer) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, os.ErrDeadlineExceeded)
+	return errors.Is(err, admin.ErrNoAnswer) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) ||
+		errors.Is(err, os.ErrDeadlineExceeded)
 }

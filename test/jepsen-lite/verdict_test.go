@@ -19,7 +19,13 @@ import (
 func TestVerdict(t *testing.T) {
 	late := []check.Violation{{Check: check.Undecided, Session: "a"}}
 	bad := []check.Violation{
-		{Check: check.SessionLost, Session: "a"}, {Check: "two owners", Session: "b"}, {Check: "overlap", Session: "b"}, {Check: "lost", Session: "c"},
+		{
+			Check:   check.SessionLost,
+			Session: "a",
+		},
+		{Check: "two owners", Session: "b"},
+		{Check: "overlap", Session: "b"},
+		{Check: "lost", Session: "c"},
 	}
 	for _, tc := range []struct {
 		report report
@@ -43,7 +49,8 @@ func TestVerdict(t *testing.T) {
 		text := strings.Join(strings.Fields(out.String()), " ")
 		begin := fmt.Sprintf("partitions 0 sessions lost %d sessions owned twice %d writes lost or doubled %d longest wait 0 ms",
 			tc.want.SessionsLost, tc.want.OwnedTwice, tc.want.WritesLost+tc.want.WritesDoubled)
-		if !strings.HasPrefix(text, begin) || strings.Contains(text, "VIOLATION") != (tc.code == 5) || strings.Contains(text, "UNDECIDED") != (tc.code == 6) {
+		if !strings.HasPrefix(text, begin) || strings.Contains(text, "VIOLATION") != (tc.code == 5) ||
+			strings.Contains(text, "UNDECIDED") != (tc.code == 6) {
 			t.Errorf("the report reads:\n%s", &out)
 		}
 	}

@@ -38,7 +38,22 @@ const (
 	items    slotKind = "items"      // a list and a map that several clients share
 )
 
-var slotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, shared, theft, register, alarms, revoking, items, items}
+var slotKinds = []slotKind{
+	counter,
+	register,
+	shared,
+	streams,
+	appends,
+	pushes,
+	churning,
+	shared,
+	theft,
+	register,
+	alarms,
+	revoking,
+	items,
+	items,
+}
 
 // cellSlotKinds replaces slotKinds in a run with cells.
 var cellSlotKinds = []slotKind{counter, register, shared, streams, appends, pushes, churning, alarms, revoking, items, items}
@@ -258,7 +273,10 @@ func (l *load) slot(ctx context.Context, k, g int, rng *rand.Rand) {
 func (n *lane) open(ctx context.Context) bool {
 	octx, cancel := context.WithTimeout(ctx, opLimit)
 	defer cancel()
-	s, err := n.load.clients[n.home].Open(octx, baton.OpenOptions{ID: n.id, TTL: lifeTTL, Shared: n.kind == shared || n.kind == revoking || n.kind == items})
+	s, err := n.load.clients[n.home].Open(
+		octx,
+		baton.OpenOptions{ID: n.id, TTL: lifeTTL, Shared: n.kind == shared || n.kind == revoking || n.kind == items},
+	)
 	if err != nil {
 		if octx.Err() == nil {
 			n.load.complain("open", n.id, err.Error())

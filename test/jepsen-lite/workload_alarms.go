@@ -61,7 +61,10 @@ func (t *torture) finalAlarms(ctx context.Context, n *lane, s *baton.Session, op
 	}
 	counts, bad, err := ledger.settle(ctx)
 	if err != nil {
-		bad = append(bad, check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "its alarms cannot be read: " + err.Error()})
+		bad = append(
+			bad,
+			check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "its alarms cannot be read: " + err.Error()},
+		)
 	}
 	t.add(counts)
 	t.complain(bad...)

@@ -50,7 +50,10 @@ func (p *cellProbes) open(ctx context.Context) error {
 	}
 	p.http, p.tokens = newHTTPClient(p.cluster, 0, token), map[string]string{}
 	for i := range witnessCount {
-		p.witnesses = append(p.witnesses, idInSlots(fmt.Sprint(probePrefix, "witness-", i), i*wire.Slots/witnessCount, (i+1)*wire.Slots/witnessCount))
+		p.witnesses = append(
+			p.witnesses,
+			idInSlots(fmt.Sprint(probePrefix, "witness-", i), i*wire.Slots/witnessCount, (i+1)*wire.Slots/witnessCount),
+		)
 	}
 	p.called = []string{idInSlots(probePrefix+"called-0", 0, 1), movingID(probePrefix + "called-1")}
 	if err := p.openAll(ctx, p.called); err != nil {
@@ -197,10 +200,19 @@ func (p *cellProbes) callFromAllNodes(ctx context.Context) {
 		for _, id := range p.called {
 			wg.Go(func() {
 				for i := 0; ctx.Err() == nil; i++ {
-					resp, _ := p.http.send(ctx, httpRequest{method: http.MethodPost, path: fmt.Sprintf("%s/keys/%d-%d/incr", id, node, i)}, node, probeTimeoutMS)
+					resp, _ := p.http.send(
+						ctx,
+						httpRequest{method: http.MethodPost, path: fmt.Sprintf("%s/keys/%d-%d/incr", id, node, i)},
+						node,
+						probeTimeoutMS,
+					)
 					p.checkFinal(id, node, resp)
 					if resp.status == http.StatusOK && strings.TrimSpace(resp.body) != "1" {
-						p.complain("duplicated", id, fmt.Sprintf("call %d of n%d has taken effect %s times", i, node+1, strings.TrimSpace(resp.body)))
+						p.complain(
+							"duplicated",
+							id,
+							fmt.Sprintf("call %d of n%d has taken effect %s times", i, node+1, strings.TrimSpace(resp.body)),
+						)
 					}
 					pause(ctx, nodeCallPause/2+rand.N(nodeCallPause))
 				}
@@ -267,7 +279,11 @@ func (p *cellProbes) checkStoppedCell(ctx context.Context, stopped int, homes ma
 				wg.Go(func() {
 					resp, err := p.retry(ctx, httpRequest{http.MethodPost, id + "/keys/beside/incr", "", strconv.Itoa(node)}, node)
 					if resp.status != http.StatusOK && ctx.Err() == nil {
-						p.complain("stopped cell", id, fmt.Sprintf("only cell %s is down, and n%d has responded %v, %v", cellName(stopped), node+1, resp, err))
+						p.complain(
+							"stopped cell",
+							id,
+							fmt.Sprintf("only cell %s is down, and n%d has responded %v, %v", cellName(stopped), node+1, resp, err),
+						)
 					}
 				})
 			}

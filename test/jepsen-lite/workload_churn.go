@@ -143,7 +143,11 @@ func (n *lane) leaveAndReturn(id string, s *baton.Session, rng *rand.Rand) {
 	switch {
 	case err == nil:
 	case within(left) && ctx.Err() == nil:
-		n.load.complain(classify("expired early", err), id, fmt.Sprintf("resumed %v after it was left, with a TTL of %v: %v", time.Since(left), churnTTL, err))
+		n.load.complain(
+			classify("expired early", err),
+			id,
+			fmt.Sprintf("resumed %v after it was left, with a TTL of %v: %v", time.Since(left), churnTTL, err),
+		)
 		return
 	default:
 		return

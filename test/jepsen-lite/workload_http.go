@@ -265,7 +265,12 @@ func (j *journal) add(client int, method, wantCode string, rng *rand.Rand) histo
 // read queries the length and the digest.
 func (j *journal) read(client int, rng *rand.Rand) {
 	op := history.Op{Client: client, Session: j.id, Key: "length", Kind: history.Get, Call: j.load.rec.Now(), Outcome: history.Unknown}
-	resp, err := j.send(context.Background(), httpRequest{method: http.MethodGet, path: j.id + "/queries/summary"}, rng.IntN(j.load.cluster.n), rng)
+	resp, err := j.send(
+		context.Background(),
+		httpRequest{method: http.MethodGet, path: j.id + "/queries/summary"},
+		rng.IntN(j.load.cluster.n),
+		rng,
+	)
 	op.Return = j.load.rec.Now()
 	switch {
 	case err != nil:
@@ -382,7 +387,13 @@ func (j *journal) judge(ctx context.Context, ops []history.Op, rng *rand.Rand) [
 	bad = append(bad, more...)
 	bad = append(bad, check.Journal(j.id, j.ops, state.IDs)...)
 	if j.reader.last.Seq < state.lastPush {
-		return append(bad, check.Violation{Check: check.Undecided, Detail: fmt.Sprintf("the events have reached push %d of %d", j.reader.last.Seq, state.lastPush)})
+		return append(
+			bad,
+			check.Violation{
+				Check:  check.Undecided,
+				Detail: fmt.Sprintf("the events have reached push %d of %d", j.reader.last.Seq, state.lastPush),
+			},
+		)
 	}
 	return append(bad, check.Events(j.id, j.reader.events, state.IDs)...)
 }

@@ -101,7 +101,13 @@ func (t *torture) finalItems(ctx context.Context, n *lane, ops []history.Op) {
 	case err != nil:
 		t.complain(check.Violation{Check: classify("unavailable", err), Session: n.id, Detail: "no final read of the list: " + err.Error()})
 	case len(final) != length:
-		t.complain(check.Violation{Check: "lost", Session: n.id, Detail: fmt.Sprintf("the list has the length %d, and %d items", length, len(final))})
+		t.complain(
+			check.Violation{
+				Check:   "lost",
+				Session: n.id,
+				Detail:  fmt.Sprintf("the list has the length %d, and %d items", length, len(final)),
+			},
+		)
 	default:
 		counts, bad := check.List(n.id, ops, final, last)
 		t.add(counts)

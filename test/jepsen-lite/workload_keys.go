@@ -119,7 +119,10 @@ func (k *keyLoad) startAgent(host int) error {
 	}
 	var nodes []redis.Remote
 	for i := range c.n {
-		nodes = append(nodes, redis.Remote{Addr: c.mesh.PublicRedis((host + i) % c.n), Password: control.RedisPassword, Dial: c.network(host).dialTCP})
+		nodes = append(
+			nodes,
+			redis.Remote{Addr: c.mesh.PublicRedis((host + i) % c.n), Password: control.RedisPassword, Dial: c.network(host).dialTCP},
+		)
 	}
 	agent := redis.NewAgent(nodes, slog.New(slog.DiscardHandler))
 	server := redis.New(redis.Config{Backend: agent, Password: control.RedisPassword})
@@ -280,7 +283,10 @@ func (k *keyLoad) receive(c *resp.Conn, op history.Op) (string, error) {
 		op.Ret = reply
 	}
 	k.rec.Add(op)
-	if refusal := resp.Error(""); errors.As(err, &refusal) && !k.isOutage(op, refusal) { // otherwise the gateway holds its reply, or disconnects
+	if refusal := resp.Error(
+		"",
+	); errors.As(err, &refusal) &&
+		!k.isOutage(op, refusal) { // otherwise the gateway holds its reply, or disconnects
 		k.complain("redis", op.Session, fmt.Sprintf("%s at %s: %v", op.Kind, op.Node, err))
 	}
 	return reply, err

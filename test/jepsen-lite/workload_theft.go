@@ -141,7 +141,12 @@ func (n *lane) tempt(s *baton.Session, rng *rand.Rand) {
 	n.steal(t, at(), "a secret of none", &wire.AttachReq{Session: n.id, Secret: random(wire.SecretBytes)})
 	n.steal(t, at(), "no secret", &wire.AttachReq{Session: n.id})
 	n.steal(t, at(), "a secret cut short", &wire.AttachReq{Session: n.id, Secret: n.secret[:len(n.secret)-1]})
-	n.steal(t, at(), "a token of none", &wire.AttachReq{Session: n.id, Token: random(wire.SecretBytes), Migration: uint64(1 + rng.IntN(1000))})
+	n.steal(
+		t,
+		at(),
+		"a token of none",
+		&wire.AttachReq{Session: n.id, Token: random(wire.SecretBytes), Migration: uint64(1 + rng.IntN(1000))},
+	)
 	n.steal(t, at(), "standing by", &wire.AttachReq{Session: n.id, Secret: wrong, Standby: true})
 	n.intercept(t, s, rng)
 }

@@ -192,7 +192,11 @@ func (l *replog) crown(id string) {
 	var ctx context.Context
 	ctx, r.cancel = context.WithCancel(p.ctx)
 	if l.Index() == 0 {
-		l.commit(p, r, []*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: clusterID, ByteBudget: 1 << 40}}}})
+		l.commit(
+			p,
+			r,
+			[]*wire.Command{{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: clusterID, ByteBudget: 1 << 40}}}},
+		)
 	}
 	for _, e := range survive {
 		l.commit(p, r, e.cmds)
@@ -376,7 +380,13 @@ type facts struct {
 }
 
 func newFacts(t *testing.T) *facts {
-	return &facts{t: t, owners: map[uint64]string{}, began: map[uint64]time.Duration{}, ended: map[uint64]time.Duration{}, phase: map[uint64]wire.Phase{}}
+	return &facts{
+		t:      t,
+		owners: map[uint64]string{},
+		began:  map[uint64]time.Duration{},
+		ended:  map[uint64]time.Duration{},
+		phase:  map[uint64]wire.Phase{},
+	}
 }
 
 // note looks at the state after one entry.

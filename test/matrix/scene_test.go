@@ -68,7 +68,9 @@ func (f *facts) anyBegun() bool {
 // setState drains a worker, or ends that.
 func (s *scene) setState(id string, state wire.WorkerState) {
 	if p := s.w.leaderProc(); p != nil {
-		_, _ = p.proposeWait(&wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{Id: id, State: state, By: "matrix"}}})
+		_, _ = p.proposeWait(
+			&wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{Id: id, State: state, By: "matrix"}}},
+		)
 	}
 }
 
@@ -173,7 +175,10 @@ func (s *scene) strikeSession() {
 func (s *scene) compete() {
 	p := s.w.nodes[s.target].proc
 	s.w.wg.Go(func() {
-		_, _ = p.dir.Migrate(p.ctx, migrate.Request{Session: sessionID, Target: "n1", Reason: wire.Reason_REASON_LOAD_BALANCING, By: "matrix"})
+		_, _ = p.dir.Migrate(
+			p.ctx,
+			migrate.Request{Session: sessionID, Target: "n1", Reason: wire.Reason_REASON_LOAD_BALANCING, By: "matrix"},
+		)
 	})
 }
 

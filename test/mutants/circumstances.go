@@ -10,7 +10,8 @@ var (
 		{"cluster/group/proposer.go", "import (\n", "import (\n\t\"sync/atomic\"\n"},
 		{"cluster/group/proposer.go", "func newProposer(", "var answers atomic.Uint64\n\nfunc newProposer("},
 		{
-			"cluster/group/proposer.go", "\tif err == nil && len(results) != b.commands {",
+			"cluster/group/proposer.go",
+			"\tif err == nil && len(results) != b.commands {",
 			"\tif err == nil && answers.Add(1)%50 == 0 {\n\t\tresults, err = nil, wire.Errorf(wire.Code_UNAVAILABLE, \"the answer is lost\")\n\t}\n\tif err == nil && len(results) != b.commands {",
 		},
 	}
@@ -23,7 +24,11 @@ var (
 				"\tif _, ok := w.leaseLeft(w.Incarnation()); !ok && w.Incarnation() != 0 {\n\t\ttime.AfterFunc(time.Second, func() { w.hear(events) })\n\t\treturn\n\t}\n\tw.hear(events)\n}\n\n" +
 				"func (w *Worker) hear(events []store.Event) {\n",
 		},
-		{"internal/node/incarnation/renewer.go", "\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)", "\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })"},
+		{
+			"internal/node/incarnation/renewer.go",
+			"\tif ended {\n\t\tr.fenceSelf(renewal.Incarnation)",
+			"\tif ended {\n\t\ttime.AfterFunc(time.Second, func() { r.fenceSelf(renewal.Incarnation) })",
+		},
 	}
 )
 

@@ -80,7 +80,13 @@ func (m Mutant) apply(root string) (map[string]string, error) {
 			text[src] = string(b)
 		}
 		if n := strings.Count(text[src], e.Old); n != 1 {
-			return nil, fmt.Errorf("mutant %s: %s holds this %d times, want once; bring the mutant up to date:\n%s", m.Name, e.File, n, e.Old)
+			return nil, fmt.Errorf(
+				"mutant %s: %s holds this %d times, want once; bring the mutant up to date:\n%s",
+				m.Name,
+				e.File,
+				n,
+				e.Old,
+			)
 		}
 		text[src] = strings.Replace(text[src], e.Old, e.New, 1)
 	}

@@ -5,7 +5,8 @@ import { defineSession, relay, serve, shape } from '../../sdk/typescript/dist/in
 process.stdin.resume().on('end', () => process.exit())
 
 // A method of the nodes takes precedence, so those of the app have other names; see methodOf.
-const prefixed = handlers => Object.fromEntries(Object.entries(handlers).map(([name, handler]) => [`app.${name}`, handler]))
+const prefixed = handlers =>
+  Object.fromEntries(Object.entries(handlers).map(([name, handler]) => [`app.${name}`, handler]))
 
 await serve({
   typescript: defineSession({
@@ -22,7 +23,8 @@ await serve({
         return { n: tx.state.n }
       },
       whisper(tx, { user, pushes = 1 }) {
-        const { tab } = tx.member, n = ++tx.state.n
+        const { tab } = tx.member,
+          n = ++tx.state.n
         for (let i = 0; i < pushes; i++) tx.to(user ?? { tab }).push('counted', n)
         return { n, tab }
       },

@@ -13,7 +13,10 @@ import (
 type goClient struct{ *baton.Client }
 
 func dialGo(t *testing.T, c *cluster, l login) client {
-	conn, err := baton.Dial(t.Context(), baton.ClientConfig{Addrs: l.addrs(), PKI: c.PKI, RelayOnly: l.relayed, Credentials: baton.Token(l.credentials)})
+	conn, err := baton.Dial(
+		t.Context(),
+		baton.ClientConfig{Addrs: l.addrs(), PKI: c.PKI, RelayOnly: l.relayed, Credentials: baton.Token(l.credentials)},
+	)
 	rig.Must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return goClient{conn}

@@ -90,7 +90,14 @@ func parseRefusal(text []byte) refusal {
 }
 
 func (c *httpClient) open(ctx context.Context, id string) error {
-	return c.repeat(ctx, http.MethodPut, url.PathEscape(id), http.Header{"Idempotency-Key": {rand.Text()}}, struct{}{}, func(io.Reader) error { return nil })
+	return c.repeat(
+		ctx,
+		http.MethodPut,
+		url.PathEscape(id),
+		http.Header{"Idempotency-Key": {rand.Text()}},
+		struct{}{},
+		func(io.Reader) error { return nil },
+	)
 }
 
 func (c *httpClient) session(id string, secret []byte) session {
@@ -98,7 +105,12 @@ func (c *httpClient) session(id string, secret []byte) session {
 		own := &httpClient{login: c.login, http: c.http}
 		return httpSession{client: own, path: url.PathEscape(id)}
 	}
-	return httpSession{client: c, path: url.PathEscape(id), bearer: "Bearer " + baton.Ticket(id, secret), tab: hex.EncodeToString([]byte(rand.Text()[:16]))}
+	return httpSession{
+		client: c,
+		path:   url.PathEscape(id),
+		bearer: "Bearer " + baton.Ticket(id, secret),
+		tab:    hex.EncodeToString([]byte(rand.Text()[:16])),
+	}
 }
 
 type httpSession struct {

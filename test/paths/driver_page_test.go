@@ -90,7 +90,12 @@ type pageClient struct {
 
 func dialPage(t *testing.T, c *cluster, l login) client {
 	client := pageClient{c.pages, t, c.pages.lastID.Add(1)}
-	_, err := client.run(t.Context(), "dial", pageRequest{"client": client.id, "nodes": []string{"http://" + l.addr}, "credentials": l.credentials}, nil) // it learns of the others
+	_, err := client.run(
+		t.Context(),
+		"dial",
+		pageRequest{"client": client.id, "nodes": []string{"http://" + l.addr}, "credentials": l.credentials},
+		nil,
+	) // it learns of the others
 	rig.Must(t, err)
 	return client
 }
@@ -114,7 +119,12 @@ func (c pageClient) session(id string, secret []byte) session {
 	if secret == nil {
 		operation = "login"
 	}
-	_, err := c.run(c.t.Context(), operation, pageRequest{"client": c.id, "session": s.id, "name": id, "ticket": baton.Ticket(id, secret)}, nil)
+	_, err := c.run(
+		c.t.Context(),
+		operation,
+		pageRequest{"client": c.id, "session": s.id, "name": id, "ticket": baton.Ticket(id, secret)},
+		nil,
+	)
 	rig.Must(c.t, err)
 	return s
 }

@@ -2,11 +2,16 @@
 import { createInterface } from 'node:readline'
 import { connect } from '../../sdk/typescript/dist/client.js'
 
-const clients = new Map(), sessions = new Map(), running = new Map(), seen = new Map(), refusals = new Map()
+const clients = new Map(),
+  sessions = new Map(),
+  running = new Map(),
+  seen = new Map(),
+  refusals = new Map()
 const write = message => process.stdout.write(JSON.stringify(message) + '\n')
 
 const operations = {
-  dial: ({ client, nodes, credentials }) => void clients.set(client, connect({ nodes, credentials: credentials || undefined, timeoutMs: 60_000 })),
+  dial: ({ client, nodes, credentials }) =>
+    void clients.set(client, connect({ nodes, credentials: credentials || undefined, timeoutMs: 60_000 })),
   async open({ client, session, name }, signal) {
     sessions.set(session, clients.get(client).session(name))
     await sessions.get(session).open({ disposable: false, signal })
@@ -16,12 +21,14 @@ const operations = {
   call: ({ session, name, input }, signal) => sessions.get(session).call(name, input, { signal }),
   query: ({ session, name, input }, signal) => sessions.get(session).query(name, input, { signal }),
   async listen({ id, session }, signal) {
-    for await (const push of sessions.get(session).pushes({ signal })) write({ id, more: true, gap: push.type === 'gap', value: { n: push.value } })
+    for await (const push of sessions.get(session).pushes({ signal }))
+      write({ id, more: true, gap: push.type === 'gap', value: { n: push.value } })
     throw Object.assign(new Error('the pushes have ended'), { code: 'session_closed' })
   },
   // As in Go, the next signal reports the refusal of an earlier signal.
   signal({ session, name, input }) {
-    const handle = sessions.get(session), refusal = refusals.get(session)
+    const handle = sessions.get(session),
+      refusal = refusals.get(session)
     handle.onerror = error => refusals.set(session, error)
     if (refusals.delete(session)) throw refusal
     if (name) handle.sendSignal(name, input)
@@ -31,8 +38,13 @@ const operations = {
     if (!seen.has(session)) {
       const got = { signals: '', presence: '' }
       seen.set(session, got)
-      for (const name of names) sessions.get(session).onSignal(name, (n, from) => { got.signals += ` ${name}=${n}@${from?.identity ?? ''} ` })
-      sessions.get(session).onPresence(others => { got.presence = others.map(({ value, identity }) => ` =${value}@${identity} `).join('') })
+      for (const name of names)
+        sessions.get(session).onSignal(name, (n, from) => {
+          got.signals += ` ${name}=${n}@${from?.identity ?? ''} `
+        })
+      sessions.get(session).onPresence(others => {
+        got.presence = others.map(({ value, identity }) => ` =${value}@${identity} `).join('')
+      })
     }
     return { padding: Object.values(seen.get(session)).join('') }
   },
@@ -41,7 +53,8 @@ const operations = {
 }
 
 async function serve(request) {
-  const { id, operation } = request, controller = new AbortController()
+  const { id, operation } = request,
+    controller = new AbortController()
   running.set(id, controller)
   try {
     write({ id, value: await operations[operation](request, controller.signal) })

@@ -107,15 +107,18 @@ func (p *path) joinWithSpare(credentials, id string) session {
 	if p.place != "owner" {
 		return p.join(credentials, id)
 	}
-	return p.driver.dial(p.T, p.cluster, login{credentials: credentials, addr: p.entry().User, spare: p.cluster.peer.User}).session(id, secretOf(id))
+	return p.driver.dial(p.T, p.cluster, login{credentials: credentials, addr: p.entry().User, spare: p.cluster.peer.User}).
+		session(id, secretOf(id))
 }
 
 // joinFrom returns the handle of an anonymous client behind a proxy, which says that the client has an address.
 func (p *path) joinFrom(address, id string) session {
-	proxy := httptest.NewServer(&httputil.ReverseProxy{ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0), Rewrite: func(r *httputil.ProxyRequest) {
-		r.SetURL(&url.URL{Scheme: "http", Host: p.entry().User})
-		r.Out.Header.Set("X-Forwarded-For", "192.0.2.1, "+address) // the client has made up the first
-	}})
+	proxy := httptest.NewServer(
+		&httputil.ReverseProxy{ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0), Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: p.entry().User})
+			r.Out.Header.Set("X-Forwarded-For", "192.0.2.1, "+address) // the client has made up the first
+		}},
+	)
 	p.Cleanup(func() {
 		proxy.CloseClientConnections()
 		proxy.Close()

@@ -69,7 +69,14 @@ func signals(p *path) {
 
 	p.move(id, p.cluster.peer)
 	newcomer := p.join(p.name("kim"), id).(signaller)
-	rig.Must(p, until(p.ctx, "presence is restored", func() bool { return sees(newcomer, " =1@"+names["ada"]) && sees(newcomer, " =2@"+names["eve"]) }))
+	rig.Must(
+		p,
+		until(
+			p.ctx,
+			"presence is restored",
+			func() bool { return sees(newcomer, " =1@"+names["ada"]) && sees(newcomer, " =2@"+names["eve"]) },
+		),
+	)
 	_, err := ask(p.ctx, p.cluster, func(a *admin.Client) (admin.Disconnected, error) {
 		return a.Disconnect(p.ctx, admin.DisconnectRequest{Identity: names["eve"]})
 	})
@@ -92,7 +99,12 @@ func (s pageSession) send(ctx context.Context, name string, n int) error {
 }
 
 func (s pageSession) seen(ctx context.Context) (string, error) {
-	out, err := s.run(ctx, "seen", pageRequest{"session": s.id, "input": []string{methodOf(s.name, "cursor"), methodOf(s.name, "ping"), methodOf(s.name, "pong")}}, nil)
+	out, err := s.run(
+		ctx,
+		"seen",
+		pageRequest{"session": s.id, "input": []string{methodOf(s.name, "cursor"), methodOf(s.name, "ping"), methodOf(s.name, "pong")}},
+		nil,
+	)
 	return out.Padding, err
 }
 

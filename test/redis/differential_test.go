@@ -131,18 +131,39 @@ var grammar = map[string]string{
 		"ZRANK $z $m|ZREVRANK $z $m WITHSCORE|ZRANGE $z $i $i $rev $scores|ZRANGE $z $b $b BYSCORE $rev $limit|ZREVRANGE $z $i $i $scores|" +
 		"ZRANGEBYSCORE $z $b $b $scores $limit|ZREVRANGEBYSCORE $z $b $b $limit|ZREMRANGEBYRANK $z $i $i|ZREMRANGEBYSCORE $z $b $b|ZSCAN $z 0",
 
-	"$k": strings.Join(allKeys, "|"), "$s": "s|s|t|t|$k", "$h": "h|h|h|$k", "$e": "e|e|e|$k", "$l": "l|l|l|$k", "$z": "z|z|z|$k",
-	"$v": "a|b|1|-7|007|9223372036854775807", "$m": "a|b|c|1|2", "$i": "0|1|2|-1|-2|5|-5", "$by": "0|1|-3|x|-9223372036854775808", "$count": "|0|1|3",
-	"$f": "0|1|2.5|-3|0.1|1e17|1766712345.678901|inf|-inf", "$b": "-inf|+inf|0|(1|2.5|(2.5|x", "$glob": "*|?|[a-h]|[^s]|a*",
-	"$if": "||NX|XX", "$get": "|GET", "$when": "|||NX|XX|GT|LT", "$rev": "|REV", "$scores": "|WITHSCORES", "$limit": "|LIMIT $i $i",
-	"$life": "|EX $secs|PX $millis|EXAT $at|PXAT $atMillis", "$valid": "|EX $ttl|PXAT $deadline000|EXAT 1",
-	"$secs": "$ttl|$ttl|$ttl|0|-1", "$millis": "$ttl000|$ttl000|x", "$at": "$deadline|$deadline|1|-1", "$atMillis": "$deadline000|1",
+	"$k":        strings.Join(allKeys, "|"),
+	"$s":        "s|s|t|t|$k",
+	"$h":        "h|h|h|$k",
+	"$e":        "e|e|e|$k",
+	"$l":        "l|l|l|$k",
+	"$z":        "z|z|z|$k",
+	"$v":        "a|b|1|-7|007|9223372036854775807",
+	"$m":        "a|b|c|1|2",
+	"$i":        "0|1|2|-1|-2|5|-5",
+	"$by":       "0|1|-3|x|-9223372036854775808",
+	"$count":    "|0|1|3",
+	"$f":        "0|1|2.5|-3|0.1|1e17|1766712345.678901|inf|-inf",
+	"$b":        "-inf|+inf|0|(1|2.5|(2.5|x",
+	"$glob":     "*|?|[a-h]|[^s]|a*",
+	"$if":       "||NX|XX",
+	"$get":      "|GET",
+	"$when":     "|||NX|XX|GT|LT",
+	"$rev":      "|REV",
+	"$scores":   "|WITHSCORES",
+	"$limit":    "|LIMIT $i $i",
+	"$life":     "|EX $secs|PX $millis|EXAT $at|PXAT $atMillis",
+	"$valid":    "|EX $ttl|PXAT $deadline000|EXAT 1",
+	"$secs":     "$ttl|$ttl|$ttl|0|-1",
+	"$millis":   "$ttl000|$ttl000|x",
+	"$at":       "$deadline|$deadline|1|-1",
+	"$atMillis": "$deadline000|1",
 
 	"$lua": "return $n|return tostring( $n )|return { $n .. '' , $n }|return redis.call( 'echo' , $n )|return string.format( $format , $n )|" +
 		"local t = { $n , $n } table.insert( t , 1 , $n ) table.remove( t ) return table.concat( t , ',' )|" +
 		"return { pcall( function() error( $n ) end ) }|local r = {} for i = 1 , 3 , 0.7 do r[#r+1] = i * $n .. '' end return r",
-	"$n": "$x|$x|$x|$x|( $n + $n )|( $n - $x )|( tonumber( $x ) * $n )|( $n / 3 )|( $n % 7 )|( $x ^ 3 )|math.floor( $n )|math.max( $x , $n )|math.fmod( $n , 5 )",
-	"$x": "1|2|-1|0.1|2.5|1e15|60000|1766712345.678901|'0x10'|'1e-7'", "$format": "'%g'|'%.3f'|'%8.2e'|'%s'|'%.17g'|'%-6.3s'",
+	"$n":      "$x|$x|$x|$x|( $n + $n )|( $n - $x )|( tonumber( $x ) * $n )|( $n / 3 )|( $n % 7 )|( $x ^ 3 )|math.floor( $n )|math.max( $x , $n )|math.fmod( $n , 5 )",
+	"$x":      "1|2|-1|0.1|2.5|1e15|60000|1766712345.678901|'0x10'|'1e-7'",
+	"$format": "'%g'|'%.3f'|'%8.2e'|'%s'|'%.17g'|'%-6.3s'",
 }
 
 var allKeys = words("s t h e l z")
@@ -206,11 +227,22 @@ func (g *generator) round() []step {
 	steps := []step{{1, times(1, "SELECT 0", "FLUSHALL")}}
 	for range 4 {
 		whole := g.IntN(2) == 0
-		steps = append(steps, step{0, g.commands(20, whole)}, step{0, [][]string{g.expand("WATCH $k $k")}}, step{g.IntN(2), g.commands(3, false)},
-			step{0, slices.Concat(times(1, "MULTI"), g.commands(6, whole), [][]string{{words("EXEC EXEC EXEC DISCARD")[g.IntN(4)]}})})
+		steps = append(
+			steps,
+			step{0, g.commands(20, whole)},
+			step{0, [][]string{g.expand("WATCH $k $k")}},
+			step{g.IntN(2), g.commands(3, false)},
+			step{0, slices.Concat(times(1, "MULTI"), g.commands(6, whole), [][]string{{words("EXEC EXEC EXEC DISCARD")[g.IntN(4)]}})},
+		)
 	}
 	for _, key := range allKeys {
-		steps = append(steps, step{0, times(1, "PTTL "+key, "GET "+key, "HGETALL "+key, "SMEMBERS "+key, "LRANGE "+key+" 0 -1", "ZRANGE "+key+" 0 -1 WITHSCORES")})
+		steps = append(
+			steps,
+			step{
+				0,
+				times(1, "PTTL "+key, "GET "+key, "HGETALL "+key, "SMEMBERS "+key, "LRANGE "+key+" 0 -1", "ZRANGE "+key+" 0 -1 WITHSCORES"),
+			},
+		)
 	}
 	return steps
 }

@@ -49,7 +49,12 @@ var apps = map[string]app{
 }
 
 // node is a check for Node.js and the packages of package.json.
-var node = []string{"node", "--input-type=module", "-e", "for (const p of ['connect-redis', 'express', 'ioredis', 'rate-limit-redis', 'redis']) await import(p)"}
+var node = []string{
+	"node",
+	"--input-type=module",
+	"-e",
+	"for (const p of ['connect-redis', 'express', 'ioredis', 'rate-limit-redis', 'redis']) await import(p)",
+}
 
 // need skips a test where check fails: its runtime or a package is missing.
 func need(t *testing.T, check []string) {

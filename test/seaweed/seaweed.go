@@ -32,8 +32,12 @@ func Prepare(dir string, ports [Ports]int) (args []string, err error) {
 	for i, part := range []string{"s3", "master", "volume", "filer"} {
 		args = append(args, fmt.Sprintf("-%s.port=%d", part, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", part, ports[2*i+1]))
 	}
-	return args, os.WriteFile(users, fmt.Appendf(nil,
-		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin", "Read", "Write", "List"]}]}`, AccessKey, SecretKey), 0o600)
+	return args, os.WriteFile(users, fmt.Appendf(
+		nil,
+		`{"identities": [{"name": "test", "credentials": [{"accessKey": %q, "secretKey": %q}], "actions": ["Admin", "Read", "Write", "List"]}]}`,
+		AccessKey,
+		SecretKey,
+	), 0o600)
 }
 
 // NewClient returns a client of the store at addr, which is a host and a port.

@@ -87,7 +87,8 @@ func withArchive(t *testing.T, seed uint64, backups server.Backups, play func(*a
 	preparedScene(t, seed, lightLAN, prepare, func(s *stage) {
 		a.stage = s
 		for i := range 8 {
-			id, _, err := s.machines[0].running().OpenSession(s.c.within(patience), server.SessionOptions{ID: fmt.Sprint("kept-", i), TTL: baton.TTLNever})
+			id, _, err := s.machines[0].running().
+				OpenSession(s.c.within(patience), server.SessionOptions{ID: fmt.Sprint("kept-", i), TTL: baton.TTLNever})
 			rig.Must(s.t, err)
 			a.sessions = append(a.sessions, id)
 		}
@@ -127,7 +128,10 @@ func (a *archiveScene) awaitBackup(what string, ok func(admin.BackupStatus) bool
 
 func (a *archiveScene) awaitShipped() admin.BackupStatus {
 	a.t.Helper()
-	return a.awaitBackup("backup of all writes", func(b admin.BackupStatus) bool { return b.Continuous && b.UnarchivedUS == 0 && b.Error == "" })
+	return a.awaitBackup(
+		"backup of all writes",
+		func(b admin.BackupStatus) bool { return b.Continuous && b.UnarchivedUS == 0 && b.Error == "" },
+	)
 }
 
 // erase returns when all nodes have erased their files.
@@ -229,7 +233,14 @@ func (a *archiveScene) checkIndexes(t *testing.T, cluster *archive.Cluster, samp
 		}
 		checked++
 		if st := a.replay(t, plan.Cuts[0]).Store(); fmt.Sprintf("%016x", st.Hash()) != s.StateHash || st.Index() != s.Index {
-			t.Errorf("cell %s had the hash %s at index %d, but its restore has %016x at %d", s.Cell, s.StateHash, s.Index, st.Hash(), st.Index())
+			t.Errorf(
+				"cell %s had the hash %s at index %d, but its restore has %016x at %d",
+				s.Cell,
+				s.StateHash,
+				s.Index,
+				st.Hash(),
+				st.Index(),
+			)
 		}
 	}
 	t.Logf("%d of %d indexes were restored, with %d gaps", checked, len(samples), gaps)
@@ -325,7 +336,10 @@ func TestArchiveIsKept(t *testing.T) {
 			a.t.Errorf("the oldest moment is %v old, in %d intervals", age, len(cluster.Chains[0].Intervals()))
 		}
 
-		_, err = a.admin.SetBackupPolicy(a.c.within(patience), admin.BackupPolicyChange{RetainUS: new(int64(0))}) // no base is due for its age
+		_, err = a.admin.SetBackupPolicy(
+			a.c.within(patience),
+			admin.BackupPolicyChange{RetainUS: new(int64(0))},
+		) // no base is due for its age
 		rig.Must(a.t, err)
 		time.Sleep(2 * time.Second)
 		rig.Must(a.t, os.RemoveAll(string(a.target.Folder)))

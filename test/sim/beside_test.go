@@ -117,7 +117,13 @@ func (s platterSnaps) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 	return nil, nil, os.ErrNotExist
 }
 
-func (s platterSnaps) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration, confIndex uint64, _ raft.Transport) (raft.SnapshotSink, error) {
+func (s platterSnaps) Create(
+	version raft.SnapshotVersion,
+	index, term uint64,
+	conf raft.Configuration,
+	confIndex uint64,
+	_ raft.Transport,
+) (raft.SnapshotSink, error) {
 	return &platterSink{s.v, &snapshot{meta: raft.SnapshotMeta{
 		Version: version, ID: fmt.Sprintf("%d-%d-%d", term, index, time.Now().UnixMilli()), Index: index, Term: term,
 		Configuration: conf, ConfigurationIndex: confIndex,

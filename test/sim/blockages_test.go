@@ -152,7 +152,14 @@ func (s *stage) checkBlockage(j *jury, b blockage) time.Duration {
 	settled := s.statusAt(observer)
 	later, _ := j.demandService(paths, s.serviceTime())
 	after := s.statusAt(observer)
-	s.t.Logf("%v (%s leads): longest wait %v, %d elections, fenced %v", b, before.Leader, longest, after.Term-before.Term, listFenced(before, after))
+	s.t.Logf(
+		"%v (%s leads): longest wait %v, %d elections, fenced %v",
+		b,
+		before.Leader,
+		longest,
+		after.Term-before.Term,
+		listFenced(before, after),
+	)
 	for _, failure := range append(failures, later...) {
 		s.t.Errorf("%v: %s", b, failure)
 	}
@@ -175,7 +182,13 @@ func (s *stage) statusAt(a *admin.Client) admin.Status {
 // dialVia returns a client on the host with the given number, which knows only the node via. The caller closes it.
 func (s *stage) dialVia(host int, via *machine, relayOnly bool) *baton.Client {
 	c, err := baton.Dial(s.c.within(patience), baton.ClientConfig{
-		Addrs: []string{via.user()}, RelayOnly: relayOnly, PKI: s.pki(), Network: s.host(s.c.ip(host)), Clock: clock{start: s.start, rate: 1},
+		Addrs: []string{
+			via.user(),
+		},
+		RelayOnly: relayOnly,
+		PKI:       s.pki(),
+		Network:   s.host(s.c.ip(host)),
+		Clock:     clock{start: s.start, rate: 1},
 	})
 	rig.Must(s.t, err)
 	return c

@@ -76,7 +76,10 @@ func (p *cellProbes) install(w *world, mux *server.Mux) {
 func (p *cellProbes) start(s *stage) {
 	t := s.t
 	p.exported = make(chan string, 64)
-	p.s, p.c = s, s.newClientWith(len(s.clients), func(_ context.Context, session string) ([]byte, error) { return []byte(p.tokens[session]), nil })
+	p.s, p.c = s, s.newClientWith(
+		len(s.clients),
+		func(_ context.Context, session string) ([]byte, error) { return []byte(p.tokens[session]), nil },
+	)
 	for i := range 12 {
 		session, err := s.c.c.Open(s.c.within(patience), baton.OpenOptions{ID: fmt.Sprint(watchedPrefix, i), TTL: time.Hour})
 		rig.Must(t, err)
@@ -86,12 +89,16 @@ func (p *cellProbes) start(s *stage) {
 		}
 	}
 	for i := range 60 {
-		id, _, err := s.machines[0].running().OpenSession(s.c.within(patience), server.SessionOptions{ID: fmt.Sprint("idle-", i), TTL: time.Hour})
+		id, _, err := s.machines[0].running().
+			OpenSession(s.c.within(patience), server.SessionOptions{ID: fmt.Sprint("idle-", i), TTL: time.Hour})
 		rig.Must(t, err)
 		p.idle = append(p.idle, id)
 	}
 	for i := range 12 {
-		token, err := s.admin.CreateOpenToken(s.c.within(patience), admin.OpenTokenRequest{Session: fmt.Sprint("once-", i), LifeUS: time.Hour.Microseconds()})
+		token, err := s.admin.CreateOpenToken(
+			s.c.within(patience),
+			admin.OpenTokenRequest{Session: fmt.Sprint("once-", i), LifeUS: time.Hour.Microseconds()},
+		)
 		rig.Must(t, err)
 		p.tokens[token.Session] = token.Token
 		session, err := p.c.c.Open(p.c.within(patience), baton.OpenOptions{ID: token.Session})

@@ -58,7 +58,10 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	draft, err := offline.NewDraft()
 	rig.Must(s.t, err)
 	defer draft.Close()
-	rig.Must(s.t, backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }))
+	rig.Must(
+		s.t,
+		backup.ReadArchive(bytes.NewReader(saved), func(_ backup.Info, r io.Reader) error { return fsm.ReadSnapshot(r, draft.Store()) }),
+	)
 	now := first.clock.Wall().UnixMicro()
 	recovery := store.Recovery{ClusterID: draft.Store().Cluster().GetClusterId(), Floor: uint64(now), WallUS: now}
 	rig.Must(s.t, offline.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
@@ -231,7 +234,11 @@ func restoreWithMail(s *stage, rng *mathrand.Rand) {
 	m.checkServesNothing(restored[0])
 	s.cutOff("c", false)
 	s.await(settleWithin, "end of the recovery", func() error {
-		if faults := restored[0].running().Faults(); slices.ContainsFunc(faults, func(f admin.Fault) bool { return f.Code == "recovering" }) {
+		if faults := restored[0].running().
+			Faults(); slices.ContainsFunc(
+			faults,
+			func(f admin.Fault) bool { return f.Code == "recovering" },
+		) {
 			return fmt.Errorf("%v", faults)
 		}
 		return nil
@@ -242,7 +249,16 @@ func restoreWithMail(s *stage, rng *mathrand.Rand) {
 
 // checkServesNothing checks that a node of a recovering cell gives only retryable errors, for any session and secret.
 func (m *mail) checkServesNothing(at *machine) {
-	c, err := baton.Dial(m.c.within(patience), baton.ClientConfig{Addrs: []string{at.user()}, PKI: m.pki(), Network: m.host("127.0.1.201"), Clock: clock{start: m.start, rate: 1}, RelayOnly: true})
+	c, err := baton.Dial(
+		m.c.within(patience),
+		baton.ClientConfig{
+			Addrs:     []string{at.user()},
+			PKI:       m.pki(),
+			Network:   m.host("127.0.1.201"),
+			Clock:     clock{start: m.start, rate: 1},
+			RelayOnly: true,
+		},
+	)
 	rig.Must(m.t, err)
 	defer c.Close()
 	_, resumeErr := c.Listen(m.c.within(callTime), m.receivers[0].id, make([]byte, 32))
@@ -270,7 +286,8 @@ func (m *mail) check(coins map[*receiver][]string) {
 		m.await(patience, "news for the listener of "+r.id, func() error {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			if err := r.listener.Err(); r.restored && baton.CodeOf(err) != baton.CodeClientGone || !r.restored && (err != nil || !slices.Equal(r.heard, m.paid)) {
+			if err := r.listener.Err(); r.restored && baton.CodeOf(err) != baton.CodeClientGone ||
+				!r.restored && (err != nil || !slices.Equal(r.heard, m.paid)) {
 				return fmt.Errorf("restored %v, it has heard %v: %v", r.restored, r.heard, err)
 			}
 			return nil

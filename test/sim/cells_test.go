@@ -109,7 +109,13 @@ func growAndShrink(t *testing.T, seed uint64, faulty bool) {
 		s.loadWhispers()
 		added := slices.Concat(s.planCell("b"), s.planCell("c"))
 		probes.start(s)
-		trouble := &handoffNemesis{w: s.world, rng: rand.New(rand.NewPCG(seed, 7)), fired: map[string]int{}, last: map[string]time.Time{}, troubled: map[*machine]bool{}}
+		trouble := &handoffNemesis{
+			w:        s.world,
+			rng:      rand.New(rand.NewPCG(seed, 7)),
+			fired:    map[string]int{},
+			last:     map[string]time.Time{},
+			troubled: map[*machine]bool{},
+		}
 		s.onCommit(func(m *machine, command, session string) {
 			probes.notice(session)
 			if faulty {
@@ -276,7 +282,9 @@ func TestCellsAtScale(t *testing.T) {
 		s.shutDown(s.spare())
 		s.machines = slices.DeleteFunc(s.machines, func(m *machine) bool { return m.running() == nil })
 		s.expectForgotten()
-		fmt.Println("| cells | idle node: kB/s within its cell | syncs/s | idle cell: requests/s to other cells | bytes/s | restart of a node: requests between cells | kB | syncs | the last cell's arrival: requests | kB | syncs |")
+		fmt.Println(
+			"| cells | idle node: kB/s within its cell | syncs/s | idle cell: requests/s to other cells | bytes/s | restart of a node: requests between cells | kB | syncs | the last cell's arrival: requests | kB | syncs |",
+		)
 		var first traffic
 		count := 1
 		for _, size := range parseSeeds(t, os.Getenv(envCells)) {
@@ -323,7 +331,13 @@ type traffic struct {
 // beyond returns t without the work of an idle cluster during the same time.
 func (t traffic) beyond(idle traffic) traffic {
 	k := t.seconds / idle.seconds
-	return traffic{t.seconds, t.bytesWithin - k*idle.bytesWithin, max(t.bytesBetween-k*idle.bytesBetween, 0), max(t.syncs-k*idle.syncs, 0), max(t.requests-k*idle.requests, 0)}
+	return traffic{
+		t.seconds,
+		t.bytesWithin - k*idle.bytesWithin,
+		max(t.bytesBetween-k*idle.bytesBetween, 0),
+		max(t.syncs-k*idle.syncs, 0),
+		max(t.requests-k*idle.requests, 0),
+	}
 }
 
 // measure returns the traffic during f.

@@ -86,7 +86,11 @@ func TestNodeThatGetsOnlyHeartbeats(t *testing.T) {
 		_, err := j.witnesses[0].session.Put(s.c.within(patience), "large", make([]byte, 10_000))
 		rig.Must(t, err)
 		s.expectService(j, leader)
-		if fenced := listFenced(before, s.statusAt(observer)); !slices.Equal(fenced, []string{victim.name}) || !hasFault(victim, "cut_off") {
+		if fenced := listFenced(
+			before,
+			s.statusAt(observer),
+		); !slices.Equal(fenced, []string{victim.name}) ||
+			!hasFault(victim, "cut_off") {
 			t.Errorf("%v were fenced, and %s has the faults %v", fenced, victim.name, victim.running().Faults())
 		}
 		s.net.heal()
@@ -164,7 +168,11 @@ func TestLeaderWithTooFewCallersHandsOver(t *testing.T) {
 		observer := s.adminOf(m[3])
 		defer func() { _ = observer.Close() }()
 		after := s.statusAt(observer)
-		if fenced := listFenced(before, after); after.Leader == m[0].name || slices.Contains(fenced, m[1].name) || slices.Contains(fenced, m[2].name) {
+		if fenced := listFenced(
+			before,
+			after,
+		); after.Leader == m[0].name || slices.Contains(fenced, m[1].name) ||
+			slices.Contains(fenced, m[2].name) {
 			t.Errorf("%s leads, and %v were fenced", after.Leader, fenced)
 		}
 	})

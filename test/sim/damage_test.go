@@ -156,7 +156,12 @@ func TestDamagedVoter(t *testing.T) {
 					}
 					onRealFiles(t, image, func(s *stage) {
 						victim := (j + k) % 2 // one of the two has led
-						s.restartDamaged(map[rune]*machine{'d': s.machines[victim], 'i': s.machines[1-victim], 'l': s.machines[2]}, order, file, way)
+						s.restartDamaged(
+							map[rune]*machine{'d': s.machines[victim], 'i': s.machines[1-victim], 'l': s.machines[2]},
+							order,
+							file,
+							way,
+						)
 						s.checkCount(images.count)
 					})
 				})
@@ -183,7 +188,10 @@ func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damag
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		_, err := s.admin.Status(ctx)
 		cancel()
-		if said := fmt.Sprint(err); !strings.Contains(said, "waits for a majority of intact voters: ") && !strings.Contains(said, "is lost: start "+roles[rune(order[2])].mgmt()) {
+		if said := fmt.Sprint(
+			err,
+		); !strings.Contains(said, "waits for a majority of intact voters: ") &&
+			!strings.Contains(said, "is lost: start "+roles[rune(order[2])].mgmt()) {
 			s.violation("without a leader, status says: %s", said)
 		}
 		if now := raftFiles(s.t, dir); len(before) > 0 && !maps.Equal(before, now) {
@@ -191,7 +199,11 @@ func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damag
 		}
 	}
 	s.healthy()
-	if after := raftFiles(s.t, dir); strings.HasPrefix(path, filepath.Join(dir, "state")) && after[filepath.Join(dir, "node.json")] != before[filepath.Join(dir, "node.json")] {
+	if after := raftFiles(
+		s.t,
+		dir,
+	); strings.HasPrefix(path, filepath.Join(dir, "state")) &&
+		after[filepath.Join(dir, "node.json")] != before[filepath.Join(dir, "node.json")] {
 		s.violation("the node has given up its id, although its log and its vote were intact")
 	}
 }
@@ -278,7 +290,11 @@ func TestFilesVanishUnderARunningNode(t *testing.T) {
 			s.healthy()
 		}
 		st := s.status()
-		if advice := strings.Join(st.Advice(), "\n"); !strings.Contains(advice, "n3 had damaged files") || len(datadir.SetAsideDirs(filepath.Join(s.dir, "n3"))) != 1 {
+		if advice := strings.Join(
+			st.Advice(),
+			"\n",
+		); !strings.Contains(advice, "n3 had damaged files") ||
+			len(datadir.SetAsideDirs(filepath.Join(s.dir, "n3"))) != 1 {
 			s.violation("status advises: %s", advice)
 		}
 	})

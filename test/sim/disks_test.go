@@ -30,7 +30,12 @@ func TestBadDiskOfOneServer(t *testing.T) {
 					if who == "follower" {
 						ill = s.followers()[0]
 					}
-					s.badDisk(fmt.Sprintf("the %s of the %s, %s, %s", map[part]string{partLog: "log", partVote: "vote"}[p], who, ill.name, what), ill, p, err)
+					s.badDisk(
+						fmt.Sprintf("the %s of the %s, %s, %s", map[part]string{partLog: "log", partVote: "vote"}[p], who, ill.name, what),
+						ill,
+						p,
+						err,
+					)
 				}
 			}
 		}

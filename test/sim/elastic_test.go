@@ -22,7 +22,10 @@ const ballastCount = 80
 // openBallast opens the ballast at the first machine.
 func (w *world) openBallast(c *client) {
 	for i := range ballastCount {
-		s, err := c.c.Open(c.within(patience), baton.OpenOptions{ID: fmt.Sprint("ballast", i), TTL: 30 * 24 * time.Hour, Node: w.machines[0].name})
+		s, err := c.c.Open(
+			c.within(patience),
+			baton.OpenOptions{ID: fmt.Sprint("ballast", i), TTL: 30 * 24 * time.Hour, Node: w.machines[0].name},
+		)
 		rig.Must(w.t, err)
 		rig.Must(w.t, s.Detach(c.within(patience)))
 	}

@@ -131,7 +131,15 @@ type read struct {
 }
 
 func (r read) String() string {
-	return fmt.Sprintf("sent at %v, after %v by %s in epoch %d, leased %v: %v", r.sent.Format("05.000"), r.came.Sub(r.sent), r.v.Owner, r.v.Epoch, r.v.Leased, r.err)
+	return fmt.Sprintf(
+		"sent at %v, after %v by %s in epoch %d, leased %v: %v",
+		r.sent.Format("05.000"),
+		r.came.Sub(r.sent),
+		r.v.Owner,
+		r.v.Epoch,
+		r.v.Leased,
+		r.err,
+	)
 }
 
 // readEvery is how far apart the queries of a scene are.

@@ -39,7 +39,13 @@ func (s *stage) newGuest(i int, via *machine, session *baton.Session) *guest {
 	rig.Must(s.t, err)
 	s.t.Cleanup(func() { _, _ = muxer.Close(), packet.Close() })
 	return &guest{s: s, conn: conn, req: &wire.AttachReq{
-		Version: wire.Version, Session: session.ID(), Secret: session.Secret(), Instance: bytes.Repeat([]byte{byte(i)}, wire.IDBytes), Fresh: true, Guest: true, Relay: true,
+		Version:  wire.Version,
+		Session:  session.ID(),
+		Secret:   session.Secret(),
+		Instance: bytes.Repeat([]byte{byte(i)}, wire.IDBytes),
+		Fresh:    true,
+		Guest:    true,
+		Relay:    true,
 	}}
 }
 

@@ -48,7 +48,14 @@ func (w *world) readCount(v *server.View, _ []byte) ([]byte, error) {
 	}
 	for i, item := range list.Items {
 		if want := n - int64(len(list.Items)-1-i); item.Number != want || !bytes.HasPrefix(item.Value, fmt.Appendf(nil, "%d ", want)) {
-			w.violation("%s: at the count %d the list has item %d, %.12q, in the place of %d", v.Session(), n, item.Number, item.Value, want)
+			w.violation(
+				"%s: at the count %d the list has item %d, %.12q, in the place of %d",
+				v.Session(),
+				n,
+				item.Number,
+				item.Value,
+				want,
+			)
 		}
 	}
 	for _, item := range last.Items {

@@ -137,7 +137,15 @@ func (k *counterKeys) do(conn *resp.Conn, key *counter, write bool) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if value < least || value > key.issued || write && key.sums[value] {
-		k.w.violation("%s %s at %s returned %d, want %d to %d and each sum once", command, key.name, conn.RemoteAddr(), value, least, key.issued)
+		k.w.violation(
+			"%s %s at %s returned %d, want %d to %d and each sum once",
+			command,
+			key.name,
+			conn.RemoteAddr(),
+			value,
+			least,
+			key.issued,
+		)
 	}
 	k.ops++
 	key.floor, key.sums[value] = max(key.floor, value), write || key.sums[value]

@@ -80,7 +80,10 @@ func (n *nemesis) tightBudget() (end func()) {
 			call, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			if limits, err := a.SetLimits(call, admin.LimitsChange{ByteBudget: wire.ByteBudgetDefault}); err == nil {
 				time.Sleep(time.Duration(rng.Int64N(int64(lateMax))))
-				_, _ = a.SetLimits(call, admin.LimitsChange{ByteBudget: limits.ByteBudget.Used + padBytes/2}) // an error leaves either budget
+				_, _ = a.SetLimits(
+					call,
+					admin.LimitsChange{ByteBudget: limits.ByteBudget.Used + padBytes/2},
+				) // an error leaves either budget
 			}
 			cancel()
 			time.Sleep(time.Duration(rng.Int64N(int64(lateMax))))

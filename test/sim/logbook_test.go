@@ -52,7 +52,14 @@ func (b *logBook) checkAppend(node string, log raft.LogStore, entries []*raft.Lo
 		case first.sum != sum:
 			b.w.violation("the logs of %s and %s have different entries at %+v", node, first.node, at)
 		case termBefore != 0 && termBefore != first.termBefore:
-			b.w.violation("the logs disagree on the entry before %+v: it has term %d on %s, and term %d on %s", at, termBefore, node, first.termBefore, first.node)
+			b.w.violation(
+				"the logs disagree on the entry before %+v: it has term %d on %s, and term %d on %s",
+				at,
+				termBefore,
+				node,
+				first.termBefore,
+				first.node,
+			)
 		}
 		termBefore = e.Term
 	}

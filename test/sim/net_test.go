@@ -74,8 +74,14 @@ type link struct {
 
 func newNetwork(seed uint64) *network {
 	return &network{
-		rng: rand.New(rand.NewPCG(seed, 2)), packets: map[string]*packetConn{}, listens: map[string]*listener{},
-		streams: map[*stream]struct{}{}, muxers: map[string]*muxer{}, links: map[[2]string]*link{}, down: map[string]bool{}, port: ephemeral,
+		rng:     rand.New(rand.NewPCG(seed, 2)),
+		packets: map[string]*packetConn{},
+		listens: map[string]*listener{},
+		streams: map[*stream]struct{}{},
+		muxers:  map[string]*muxer{},
+		links:   map[[2]string]*link{},
+		down:    map[string]bool{},
+		port:    ephemeral,
 	}
 }
 

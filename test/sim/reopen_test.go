@@ -18,7 +18,15 @@ func TestReopenedIDIsNotReadAtTheFormerOwner(t *testing.T) {
 		t.Run(end, func(t *testing.T) {
 			sceneOf(t, g, func(s *stage) {
 				ctx, owner, leader, ttl := s.c.within(patience), s.followers()[0], s.leader(), time.Hour
-				a, err := admin.Dial(ctx, admin.Config{Addrs: []string{leader.mgmt()}, PKI: s.pki(), Network: s.host(adminIP), Clock: clock{start: s.start, rate: 1}})
+				a, err := admin.Dial(
+					ctx,
+					admin.Config{
+						Addrs:   []string{leader.mgmt()},
+						PKI:     s.pki(),
+						Network: s.host(adminIP),
+						Clock:   clock{start: s.start, rate: 1},
+					},
+				)
 				rig.Must(s.t, err)
 				defer a.Close()
 				if end == "expiry" {

@@ -80,7 +80,15 @@ func TestOperatorWaitsForTheLease(t *testing.T) {
 			session := s.openAt(act, owner, time.Hour)
 			x := s.extract(s.c.within(patience), s.admin, act)
 			s.bump(session)
-			a, err := admin.Dial(t.Context(), admin.Config{Addrs: []string{s.leader().mgmt()}, PKI: s.pki(), Network: s.host(adminIP), Clock: clock{start: s.start, rate: 1}})
+			a, err := admin.Dial(
+				t.Context(),
+				admin.Config{
+					Addrs:   []string{s.leader().mgmt()},
+					PKI:     s.pki(),
+					Network: s.host(adminIP),
+					Clock:   clock{start: s.start, rate: 1},
+				},
+			)
 			rig.Must(s.t, err)
 			defer a.Close()
 			s.isolate(owner)
@@ -130,7 +138,8 @@ func TestRestoreRunsTasksOnlyOnRequest(t *testing.T) {
 			count, err := s.leader().running().Query(ctx, "order", "count", nil)
 			contents := s.session("order").Contents
 			mu.Lock()
-			if string(count) != want || len(keys) != 1+runs || keys[runs] != keys[0] || len(contents.Alarms) != runs || len(contents.Collections) != 2 {
+			if string(count) != want || len(keys) != 1+runs || keys[runs] != keys[0] || len(contents.Alarms) != runs ||
+				len(contents.Collections) != 2 {
 				t.Errorf("count %s, %v; idempotency keys %v; %+v", count, err, keys, contents)
 			}
 			mu.Unlock()
@@ -175,8 +184,12 @@ func TestRestoreFollowsItsSlot(t *testing.T) {
 			again := s.extract(ctx, s.admin, id)
 			_, err := restore.ExportLive(ctx, &live, s.admin, id)
 			rig.Must(s.t, errors.Join(err, x.Export(&want, x.Sessions[0]), again.Export(&saved, again.Sessions[0])))
-			lines := slices.DeleteFunc(strings.Split(want.String(), "\n"), func(line string) bool { return strings.Contains(line, `"kind":"timer"`) })
-			if !json.Valid(live.Bytes()) || live.String() != saved.String() || !slices.Equal(strings.Split(live.String(), "\n")[1:], lines[1:]) {
+			lines := slices.DeleteFunc(
+				strings.Split(want.String(), "\n"),
+				func(line string) bool { return strings.Contains(line, `"kind":"timer"`) },
+			)
+			if !json.Valid(live.Bytes()) || live.String() != saved.String() ||
+				!slices.Equal(strings.Split(live.String(), "\n")[1:], lines[1:]) {
 				t.Errorf("%s: exports of %d, %d and %d bytes differ", id, want.Len(), live.Len(), saved.Len())
 			}
 			if !slices.ContainsFunc(revocations, func(v admin.Revocation) bool { return v.Session == id && v.Identity == "eve" }) {

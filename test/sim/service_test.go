@@ -127,7 +127,10 @@ func (j *jury) demandService(paths []writePath, d time.Duration) (failures []str
 					longest = wait{took, path.name, wit.id}
 				}
 				if err != nil {
-					failures = append(failures, fmt.Sprintf("%s took no write of %s within %v: %v", wit.id, path.name, j.w.serviceTime(), err))
+					failures = append(
+						failures,
+						fmt.Sprintf("%s took no write of %s within %v: %v", wit.id, path.name, j.w.serviceTime(), err),
+					)
 				}
 			})
 		}

@@ -158,7 +158,13 @@ func TestNoFenceOrElectionWithoutALoss(t *testing.T) {
 			s.net.heal()
 			time.Sleep(3 * time.Second)
 			if after := s.status(); after.Term != before.Term || after.Detection.Fences != before.Detection.Fences {
-				s.t.Fatalf("%s: term %d after %d, %d fences", c.name, after.Term, before.Term, after.Detection.Fences-before.Detection.Fences)
+				s.t.Fatalf(
+					"%s: term %d after %d, %d fences",
+					c.name,
+					after.Term,
+					before.Term,
+					after.Detection.Fences-before.Detection.Fences,
+				)
 			}
 		}
 	})

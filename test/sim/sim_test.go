@@ -55,7 +55,12 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 	w.openBallast(w.clients[0])
 	keys := w.loadKeys()
 	accounts, accountIDs := w.openBank(w.clients[0], accountsCount, accountPeriod)
-	ids := slices.Concat(slices.Sorted(maps.Keys(ledgers)), accountIDs, w.loadTallies(a), []string{w.loadDoor(), w.loadWhispers(), w.loadRestores(a)})
+	ids := slices.Concat(
+		slices.Sorted(maps.Keys(ledgers)),
+		accountIDs,
+		w.loadTallies(a),
+		[]string{w.loadDoor(), w.loadWhispers(), w.loadRestores(a)},
+	)
 
 	ctx, stop := context.WithCancel(context.Background())
 	var movers sync.WaitGroup

@@ -82,7 +82,8 @@ func (p *sleepProbes) expect(t *testing.T, what string) {
 func (s *stage) openIdle(n int) (ids []string) {
 	for i := range n {
 		ids = append(ids, fmt.Sprint("idle-", i))
-		_, _, err := s.machines[i%votersCount].running().OpenSession(s.c.within(callTime), server.SessionOptions{ID: ids[i], TTL: baton.TTLNever})
+		_, _, err := s.machines[i%votersCount].running().
+			OpenSession(s.c.within(callTime), server.SessionOptions{ID: ids[i], TTL: baton.TTLNever})
 		rig.Must(s.t, err)
 	}
 	return ids

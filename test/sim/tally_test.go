@@ -198,7 +198,13 @@ func (t *tally) record(id, floor int, reply []byte, err error) {
 
 func (t *tally) recordCount(call, count int) {
 	if other := t.callAt[count]; other != 0 && other != call {
-		t.w.violation("%s: an acknowledged write is lost: the count %d was that of call %d, and is now that of call %d", t.id, count, other, call)
+		t.w.violation(
+			"%s: an acknowledged write is lost: the count %d was that of call %d, and is now that of call %d",
+			t.id,
+			count,
+			other,
+			call,
+		)
 	}
 	if other := t.countOf[call]; other != 0 && other != count {
 		t.w.violation("%s: call %d has the counts %d and %d", t.id, call, other, count)

@@ -73,7 +73,13 @@ func newWorld(t *testing.T, seed uint64, g grade, dog *watchdog) *world {
 // addMachine gives a machine a disk, clocks and a certificate.
 func (w *world) addMachine(m *machine) {
 	m.disk = newPlatter(w.seed+uint64(len(w.machines))<<32, w.count, m.die, m.violation)
-	m.clock = clock{start: w.start, rate: 1 + driftMax*(2*w.rng.Float64()-1), wall: time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour, steps: &steps{}, dog: w.dog}
+	m.clock = clock{
+		start: w.start,
+		rate:  1 + driftMax*(2*w.rng.Float64()-1),
+		wall:  time.Duration(w.rng.Int64N(int64(48*time.Hour))) - 24*time.Hour,
+		steps: &steps{},
+		dog:   w.dog,
+	}
 	rig.Must(w.t, pki.Issue(w.pki(), m.name, []string{m.ip}))
 	w.machines = append(w.machines, m)
 	if w.trueRates {
@@ -103,9 +109,27 @@ func (w *world) config(m *machine) server.Config {
 		}
 	}
 	cfg := server.Config{
-		Name: m.name, Cell: m.cell, Zone: m.zone, Data: filepath.Join(w.dir, m.name), PKI: w.pki(), UserAddr: m.user(), MgmtAddr: m.mgmt(), RedisAddr: m.redis(),
-		Join: join, Expect: votersCount, TargetVoters: votersCount, ReplaceDeadAfter: replaceAfter, Mux: w.application(), Authorize: authorize, Network: w.host(m.ip), Clock: m.clock, Disk: m.disk, HoldNotice: m.hold,
-		ConfirmMove: w.confirmMove, SleepAfter: w.grade.sleepAfter, Log: newStoryLog(m),
+		Name:             m.name,
+		Cell:             m.cell,
+		Zone:             m.zone,
+		Data:             filepath.Join(w.dir, m.name),
+		PKI:              w.pki(),
+		UserAddr:         m.user(),
+		MgmtAddr:         m.mgmt(),
+		RedisAddr:        m.redis(),
+		Join:             join,
+		Expect:           votersCount,
+		TargetVoters:     votersCount,
+		ReplaceDeadAfter: replaceAfter,
+		Mux:              w.application(),
+		Authorize:        authorize,
+		Network:          w.host(m.ip),
+		Clock:            m.clock,
+		Disk:             m.disk,
+		HoldNotice:       m.hold,
+		ConfirmMove:      w.confirmMove,
+		SleepAfter:       w.grade.sleepAfter,
+		Log:              newStoryLog(m),
 	}
 	if w.realFiles {
 		cfg.Disk = realFiles

@@ -32,7 +32,9 @@ func TestLinks(t *testing.T) {
 
 func TestBrokenLinksAreFound(t *testing.T) {
 	got := findBrokenLinks(t, fstest.MapFS{
-		"a.md":     {Data: []byte("# A cell's `id`\n[ok](sub/) [ok](https://example.com) `f[T](x)` [bad](#code)\n```\n# code\nf[T](x)\n```\n")},
+		"a.md": {
+			Data: []byte("# A cell's `id`\n[ok](sub/) [ok](https://example.com) `f[T](x)` [bad](#code)\n```\n# code\nf[T](x)\n```\n"),
+		},
 		"sub/b.md": {Data: []byte("[ok](../a.md#a-cells-id) [bad](a.md) [bad](../a.md#b)\n")},
 	})
 	if want := []string{"a.md: #code", "sub/b.md: ../a.md#b", "sub/b.md: a.md"}; !slices.Equal(got, want) {

@@ -175,8 +175,12 @@ func TestQuickTestsStartNoNode(t *testing.T) {
 				return !strings.HasPrefix(fn.Name.Name, "Benchmark") && !strings.HasPrefix(fn.Name.Name, "Example")
 			}
 			if name := qualifiedName(n); slices.Contains(nodeStarters, name) {
-				t.Errorf("%s: %s starts a node, so the test belongs in make check. Move it to server, or add ./%s to NODE_PACKAGES in the Makefile",
-					files.Position(n.Pos()), name, dir)
+				t.Errorf(
+					"%s: %s starts a node, so the test belongs in make check. Move it to server, or add ./%s to NODE_PACKAGES in the Makefile",
+					files.Position(n.Pos()),
+					name,
+					dir,
+				)
 			}
 			return true
 		})

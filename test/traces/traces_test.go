@@ -86,7 +86,18 @@ func TestCollectorReceivesWholeTrace(t *testing.T) {
 	rig.Must(t, err)
 	rig.Must(t, resp.Body.Close())
 
-	want := []string{"call order", "commit", "commit", "commit", "handler", "handler", "handler", "message note", "task work", "task_result work"}
+	want := []string{
+		"call order",
+		"commit",
+		"commit",
+		"commit",
+		"handler",
+		"handler",
+		"handler",
+		"message note",
+		"task work",
+		"task_result work",
+	}
 	var got []string
 	for len(got) < len(want) && lines.Scan() {
 		if name, _, ok := strings.Cut(lines.Text(), " "+traceID); ok {

@@ -52,7 +52,11 @@ func (p project) checkSelfContained(t *testing.T) {
 // imports the project's copy of the package.
 func (p project) makeCommand(t *testing.T, args ...string) *exec.Cmd {
 	bin := filepath.Join(p.clone, "bin")
-	settings := []string{"BATON=" + filepath.Join(bin, "baton"), "PYTHON=" + filepath.Join(bin, "python-env", "bin", "python"), "PYTHONPATH=third_party/baton/src"}
+	settings := []string{
+		"BATON=" + filepath.Join(bin, "baton"),
+		"PYTHON=" + filepath.Join(bin, "python-env", "bin", "python"),
+		"PYTHONPATH=third_party/baton/src",
+	}
 	return command(t, "make", slices.Concat([]string{"-s", "--no-print-directory", "-C", p.dir}, settings, args)...)
 }
 

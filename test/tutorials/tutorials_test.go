@@ -42,7 +42,13 @@ func readTutorial(t *testing.T, language string) tutorial {
 	}
 	scripts := curlBlock.FindAllStringSubmatch(string(page), -1)
 	if len(tut.shown) != 4 || len(tut.replaced) != 1 || len(scripts) != 2 {
-		t.Fatalf("%s.md shows %d files, replaces %d, and has %d scripts; want 4, 1 and 2", language, len(tut.shown), len(tut.replaced), len(scripts))
+		t.Fatalf(
+			"%s.md shows %d files, replaces %d, and has %d scripts; want 4, 1 and 2",
+			language,
+			len(tut.shown),
+			len(tut.replaced),
+			len(scripts),
+		)
 	}
 	tut.killScript, tut.guestScript = scripts[0][1], scripts[1][1]
 	return tut

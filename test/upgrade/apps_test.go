@@ -46,7 +46,13 @@ func (s sdks) node(script string) []string {
 
 // py returns the command that runs a script of testdata/python.
 func (s sdks) py(script string) []string {
-	return []string{"env", "PYTHONPATH=" + s.python, filepath.Join(root, "bin/langgraph-env/bin/python"), "-B", filepath.Join("testdata/python", script)}
+	return []string{
+		"env",
+		"PYTHONPATH=" + s.python,
+		filepath.Join(root, "bin/langgraph-env/bin/python"),
+		"-B",
+		filepath.Join("testdata/python", script),
+	}
 }
 
 // application is an app in TypeScript with its page, and an app in Python with its back end.

@@ -52,8 +52,27 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 	openAndAwait("a segment", isShipped)
 	c.Stop(false)
 	run(t, ".", next, "snapshot", "verify", string(dir))
-	run(t, ".", next, "snapshot", "restore", filepath.Join(string(dir), ofRelease.Name()), "--name", "n1", "--pki", c.PKI, "--data", t.TempDir(), "--mgmt-addr", c.Nodes[0].Mgmt)
-	restored, err := server.RestoreAt(ctx, server.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt}, server.Moment{Target: dir})
+	run(
+		t,
+		".",
+		next,
+		"snapshot",
+		"restore",
+		filepath.Join(string(dir), ofRelease.Name()),
+		"--name",
+		"n1",
+		"--pki",
+		c.PKI,
+		"--data",
+		t.TempDir(),
+		"--mgmt-addr",
+		c.Nodes[0].Mgmt,
+	)
+	restored, err := server.RestoreAt(
+		ctx,
+		server.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt},
+		server.Moment{Target: dir},
+	)
 	if err != nil || restored.Sessions != 4 {
 		t.Errorf("the chain restores %+v: %v", restored, err)
 	}

@@ -80,7 +80,12 @@ func (c *cluster) incrWithKey(n int, repeat bool) {
 	c.t.Helper()
 	nodes := c.WebURLs()
 	for i := range keyedSessions {
-		req, err := http.NewRequestWithContext(c.ctx, http.MethodPost, nodes[(i+n)%len(nodes)]+"/v1/sessions/"+keyedSession(i)+"/keys/n/incr?open", nil)
+		req, err := http.NewRequestWithContext(
+			c.ctx,
+			http.MethodPost,
+			nodes[(i+n)%len(nodes)]+"/v1/sessions/"+keyedSession(i)+"/keys/n/incr?open",
+			nil,
+		)
 		rig.Must(c.t, err)
 		req.Header = http.Header{"Authorization": {"Bearer " + c.token}, "Idempotency-Key": {fmt.Sprint(n)}}
 		req.Close = true // nodes restart between the calls
@@ -89,7 +94,10 @@ func (c *cluster) incrWithKey(n int, repeat bool) {
 		body, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
 		rig.Must(c.t, err)
-		if replayed := resp.Header.Get("Idempotent-Replayed") == "true"; strings.TrimSpace(string(body)) != fmt.Sprint(n) || replayed != repeat {
+		if replayed := resp.Header.Get(
+			"Idempotent-Replayed",
+		) == "true"; strings.TrimSpace(string(body)) != fmt.Sprint(n) ||
+			replayed != repeat {
 			c.t.Fatalf("call %d of %s returned %s; replayed: %v, want %v", n, keyedSession(i), body, replayed, repeat)
 		}
 	}

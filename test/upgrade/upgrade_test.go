@@ -189,7 +189,14 @@ func (c *cluster) checkLevel2Features(want wire.Code) {
 		_, policyErr := a.SetBackupPolicy(c.ctx, admin.BackupPolicyChange{RetainUS: new(time.Hour.Microseconds())})
 		rig.Must(c.t, a.Close())
 		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want || wire.CodeOf(policyErr) != want {
-			c.t.Fatalf("through %s an erasure returns %v, its limit %v, and a backup policy %v; want %v", n.Name, eraseErr, limitErr, policyErr, want)
+			c.t.Fatalf(
+				"through %s an erasure returns %v, its limit %v, and a backup policy %v; want %v",
+				n.Name,
+				eraseErr,
+				limitErr,
+				policyErr,
+				want,
+			)
 		}
 	}
 }
@@ -331,7 +338,10 @@ func upgradeAndGrow(t *testing.T, release, next, src string) {
 		load.Go(func() error { return c.count(s, stop) })
 	}
 	c.startClient(load, nil, append([]string{filepath.Join(src, "client"), c.PKI}, c.UserAddrs(1)...)...)
-	c.startClient(load, nil, append([]string{"node", "--experimental-websocket", filepath.Join(src, "clients", "client.mjs")}, c.WebURLs()...)...)
+	c.startClient(
+		load,
+		nil,
+		append([]string{"node", "--experimental-websocket", filepath.Join(src, "clients", "client.mjs")}, c.WebURLs()...)...)
 	c.awaitCalls()
 	c.token = c.createToken(admin.APITokenRequest{Name: "upgrade", Prefix: "keyed-"})
 	c.incrWithKey(1, false)

@@ -13,10 +13,17 @@ async function* parse(body) {
 
 const model = new MockLanguageModelV4({
   async doStream({ prompt, abortSignal }) {
-    const { body } = await fetch(process.env.MODEL_URL, { method: 'POST', body: JSON.stringify(prompt), signal: abortSignal })
+    const { body } = await fetch(process.env.MODEL_URL, {
+      method: 'POST',
+      body: JSON.stringify(prompt),
+      signal: abortSignal,
+    })
     return { stream: ReadableStream.from(parse(body)) }
   },
 })
 const tools = { look: { inputSchema: jsonSchema({}), execute: () => 'seen' } }
 
-await serve({ chat: defineChat(turn => streamText({ ...turn, model, tools }), { stopWhen: isStepCount(5) }), chats: chatList })
+await serve({
+  chat: defineChat(turn => streamText({ ...turn, model, tools }), { stopWhen: isStepCount(5) }),
+  chats: chatList,
+})

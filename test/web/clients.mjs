@@ -9,7 +9,11 @@ const programs = { chromium: ['chromium', 'chromium-browser', 'google-chrome'], 
 
 // Puppeteer turns off what browsers do to pages in hidden tabs. The tests want it, and
 // soon: timers that run once a minute, after 10 seconds instead of 5 minutes.
-const throttled = ['--disable-background-timer-throttling', '--disable-backgrounding-occluded-windows', '--disable-renderer-backgrounding']
+const throttled = [
+  '--disable-background-timer-throttling',
+  '--disable-backgrounding-occluded-windows',
+  '--disable-renderer-backgrounding',
+]
 const chromiumArgs = ['--enable-features=IntensiveWakeUpThrottling:grace_period_seconds/10']
 
 /** Returns the path of a program, or undefined. */
@@ -19,7 +23,9 @@ function find(names) {
       try {
         accessSync(join(dir, name), constants.X_OK)
         return join(dir, name)
-      } catch { /* it is elsewhere */ }
+      } catch {
+        /* it is elsewhere */
+      }
     }
   }
 }
@@ -29,15 +35,22 @@ export async function launch(name, ...args) {
   const { default: puppeteer } = await import('puppeteer-core')
   const executablePath = find(programs[name])
   if (!executablePath) throw new Error('it is not installed')
-  return puppeteer.launch(name === 'firefox' ? { browser: 'firefox', executablePath } : {
-    executablePath, ignoreDefaultArgs: throttled,
-    args: [...args, ...chromiumArgs, ...process.getuid() === 0 ? ['--no-sandbox'] : []]
-  })
+  return puppeteer.launch(
+    name === 'firefox'
+      ? { browser: 'firefox', executablePath }
+      : {
+          executablePath,
+          ignoreDefaultArgs: throttled,
+          args: [...args, ...chromiumArgs, ...(process.getuid() === 0 ? ['--no-sandbox'] : [])],
+        },
+  )
 }
 
 /** A client in a page. Its name is that of the browser. */
 export class Page {
-  constructor(browser) { Object.assign(this, { browser, name: browser.name }) }
+  constructor(browser) {
+    Object.assign(this, { browser, name: browser.name })
+  }
 
   /** Opens a session in a new page, as users of a cluster with credentials do. */
   async start(cluster, origin) {
@@ -50,13 +63,21 @@ export class Page {
     const credentials = await this.cluster.baton('open-token', this.id)
     await this.page.goto(this.origin)
     // The client comes from a node, and connects to that node without being given any.
-    await this.page.evaluate(async (node, credentials, id, ticket) => {
-      Object.assign(window, { baton: await import(node + '/baton.js'), load: await import('/load.js') })
-      window.run = await load.start(baton, { credentials }, id, ticket)
-    }, this.cluster.urls()[0], credentials, this.id, ticket)
+    await this.page.evaluate(
+      async (node, credentials, id, ticket) => {
+        Object.assign(window, { baton: await import(node + '/baton.js'), load: await import('/load.js') })
+        window.run = await load.start(baton, { credentials }, id, ticket)
+      },
+      this.cluster.urls()[0],
+      credentials,
+      this.id,
+      ticket,
+    )
   }
 
-  report(reset) { return this.page.evaluate(reset => load.report(run, reset), !!reset) }
+  report(reset) {
+    return this.page.evaluate(reset => load.report(run, reset), !!reset)
+  }
 
   /** Ends the load, and returns its last report. */
   async stop() {
@@ -67,7 +88,15 @@ export class Page {
 
   /** Returns the error of a client without credentials. */
   stranger() {
-    return this.page.evaluate(() => baton.connect().open().then(() => 'none', e => e.code))
+    return this.page.evaluate(() =>
+      baton
+        .connect()
+        .open()
+        .then(
+          () => 'none',
+          e => e.code,
+        ),
+    )
   }
 
   /** Freezes the page, as Chromium does with one that was long in the background. */
@@ -78,7 +107,10 @@ export class Page {
 
   /** Reloads the page, and returns the report from before. */
   async reload() {
-    const ticket = await this.page.evaluate(() => { run.halt = true; return run.done.then(() => run.session.ticket) })
+    const ticket = await this.page.evaluate(() => {
+      run.halt = true
+      return run.done.then(() => run.session.ticket)
+    })
     const before = await this.report()
     await this.load(ticket)
     return before
@@ -90,8 +122,16 @@ export class Local {
   name = 'Node.js ' + process.versions.node
   async start(cluster) {
     const id = 'node-' + crypto.randomUUID()
-    this.run = await load.start(baton, { nodes: cluster.urls(), credentials: await cluster.baton('open-token', id) }, id)
+    this.run = await load.start(
+      baton,
+      { nodes: cluster.urls(), credentials: await cluster.baton('open-token', id) },
+      id,
+    )
   }
-  report(reset) { return load.report(this.run, reset) }
-  stop() { return load.stop(this.run) }
+  report(reset) {
+    return load.report(this.run, reset)
+  }
+  stop() {
+    return load.stop(this.run)
+  }
 }

@@ -8,27 +8,43 @@ import { launch } from './clients.mjs'
 import { Shop } from './shop.mjs'
 import { say } from './watch.mjs'
 
-const [browser, shop] = await Promise.all([launch('chromium'), Shop.start()]), { cluster } = shop
-const page = await browser.newPage(), url = shop.dashboardURL('n1')
+const [browser, shop] = await Promise.all([launch('chromium'), Shop.start()]),
+  { cluster } = shop
+const page = await browser.newPage(),
+  url = shop.dashboardURL('n1')
 await page.setViewport({ width: 1280, height: 900 })
-const requested = [], faults = []
+const requested = [],
+  faults = []
 page.on('request', r => requested.push(r.url()))
 page.on('pageerror', e => faults.push(e.message))
-page.on('console', m => m.type() === 'error' && !m.text().startsWith('Failed to load resource') && faults.push(m.text()))
+page.on(
+  'console',
+  m => m.type() === 'error' && !m.text().startsWith('Failed to load resource') && faults.push(m.text()),
+)
 
 const textOf = selector => page.$eval(selector, e => e.innerText)
 const textsOf = selector => page.$$eval(selector, list => list.map(e => e.textContent))
 
 /** Waits until a visible element has a text that matches pattern, and returns the match. */
 async function see(selector, pattern) {
-  const found = await page.waitForFunction((selector, source) => {
-    const element = document.querySelector(selector)
-    return element?.checkVisibility() && new RegExp(source).exec(element.innerText)
-  }, { polling: 50 }, selector, pattern.source).catch(async () => assert.fail(`${selector} does not match ${pattern}:\n${await textOf('body')}`))
+  const found = await page
+    .waitForFunction(
+      (selector, source) => {
+        const element = document.querySelector(selector)
+        return element?.checkVisibility() && new RegExp(source).exec(element.innerText)
+      },
+      { polling: 50 },
+      selector,
+      pattern.source,
+    )
+    .catch(async () => assert.fail(`${selector} does not match ${pattern}:\n${await textOf('body')}`))
   return found.jsonValue()
 }
 
-const open = hash => page.evaluate(hash => { location.hash = hash }, hash)
+const open = hash =>
+  page.evaluate(hash => {
+    location.hash = hash
+  }, hash)
 
 async function signIn(token) {
   await page.waitForSelector('#token', { visible: true })
@@ -38,8 +54,13 @@ async function signIn(token) {
 async function search(prefix) {
   await page.click('#prefix', { count: 3 })
   await page.keyboard.sendCharacter(prefix)
-  await page.waitForFunction(prefix => new URLSearchParams(location.hash.split('?')[1]).get('prefix') === prefix &&
-    [...document.querySelectorAll('#list a')].every(a => a.textContent.startsWith(prefix)), { polling: 50 }, prefix)
+  await page.waitForFunction(
+    prefix =>
+      new URLSearchParams(location.hash.split('?')[1]).get('prefix') === prefix &&
+      [...document.querySelectorAll('#list a')].every(a => a.textContent.startsWith(prefix)),
+    { polling: 50 },
+    prefix,
+  )
 }
 
 const tests = {
@@ -58,7 +79,11 @@ const tests = {
   async 'the overview shows the slow method, the errors, the hot session and the cut-off call'() {
     await Promise.all(Array.from({ length: 60 }, (_, i) => shop.call(`cart:${100 + i}`, 'add', 'tea')))
     await Promise.all(Array.from({ length: 50 }, () => shop.call('cart:hot', 'add', 'tea')))
-    await Promise.all([shop.call('cart:100', 'quote'), shop.call('cart:101', 'redeem', 'expired'), shop.call('cart:stuck', 'export')])
+    await Promise.all([
+      shop.call('cart:100', 'quote'),
+      shop.call('cart:101', 'redeem', 'expired'),
+      shop.call('cart:stuck', 'export'),
+    ])
     await see('#methods tbody tr', /^cart:export/)
     await see('#methods', /redeem.*1 \(100 %\)\s+application_error/)
     await see('#hottest tbody tr', /^cart:hot/)
@@ -92,13 +117,17 @@ const tests = {
     await see('#alarms', /abandon\s+in 4[\d.]+ min[^]*reprice.*\t5 min/)
     await see('#tasks', /cart:charge\s+order-7\s+running on n\d/)
     assert.doesNotMatch(await page.content(), /Analytical/)
-    assert.match(await cluster.baton('session', 'show', 'cart:ada'), /key "baton.app\/address"[^]*alarm "baton.app\/abandon"[^]*task "cart:charge"/)
+    assert.match(
+      await cluster.baton('session', 'show', 'cart:ada'),
+      /key "baton.app\/address"[^]*alarm "baton.app\/abandon"[^]*task "cart:charge"/,
+    )
     await open('#session?id=missing')
     await see('#session', /does not exist/)
   },
 
   async 'hostile names stay text'() {
-    const markup = '"><img src=x onerror=hacked=1><script>hacked=1</script>', id = `${markup}#?&id=../%00+`
+    const markup = '"><img src=x onerror=hacked=1><script>hacked=1</script>',
+      id = `${markup}#?&id=../%00+`
     await (await shop.attach(id, markup)).put(markup + '\u202e\n', markup)
     assert.equal(await shop.call(id, encodeURIComponent(markup)), 404)
     await open('#sessions')
@@ -110,9 +139,17 @@ const tests = {
     assert.equal(await textOf('#session h1'), id)
     await open('#overview')
     await see('#methods', /kv\.put/)
-    assert.deepEqual(await page.evaluate(() => [window.hacked ?? null, document.querySelectorAll('main img, main script').length]), [null, 0])
+    assert.deepEqual(
+      await page.evaluate(() => [window.hacked ?? null, document.querySelectorAll('main img, main script').length]),
+      [null, 0],
+    )
     assert.deepEqual(faults, [])
-    await assert.rejects(page.evaluate(() => { document.body.innerHTML = '<b>' }), /TrustedHTML/)
+    await assert.rejects(
+      page.evaluate(() => {
+        document.body.innerHTML = '<b>'
+      }),
+      /TrustedHTML/,
+    )
     faults.length = 0
   },
 
@@ -128,7 +165,10 @@ const tests = {
   async 'the time of a failover includes the election'() {
     const node = await shop.crashLeaderWith('cart:ada')
     await see('#events', new RegExp(`${node} restarted after a crash`))
-    const [, took, election] = await see('#events', new RegExp(`${node} was lost.* took (.*), including (.*) for the election`))
+    const [, took, election] = await see(
+      '#events',
+      new RegExp(`${node} was lost.* took (.*), including (.*) for the election`),
+    )
     const failover = JSON.parse(await cluster.baton('report', '--json')).failovers.at(-1)
     assert.deepEqual([took, election], [duration(failover.took_us), duration(failover.election_us)])
   },
@@ -148,7 +188,10 @@ const tests = {
     assert.equal(await page.evaluate(() => sessionStorage.length), 0)
     const logs = cluster.nodes.map(n => readFileSync(join(cluster.dir, n.name + '.log'), 'utf8'))
     assert.ok(![...requested, page.url(), ...logs].some(text => text.includes(shop.dashboardToken)))
-    assert.deepEqual(requested.filter(r => !r.startsWith(url) && !r.startsWith('data:')), [])
+    assert.deepEqual(
+      requested.filter(r => !r.startsWith(url) && !r.startsWith('data:')),
+      [],
+    )
   },
 
   async '`baton dashboard` needs no token'() {
@@ -161,10 +204,13 @@ const tests = {
 
 let failed = false
 for (const [name, test] of Object.entries(tests)) {
-  await test().then(() => say(name), e => {
-    failed = true
-    console.error(`FAIL: ${name}\n`, e, faults)
-  })
+  await test().then(
+    () => say(name),
+    e => {
+      failed = true
+      console.error(`FAIL: ${name}\n`, e, faults)
+    },
+  )
   if (failed) break
 }
 say(failed ? 'FAIL' : 'PASS')

@@ -12,7 +12,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { launch } from './clients.mjs'
 
 const here = path => new URL(path, import.meta.url).pathname
-const baton = here('../../bin/baton'), names = ['ada', 'bob', 'eve', 'max']
+const baton = here('../../bin/baton'),
+  names = ['ada', 'bob', 'eve', 'max']
 
 // A deploy changes a file, so the game runs from a copy.
 const dir = mkdtempSync(join(tmpdir(), 'baton-game-'))
@@ -21,17 +22,33 @@ symlinkSync(here('../../examples/game/node_modules'), join(dir, 'node_modules'))
 const main = readFileSync(join(dir, 'main.ts'), 'utf8') + "console.error('app', process.pid)\n"
 writeFileSync(join(dir, 'main.ts'), main)
 
-const dev = spawn(baton, ['dev', '--json', '--', process.execPath, '--import', 'tsx', 'main.ts'], { cwd: dir, stdio: ['ignore', 'pipe', 'pipe'] })
-const log = [], apps = []
-createInterface(dev.stderr).on('line', line => { if (log.push(line) && /\bapp \d+$/.test(line)) apps.push(Number(line.split(' ').at(-1))) })
+const dev = spawn(baton, ['dev', '--json', '--', process.execPath, '--import', 'tsx', 'main.ts'], {
+  cwd: dir,
+  stdio: ['ignore', 'pipe', 'pipe'],
+})
+const log = [],
+  apps = []
+createInterface(dev.stderr).on('line', line => {
+  if (log.push(line) && /\bapp \d+$/.test(line)) apps.push(Number(line.split(' ').at(-1)))
+})
 const cluster = JSON.parse((await once(createInterface(dev.stdout), 'line'))[0])
-const operate = (...args) => execFileSync(baton, [...args, '--pki', cluster.pki, '--addr', cluster.nodes.map(n => n.mgmt_addr).join()], { stdio: 'pipe' })
+const operate = (...args) =>
+  execFileSync(baton, [...args, '--pki', cluster.pki, '--addr', cluster.nodes.map(n => n.mgmt_addr).join()], {
+    stdio: 'pipe',
+  })
 
 async function until(what, isDone) {
-  for (const deadline = Date.now() + 60_000; !await isDone(); await sleep(50)) assert.ok(Date.now() < deadline, `timed out: ${what}`)
+  for (const deadline = Date.now() + 60_000; !(await isDone()); await sleep(50))
+    assert.ok(Date.now() < deadline, `timed out: ${what}`)
 }
 
-const isRunning = pid => { try { return process.kill(pid, 0) } catch { return false } }
+const isRunning = pid => {
+  try {
+    return process.kill(pid, 0)
+  } catch {
+    return false
+  }
+}
 const see = page => page.evaluate(() => player)
 const total = scores => Object.values(scores).reduce((sum, score) => sum + score, 0)
 const owner = async page => /on (\w+)/.exec(await page.$eval('#status', status => status.textContent))?.[1]
@@ -49,16 +66,26 @@ async function playOn(pages) {
 /** Lets eve and max walk to new places, and checks that no page draws them anywhere else during an event. */
 async function keepsPositions(pages, y, event) {
   const walkers = { eve: { x: 40, y }, max: { x: 560, y } }
-  for (const [name, goal] of Object.entries(walkers)) await pages[names.indexOf(name)].evaluate(goal => { player.goal = goal }, goal)
-  const places = page => see(page).then(({ places }) => Object.keys(walkers).flatMap(name => Object.keys(places[name] ?? {})))
+  for (const [name, goal] of Object.entries(walkers))
+    await pages[names.indexOf(name)].evaluate(goal => {
+      player.goal = goal
+    }, goal)
+  const places = page =>
+    see(page).then(({ places }) => Object.keys(walkers).flatMap(name => Object.keys(places[name] ?? {})))
   let stand
   await until('eve and max stand still', async () => {
-    for (const page of pages) await page.evaluate(() => { player.places = {} })
+    for (const page of pages)
+      await page.evaluate(() => {
+        player.places = {}
+      })
     await sleep(500)
     stand = await places(pages[0])
     return stand.length === 2 && stand.every(place => Math.abs(place.split(',')[1] - y) < 50)
   })
-  for (const page of pages) await page.evaluate(() => { player.places = {} })
+  for (const page of pages)
+    await page.evaluate(() => {
+      player.places = {}
+    })
   await event()
   await playOn(pages)
   for (const page of pages) assert.deepEqual(await places(page), stand, 'a position was reset')
@@ -66,10 +93,17 @@ async function keepsPositions(pages, y, event) {
 
 /** Checks a page's whole history against the rules of the game, and returns the number of its coins. */
 function checkHistory(name, { scores, hands, receivedHands }) {
-  for (const [i, now] of scores.entries()) for (const other in scores[i - 1]) assert.ok(now[other] >= scores[i - 1][other], `${name} saw the score of ${other} fall`)
+  for (const [i, now] of scores.entries())
+    for (const other in scores[i - 1])
+      assert.ok(now[other] >= scores[i - 1][other], `${name} saw the score of ${other} fall`)
   const cards = hands.map(hand => hand.split(',').map(Number))
-  for (let i = 1; i < cards.length; i++) assert.deepEqual(cards[i].slice(0, 2), cards[i - 1].slice(1), `${name} missed a hand, or got one twice`)
-  assert.equal(scores.at(-1)[name], total(cards.slice(0, -1).map(([first]) => first)), `the score of ${name} is not the sum of the played cards`)
+  for (let i = 1; i < cards.length; i++)
+    assert.deepEqual(cards[i].slice(0, 2), cards[i - 1].slice(1), `${name} missed a hand, or got one twice`)
+  assert.equal(
+    scores.at(-1)[name],
+    total(cards.slice(0, -1).map(([first]) => first)),
+    `the score of ${name} is not the sum of the played cards`,
+  )
   assert.deepEqual(new Set(receivedHands), new Set(hands), `${name} received another player's hand`)
   return hands.length - 1
 }
@@ -83,7 +117,10 @@ async function test(browser) {
     await page.waitForSelector('#hand button')
     pages.push(page)
   }
-  for (const page of pages.slice(0, 2)) await page.evaluate(() => { player.goal = 'coin' })
+  for (const page of pages.slice(0, 2))
+    await page.evaluate(() => {
+      player.goal = 'coin'
+    })
   await playOn(pages)
 
   await keepsPositions(pages, 40, async () => {
@@ -99,7 +136,10 @@ async function test(browser) {
   })
   console.log('a drain of the owner has reset no position')
 
-  for (const page of pages) await page.evaluate(() => { player.goal = 'coin' })
+  for (const page of pages)
+    await page.evaluate(() => {
+      player.goal = 'coin'
+    })
   const node = await owner(pages[0])
   process.kill(cluster.nodes.find(n => n.name === node).pid, 'SIGKILL')
   await playOn(pages)
@@ -107,7 +147,10 @@ async function test(browser) {
   await playOn(pages)
   console.log('the game has gone on after kill -9 of the owner, and of the app')
 
-  for (const page of pages) await page.evaluate(() => { player.goal = player.bodies[new URLSearchParams(location.search).get('user')] })
+  for (const page of pages)
+    await page.evaluate(() => {
+      player.goal = player.bodies[new URLSearchParams(location.search).get('user')]
+    })
   let seen
   await until('all pages show the same', async () => {
     const texts = []
@@ -131,7 +174,7 @@ async function test(browser) {
 
 let browser
 try {
-  await test(browser = await launch('chromium'))
+  await test((browser = await launch('chromium')))
   console.log('PASS')
 } catch (error) {
   console.error(log.slice(-30).join('\n'), '\n', error)

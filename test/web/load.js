@@ -20,14 +20,27 @@ export async function start(baton, options, id, ticket) {
   const session = ticket ? client.resume(ticket) : client.session(id)
   await (ticket ? session.attach() : session.open())
   const viewer = client.resume(await baton.narrow(session.ticket, 'listen'))
-  const load = { session, calls: 0, last: 0, pushes: 0, heard: 0, wrong: [], gap: 0, halt: false, over: new AbortController() }
-  session.onstate = state => { if (state.is === 'ended') load.wrong.push('ended: ' + state.error.message) }
+  const load = {
+    session,
+    calls: 0,
+    last: 0,
+    pushes: 0,
+    heard: 0,
+    wrong: [],
+    gap: 0,
+    halt: false,
+    over: new AbortController(),
+  }
+  session.onstate = state => {
+    if (state.is === 'ended') load.wrong.push('ended: ' + state.error.message)
+  }
 
   const { lastPush: after } = await viewer.snapshot('echo')
   const follow = async (handle, counter) => {
     load[counter] = parseInt(after)
     for await (const event of handle.pushes({ after, signal: load.over.signal })) {
-      if (event.value !== ++load[counter]) load.wrong.push(`${counter}: ${JSON.stringify(event)} came in place of ${load[counter]}`)
+      if (event.value !== ++load[counter])
+        load.wrong.push(`${counter}: ${JSON.stringify(event)} came in place of ${load[counter]}`)
     }
   }
   const call = async () => {
@@ -41,7 +54,9 @@ export async function start(baton, options, id, ticket) {
       at = performance.now()
     }
   }
-  const note = e => { load.wrong.push(String(e)) }
+  const note = e => {
+    load.wrong.push(String(e))
+  }
   globalThis.addEventListener?.('unhandledrejection', e => note('unhandled: ' + e.reason))
   follow(session, 'pushes').catch(note)
   follow(viewer, 'heard').catch(note)
@@ -51,18 +66,39 @@ export async function start(baton, options, id, ticket) {
 
 /** Returns what a load has seen, as data. `port` is that of the node with its WebSocket. */
 export function report(load, reset) {
-  const { calls, last, pushes, wrong, gap, session: { id, state } } = load, urls = openURLs()
+  const {
+      calls,
+      last,
+      pushes,
+      wrong,
+      gap,
+      session: { id, state },
+    } = load,
+    urls = openURLs()
   if (urls.length > 1) wrong.push(`several WebSockets are open: ${urls}`)
   if (reset) load.gap = 0
-  return { calls, last, pushes, wrong, gap, id, node: state.node, is: state.is, error: String(state.error ?? ''), port: urls[0] && Number(new URL(urls[0]).port) }
+  return {
+    calls,
+    last,
+    pushes,
+    wrong,
+    gap,
+    id,
+    node: state.node,
+    is: state.is,
+    error: String(state.error ?? ''),
+    port: urls[0] && Number(new URL(urls[0]).port),
+  }
 }
 
 /** Ends a load and returns its report, with the count that the session holds. */
 export async function stop(load) {
   load.halt = true
   await load.done
-  const held = await load.session.get('calls'), all = Math.floor(held / 10)
-  while (load.wrong.length === 0 && (load.pushes < all || load.heard < all)) await new Promise(done => setTimeout(done, 20))
+  const held = await load.session.get('calls'),
+    all = Math.floor(held / 10)
+  while (load.wrong.length === 0 && (load.pushes < all || load.heard < all))
+    await new Promise(done => setTimeout(done, 20))
   if (held !== load.last) load.wrong.push(`the session counts ${held} calls, the client ${load.last}`)
   const last = report(load)
   load.over.abort()

@@ -10,7 +10,9 @@ export class Network {
   #age = 0
 
   /** Silences all connections, as if the client had a new address: their packets are lost. New connections work. */
-  changeAddress() { this.#age++ }
+  changeAddress() {
+    this.#age++
+  }
 
   /** Forwards a new port to a port of a node, and returns it. */
   async forward(to) {
@@ -22,8 +24,12 @@ export class Network {
 
   #tcp(port, to) {
     createServer(client => {
-      const age = this.#age, node = connect(to, host)
-      for (const [from, into] of [[client, node], [node, client]]) {
+      const age = this.#age,
+        node = connect(to, host)
+      for (const [from, into] of [
+        [client, node],
+        [node, client],
+      ]) {
         from.setNoDelay()
         from.on('data', b => age === this.#age && into.write(b))
         from.on('close', () => age === this.#age && into.destroy())
@@ -33,7 +39,8 @@ export class Network {
   }
 
   #datagrams(port, to) {
-    const near = createSocket('udp4').bind(port, host), clients = new Map()
+    const near = createSocket('udp4').bind(port, host),
+      clients = new Map()
     near.on('message', (b, from) => {
       if (!clients.has(from.port)) {
         const far = createSocket('udp4')

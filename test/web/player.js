@@ -1,5 +1,5 @@
 // Runs in a page of examples/game before its own code. It plays with the keyboard, and notes what the page shows and receives.
-const player = globalThis.player = {
+const player = (globalThis.player = {
   /** Where to walk: 'coin', or a point. */
   goal: undefined,
   coin: undefined,
@@ -11,7 +11,7 @@ const player = globalThis.player = {
   scores: [],
   hands: [],
   receivedHands: [],
-}
+})
 const me = new URLSearchParams(location.search).get('user')
 
 const { arc, fillText } = CanvasRenderingContext2D.prototype
@@ -31,15 +31,22 @@ Object.assign(CanvasRenderingContext2D.prototype, {
 })
 
 function steer(at, to) {
-  const keys = { ArrowRight: to.x - at.x > 12, ArrowLeft: at.x - to.x > 12, ArrowDown: to.y - at.y > 12, ArrowUp: at.y - to.y > 12 }
-  for (const [key, isDown] of Object.entries(keys)) dispatchEvent(new KeyboardEvent(isDown ? 'keydown' : 'keyup', { key }))
+  const keys = {
+    ArrowRight: to.x - at.x > 12,
+    ArrowLeft: at.x - to.x > 12,
+    ArrowDown: to.y - at.y > 12,
+    ArrowUp: at.y - to.y > 12,
+  }
+  for (const [key, isDown] of Object.entries(keys))
+    dispatchEvent(new KeyboardEvent(isDown ? 'keydown' : 'keyup', { key }))
 }
 
 globalThis.WebSocket = class extends WebSocket {
   constructor(...args) {
     super(...args)
     this.addEventListener('message', ({ data }) => {
-      for (const [, hand] of new TextDecoder().decode(data).matchAll(/hand(?:\n|":)\[([\d,]+)\]/g)) player.receivedHands.push(hand)
+      for (const [, hand] of new TextDecoder().decode(data).matchAll(/hand(?:\n|":)\[([\d,]+)\]/g))
+        player.receivedHands.push(hand)
     })
   }
 }
@@ -49,6 +56,9 @@ const { replaceChildren } = Element.prototype
 Element.prototype.replaceChildren = function (...children) {
   const texts = children.map(child => child.textContent)
   if (this.id === 'hand') player.hands.push(texts.join())
-  if (this.id === 'scores') player.scores.push(Object.fromEntries(texts.map(text => text.split(': ')).map(([name, score]) => [name, Number(score)])))
+  if (this.id === 'scores')
+    player.scores.push(
+      Object.fromEntries(texts.map(text => text.split(': ')).map(([name, score]) => [name, Number(score)])),
+    )
   replaceChildren.apply(this, children)
 }

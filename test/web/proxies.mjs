@@ -13,36 +13,49 @@ import { say, sleep, table } from './watch.mjs'
 
 process.setMaxListeners(20) // each proxy ends with this process
 
-const total = 10_000, limitSeconds = 600
+const total = 10_000,
+  limitSeconds = 600
 // The pause of each back end spreads a step's pushes over the whole disturbance.
 const pauseMs = 20
-const eventSourceCode = readFileSync(new URL('../../docs/reference/http.md', import.meta.url), 'utf8').match(/## Pushes[^]*?```js\n([^]*?)```/)[1]
+const eventSourceCode = readFileSync(new URL('../../docs/reference/http.md', import.meta.url), 'utf8').match(
+  /## Pushes[^]*?```js\n([^]*?)```/,
+)[1]
 
 /** Runs in a page. A push is the number of its back end, and that back end's count. */
 async function follow(node, ticket, eventSourceCode) {
-  const seen = window.seen = { pushes: 0, calls: 0, silenceMs: 0, wrong: [] }, counts = {}
+  const seen = (window.seen = { pushes: 0, calls: 0, silenceMs: 0, wrong: [] }),
+    counts = {}
   let last
   const show = ({ value: [writer, count] }) => {
     seen.pushes++
-    if (count !== (counts[writer] = (counts[writer] ?? 0) + 1)) seen.wrong.push(`push ${count} of back end ${writer} came in place of ${counts[writer]}`)
+    if (count !== (counts[writer] = (counts[writer] ?? 0) + 1))
+      seen.wrong.push(`push ${count} of back end ${writer} came in place of ${counts[writer]}`)
     seen.silenceMs = Math.max(seen.silenceMs, performance.now() - (last ?? Infinity))
     last = performance.now()
   }
-  window.beginStep = () => { last = performance.now() }
+  window.beginStep = () => {
+    last = performance.now()
+  }
   const fail = what => seen.wrong.push(String(what))
   if (eventSourceCode) {
     const opened = new Promise(done => {
       window.EventSource = class extends EventSource {
-        constructor(url) { super(url).addEventListener('position', done) }
+        constructor(url) {
+          super(url).addEventListener('position', done)
+        }
       }
     })
-    new (async () => {}).constructor('node', 'show', 'reloadState', eventSourceCode)(node, show, () => fail('a gap')).catch(fail)
+    new (async () => {}).constructor('node', 'show', 'reloadState', eventSourceCode)(node, show, () =>
+      fail('a gap'),
+    ).catch(fail)
     return opened.then(() => {})
   }
   const session = (await import(node + '/baton.js')).connect({ timeoutMs: 60_000 }).resume(ticket)
-  const read = async () => { for await (const event of session.pushes({ after: 0 })) event.type === 'gap' ? fail('a gap') : show(event) }
+  const read = async () => {
+    for await (const event of session.pushes({ after: 0 })) event.type === 'gap' ? fail('a gap') : show(event)
+  }
   const call = async () => {
-    for (; await session.incr(node) === ++seen.calls;) await new Promise(done => setTimeout(done, 100))
+    for (; (await session.incr(node)) === ++seen.calls;) await new Promise(done => setTimeout(done, 100))
     fail(`call ${seen.calls} did not take effect once`)
   }
   for (const loop of [read, call]) loop().catch(fail)
@@ -52,22 +65,29 @@ async function follow(node, ticket, eventSourceCode) {
 class BackEnds {
   sent = 0
 
-  constructor(proxies, token) { this.sessions = proxies.map(p => ({ count: 0, session: backEnd({ nodes: p.url, token, timeoutMs: 60_000 }).session('room') })) }
+  constructor(proxies, token) {
+    this.sessions = proxies.map(p => ({
+      count: 0,
+      session: backEnd({ nodes: p.url, token, timeoutMs: 60_000 }).session('room'),
+    }))
+  }
 
   pushUpTo(count) {
-    return Promise.all(this.sessions.map(async (writer, i) => {
-      for (; this.sent < count; await sleep(pauseMs)) {
-        this.sent++
-        await writer.session.call('kv.push', [i, ++writer.count])
-      }
-    }))
+    return Promise.all(
+      this.sessions.map(async (writer, i) => {
+        for (; this.sent < count; await sleep(pauseMs)) {
+          this.sent++
+          await writer.session.call('kv.push', [i, ++writer.count])
+        }
+      }),
+    )
   }
 }
 
 async function awaitReaders(readers, count) {
   for (const reader of readers) {
     for (; ; await sleep(50)) {
-      const seen = reader.seen = await reader.page.evaluate(() => seen)
+      const seen = (reader.seen = await reader.page.evaluate(() => seen))
       assert.deepEqual(seen.wrong.slice(0, 5), [], `${reader.proxy.name}, ${reader.client}`)
       if (seen.pushes >= count) break
     }
@@ -76,8 +96,10 @@ async function awaitReaders(readers, count) {
 }
 
 async function test(cluster, browser, readers) {
-  const proxies = [], token = await cluster.baton('token', 'create', 'shop')
-  for (const name of proxyNames) for (const settings of ['defaults', 'recipe']) proxies.push(await ReverseProxy.start(name, cluster, settings))
+  const proxies = [],
+    token = await cluster.baton('token', 'create', 'shop')
+  for (const name of proxyNames)
+    for (const settings of ['defaults', 'recipe']) proxies.push(await ReverseProxy.start(name, cluster, settings))
   const ticket = await (site.session = backEnd({ nodes: cluster.urls(), token }).session('room')).open({ shared: true })
   for (const proxy of proxies) {
     for (const [client, code] of [['/baton.js'], ['EventSource', eventSourceCode]]) {
@@ -90,8 +112,10 @@ async function test(cluster, browser, readers) {
   const backEnds = new BackEnds(proxies, token)
   const oneByOne = signal => cluster.nodes.map(n => () => cluster.restart(n.name, signal))
   const rounds = {
-    'a rolling restart': oneByOne('SIGTERM'), 'kill -9 of each node': oneByOne('SIGKILL'),
-    'a reload of the proxy': [() => Promise.all(proxies.map(p => p.reload()))], 'kill -9 of the proxy': [() => Promise.all(proxies.map(p => p.killAndRestart()))],
+    'a rolling restart': oneByOne('SIGTERM'),
+    'kill -9 of each node': oneByOne('SIGKILL'),
+    'a reload of the proxy': [() => Promise.all(proxies.map(p => p.reload()))],
+    'kill -9 of the proxy': [() => Promise.all(proxies.map(p => p.killAndRestart()))],
   }
   const perStep = total / Object.values(rounds).flat().length
   for (const [name, steps] of Object.entries(rounds)) {
@@ -100,7 +124,7 @@ async function test(cluster, browser, readers) {
       await Promise.all([backEnds.pushUpTo(backEnds.sent + perStep), sleep(500).then(step)])
       await awaitReaders(readers, backEnds.sent)
     }
-    for (const r of readers) r.silences.push(await r.page.evaluate(() => [seen.silenceMs, seen.silenceMs = 0][0]))
+    for (const r of readers) r.silences.push(await r.page.evaluate(() => [seen.silenceMs, (seen.silenceMs = 0)][0]))
     say(`${backEnds.sent} pushes after ${name}`)
   }
   assert.equal(backEnds.sent, total)
@@ -108,16 +132,20 @@ async function test(cluster, browser, readers) {
 
 // The application's own server, with an empty page and the route that makes listen tokens.
 const site = createServer(async (request, response) => {
-  if (request.url !== '/my/listen-token') return response.setHeader('content-type', 'text/html').end('<!doctype html><title>baton</title>')
+  if (request.url !== '/my/listen-token')
+    return response.setHeader('content-type', 'text/html').end('<!doctype html><title>baton</title>')
   const { token } = await site.session.listenToken().catch(() => ({}))
   response.writeHead(token ? 200 : 503).end(JSON.stringify({ url: '/v1/sessions/room/pushes?token=' + token }))
 })
 await once(site.listen(0, '127.0.0.1'), 'listening')
 site.origin = `http://localhost:${site.address().port}`
 
-const browser = await launch('chromium'), readers = []
+const browser = await launch('chromium'),
+  readers = []
 const cluster = await Cluster.start(3, { args: ['--web-origin', site.origin] })
-const late = sleep(limitSeconds * 1000).then(() => { throw new Error(`no result within ${limitSeconds} s`) })
+const late = sleep(limitSeconds * 1000).then(() => {
+  throw new Error(`no result within ${limitSeconds} s`)
+})
 let failure
 try {
   await Promise.race([test(cluster, browser, readers), late])
@@ -125,8 +153,16 @@ try {
   failure = e
 }
 console.log('\nThe last four columns have the longest time without a push, in seconds.\n')
-table(['proxy', 'page', 'pushes', 'calls', 'restarts', 'kills', 'reload', 'kill of the proxy'],
-  readers.map(r => [r.proxy.name, r.client, r.seen?.pushes, r.seen?.calls, ...[0, 1, 2, 3].map(i => (r.silences[i] / 1000).toFixed(1))]))
+table(
+  ['proxy', 'page', 'pushes', 'calls', 'restarts', 'kills', 'reload', 'kill of the proxy'],
+  readers.map(r => [
+    r.proxy.name,
+    r.client,
+    r.seen?.pushes,
+    r.seen?.calls,
+    ...[0, 1, 2, 3].map(i => (r.silences[i] / 1000).toFixed(1)),
+  ]),
+)
 if (failure) console.error('FAIL', failure)
 else say('PASS')
 await browser.close()

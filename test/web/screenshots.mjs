@@ -6,12 +6,13 @@ import { launch } from './clients.mjs'
 import { Shop } from './shop.mjs'
 import { sleep } from './watch.mjs'
 
-const shop = await Shop.start(), { cluster } = shop
+const shop = await Shop.start(),
+  { cluster } = shop
 const anyCart = () => `cart:${1000 + Math.floor(Math.random() * 400)}`
 
 /** Starts fn perSecond times a second on average, and ignores its errors. */
 async function repeat(perSecond, fn) {
-  for (;; await sleep(2000 * Math.random() / perSecond)) fn().catch(() => {})
+  for (; ; await sleep((2000 * Math.random()) / perSecond)) fn().catch(() => {})
 }
 
 for (const user of ['ada', 'grace', 'edsger']) {
@@ -29,17 +30,23 @@ await shop.call('cart:1207', 'export')
 await shop.crashLeaderWith('cart:ada')
 await sleep(35_000)
 
-const browser = await launch('chromium'), page = await browser.newPage()
+const browser = await launch('chromium'),
+  page = await browser.newPage()
 await page.goto(shop.dashboardURL('n1'))
 await page.waitForSelector('#token', { visible: true })
 await page.type('#token', shop.dashboardToken + '\n')
 await page.select('#window', '5m')
 
-for (const [name, hash, scheme] of [['dashboard', '#overview', 'light'], ['dashboard-session', '#session?id=cart:ada', 'dark']]) {
+for (const [name, hash, scheme] of [
+  ['dashboard', '#overview', 'light'],
+  ['dashboard-session', '#session?id=cart:ada', 'dark'],
+]) {
   const path = new URL(`../../docs/images/${name}.png`, import.meta.url).pathname
   await page.emulateMediaFeatures([{ name: 'prefers-color-scheme', value: scheme }])
   await page.setViewport({ width: 1200, height: 400, deviceScaleFactor: 1.5 })
-  await page.evaluate(hash => { location.hash = hash }, hash)
+  await page.evaluate(hash => {
+    location.hash = hash
+  }, hash)
   await sleep(3000) // a rate needs two polls
   await page.screenshot({ path, fullPage: true })
   execFileSync('pngquant', ['--force', '--strip', '--nofs', '--output', path, '128', path])

@@ -20,10 +20,11 @@ export async function situations(browsers, cluster, origin, short) {
     await calling(pages)
     return pages
   }
-  const lines = [], tried = (what, noticed) => {
-    lines.push([what, noticed])
-    say(what)
-  }
+  const lines = [],
+    tried = (what, noticed) => {
+      lines.push([what, noticed])
+      say(what)
+    }
   const without = async (what, pages, act) => tried(what, `continues; no reply for ${seconds(await gap(pages, act))}`)
 
   const pages = await open(cluster)
@@ -36,7 +37,9 @@ export async function situations(browsers, cluster, origin, short) {
   tried('a reload', 'continues with its ticket')
   if (!short) {
     const hidden = await hide(browsers, pages)
-    await without('a hidden tab, whose node is killed', hidden, async () => cluster.restart((await served(hidden[0])).node, 'SIGKILL'))
+    await without('a hidden tab, whose node is killed', hidden, async () =>
+      cluster.restart((await served(hidden[0])).node, 'SIGKILL'),
+    )
     for (const p of pages) await p.stop()
     await networks(open, without)
     if (browsers.chromium) {
@@ -50,8 +53,10 @@ export async function situations(browsers, cluster, origin, short) {
 
 async function reload(pages) {
   for (const p of pages) {
-    const before = await p.reload(), [after] = await calling([p])
-    if (after.last <= before.last) throw new Error(`after a reload the session counts ${after.last}, before ${before.last}`)
+    const before = await p.reload(),
+      [after] = await calling([p])
+    if (after.last <= before.last)
+      throw new Error(`after a reload the session counts ${after.last}, before ${before.last}`)
   }
 }
 
@@ -66,7 +71,8 @@ async function hide(browsers, pages) {
 }
 
 async function stopNode(cluster, pages, isVictim) {
-  const report = await served(pages[0]), node = cluster.nodes.find(n => isVictim(n, report))
+  const report = await served(pages[0]),
+    node = cluster.nodes.find(n => isVictim(n, report))
   node.proc.kill('SIGSTOP')
   await calling(pages)
   node.proc.kill('SIGCONT')
@@ -75,11 +81,16 @@ async function stopNode(cluster, pages, isVictim) {
 
 /** Changes the network between pages and nodes. */
 async function networks(open, without) {
-  const network = new Network(), cluster = await Cluster.start(3, { network, args: [] })
+  const network = new Network(),
+    cluster = await Cluster.start(3, { network, args: [] })
   const pages = await open(cluster)
   await without('another network address', pages, () => network.changeAddress())
-  await without('an owner that is stopped (SIGSTOP)', pages, () => stopNode(cluster, pages, (n, report) => n.name === report.node))
-  await without("the page's node is stopped", pages, () => stopNode(cluster, pages, (n, report) => n.port === report.port))
+  await without('an owner that is stopped (SIGSTOP)', pages, () =>
+    stopNode(cluster, pages, (n, report) => n.name === report.node),
+  )
+  await without("the page's node is stopped", pages, () =>
+    stopNode(cluster, pages, (n, report) => n.port === report.port),
+  )
   for (const p of pages) await p.stop()
   await cluster.stop()
 }
@@ -87,7 +98,10 @@ async function networks(open, without) {
 /** Starts a Chromium that trusts a certificate which browsers do not know. */
 function trusting(file) {
   const key = new X509Certificate(readFileSync(file)).publicKey.export({ type: 'spki', format: 'der' })
-  return launch('chromium', '--ignore-certificate-errors-spki-list=' + createHash('sha256').update(key).digest('base64'))
+  return launch(
+    'chromium',
+    '--ignore-certificate-errors-spki-list=' + createHash('sha256').update(key).digest('base64'),
+  )
 }
 
 /** Restarts all nodes behind a proxy that ends TLS. Its address is the only one that the page may use. */
@@ -96,14 +110,18 @@ async function proxied(cluster, origin, without) {
   let turn = 0
   const proxy = createServer({ cert: readFileSync(pair + '.crt'), key: readFileSync(pair + '.key') }, client => {
     const node = connect(cluster.nodes[turn++ % cluster.nodes.length].port, '127.0.0.1')
-    for (const [from, into] of [[client, node], [node, client]]) {
+    for (const [from, into] of [
+      [client, node],
+      [node, client],
+    ]) {
       from.pipe(into)
       from.on('close', () => into.destroy())
       from.on('error', () => {}) // close follows
     }
   })
   await new Promise(done => proxy.listen(0, '127.0.0.1', done))
-  const browser = await trusting(pair + '.crt'), page = new Page(browser)
+  const browser = await trusting(pair + '.crt'),
+    page = new Page(browser)
   const seen = Object.assign(Object.create(cluster), { urls: () => ['https://localhost:' + proxy.address().port] })
   await page.start(seen, origin)
   await calling([page])
@@ -117,8 +135,11 @@ async function proxied(cluster, origin, without) {
 
 /** Replaces the certificate of a node by one that has expired, and back, and returns what a page said. */
 async function expired(origin) {
-  const cluster = await Cluster.start(1, { args: [] }), web = join(cluster.dir, 'web')
-  const use = pair => { for (const ext of ['.crt', '.key']) copyFileSync(pair + ext, web + ext) }
+  const cluster = await Cluster.start(1, { args: [] }),
+    web = join(cluster.dir, 'web')
+  const use = pair => {
+    for (const ext of ['.crt', '.key']) copyFileSync(pair + ext, web + ext)
+  }
   const known = join(cluster.pki, 'n1')
   use(known)
   const browser = await trusting(web + '.crt')
@@ -133,7 +154,8 @@ async function expired(origin) {
   await cluster.restart('n1', 'SIGTERM')
   const begun = performance.now()
   let state
-  do state = await page.report(); while (!state.error)
+  do state = await page.report()
+  while (!state.error)
   const noticed = `is ${state.is} after ${seconds(performance.now() - begun)}: “${state.error}”`
   use(known) // the node loads it by itself
   await calling([page])

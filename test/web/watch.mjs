@@ -14,8 +14,15 @@ export async function calling(clients) {
   for (;;) {
     await sleep(20)
     const now = await Promise.all(clients.map(c => c.report()))
-    for (const [i, r] of now.entries()) if (r.wrong.length) throw new Error(`${clients[i].name}:\n${r.wrong.join('\n')}`)
-    silent.splice(0, Infinity, ...now.flatMap((r, i) => r.calls > before[i].calls + 10 ? [] : `${clients[i].name}, ${r.is} on ${r.node} ${r.error}`))
+    for (const [i, r] of now.entries())
+      if (r.wrong.length) throw new Error(`${clients[i].name}:\n${r.wrong.join('\n')}`)
+    silent.splice(
+      0,
+      Infinity,
+      ...now.flatMap((r, i) =>
+        r.calls > before[i].calls + 10 ? [] : `${clients[i].name}, ${r.is} on ${r.node} ${r.error}`,
+      ),
+    )
     if (!silent.length) return now
   }
 }
@@ -24,7 +31,7 @@ export async function calling(clients) {
 export async function served(client) {
   for (; ; await sleep(20)) {
     const report = await client.report()
-    if (report.node && report.port || report.wrong.length) return report
+    if ((report.node && report.port) || report.wrong.length) return report
   }
 }
 
@@ -38,6 +45,7 @@ export async function gap(clients, act) {
 export function table(head, lines) {
   const all = [head, head.map(() => ''), ...lines].map(line => line.map(String))
   const widths = head.map((_, i) => Math.max(...all.map(line => line[i].length)))
-  for (const [i, line] of all.entries()) console.log('| ' + line.map((cell, k) => cell.padEnd(widths[k], i === 1 ? '-' : ' ')).join(' | ') + ' |')
+  for (const [i, line] of all.entries())
+    console.log('| ' + line.map((cell, k) => cell.padEnd(widths[k], i === 1 ? '-' : ' ')).join(' | ') + ' |')
   console.log()
 }

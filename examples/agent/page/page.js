@@ -1,17 +1,28 @@
 import { connect } from '/baton.js'
 
 const $ = id => document.getElementById(id)
-const report = e => { $('state').textContent = e.message }
+const report = e => {
+  $('state').textContent = e.message
+}
 
 // The ticket takes the chat up again after a reload.
 async function openChat() {
-  const client = connect(), again = sessionStorage.chat && client.resume(sessionStorage.chat)
-  return again && await again.attach().then(() => true, e => e.retryable) ? again : client.open()
+  const client = connect(),
+    again = sessionStorage.chat && client.resume(sessionStorage.chat)
+  return again &&
+    (await again.attach().then(
+      () => true,
+      e => e.retryable,
+    ))
+    ? again
+    : client.open()
 }
 
 const session = await openChat()
 sessionStorage.chat = session.ticket
-session.onstate = s => { $('state').textContent = s.is === 'live' ? `on ${s.node}` : s.is }
+session.onstate = s => {
+  $('state').textContent = s.is === 'live' ? `on ${s.node}` : s.is
+}
 session.onstate(session.state)
 
 let chat // the last response of look
@@ -33,20 +44,29 @@ async function look() {
 
 // Adds messages that end with the number last, and shows the end of the chat as far back as it is known.
 function showMessages(added, last) {
-  added.forEach((m, i) => { known[last - added.length + 1 + i] = m })
+  added.forEach((m, i) => {
+    known[last - added.length + 1 + i] = m
+  })
   for (first = chat.last + 1; first - 1 in known;) first--
   $('earlier').hidden = first === 1
-  $('messages').replaceChildren(...known.slice(first, chat.last + 1).map(m => Object.assign(document.createElement('p'), {
-    className: m.role,
-    textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
-  })))
+  $('messages').replaceChildren(
+    ...known
+      .slice(first, chat.last + 1)
+      .map(m =>
+        Object.assign(document.createElement('p'), {
+          className: m.role,
+          textContent: [m.content, m.tool_calls?.[0].function.arguments].filter(Boolean).join('\n'),
+        }),
+      ),
+  )
 }
 
 // Shows the running answer: its last checkpoint, and the tokens after it. Returns false if tokens are
 // missing in between, as they are after a reload until the next checkpoint.
 function showDraft() {
   const tokens = answer.key === String(chat.last) ? answer.tokens : []
-  let text = chat.draft, i = chat.tokens
+  let text = chat.draft,
+    i = chat.tokens
   while (i in tokens) text += tokens[i++]
   $('draft').textContent = text
   return i >= tokens.length
@@ -54,7 +74,9 @@ function showDraft() {
 
 $('form').onsubmit = e => {
   e.preventDefault()
-  session.call('ask', $('question').value).then(() => { $('question').value = '' }, report)
+  session.call('ask', $('question').value).then(() => {
+    $('question').value = ''
+  }, report)
 }
 $('earlier').onclick = () => {
   const last = first - 1

@@ -40,10 +40,16 @@ async function play(user) {
   const client = connect({ credentials: user })
   const table = client.session(await findTable(client.session('lobby:main')))
   const show = {
-    scores: scores => $('#scores').replaceChildren(...scores.map(({ name, score }) => element('li', `${name}: ${score}`))),
-    hand: hand => $('#hand').replaceChildren(...hand.map((card, i) => element('button', card, { onclick: () => table.call('choose', i) }))),
+    scores: scores =>
+      $('#scores').replaceChildren(...scores.map(({ name, score }) => element('li', `${name}: ${score}`))),
+    hand: hand =>
+      $('#hand').replaceChildren(
+        ...hand.map((card, i) => element('button', card, { onclick: () => table.call('choose', i) })),
+      ),
   }
-  table.onstate = state => { $('#status').textContent = `${table.id}: ${state.is === 'live' ? `on ${state.node}` : state.is}` }
+  table.onstate = state => {
+    $('#status').textContent = `${table.id}: ${state.is === 'live' ? `on ${state.node}` : state.is}`
+  }
   table.onSignal('frame', frame => draw(user, frame))
   await table.attach()
   steerWithKeys(table)
@@ -59,4 +65,7 @@ async function play(user) {
 }
 
 const user = new URLSearchParams(location.search).get('user')
-if ($('form').hidden = !!user) play(user).catch(error => { $('#status').textContent = error.message })
+if (($('form').hidden = !!user))
+  play(user).catch(error => {
+    $('#status').textContent = error.message
+  })

@@ -79,10 +79,21 @@ func testCalls(t *testing.T, b client) {
 	b.expect("404 unknown_method", "POST calls/calls/missing", "")
 	b.expect("400 not_read_only", "GET calls/queries/add", "")
 	b.expect("200 [1, 2]", "POST calls/queries/echo", "[1, 2]")
-	if got := b.at(1).expect(`200 "a&b"`, "GET calls/queries/echo?input="+url.QueryEscape(`"a&b"`), "").header.Get("Baton-Last-Push"); !strings.HasPrefix(got, "2-") {
+	if got := b.at(1).
+		expect(`200 "a&b"`, "GET calls/queries/echo?input="+url.QueryEscape(`"a&b"`), "").
+		header.Get(
+		"Baton-Last-Push",
+	); !strings.HasPrefix(
+		got,
+		"2-",
+	) {
 		t.Errorf("Baton-Last-Push is %q", got)
 	}
-	if r := b.with("Baton-Timeout-Ms", "20").expect("504 deadline_exceeded", "POST calls/calls/block", ""); !strings.Contains(r.body, `"retryable":true`) {
+	if r := b.with("Baton-Timeout-Ms", "20").
+		expect("504 deadline_exceeded", "POST calls/calls/block", ""); !strings.Contains(
+		r.body,
+		`"retryable":true`,
+	) {
 		t.Errorf("a timeout is not retryable: %s", r.body)
 	}
 	rig.Eventually(t, "the request is counted", func() bool {
@@ -139,13 +150,18 @@ func testMalformed(_ *testing.T, b client) {
 func testOrigins(t *testing.T, b client) {
 	page := b.with("Origin", allowedOrigin)
 	h := page.with("Authorization", "").expect("204", "OPTIONS cors/calls/add", "").header
-	if h.Get("Access-Control-Allow-Origin") != allowedOrigin || !strings.Contains(h.Get("Access-Control-Allow-Headers"), "Idempotency-Key") {
+	if h.Get("Access-Control-Allow-Origin") != allowedOrigin ||
+		!strings.Contains(h.Get("Access-Control-Allow-Headers"), "Idempotency-Key") {
 		t.Errorf("preflight: %v", h)
 	}
 	if h := page.expect("404", "POST cors/calls/add", "").header; h.Get("Access-Control-Allow-Origin") != allowedOrigin {
 		t.Errorf("a page cannot read an error: %v", h)
 	}
-	if h := b.with("Origin", "https://evil.example").expect("403 permission_denied", "PUT cors", "").header; h.Get("Access-Control-Allow-Origin") != "" {
+	if h := b.with("Origin", "https://evil.example").
+		expect("403 permission_denied", "PUT cors", "").
+		header; h.Get(
+		"Access-Control-Allow-Origin",
+	) != "" {
 		t.Errorf("another origin may read the response: %v", h)
 	}
 	b.with("Origin", "http://localhost:3000").expect("201", "PUT cors", "")

@@ -30,9 +30,15 @@ type access struct {
 }
 
 var (
-	errNoBearer     = wire.Errorf(wire.Code_NOT_AUTHORISED, "send an API token or the session's ticket in the header `Authorization: Bearer …`, or a user's credentials in Baton-Credentials")
+	errNoBearer = wire.Errorf(
+		wire.Code_NOT_AUTHORISED,
+		"send an API token or the session's ticket in the header `Authorization: Bearer …`, or a user's credentials in Baton-Credentials",
+	)
 	errRevoked      = wire.Errorf(wire.Code_REVOKED, "the credentials were revoked: log in again")
-	errUnknownToken = wire.Errorf(wire.Code_TOKEN_UNKNOWN, "the bearer token is unknown, revoked or expired: `baton token create` creates an API token")
+	errUnknownToken = wire.Errorf(
+		wire.Code_TOKEN_UNKNOWN,
+		"the bearer token is unknown, revoked or expired: `baton token create` creates an API token",
+	)
 	errTokenRevoked = wire.Errorf(wire.Code_TOKEN_REVOKED, "the API token was revoked or has expired")
 	errBadSecret    = wire.Errorf(wire.Code_BAD_SECRET, "the secret is not the session's, or was replaced: get a new ticket")
 )
@@ -40,7 +46,12 @@ var (
 // external returns the caller as the owner of a session sees it.
 func (c *access) external() *wire.ExternalCaller {
 	if t := c.token; t != nil {
-		return &wire.ExternalCaller{Credential: t.GetName(), Backend: true, Internal: c.permission == wire.Permission_PERMISSION_INTERNAL, TokenHash: t.GetHash()}
+		return &wire.ExternalCaller{
+			Credential: t.GetName(),
+			Backend:    true,
+			Internal:   c.permission == wire.Permission_PERMISSION_INTERNAL,
+			TokenHash:  t.GetHash(),
+		}
 	}
 	return &wire.ExternalCaller{Credential: c.grant.GetIdentity(), Grant: c.grant, SecretHash: c.secretHash, Tab: c.tab.ID}
 }
@@ -114,7 +125,12 @@ func (a authenticator) authenticate(ctx context.Context, q *request, r *http.Req
 	case err != nil:
 		return c, err
 	case c.permission < q.route.needs:
-		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this request needs the permission %s, but the caller has %s", q.route.needs.Label(), c.permission.Label())
+		return c, wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"this request needs the permission %s, but the caller has %s",
+			q.route.needs.Label(),
+			c.permission.Label(),
+		)
 	case q.open && (c.token == nil || c.permission < mayCall):
 		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "the parameter open needs a login, or an API token with the permission call")
 	}
@@ -170,7 +186,10 @@ func (a authenticator) runCheck(ctx context.Context, of subject, need freshness,
 	if need != mayLag {
 		read = views.readWithRetries
 	}
-	view, err := read(ctx, &wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: need != mayLag, Passive: need == passive})
+	view, err := read(
+		ctx,
+		&wire.SessionViewReq{Session: of.session, Identity: of.identity, Current: need != mayLag, Passive: need == passive},
+	)
 	if err == nil {
 		views.local.View(func(st *store.Reader) { err = check(foreignState{st, view}) })
 	}
@@ -203,7 +222,11 @@ func (a authenticator) checkBearer(ctx context.Context, q *request, r *http.Requ
 	case err != nil:
 		return c, err
 	case c.token.GetRole() != wire.TokenRole_TOKEN_ROLE_BACKEND:
-		return c, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the role %s: use a token with the role backend", c.token.GetRole().Label())
+		return c, wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"this token has the role %s: use a token with the role backend",
+			c.token.GetRole().Label(),
+		)
 	case !c.token.Covers(q.session) && q.route.label != labelList:
 		return c, errNotCovered(c.token)
 	}
@@ -267,7 +290,10 @@ func (a authenticator) checkTicket(ctx context.Context, q *request, r *http.Requ
 		g.FirstEpoch, g.SecretVersion = loc.GetFirstEpoch(), loc.GetSecretVersion()
 		s, _ := st.Session(q.session)
 		if !s.Shared && s.Identity != "" && s.Identity != g.GetIdentity() {
-			return wire.Errorf(wire.Code_NOT_AUTHORISED, "the session belongs to another user: send that user's credentials in the header Baton-Credentials")
+			return wire.Errorf(
+				wire.Code_NOT_AUTHORISED,
+				"the session belongs to another user: send that user's credentials in the header Baton-Credentials",
+			)
 		}
 		c.permission = worker.PermissionOf(g, s.Identity)
 		return c.checkAccess(st, q.session)

@@ -33,7 +33,10 @@ func (x *exchange) serveList() (err error) {
 	case token == nil:
 		o.Identity = user
 	case o.Identity == "" && x.params.Has("identity") && x.api.featureLevel() >= 3: // the SDKs of 0.3 always send it
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the parameter identity is empty: name a user, or leave it out to list the sessions of all")
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the parameter identity is empty: name a user, or leave it out to list the sessions of all",
+		)
 	case strings.HasPrefix(token.GetPrefix(), o.Prefix):
 		o.Prefix = token.GetPrefix()
 	case !token.Covers(o.Prefix):
@@ -94,9 +97,18 @@ func (x *exchange) serveOpenToken() error {
 		return err
 	}
 	if wire.Permission(wire.Permission_value["PERMISSION_"+strings.ToUpper(string(o.Permission))]) > x.who.permission {
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "an open token cannot give more than its API token's permission, which is %s", x.who.permission.Label())
+		return wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"an open token cannot give more than its API token's permission, which is %s",
+			x.who.permission.Label(),
+		)
 	}
-	req := admin.OpenTokenRequest{Session: x.session, Identity: string(o.Identity), Permission: string(o.Permission), LifeUS: int64(o.TTL) * time.Second.Microseconds()}
+	req := admin.OpenTokenRequest{
+		Session:    x.session,
+		Identity:   string(o.Identity),
+		Permission: string(o.Permission),
+		LifeUS:     int64(o.TTL) * time.Second.Microseconds(),
+	}
 	t, err := x.api.cfg.CreateOpenToken(x.ctx, x.who.token.GetName(), req)
 	if err == nil {
 		x.writeJSON(http.StatusOK, struct {
@@ -125,9 +137,18 @@ func (x *exchange) serveRevoke() error {
 	case o.Identity == "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, `name the user in the body: {"identity": "…"}`)
 	case isFull:
-		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "the cluster has %d revocations, which is the most for back ends: lift some, and set for_s", backendRevocationsMax)
+		return wire.Errorf(
+			wire.Code_QUOTA_EXCEEDED,
+			"the cluster has %d revocations, which is the most for back ends: lift some, and set for_s",
+			backendRevocationsMax,
+		)
 	}
-	req := admin.DisconnectRequest{Session: x.session, Identity: o.Identity, LifeUS: int64(o.For) * time.Second.Microseconds(), By: "token " + x.who.token.GetName()}
+	req := admin.DisconnectRequest{
+		Session:  x.session,
+		Identity: o.Identity,
+		LifeUS:   int64(o.For) * time.Second.Microseconds(),
+		By:       "token " + x.who.token.GetName(),
+	}
 	out, err := x.api.cfg.Revoke(x.ctx, req)
 	if err == nil {
 		x.writeJSON(http.StatusOK, struct {

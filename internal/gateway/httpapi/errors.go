@@ -28,8 +28,17 @@ func statusOf(code wire.Code) int {
 	switch code {
 	case wire.Code_BAD_REQUEST, wire.Code_BAD_PAYLOAD, wire.Code_BAD_SESSION_ID, wire.Code_BAD_KEY, wire.Code_NOT_READ_ONLY:
 		return http.StatusBadRequest
-	case wire.Code_NOT_AUTHORISED, wire.Code_BAD_SECRET, wire.Code_REVOKED, wire.Code_LOGGED_OUT, wire.Code_TOKEN_UNKNOWN, wire.Code_TOKEN_USED,
-		wire.Code_TOKEN_EXPIRED, wire.Code_TOKEN_REVOKED, wire.Code_TOKEN_WRONG_SESSION, wire.Code_TOKEN_WRONG_CLUSTER, wire.Code_KEY_UNKNOWN:
+	case wire.Code_NOT_AUTHORISED,
+		wire.Code_BAD_SECRET,
+		wire.Code_REVOKED,
+		wire.Code_LOGGED_OUT,
+		wire.Code_TOKEN_UNKNOWN,
+		wire.Code_TOKEN_USED,
+		wire.Code_TOKEN_EXPIRED,
+		wire.Code_TOKEN_REVOKED,
+		wire.Code_TOKEN_WRONG_SESSION,
+		wire.Code_TOKEN_WRONG_CLUSTER,
+		wire.Code_KEY_UNKNOWN:
 		return http.StatusUnauthorized
 	case wire.Code_PERMISSION_DENIED:
 		return http.StatusForbidden
@@ -45,7 +54,12 @@ func statusOf(code wire.Code) int {
 		return http.StatusRequestEntityTooLarge
 	case wire.Code_IDEMPOTENCY_KEY_REUSED:
 		return http.StatusUnprocessableEntity
-	case wire.Code_TOO_MANY, wire.Code_TOO_MANY_KEYS, wire.Code_QUOTA_EXCEEDED, wire.Code_BUDGET_EXCEEDED, wire.Code_OUTBOX_FULL, wire.Code_REPLY_CACHE_FULL:
+	case wire.Code_TOO_MANY,
+		wire.Code_TOO_MANY_KEYS,
+		wire.Code_QUOTA_EXCEEDED,
+		wire.Code_BUDGET_EXCEEDED,
+		wire.Code_OUTBOX_FULL,
+		wire.Code_REPLY_CACHE_FULL:
 		return http.StatusTooManyRequests
 	case wire.Code_DEADLINE_EXCEEDED:
 		return http.StatusGatewayTimeout
@@ -62,7 +76,8 @@ func statusOf(code wire.Code) int {
 // its user.
 func isTemporary(code wire.Code) bool {
 	status := statusOf(code)
-	return status == http.StatusTooManyRequests && code != wire.Code_QUOTA_EXCEEDED || status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout
+	return status == http.StatusTooManyRequests && code != wire.Code_QUOTA_EXCEEDED || status == http.StatusServiceUnavailable ||
+		status == http.StatusGatewayTimeout
 }
 
 // isGone reports whether err means that a session does not exist.

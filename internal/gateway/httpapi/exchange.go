@@ -140,7 +140,15 @@ func (x *exchange) admit() error {
 	} else if !x.holding.LogIn(x.who.grant) {
 		return connlimit.ErrNoRoom
 	}
-	x.caller = x.api.cfg.Gate.Admit(admission.Credentials{Port: admission.HTTP, Token: x.who.token, Grant: x.who.grant, Session: x.session, Permission: x.who.permission})
+	x.caller = x.api.cfg.Gate.Admit(
+		admission.Credentials{
+			Port:       admission.HTTP,
+			Token:      x.who.token,
+			Grant:      x.who.grant,
+			Session:    x.session,
+			Permission: x.who.permission,
+		},
+	)
 	if x.route.label != labelOpen && x.session != "" {
 		x.caller.Use()
 	}
@@ -160,7 +168,10 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 	h["Cache-Control"], h["X-Content-Type-Options"] = valueNoStore, valueNoSniff
 	if origin != "" {
 		if !x.api.cfg.AllowOrigin(x.r) {
-			return true, wire.Errorf(wire.Code_PERMISSION_DENIED, "pages of this origin may not use the API: start the node with --web-origin")
+			return true, wire.Errorf(
+				wire.Code_PERMISSION_DENIED,
+				"pages of this origin may not use the API: start the node with --web-origin",
+			)
 		}
 		h.Set("Access-Control-Allow-Origin", origin)
 		h.Set("Access-Control-Expose-Headers", "Idempotent-Replayed, Baton-Identity-Tag, Baton-Last-Push, Baton-Life, Retry-After")
@@ -170,7 +181,10 @@ func (x *exchange) serveWithoutCredentials() (done bool, err error) {
 	case x.r.Method == http.MethodOptions:
 		x.route.label = "preflight"
 		h.Set("Access-Control-Allow-Methods", "GET, PUT, POST, DELETE")
-		h.Set("Access-Control-Allow-Headers", "Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Identity-Tag, Baton-Life, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate")
+		h.Set(
+			"Access-Control-Allow-Headers",
+			"Authorization, Content-Type, Cache-Control, Idempotency-Key, Last-Event-ID, Baton-Credentials, Baton-Identity-Tag, Baton-Life, Baton-Tab, Baton-Timeout-Ms, Traceparent, Tracestate",
+		)
 		h.Set("Access-Control-Max-Age", "7200")
 		x.paceStranger()
 		x.write(http.StatusNoContent, nil, nil)

@@ -28,7 +28,9 @@ func FuzzRequest(f *testing.F) {
 		x, reserved := exchange{api: New(Config{}), w: httptest.NewRecorder(), r: r}, 0
 		if err = x.parse(r); err == nil {
 			err = x.readBody(bodyBytesMax, func(u admission.Usage) error { reserved += u.Bytes; return nil })
-			if x.route.serve == nil || wire.CheckSessionID(x.session) != nil || x.timeout <= 0 || x.timeout > timeoutMax || cap(x.body) != reserved || reserved > max(firstReadBytes, 2*len(x.body)) {
+			if x.route.serve == nil || wire.CheckSessionID(x.session) != nil || x.timeout <= 0 || x.timeout > timeoutMax ||
+				cap(x.body) != reserved ||
+				reserved > max(firstReadBytes, 2*len(x.body)) {
 				t.Fatalf("accepted: %+v", x)
 			}
 		}

@@ -68,7 +68,10 @@ func (x *exchange) serveCAS() error {
 	if options.Value == nil {
 		return wire.Errorf(wire.Code_BAD_REQUEST, `send {"old": …, "value": …}, or only "value" to set a key that must not exist`)
 	}
-	return x.callForBool(kv.MethodCAS, kv.EncodeFields([]byte(x.name), kv.EncodeBool(options.Old != nil), compactJSON(options.Old), compactJSON(options.Value)))
+	return x.callForBool(
+		kv.MethodCAS,
+		kv.EncodeFields([]byte(x.name), kv.EncodeBool(options.Old != nil), compactJSON(options.Old), compactJSON(options.Value)),
+	)
 }
 
 // callForBool calls a method whose reply is a kv.EncodeBool, and responds with true or false.

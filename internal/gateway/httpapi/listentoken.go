@@ -65,9 +65,18 @@ func (x *exchange) serveListenToken() error {
 }
 
 var (
-	errBadListenToken = wire.Errorf(wire.Code_TOKEN_UNKNOWN, "this is not a listen token of the session: create a token with POST …/listen-tokens")
-	errListenExpelled = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the user's access may have changed: connect with a new listen token, and the parameter after")
-	errListenExpired  = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the listen token or the credentials have expired: connect with a new token, and the parameter after")
+	errBadListenToken = wire.Errorf(
+		wire.Code_TOKEN_UNKNOWN,
+		"this is not a listen token of the session: create a token with POST …/listen-tokens",
+	)
+	errListenExpelled = wire.Errorf(
+		wire.Code_TOKEN_EXPIRED,
+		"the user's access may have changed: connect with a new listen token, and the parameter after",
+	)
+	errListenExpired = wire.Errorf(
+		wire.Code_TOKEN_EXPIRED,
+		"the listen token or the credentials have expired: connect with a new token, and the parameter after",
+	)
 )
 
 // splitListenToken returns the name of a token's issuer and its signed grant.

@@ -24,7 +24,11 @@ func (a authenticator) checkLogin(ctx context.Context, q *request, r *http.Reque
 	if q.route.needs == mayListen {
 		requested = mayListen
 	}
-	page, err := a.authorizePage(ctx, r, Client{Session: q.session, Permission: requested, Login: true, Counted: q.route.label == labelPushes || q.open})
+	page, err := a.authorizePage(
+		ctx,
+		r,
+		Client{Session: q.session, Permission: requested, Login: true, Counted: q.route.label == labelPushes || q.open},
+	)
 	if err != nil {
 		return c, err
 	}

@@ -111,7 +111,8 @@ func testOpenTokens(t *testing.T, b client) {
 	page.expect("401 token_wrong_session", "GET /v1/sessions", "")
 	page.expect("201", "PUT doc:2", "")
 	page.expect(`200 "bob"`, "POST doc:2/calls/whoami", "")
-	b.user(shop.expect("200", "POST doc:2/open-tokens", `{"identity":"bob","permission":"listen"}`).field("token")).expect("403 permission_denied", "POST doc:2/calls/add", "")
+	b.user(shop.expect("200", "POST doc:2/open-tokens", `{"identity":"bob","permission":"listen"}`).field("token")).
+		expect("403 permission_denied", "POST doc:2/calls/add", "")
 	_, err := b.c.admin.RevokeAPIToken(rig.Context(t), "issuer")
 	rig.Must(t, err)
 	page.expect("401 token_expired", "POST doc:2/calls/whoami", "")

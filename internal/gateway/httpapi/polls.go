@@ -51,7 +51,18 @@ func (ps *polls) join(key pollKey, cell uint32, index uint64) *poll {
 		ctx, cancel := context.WithCancel(context.Background())
 		p = &poll{key: key, cancel: cancel, done: make(chan struct{})}
 		ps.byKey[key] = p
-		go ps.run(ctx, p, &wire.SessionPoll{FirstEpoch: key.after.Life.FirstEpoch, Recovery: key.after.Life.Recovery, After: key.after.Seq, Access: key.access, Cell: cell, Index: index})
+		go ps.run(
+			ctx,
+			p,
+			&wire.SessionPoll{
+				FirstEpoch: key.after.Life.FirstEpoch,
+				Recovery:   key.after.Life.Recovery,
+				After:      key.after.Seq,
+				Access:     key.access,
+				Cell:       cell,
+				Index:      index,
+			},
+		)
 	}
 	p.streams++
 	return p

@@ -154,7 +154,14 @@ var errMoved = errors.New("the session is in another cell")
 func (p *pushStream) sendNextView() error {
 	f, polls, life := p.follower, &p.x.api.polls, p.last.Life
 	// Without a new view, only the local part of the access can have changed.
-	view := &wire.SessionView{Location: &wire.Location{Found: true, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery, SecretVersion: p.who.grant.GetSecretVersion()}}
+	view := &wire.SessionView{
+		Location: &wire.Location{
+			Found:         true,
+			FirstEpoch:    life.FirstEpoch,
+			Recovery:      life.Recovery,
+			SecretVersion: p.who.grant.GetSecretVersion(),
+		},
+	}
 	var err error
 	select {
 	case <-f.pollDone():

@@ -84,7 +84,10 @@ type request struct {
 	allow []string
 }
 
-var errUnknownRoute = wire.Errorf(wire.Code_UNKNOWN_ROUTE, "the API has no such route: see /v1/openapi.json, and write a / in an id or a key as %%2F")
+var errUnknownRoute = wire.Errorf(
+	wire.Code_UNKNOWN_ROUTE,
+	"the API has no such route: see /v1/openapi.json, and write a / in an id or a key as %%2F",
+)
 
 // paramsMax bounds the parameters of a query string, because each takes far more memory than its text.
 const paramsMax = 16
@@ -189,7 +192,10 @@ func (q *request) parseCursor(lastEventID string) error {
 	if q.resumes = lastEventID != ""; q.resumes {
 		var ok bool
 		if q.after, ok = wire.ParsePushCursor(lastEventID); !ok {
-			return wire.Errorf(wire.Code_BAD_REQUEST, "Last-Event-ID and the parameter after hold the whole id of an event, the header Baton-Last-Push of a query, or 0 for the session's beginning")
+			return wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"Last-Event-ID and the parameter after hold the whole id of an event, the header Baton-Last-Push of a query, or 0 for the session's beginning",
+			)
 		}
 	}
 	return nil

@@ -52,7 +52,14 @@ func parseOpenOptions(session string, body []byte) (backend.SessionOptions, erro
 	case o.Secret != nil && len(o.Secret) != wire.SecretBytes:
 		err = wire.Errorf(wire.Code_BAD_REQUEST, "a secret is %d bytes in base64", wire.SecretBytes)
 	}
-	return backend.SessionOptions{ID: session, Secret: o.Secret, TTL: time.Duration(o.TTL), Shared: o.Shared, Disposable: o.Disposable, Identity: string(o.Identity)}, err
+	return backend.SessionOptions{
+		ID:         session,
+		Secret:     o.Secret,
+		TTL:        time.Duration(o.TTL),
+		Shared:     o.Shared,
+		Disposable: o.Disposable,
+		Identity:   string(o.Identity),
+	}, err
 }
 
 func (x *exchange) serveOpen() error {
@@ -146,7 +153,13 @@ func (x *exchange) withSession(use func() error) error {
 	if !x.open || !isGone(err) {
 		return err
 	}
-	if _, _, err := x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &worker.Admission{Token: x.who.token}, nil); err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+	if _, _, err := x.api.cfg.Sessions.OpenSessionFor(
+		x.ctx,
+		backend.SessionOptions{ID: x.session},
+		&worker.Admission{Token: x.who.token},
+		nil,
+	); err != nil &&
+		wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
 		return err
 	}
 	return use()
@@ -181,7 +194,10 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 	var resp backend.Response
 	err := x.withSession(func() (err error) {
 		if resp, err = x.api.cfg.Sessions.CallAs(x.ctx, req); x.open && resp.MayHaveRun && isGone(err) {
-			return wire.Errorf(wire.Code_CLIENT_GONE, "the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key")
+			return wire.Errorf(
+				wire.Code_CLIENT_GONE,
+				"the session has ended, and it is not known whether the call took effect before that: send calls with an Idempotency-Key",
+			)
 		}
 		return err
 	})
@@ -196,7 +212,10 @@ func (x *exchange) call(method string, payload []byte) ([]byte, error) {
 
 // query runs a read-only method, and sets the header Baton-Last-Push.
 func (x *exchange) query(method string, payload []byte) ([]byte, error) {
-	resp, err := x.api.cfg.Sessions.QueryAs(x.ctx, backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()})
+	resp, err := x.api.cfg.Sessions.QueryAs(
+		x.ctx,
+		backend.Request{Session: x.session, Method: method, Payload: payload, Caller: x.who.external()},
+	)
 	if err != nil {
 		return nil, err
 	}

@@ -243,7 +243,10 @@ func (v *Views) buildView(req *wire.SessionViewReq) *wire.SessionView {
 			view.Shared, view.Identity = s.Shared, s.Identity
 			_, view.NextPush = st.PushesAfter(id, math.MaxInt64, 0)
 			view.Access, view.Revocations = readAccess(st, id, loc)
-			view.Revocations = slices.DeleteFunc(view.Revocations, func(r *wire.Revocation) bool { return !appliesTo(r, req.GetIdentity()) })
+			view.Revocations = slices.DeleteFunc(
+				view.Revocations,
+				func(r *wire.Revocation) bool { return !appliesTo(r, req.GetIdentity()) },
+			)
 		}
 	})
 	return view

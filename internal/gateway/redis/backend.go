@@ -91,7 +91,15 @@ func (n *sequencer) withCurrentAck(w *wire.KeyWrite) *wire.KeyWrite {
 	if n.id == w.GetWriter() {
 		ack = n.ack
 	}
-	return &wire.KeyWrite{Writer: w.GetWriter(), Seq: w.GetSeq(), Ack: ack, Ops: w.GetOps(), Again: true, User: w.GetUser(), WorkMax: w.GetWorkMax()}
+	return &wire.KeyWrite{
+		Writer:  w.GetWriter(),
+		Seq:     w.GetSeq(),
+		Ack:     ack,
+		Ops:     w.GetOps(),
+		Again:   true,
+		User:    w.GetUser(),
+		WorkMax: w.GetWorkMax(),
+	}
 }
 
 // registerWriter registers a new writer id with the cluster, and then resumes the waiting writes.

@@ -63,7 +63,10 @@ func (c *conn) commandTask(args [][]byte) *task {
 	case !cmd.acceptsArgCount(len(args)):
 		err = argumentCountError(args)
 	case c.sub.isLimitedToPubSub(c.resp3) && !slices.Contains(subscriberCommands, cmd.name):
-		err = refusef("ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context", cmd.name)
+		err = refusef(
+			"ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+			cmd.name,
+		)
 	case c.tx.open && !slices.Contains(transactionCommands, cmd.name):
 		if err = c.tx.enqueue(cmd, args); err == nil {
 			return &task{reply: func(w *writer, _ []*wire.KeyReply) { w.writeSimpleString("QUEUED") }}

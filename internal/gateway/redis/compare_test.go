@@ -216,8 +216,13 @@ func TestDigitsAreThoseOfRedis(t *testing.T) {
 	theirs, r := startRedis(t), rand.New(rand.NewPCG(1, 2))
 	var numbers []float64
 	for range 5000 {
-		numbers = append(numbers, math.Float64frombits(r.Uint64N(0x7ff<<52)), r.Float64()*math.Pow10(r.IntN(40)-15), -float64(r.IntN(1e4))*math.Pow10(r.IntN(40)-15),
-			math.Ldexp(1, r.IntN(2098)-1074))
+		numbers = append(
+			numbers,
+			math.Float64frombits(r.Uint64N(0x7ff<<52)),
+			r.Float64()*math.Pow10(r.IntN(40)-15),
+			-float64(r.IntN(1e4))*math.Pow10(r.IntN(40)-15),
+			math.Ldexp(1, r.IntN(2098)-1074),
+		)
 	}
 	for some := range slices.Chunk(numbers, 100) {
 		for _, f := range some {

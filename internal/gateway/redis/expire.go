@@ -61,7 +61,12 @@ func ttlHandler(unit int64) func(*conn, [][]byte) (*task, error) {
 	}
 }
 
-var expireFlags = map[string]uint32{"nx": keyspace.ExpireNone, "xx": keyspace.ExpireSome, "gt": keyspace.ExpireLater, "lt": keyspace.ExpireEarlier}
+var expireFlags = map[string]uint32{
+	"nx": keyspace.ExpireNone,
+	"xx": keyspace.ExpireSome,
+	"gt": keyspace.ExpireLater,
+	"lt": keyspace.ExpireEarlier,
+}
 
 // expireHandler handles EXPIRE key time [NX | XX | GT | LT] and its variants. option is the kind
 // of time: ex, px, exat or pxat.

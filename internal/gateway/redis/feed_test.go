@@ -12,7 +12,10 @@ import (
 func TestTheFeedDropsWhatIsTooMuch(t *testing.T) {
 	var f feed
 	large := keyspace.Event{Kind: keyspace.Published, Text: strings.Repeat("v", feedBytesMax/2)}
-	f.appendEvents(1, append([]keyspace.Event{large, large, large}, slices.Repeat([]keyspace.Event{{Kind: keyspace.Published}}, feedMessagesMax)...))
+	f.appendEvents(
+		1,
+		append([]keyspace.Event{large, large, large}, slices.Repeat([]keyspace.Event{{Kind: keyspace.Published}}, feedMessagesMax)...),
+	)
 	if n := len(f.messages); n != feedMessagesMax {
 		t.Errorf("the feed holds %d messages", n)
 	}

@@ -79,7 +79,9 @@ func agentTask(ops []*wire.KeyOp, workMax uint64, w *wire.KeyWrite) (*task, erro
 	}
 	f := &forwarded{write: w, allowance: min(cmp.Or(workMax, keyspace.WorkMax), keyspace.WorkMax)}
 	return &task{ops: ops, forward: f, alone: len(ops) == 1 && ops[0].GetKind() == opScan, reply: func(w *writer, r []*wire.KeyReply) {
-		b, _ := proto.Marshal(&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced}) // cannot fail: the message holds only numbers and bytes
+		b, _ := proto.Marshal(
+			&wire.AgentAnswer{Answer: &wire.KeyAnswer{Replies: r, Work: f.work}, Paced: f.paced},
+		) // cannot fail: the message holds only numbers and bytes
 		w.writeBulk(b)
 	}}, nil
 }

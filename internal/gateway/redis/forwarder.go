@@ -121,7 +121,11 @@ func (f *Forwarder) Run(s *Server, log *slog.Logger) {
 	var failingSince time.Time
 	for failures := 0; f.ctx.Err() == nil; {
 		after := f.position.Load()
-		poll := &wire.FeedPoll{After: after, Wait: failures == 0, AcceptGap: after == 0 || failures >= gapAfterFailures && time.Since(failingSince) >= gapAfter}
+		poll := &wire.FeedPoll{
+			After:     after,
+			Wait:      failures == 0,
+			AcceptGap: after == 0 || failures >= gapAfterFailures && time.Since(failingSince) >= gapAfter,
+		}
 		resp, err := f.send(f.ctx, feedPollTime, &wire.KeyForwardReq{Poll: poll})
 		if err == nil {
 			s.feed.appendCopies(resp)
@@ -202,7 +206,10 @@ func (s *Server) readFeed(after uint64) (*wire.KeyForwardResp, <-chan struct{}) 
 	resp := &wire.KeyForwardResp{Position: max(after, s.feed.logPositionBefore(n+len(list), applied))}
 	for _, m := range list {
 		if m.at > after { // this node may lag behind the node that served the last poll
-			resp.Messages = append(resp.Messages, &wire.FeedMessage{Position: m.at, Channel: []byte(m.channel), Text: []byte(m.text), OfKey: m.ofKey})
+			resp.Messages = append(
+				resp.Messages,
+				&wire.FeedMessage{Position: m.at, Channel: []byte(m.channel), Text: []byte(m.text), OfKey: m.ofKey},
+			)
 		}
 	}
 	return resp, grown

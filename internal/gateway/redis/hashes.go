@@ -6,7 +6,10 @@ import (
 )
 
 func handleHGet(_ *conn, a [][]byte) (*task, error) {
-	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]}, func(w *writer, r *wire.KeyReply) { writeValue(w, r.GetItems()[0]) })
+	return opTask(
+		&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_HGET, Key: a[1], Args: a[2:3]},
+		func(w *writer, r *wire.KeyReply) { writeValue(w, r.GetItems()[0]) },
+	)
 }
 
 func handleHMGet(_ *conn, a [][]byte) (*task, error) {

@@ -33,7 +33,8 @@ func handleInfo(c *conn, args [][]byte) (*task, error) {
 		named = append(named, strings.ToLower(string(a[:min(len(a), 32)])))
 	}
 	wants := func(section string) bool {
-		return len(named) == 0 || slices.ContainsFunc(named, func(n string) bool { return n == section || n == "all" || n == "everything" || n == "default" })
+		return len(named) == 0 ||
+			slices.ContainsFunc(named, func(n string) bool { return n == section || n == "all" || n == "everything" || n == "default" })
 	}
 	r, u := c.infoReport(), c.user
 	c.work += 10 * workCommand
@@ -76,12 +77,26 @@ func (r *report) format(wants func(section string) bool) string {
 		}
 	}
 	seconds := int(r.uptime.Seconds())
-	add("Server", "redis_version:%s\nredis_mode:standalone\nprocess_id:%d\nrun_id:%s\ntcp_port:%d\nuptime_in_seconds:%d\nuptime_in_days:%d\n",
-		redisVersion, os.Getpid(), r.runID, r.port, seconds, seconds/(24*60*60))
+	add(
+		"Server",
+		"redis_version:%s\nredis_mode:standalone\nprocess_id:%d\nrun_id:%s\ntcp_port:%d\nuptime_in_seconds:%d\nuptime_in_days:%d\n",
+		redisVersion,
+		os.Getpid(),
+		r.runID,
+		r.port,
+		seconds,
+		seconds/(24*60*60),
+	)
 	add("Clients", "connected_clients:%d\nmaxclients:%d\nblocked_clients:0\n", r.clients, r.clientsMax)
 	add("Memory", "used_memory:%d\nmaxmemory:0\nmaxmemory_policy:noeviction\n", r.census.GetNumber())
 	add("Persistence", "loading:0\nrdb_bgsave_in_progress:0\naof_enabled:1\naof_rewrite_in_progress:0\n")
-	add("Stats", "total_connections_received:%d\ntotal_commands_processed:%d\nrejected_connections:%d\nevicted_keys:0\n", r.received, r.commands, r.refused)
+	add(
+		"Stats",
+		"total_connections_received:%d\ntotal_commands_processed:%d\nrejected_connections:%d\nevicted_keys:0\n",
+		r.received,
+		r.commands,
+		r.refused,
+	)
 	add("Replication", "role:master\nconnected_slaves:0\n")
 	add("Cluster", "cluster_enabled:0\n")
 	var keys strings.Builder

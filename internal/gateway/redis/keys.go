@@ -196,7 +196,10 @@ func (c *conn) perKeyTask(kind wire.KeyOpKind, keys [][]byte, reply func(*writer
 		reply(w, func(yield func(*wire.KeyReply) bool) {
 			for some := range slices.Chunk(keys, keysAtOnceMax) {
 				var r []*wire.KeyReply
-				if r, err = c.runStepOps(opsFor(some)); err != nil || slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
+				if r, err = c.runStepOps(
+					opsFor(some),
+				); err != nil ||
+					slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
 					return
 				}
 			}
@@ -215,13 +218,19 @@ func handleType(_ *conn, a [][]byte) (*task, error) {
 	})
 }
 
-var setFlags = map[string]uint32{"nx": keyspace.SetAbsent, "xx": keyspace.SetPresent, "get": keyspace.SetReturn, "keepttl": keyspace.SetKeepTTL}
+var setFlags = map[string]uint32{
+	"nx":      keyspace.SetAbsent,
+	"xx":      keyspace.SetPresent,
+	"get":     keyspace.SetReturn,
+	"keepttl": keyspace.SetKeepTTL,
+}
 
 // parseLifetime parses a lifetime at the start of options. ok is false if there is none, or if it
 // conflicts with before.
 func parseLifetime(options [][]byte, before lifetime) (l lifetime, ok bool) {
 	option := strings.ToLower(string(options[0]))
-	if len(options) < 2 || !slices.Contains([]string{"ex", "px", "exat", "pxat"}, option) || before.option != "" && before.option != option {
+	if len(options) < 2 || !slices.Contains([]string{"ex", "px", "exat", "pxat"}, option) ||
+		before.option != "" && before.option != option {
 		return l, false
 	}
 	return lifetime{option, options[1]}, true
@@ -302,7 +311,10 @@ func handleMSetNX(_ *conn, a [][]byte) (*task, error) {
 		absent[i] = &wire.KeyOp{Kind: opExpect, Key: op.GetKey()}
 	}
 	// If any key exists, the last operation is skipped and its reply is None.
-	return &task{ops: keyspace.GuardedOps(absent, ops), reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[len(r)-1], writeOneIfPresent) }}, err
+	return &task{
+		ops:   keyspace.GuardedOps(absent, ops),
+		reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[len(r)-1], writeOneIfPresent) },
+	}, err
 }
 
 func handleGetSet(_ *conn, a [][]byte) (*task, error) {
@@ -312,7 +324,10 @@ func handleGetSet(_ *conn, a [][]byte) (*task, error) {
 // twoOpTask returns a task that runs two operations atomically, and replies with the value of
 // the first.
 func twoOpTask(first, second *wire.KeyOp) (*task, error) {
-	return &task{ops: []*wire.KeyOp{first, second}, reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[0], writeValue) }}, nil
+	return &task{
+		ops:   []*wire.KeyOp{first, second},
+		reply: func(w *writer, r []*wire.KeyReply) { w.writeResultOrError(r[0], writeValue) },
+	}, nil
 }
 
 // handleGetDel handles GETDEL as two operations: it replaces the string with an empty string,

@@ -115,7 +115,9 @@ func handleAuth(c *conn, args [][]byte) (*task, error) {
 	case len(args) == 3:
 		user = args[1]
 	case c.s.cfg.needsNoPassword():
-		return nil, refusal("ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?")
+		return nil, refusal(
+			"ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
+		)
 	}
 	if err := c.login(user, args[len(args)-1]); err != nil {
 		return nil, err
@@ -147,7 +149,9 @@ func handleHello(c *conn, args [][]byte) (*task, error) {
 		}
 	}
 	if c.user == nil {
-		return nil, refusal("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time")
+		return nil, refusal(
+			"NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
+		)
 	}
 	if proto != "" {
 		c.resp3 = proto == "3"

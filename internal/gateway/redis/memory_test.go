@@ -257,7 +257,9 @@ func TestSubscribersOfAnAgent(t *testing.T) {
 // P9: connections count among the node's strangers until they have logged in.
 func TestStrangersAreCounted(t *testing.T) {
 	limits := connlimit.Limits{Bytes: 2 * strangerBytes} // room for one
-	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: stoppedClock{}, Log: slog.New(slog.DiscardHandler)})
+	budget := connlimit.NewBudget(
+		connlimit.Config{Strangers: limits, Users: limits, Clock: stoppedClock{}, Log: slog.New(slog.DiscardHandler)},
+	)
 	_, addr := start(t, Config{Password: "secret", Budget: budget})
 	logIn := func(c net.Conn) error {
 		_, _ = io.WriteString(c, "AUTH secret\r\n") // the read fails too

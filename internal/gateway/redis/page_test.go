@@ -38,8 +38,16 @@ func TestPageIsCurrent(t *testing.T) {
 	}
 	var page strings.Builder
 	err := template.Must(template.ParseFiles("testdata/commands.tmpl")).Execute(&page, map[string]any{
-		"Parts": parts, "Version": redisVersion, "KeyBytes": wire.KeyBytesMax, "ValueKiB": wire.ValueBytesMax >> 10, "CommandMiB": opsBytesMax >> 20,
-		"Queued": queuedMax, "Ops": wire.EntryCommandsMax, "Subscriptions": subscriptionsMax, "Overworked": errOverworked, "Tracking": errTracking,
+		"Parts":         parts,
+		"Version":       redisVersion,
+		"KeyBytes":      wire.KeyBytesMax,
+		"ValueKiB":      wire.ValueBytesMax >> 10,
+		"CommandMiB":    opsBytesMax >> 20,
+		"Queued":        queuedMax,
+		"Ops":           wire.EntryCommandsMax,
+		"Subscriptions": subscriptionsMax,
+		"Overworked":    errOverworked,
+		"Tracking":      errTracking,
 	})
 	if err != nil {
 		t.Fatal(err)

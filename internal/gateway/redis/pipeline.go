@@ -67,7 +67,8 @@ func batchLength(tasks []*task) int {
 		if n == 0 && alone {
 			return 1
 		}
-		if n > 0 && (alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.isPaced()) {
+		if n > 0 &&
+			(alone || t.user != first.user || ops > batchOpsMax || bytes > batchBytesMax || work > narrowWindow && first.user.isPaced()) {
 			break
 		}
 		n, scripts = n+1, scripts || t.script != nil

@@ -63,7 +63,15 @@ func TestARefusedCommandLeavesItsBatch(t *testing.T) {
 	m.budget = 1000
 	s, _ := start(t, Config{Backend: m})
 	c := pipe(t, s)
-	c.send("SET a 1", "SET large "+strings.Repeat("v", 1000), "INCR a", "MSETNX a 1 b 1", "EVAL return(redis.call('incr',KEYS[1])) 1 a", "INCR a", "GET b")
+	c.send(
+		"SET a 1",
+		"SET large "+strings.Repeat("v", 1000),
+		"INCR a",
+		"MSETNX a 1 b 1",
+		"EVAL return(redis.call('incr',KEYS[1])) 1 a",
+		"INCR a",
+		"GET b",
+	)
 	for _, want := range []string{"+OK", "-" + string(errMemory), ":2", ":0", ":3", ":4", "nil"} {
 		if got := c.read(); got != want {
 			t.Errorf("got %s, want %s", got, want)
@@ -86,7 +94,12 @@ func TestTheWorkOfATransactionIsBounded(t *testing.T) {
 			"SCARD set":    "*[" + strings.Repeat(":60000 ", 100) + "+OK]",
 			"SMEMBERS set": "-EXECABORT Transaction discarded because of: " + string(errOverworked),
 		} {
-			c.talk("MULTI => +OK\n" + strings.Repeat(command+" => +QUEUED\n", 100) + "SET last " + command[:2] + " => +QUEUED\nEXEC => " + want)
+			c.talk(
+				"MULTI => +OK\n" + strings.Repeat(
+					command+" => +QUEUED\n",
+					100,
+				) + "SET last " + command[:2] + " => +QUEUED\nEXEC => " + want,
+			)
 		}
 		c.talk("GET last => SC")
 		c.send(slices.Repeat([]string{"SRANDMEMBER set 0"}, 6)...) // a pipeline is no transaction
@@ -172,7 +185,9 @@ func TestNoCacheGetsStale(t *testing.T) {
 	refused := " => -" + string(errTracking) + "\n"
 	c.talk("SET k v => +OK\nCLIENT TRACKING ON OPTIN" + refused)
 	c.do("HELLO", "3")
-	c.talk("CLIENT CACHING YES" + refused + "CLIENT TRACKING ON" + refused + "CLIENT TRACKING ON BCAST" + refused + "CLIENT TRACKING ON OPTIN => +OK")
+	c.talk(
+		"CLIENT CACHING YES" + refused + "CLIENT TRACKING ON" + refused + "CLIENT TRACKING ON BCAST" + refused + "CLIENT TRACKING ON OPTIN => +OK",
+	)
 	for _, commands := range []string{"GET k => v", "MULTI => +OK\nPTTL k => +QUEUED\nGET k => +QUEUED\nEXEC => *[:-1 v]"} {
 		c.talk("CLIENT CACHING YES => +OK\n" + commands)
 		if got := c.read(); got != ">[invalidate *[k]]" {

@@ -91,7 +91,11 @@ var (
 	callSubscribers = peer.Method[[]string, []int]{Name: "node.subscribers", ServedBy: peer.AnyNode}
 	callChannels    = peer.Method[string, []string]{Name: "node.channels", ServedBy: peer.AnyNode}
 	callRedis       = peer.Method[struct{}, string]{Name: "node.redis", ServedBy: peer.AnyNode}
-	callKeys        = peer.Method[*wire.KeyForwardReq, *wire.KeyForwardResp]{Name: "cell.keys", ServedBy: peer.NodeOfCell, Lane: peer.GatewayLane}
+	callKeys        = peer.Method[*wire.KeyForwardReq, *wire.KeyForwardResp]{
+		Name:     "cell.keys",
+		ServedBy: peer.NodeOfCell,
+		Lane:     peer.GatewayLane,
+	}
 )
 
 // RegisterPeerCalls serves the calls of the Redis ports of other nodes.
@@ -251,7 +255,13 @@ func (p *Port) acceptsClients(ctx context.Context, addr string) bool {
 		VerifyConnection:   func(s tls.ConnectionState) error { return s.PeerCertificates[0].VerifyHostname(host) },
 	}).HandshakeContext(ctx)
 	if err != nil {
-		p.cfg.Log.Warn("Redis clients cannot go to a node whose address is not in its certificate: set --advertise-redis-addr", "addr", addr, "err", err)
+		p.cfg.Log.Warn(
+			"Redis clients cannot go to a node whose address is not in its certificate: set --advertise-redis-addr",
+			"addr",
+			addr,
+			"err",
+			err,
+		)
 	}
 	return err == nil
 }

@@ -644,7 +644,15 @@ DISCARD => +OK`)
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
-	if got := c.do("EVAL", "return redis.call('WATCH', KEYS[1])", "1", "a"); !strings.HasPrefix(got, "-ERR This Redis command is not allowed") {
+	if got := c.do(
+		"EVAL",
+		"return redis.call('WATCH', KEYS[1])",
+		"1",
+		"a",
+	); !strings.HasPrefix(
+		got,
+		"-ERR This Redis command is not allowed",
+	) {
 		t.Error(got)
 	}
 }
@@ -972,13 +980,17 @@ func TestCopy(t *testing.T) {
 	_, from := start(t, Config{Backend: newMemory()})
 	_, to := start(t, Config{Backend: newMemory()})
 	c, d := dial(t, from), dial(t, to)
-	c.talk("SET sess:1 a EX 100 => +OK\nSET sess:2 b => +OK\nHSET sess:3 f v g w => :2\nEXPIRE sess:3 50 => :1\nSADD sess:5 a b => :2\nRPUSH sess:6 b a b => :3\nZADD sess:7 2.5 a 1 b => :2\nSET other c => +OK\nSET sess:4 old => +OK")
+	c.talk(
+		"SET sess:1 a EX 100 => +OK\nSET sess:2 b => +OK\nHSET sess:3 f v g w => :2\nEXPIRE sess:3 50 => :1\nSADD sess:5 a b => :2\nRPUSH sess:6 b a b => :3\nZADD sess:7 2.5 a 1 b => :2\nSET other c => +OK\nSET sess:4 old => +OK",
+	)
 	d.talk("SET sess:4 new => +OK")
 	n, err := CopyKeys(t.Context(), Remote{Addr: from}, Remote{Addr: to}, "sess:*", nil)
 	if err != nil || n != (Copied{Copied: 6, Present: 1}) {
 		t.Fatalf("%+v %v", n, err)
 	}
-	d.talk("MGET sess:1 sess:2 sess:4 other => *[a b new nil]\nTTL sess:1 => :100\nTTL sess:2 => :-1\nHGETALL sess:3 => *[f v g w]\nTTL sess:3 => :50\nSMEMBERS sess:5 => *[a b]\nTTL sess:5 => :-1\nLRANGE sess:6 0 9 => *[b a b]\nZRANGE sess:7 0 9 WITHSCORES => *[b 1 a 2.5]")
+	d.talk(
+		"MGET sess:1 sess:2 sess:4 other => *[a b new nil]\nTTL sess:1 => :100\nTTL sess:2 => :-1\nHGETALL sess:3 => *[f v g w]\nTTL sess:3 => :50\nSMEMBERS sess:5 => *[a b]\nTTL sess:5 => :-1\nLRANGE sess:6 0 9 => *[b a b]\nZRANGE sess:7 0 9 WITHSCORES => *[b 1 a 2.5]",
+	)
 }
 
 // A Redis may hold values that the cluster does not take. The others are copied.
@@ -1062,7 +1074,12 @@ func TestDrain(t *testing.T) {
 	s, addr := start(t, Config{Backend: m})
 	hello := func(lib string) *testClient {
 		c := dial(t, addr)
-		c.send("HELLO 3", "CLIENT SETINFO LIB-NAME "+lib, "CLIENT SETINFO LIB-VER 6.4.0", "CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip")
+		c.send(
+			"HELLO 3",
+			"CLIENT SETINFO LIB-NAME "+lib,
+			"CLIENT SETINFO LIB-VER 6.4.0",
+			"CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type external-ip",
+		)
 		c.read()
 		c.read()
 		c.read()
@@ -1213,7 +1230,11 @@ func TestClientList(t *testing.T) {
 	dial(t, addr).talk("CLIENT SETINFO LIB-NAME jedis => +OK")
 	c := dial(t, addr)
 	c.talk("HELLO 2 SETNAME operator => " + c.do("HELLO", "2"))
-	if got := c.do("CLIENT", "LIST"); strings.Count(got, "\n") != 2 || !strings.Contains(got, " lib-name=jedis ") || !strings.Contains(got, "addr="+c.LocalAddr().String()+" name=operator ") {
+	if got := c.do(
+		"CLIENT",
+		"LIST",
+	); strings.Count(got, "\n") != 2 || !strings.Contains(got, " lib-name=jedis ") ||
+		!strings.Contains(got, "addr="+c.LocalAddr().String()+" name=operator ") {
 		t.Error(got)
 	}
 }

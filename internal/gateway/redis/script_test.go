@@ -241,7 +241,13 @@ func TestScriptsOfAnOlderCluster(t *testing.T) {
 	m.unknown = wire.KeyOpKind_KEY_OP_KIND_RECORD
 	_, addr := start(t, Config{Backend: m})
 	c := dial(t, addr)
-	if got, want := c.do("EVAL", limitScript, "1", "k", "1"), "-ERR this command runs when all nodes of the cluster have been upgraded"; got != want {
+	if got, want := c.do(
+		"EVAL",
+		limitScript,
+		"1",
+		"k",
+		"1",
+	), "-ERR this command runs when all nodes of the cluster have been upgraded"; got != want {
 		t.Error(got)
 	}
 	if got := c.do("EVAL", deleteIfScript, "1", "k", "1"); got != ":0" {
@@ -259,7 +265,8 @@ func TestScriptsOfUsers(t *testing.T) {
 		t.Error(got)
 	}
 	for _, args := range [][]string{{"1", "other"}, {"2", "shop:a", "other"}} {
-		if got := c.do(append([]string{"EVAL", `return redis.call('SET', KEYS[1], 1)`}, args...)...); got != "-NOPERM No permissions to access a key" {
+		if got := c.do(
+			append([]string{"EVAL", `return redis.call('SET', KEYS[1], 1)`}, args...)...); got != "-NOPERM No permissions to access a key" {
 			t.Error(got)
 		}
 	}

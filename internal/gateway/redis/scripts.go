@@ -87,7 +87,8 @@ func (c *conn) compileScript(text []byte) (s *script, hash string, err error) {
 const deleteIfScript = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
 
 var deleteIfPattern = regexp.MustCompile(strings.NewReplacer(" ", `\s*`, "_", `\s+`).Replace(
-	`^ if_redis\.call\( (?i:"get"|'get') , KEYS\[1\] \) == ARGV\[1\] then_return_redis\.call\( (?i:"del"|'del') , KEYS\[1\] \) ;? else_return_0(?:_| ; )end ;? $`))
+	`^ if_redis\.call\( (?i:"get"|'get') , KEYS\[1\] \) == ARGV\[1\] then_return_redis\.call\( (?i:"del"|'del') , KEYS\[1\] \) ;? else_return_0(?:_| ; )end ;? $`),
+)
 
 // handleScript handles SCRIPT LOAD text, SCRIPT EXISTS hash… or SCRIPT FLUSH.
 func handleScript(c *conn, a [][]byte) (*task, error) {

@@ -204,7 +204,11 @@ func (s *Server) closeAndRemoveConn(c *conn) {
 
 func (s *Server) warnHTTP(c *conn) {
 	s.warnedHTTP.Do(func() {
-		s.cfg.Log.Warn("a client sent HTTP to the Redis port and was disconnected: a web page may be attacking the port", "client", c.RemoteAddr())
+		s.cfg.Log.Warn(
+			"a client sent HTTP to the Redis port and was disconnected: a web page may be attacking the port",
+			"client",
+			c.RemoteAddr(),
+		)
 	})
 }
 

@@ -56,7 +56,9 @@ func handleSubscribe(c *conn, a [][]byte) (*task, error) {
 		s.resp3, s.user = w.resp3, c.user
 		c.subscribedAs.Store(c.credential.Load())
 		if s.agent {
-			w.writeSubscriberPong(strconv.AppendUint(nil, s.deliveredPosition(), 10)) // the position from which the agent can resume at another node
+			w.writeSubscriberPong(
+				strconv.AppendUint(nil, s.deliveredPosition(), 10),
+			) // the position from which the agent can resume at another node
 		}
 		for _, name := range names {
 			if set := s.sets[kind]; set[string(name)] == nil {
@@ -178,10 +180,13 @@ func handleSubscriberPing(c *conn, text []byte) (*task, error) {
 	if !c.sub.agent {
 		return localTask(func(w *writer) { w.writeSubscriberPong(text) })
 	}
-	return opTask(&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXISTS, Key: []byte(c.user.prefix + "x")}, func(w *writer, _ *wire.KeyReply) {
-		w.writeSubscriberPong(strconv.AppendUint(nil, c.sub.deliveredPosition(), 10))
-		c.sub.startSending()
-	})
+	return opTask(
+		&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXISTS, Key: []byte(c.user.prefix + "x")},
+		func(w *writer, _ *wire.KeyReply) {
+			w.writeSubscriberPong(strconv.AppendUint(nil, c.sub.deliveredPosition(), 10))
+			c.sub.startSending()
+		},
+	)
 }
 
 func (w *writer) writeSubscriberPong(text []byte) {

@@ -112,7 +112,13 @@ func keyCommands() []command {
 		{"scan", -2, none, handleScan, "Cursors and pages are not those of Redis. " + withPrefix},
 		{"keys", 2, none, handleKeys, "Goes in steps and is no snapshot, but within `MULTI`. " + withPrefix},
 		{"dbsize", 1, none, handleDBSize, "Refused to a user with a prefix."},
-		{"flushdb", -1, none, handleFlushDB, "Goes in steps, with a `del` notification for each key, but within `MULTI`. Refused to a user with a prefix."},
+		{
+			"flushdb",
+			-1,
+			none,
+			handleFlushDB,
+			"Goes in steps, with a `del` notification for each key, but within `MULTI`. Refused to a user with a prefix.",
+		},
 		{"flushall", -1, none, handleFlushAll, "Refused to a user with a prefix."},
 	}
 }
@@ -131,7 +137,13 @@ func collectionCommands() []command {
 		{"hmset", -4, one, hsetHandler(true), ""},
 		{"hsetnx", 4, one, handleHSetNX, ""},
 		{"hdel", -3, one, handleHDel, ""},
-		{"hscan", -3, one, scanMembersHandler(wire.KeyOpKind_KEY_OP_KIND_HGETALL, 2, writeValues), allAtOnce + " `NOVALUES` of Redis 7.4 is refused."},
+		{
+			"hscan",
+			-3,
+			one,
+			scanMembersHandler(wire.KeyOpKind_KEY_OP_KIND_HGETALL, 2, writeValues),
+			allAtOnce + " `NOVALUES` of Redis 7.4 is refused.",
+		},
 		{"sadd", -3, one, membersHandler(wire.KeyOpKind_KEY_OP_KIND_SADD, writeNumber), ""},
 		{"srem", -3, one, membersHandler(wire.KeyOpKind_KEY_OP_KIND_SREM, writeNumber), ""},
 		{"sismember", 3, one, membersHandler(wire.KeyOpKind_KEY_OP_KIND_SISMEMBER, writeIsMember), ""},
@@ -193,7 +205,13 @@ func scriptAndMessageCommands() []command {
 		{"unsubscribe", -1, none, handleUnsubscribe, notInMulti},
 		{"punsubscribe", -1, none, handleUnsubscribe, notInMulti},
 		{"sunsubscribe", -1, none, handleUnsubscribe, notInMulti},
-		{"pubsub", -2, none, handlePubSub, "Counts the subscribers of all nodes; for a user with a prefix only those of its channels. " + notInMulti},
+		{
+			"pubsub",
+			-2,
+			none,
+			handlePubSub,
+			"Counts the subscribers of all nodes; for a user with a prefix only those of its channels. " + notInMulti,
+		},
 	}
 }
 
@@ -207,11 +225,29 @@ func serverCommands() []command {
 		{"ping", -1, none, handlePing, ""},
 		{"echo", 2, none, handleEcho, ""},
 		{"time", 1, none, handleTime, ""},
-		{"client", -2, none, handleClient, "Only `ID`, `GETNAME`, `SETNAME`, `SETINFO`, `LIST` (fewer fields, no options, refused to a user with a prefix), " +
-			"`NO-EVICT`, `NO-TOUCH`, `MAINT_NOTIFICATIONS`, `TRACKING` and `CACHING`; see [Client-side caching](#client-side-caching). A name has at most 256 bytes."},
-		{"info", -1, none, handleInfo, "Has the fields that `redis-cli --stat` and redis_exporter need. Counters are those of this node or agent; `used_memory` is what all keys " +
-			"are charged. A user with a prefix gets its own counters, and no keys or memory. These are also missing within `MULTI`, and while there is no leader."},
-		{"config", -2, none, handleConfig, "Only `GET` of a few settings, and `SET notify-keyspace-events` with `E`, `g` and `x`, which changes nothing."},
+		{
+			"client",
+			-2,
+			none,
+			handleClient,
+			"Only `ID`, `GETNAME`, `SETNAME`, `SETINFO`, `LIST` (fewer fields, no options, refused to a user with a prefix), " +
+				"`NO-EVICT`, `NO-TOUCH`, `MAINT_NOTIFICATIONS`, `TRACKING` and `CACHING`; see [Client-side caching](#client-side-caching). A name has at most 256 bytes.",
+		},
+		{
+			"info",
+			-1,
+			none,
+			handleInfo,
+			"Has the fields that `redis-cli --stat` and redis_exporter need. Counters are those of this node or agent; `used_memory` is what all keys " +
+				"are charged. A user with a prefix gets its own counters, and no keys or memory. These are also missing within `MULTI`, and while there is no leader.",
+		},
+		{
+			"config",
+			-2,
+			none,
+			handleConfig,
+			"Only `GET` of a few settings, and `SET notify-keyspace-events` with `E`, `g` and `x`, which changes nothing.",
+		},
 		{"command", -1, none, handleCommandCommand, "Only without arguments (no flags are listed), `COUNT` and `DOCS` (empty)."},
 		{"baton.query", 2, none, handleBatonQuery, internal},
 		{"baton.write", 2, none, handleBatonWrite, internal},

@@ -16,7 +16,9 @@ type tracking struct {
 	caching bool // the client will cache the reply to the next command or transaction
 }
 
-var errTracking = unsupported("ERR client-side caching is not supported: turn it off in the client, for example with DisableCache in rueidis and valkey-go")
+var errTracking = unsupported(
+	"ERR client-side caching is not supported: turn it off in the client, for example with DisableCache in rueidis and valkey-go",
+)
 
 // handleClientTracking handles CLIENT TRACKING ON OPTIN or CLIENT TRACKING OFF.
 func handleClientTracking(c *conn, options [][]byte) (*task, error) {

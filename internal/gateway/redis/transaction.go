@@ -163,7 +163,8 @@ func (c *conn) parseQueued(commands []queuedCommand, t *task) []*task {
 		if c.tracking.caching {
 			t.invalidate = append(t.invalidate, cachedKeys(cmd.command, cmd.args, q)...)
 		}
-		if t.err = q.err; t.err == nil && (c.work > transactionWorkMax || t.size > transactionBytesMax || len(t.ops) > wire.EntryCommandsMax) {
+		if t.err = q.err; t.err == nil &&
+			(c.work > transactionWorkMax || t.size > transactionBytesMax || len(t.ops) > wire.EntryCommandsMax) {
 			t.err = errCommandSize
 		}
 		if t.err != nil {

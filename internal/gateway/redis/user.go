@@ -37,7 +37,14 @@ type user struct {
 
 func newUser(s *Server, prefix string) *user {
 	half := max(runtime.GOMAXPROCS(0)/2, 1)
-	u := &user{s: s, prefix: prefix, light: newGate(), heavy: newGate(), processors: make(chan struct{}, half), matchers: make(chan struct{}, half)}
+	u := &user{
+		s:          s,
+		prefix:     prefix,
+		light:      newGate(),
+		heavy:      newGate(),
+		processors: make(chan struct{}, half),
+		matchers:   make(chan struct{}, half),
+	}
 	_, _, _ = u.scripts.compileAndCache([]byte(deleteIfScript)) // preloaded, because phpredis runs this script by hash without loading it
 	return u
 }
@@ -50,7 +57,10 @@ func (u *user) othersAreWriting() bool {
 	if u.s.cfg.Contended == nil {
 		return false
 	}
-	if now, at := int64(time.Since(u.s.started)), u.checkedAt.Load(); (at == 0 || now-at > int64(contendedCache)) && u.checkedAt.CompareAndSwap(at, now) {
+	if now, at := int64(
+		time.Since(u.s.started),
+	), u.checkedAt.Load(); (at == 0 || now-at > int64(contendedCache)) &&
+		u.checkedAt.CompareAndSwap(at, now) {
 		u.wasContended.Store(u.s.cfg.Contended(u.prefix))
 	}
 	return u.wasContended.Load()

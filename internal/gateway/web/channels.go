@@ -63,7 +63,14 @@ type channels struct {
 }
 
 func newChannels(ws *wsStream, holding *connlimit.Holding, hasLeader func() bool) *channels {
-	return &channels{wsConn: ws.conn, ws: ws, holding: holding, hasLeader: hasLeader, arrived: make(chan struct{}, 1), open: map[uint32]*channel{}}
+	return &channels{
+		wsConn:    ws.conn,
+		ws:        ws,
+		holding:   holding,
+		hasLeader: hasLeader,
+		arrived:   make(chan struct{}, 1),
+		open:      map[uint32]*channel{},
+	}
 }
 
 // AcceptStream returns the next channel that the client opens.

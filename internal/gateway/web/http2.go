@@ -11,8 +11,13 @@ const http2StreamBufferBytes = 64 << 10
 // http2Config bounds what one HTTP/2 connection holds (P9), and detects clients that are lost or do not read.
 func http2Config() *http.HTTP2Config {
 	return &http.HTTP2Config{
-		MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: http2StreamBufferBytes, MaxReceiveBufferPerConnection: 1 << 20,
-		SendPingTimeout: idleTimeout, PingTimeout: requestTimeout, WriteByteTimeout: requestTimeout,
+		MaxConcurrentStreams:          128,
+		MaxReadFrameSize:              16 << 10,
+		MaxReceiveBufferPerStream:     http2StreamBufferBytes,
+		MaxReceiveBufferPerConnection: 1 << 20,
+		SendPingTimeout:               idleTimeout,
+		PingTimeout:                   requestTimeout,
+		WriteByteTimeout:              requestTimeout,
 	}
 }
 

@@ -32,7 +32,9 @@ func (d *deadlineRecorder) SetWriteDeadline(t time.Time) error {
 
 // TestHTTP2RequestMayWait: the server's write deadline would reset the stream of a call that waits for a failover.
 func TestHTTP2RequestMayWait(t *testing.T) {
-	g, err := New(Config{Now: time.Now, Log: slog.New(slog.DiscardHandler), Handlers: map[string]http.Handler{"/v1/": http.NotFoundHandler()}})
+	g, err := New(
+		Config{Now: time.Now, Log: slog.New(slog.DiscardHandler), Handlers: map[string]http.Handler{"/v1/": http.NotFoundHandler()}},
+	)
 	rig.Must(t, err)
 	for path, want := range map[string]int{"/v1/sessions": 1, "/baton.js": 0} {
 		r, w := httptest.NewRequest(http.MethodGet, path, nil), &deadlineRecorder{ResponseWriter: httptest.NewRecorder()}

@@ -33,8 +33,15 @@ const handlerStartTime = time.Second
 // net/http offers no way to see the decrypted input of a connection. So this server gets it as unencrypted HTTP/2.
 func newHTTP2Server(front *http.Server) *http.Server {
 	s := &http.Server{
-		Handler: front.Handler, HTTP2: http2Config(), Protocols: new(http.Protocols), MaxHeaderBytes: front.MaxHeaderBytes, ErrorLog: front.ErrorLog,
-		ReadHeaderTimeout: front.ReadHeaderTimeout, ReadTimeout: front.ReadTimeout, WriteTimeout: front.WriteTimeout, IdleTimeout: front.IdleTimeout,
+		Handler:           front.Handler,
+		HTTP2:             http2Config(),
+		Protocols:         new(http.Protocols),
+		MaxHeaderBytes:    front.MaxHeaderBytes,
+		ErrorLog:          front.ErrorLog,
+		ReadHeaderTimeout: front.ReadHeaderTimeout,
+		ReadTimeout:       front.ReadTimeout,
+		WriteTimeout:      front.WriteTimeout,
+		IdleTimeout:       front.IdleTimeout,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			return context.WithValue(ctx, socketKey{}, c.(*http2Conn).socket)
 		},

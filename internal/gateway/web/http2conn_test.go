@@ -35,7 +35,9 @@ func TestRequestsCountBeforeTheyAreDecoded(t *testing.T) {
 		frames = append(frames, request...)
 	}
 	limits := connlimit.Limits{Bytes: room*unstartedRequestBytes + connBytes}
-	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)})
+	budget := connlimit.NewBudget(
+		connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
+	)
 	input := inputConn{input: iotest.OneByteReader(bytes.NewReader(frames))}
 	s := &socket{Conn: input}
 	s.holding, _ = budget.Add(connlimit.Conn{Address: "a", Bytes: connBytes, Evict: s.abort})

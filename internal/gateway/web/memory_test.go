@@ -35,8 +35,12 @@ type smallNode struct {
 
 func startSmallNode(t *testing.T, conf Config) smallNode {
 	limits := connlimit.Limits{Bytes: smallPoolBytes}
-	budget := connlimit.NewBudget(connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)})
-	conf.Handlers = map[string]http.Handler{"/wait": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })}
+	budget := connlimit.NewBudget(
+		connlimit.Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)},
+	)
+	conf.Handlers = map[string]http.Handler{
+		"/wait": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
+	}
 	return smallNode{startNodeWith(t, conf, func(c *rpcnet.ServerConfig) { c.Budget = budget }), budget}
 }
 

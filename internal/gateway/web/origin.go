@@ -19,7 +19,10 @@ type origins []string
 func (o origins) check() error {
 	for _, p := range o {
 		if _, err := path.Match(p, ""); err != nil || p != "*" && p != "null" && !strings.Contains(p, "://") {
-			return fmt.Errorf("invalid origin pattern %q: write it as the browser sends it, for example https://app.example.com or https://*.example.com", p)
+			return fmt.Errorf(
+				"invalid origin pattern %q: write it as the browser sends it, for example https://app.example.com or https://*.example.com",
+				p,
+			)
 		}
 	}
 	return nil

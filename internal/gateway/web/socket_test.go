@@ -102,7 +102,14 @@ func TestSlowClient(t *testing.T) {
 			st := <-n.left
 			const pushes = 5000
 			for i := range pushes {
-				rig.Must(t, st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: uint64(i + 1), Payload: make([]byte, i%3000)}}}))
+				rig.Must(
+					t,
+					st.Send(
+						&wire.ServerFrame{
+							Kind: &wire.ServerFrame_Push{Push: &wire.PushFrame{Seq: uint64(i + 1), Payload: make([]byte, i%3000)}},
+						},
+					),
+				)
 				if i == pushes/2 {
 					go func() { _ = c.Ping(ctx) }()
 				}

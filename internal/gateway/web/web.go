@@ -107,9 +107,14 @@ func New(cfg Config) (*Gateway, error) {
 		handler = httphost.RequireTrustedHost(handler, cfg.Host)
 	}
 	g.http = &http.Server{
-		Handler: requestCounter{cfg.Proxies, handler}, ConnContext: withSocket,
-		MaxHeaderBytes: headerBytesMax, ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
-		ErrorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
+		Handler:           requestCounter{cfg.Proxies, handler},
+		ConnContext:       withSocket,
+		MaxHeaderBytes:    headerBytesMax,
+		ReadHeaderTimeout: headerTimeout,
+		ReadTimeout:       requestTimeout,
+		WriteTimeout:      requestTimeout,
+		IdleTimeout:       idleTimeout,
+		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 	g.http2 = newHTTP2Server(g.http)
 	return g, nil
@@ -204,7 +209,11 @@ func (g *Gateway) logRefusedPage(r *http.Request, why string) {
 func (g *Gateway) refuseNonUpgradeRequest(w http.ResponseWriter, r *http.Request) {
 	if !g.allowOrigin(r) {
 		g.logRefusedPage(r, "a page may not connect: allow its origin with --web-origin or Web.Origins")
-		http.Error(w, "pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"), http.StatusForbidden)
+		http.Error(
+			w,
+			"pages of this origin may not connect; start the node with --web-origin "+r.Header.Get("Origin"),
+			http.StatusForbidden,
+		)
 		return
 	}
 	http.Error(w, "this is for WebSockets over HTTP/1.1, with the subprotocol "+SubprotocolMux+" or "+Subprotocol, http.StatusBadRequest)

@@ -45,7 +45,13 @@ func startNodeWith(t *testing.T, conf Config, edit func(*rpcnet.ServerConfig)) *
 	t.Helper()
 	packet, err := net.ListenPacket("udp", "127.0.0.1:0")
 	rig.Must(t, err)
-	n := &node{addr: packet.LocalAddr().String(), clock: &beatClock{}, acks: make(chan *wire.PushAck, 16), sent: make(chan error, 1), left: make(chan *rpcnet.Stream, 1)}
+	n := &node{
+		addr:  packet.LocalAddr().String(),
+		clock: &beatClock{},
+		acks:  make(chan *wire.PushAck, 16),
+		sent:  make(chan error, 1),
+		left:  make(chan *rpcnet.Stream, 1),
+	}
 	tcp, err := net.Listen("tcp", n.addr)
 	if err != nil {
 		_ = packet.Close()
@@ -103,7 +109,9 @@ func (n *node) serve(st *rpcnet.Stream, _ *wire.ClientFrame) {
 		case "bye":
 			st.Bye(wire.Code_MOVED, "the session was moved")
 		default:
-			_ = st.Send(&wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: r.GetSeq(), Payload: r.GetPayload()}}})
+			_ = st.Send(
+				&wire.ServerFrame{Kind: &wire.ServerFrame_Response{Response: &wire.Response{Seq: r.GetSeq(), Payload: r.GetPayload()}}},
+			)
 		}
 	}
 }
@@ -161,7 +169,11 @@ func (s *stream) recv() (*wire.ServerFrame, error) {
 
 func openFrame() *wire.ClientFrame {
 	return &wire.ClientFrame{Kind: &wire.ClientFrame_Open{Open: &wire.OpenReq{
-		Version: wire.Version, Session: "s", Secret: make([]byte, wire.SecretBytes), Nonce: make([]byte, wire.IDBytes), Instance: make([]byte, wire.IDBytes),
+		Version:  wire.Version,
+		Session:  "s",
+		Secret:   make([]byte, wire.SecretBytes),
+		Nonce:    make([]byte, wire.IDBytes),
+		Instance: make([]byte, wire.IDBytes),
 	}}}
 }
 
@@ -222,8 +234,10 @@ func TestFramesTravel(t *testing.T) {
 
 // upgrade returns a client's request for a WebSocket.
 func (n *node) upgrade() []byte {
-	return []byte("GET " + Path + " HTTP/1.1\r\nHost: " + n.addr + "\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n" +
-		"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: " + Subprotocol + "\r\n\r\n")
+	return []byte(
+		"GET " + Path + " HTTP/1.1\r\nHost: " + n.addr + "\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n" +
+			"Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: " + Subprotocol + "\r\n\r\n",
+	)
 }
 
 // rawMessage returns a binary message as it travels, masked with zeros.
@@ -357,7 +371,15 @@ func TestByeComesWithinHeader(t *testing.T) {
 		}
 	}
 	last := message(requestFrame("echo", make([]byte, 2000)))
-	_, err = c.Write(slices.Concat(n.upgrade(), message(openFrame()), message(requestFrame("leave", nil)), message(requestFrame("echo", []byte("here"))), last[:1]))
+	_, err = c.Write(
+		slices.Concat(
+			n.upgrade(),
+			message(openFrame()),
+			message(requestFrame("leave", nil)),
+			message(requestFrame("echo", []byte("here"))),
+			last[:1],
+		),
+	)
 	rig.Must(t, err)
 	readTo("here")
 	(<-n.left).Bye(wire.Code_MOVED, "moved")
@@ -383,7 +405,12 @@ func TestNoDataAfterClose(t *testing.T) {
 			client, server := net.Pipe()
 			defer client.Close()
 			r := httptest.NewRequest("GET", Path, nil)
-			r.Header = http.Header{"Connection": {"Upgrade"}, "Upgrade": {"websocket"}, "Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {"AAAAAAAAAAAAAAAAAAAAAA=="}}
+			r.Header = http.Header{
+				"Connection":            {"Upgrade"},
+				"Upgrade":               {"websocket"},
+				"Sec-Websocket-Version": {"13"},
+				"Sec-Websocket-Key":     {"AAAAAAAAAAAAAAAAAAAAAA=="},
+			}
 			ws, err := websocket.Accept(pipeHijacker{httptest.NewRecorder(), server, out}, r, nil)
 			rig.Must(t, err)
 			st := &wsStream{ws: ws, tcp: server, in: bufio.NewReader(strings.NewReader("")), out: out, conn: &wsConn{ctx: t.Context()}}
@@ -547,7 +574,11 @@ func TestPublicCertificate(t *testing.T) {
 	if r.ProtoMajor != 2 {
 		t.Errorf("the port speaks %s", r.Proto)
 	}
-	ws, _, err := websocket.Dial(rig.Context(t), "wss://"+n.addr+Path, &websocket.DialOptions{HTTPClient: client, Subprotocols: []string{Subprotocol}})
+	ws, _, err := websocket.Dial(
+		rig.Context(t),
+		"wss://"+n.addr+Path,
+		&websocket.DialOptions{HTTPClient: client, Subprotocols: []string{Subprotocol}},
+	)
 	rig.Must(t, err)
 	_ = ws.CloseNow()
 	if _, err := dialWebSocket(t, n.addr, withToken); err == nil {
@@ -563,7 +594,8 @@ func TestClientIsServed(t *testing.T) {
 	body, err := io.ReadAll(r.Body)
 	rig.Must(t, err)
 	_ = r.Body.Close()
-	if r.StatusCode != http.StatusOK || !bytes.Contains(body, []byte(SubprotocolMux)) || r.Header.Get("Access-Control-Allow-Origin") != "*" {
+	if r.StatusCode != http.StatusOK || !bytes.Contains(body, []byte(SubprotocolMux)) ||
+		r.Header.Get("Access-Control-Allow-Origin") != "*" {
 		t.Errorf("%s, %d bytes, %v", r.Status, len(body), r.Header)
 	}
 }

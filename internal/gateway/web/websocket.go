@@ -48,7 +48,10 @@ var messageBuffers = sync.Pool{New: func() any { return new([messageBufferBytes]
 // be freed.
 func (g *Gateway) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	if !r.ProtoAtLeast(1, 1) || r.Header.Get("Upgrade") == "" {
-		g.logRefusedPage(r, "a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection")
+		g.logRefusedPage(
+			r,
+			"a page cannot connect: the proxy before this node must speak HTTP/1.1 to it and pass on the headers Upgrade and Connection",
+		)
 	}
 	w.Header().Set("Connection", "close") // after a refusal the client must reconnect, which is rate-limited
 	s := r.Context().Value(socketKey{}).(*socket)

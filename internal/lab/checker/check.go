@@ -198,8 +198,27 @@ func (f *Findings) checkCounter(id string, ops []Op, finals []Final) {
 		lost = max(lost, max(n, top)-r.Counter)
 		doubled = max(doubled, r.Counter-n-unacked)
 	}
-	f.AddViolations(&f.Lost, int(lost), "session %s: %d acknowledged increments lost (%d acknowledged, highest value %d, final %s)", id, lost, n, top, finalCounters(finals))
-	f.AddViolations(&f.Duplicated, int(doubled), "session %s: %d increments too many (%d acknowledged, %d unknown, highest value %d, final %s)", id, doubled, n, unacked, top, finalCounters(finals))
+	f.AddViolations(
+		&f.Lost,
+		int(lost),
+		"session %s: %d acknowledged increments lost (%d acknowledged, highest value %d, final %s)",
+		id,
+		lost,
+		n,
+		top,
+		finalCounters(finals),
+	)
+	f.AddViolations(
+		&f.Duplicated,
+		int(doubled),
+		"session %s: %d increments too many (%d acknowledged, %d unknown, highest value %d, final %s)",
+		id,
+		doubled,
+		n,
+		unacked,
+		top,
+		finalCounters(finals),
+	)
 }
 
 func finalCounters(finals []Final) string {
@@ -309,7 +328,17 @@ func (f *Findings) checkReads(id string, ops []Op) {
 				future++
 			}
 		}, func(o Op) int64 { return o.Value })
-		f.AddViolations(&f.StaleReads, stale, "session %s: %d stale reads, the last a %s of %d from %s under epoch %d", id, stale, worst.Kind, worst.Value, worst.Owner, worst.Epoch)
+		f.AddViolations(
+			&f.StaleReads,
+			stale,
+			"session %s: %d stale reads, the last a %s of %d from %s under epoch %d",
+			id,
+			stale,
+			worst.Kind,
+			worst.Value,
+			worst.Owner,
+			worst.Epoch,
+		)
 		f.AddViolations(&f.Contradictions, future, "session %s: %d reads returned values that were never written", id, future)
 	}
 }
@@ -368,7 +397,15 @@ func (f *Findings) checkEpochs(id string, ops []Op) {
 			worst = o
 		}
 	}, func(o Op) int64 { return int64(o.Epoch) })
-	f.AddViolations(&f.DoubleOwned, late, "session %s: %d calls served under an epoch that was over, the last by %s under %d", id, late, worst.Owner, worst.Epoch)
+	f.AddViolations(
+		&f.DoubleOwned,
+		late,
+		"session %s: %d calls served under an epoch that was over, the last by %s under %d",
+		id,
+		late,
+		worst.Owner,
+		worst.Epoch,
+	)
 }
 
 // checkRow compares the session's row in the cluster with the replies that the

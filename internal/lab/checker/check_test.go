@@ -43,7 +43,10 @@ func (s *story) owned(epoch uint64, owner string, migration uint64) *story {
 }
 
 func (s *story) served(epoch uint64, worker string, incarnation, first, last uint64) *story {
-	s.h.OwnershipIntervals = append(s.h.OwnershipIntervals, admin.OwnershipInterval{Session: "s", Epoch: epoch, Worker: worker, Incarnation: incarnation, First: first, Last: last})
+	s.h.OwnershipIntervals = append(
+		s.h.OwnershipIntervals,
+		admin.OwnershipInterval{Session: "s", Epoch: epoch, Worker: worker, Incarnation: incarnation, First: first, Last: last},
+	)
 	return s
 }
 

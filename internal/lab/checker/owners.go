@@ -47,7 +47,14 @@ func (f *Findings) checkOwners(h *History) {
 	}
 	for _, k := range sortedEpochs(who) {
 		if len(who[k]) > 1 || len(incarnations[k]) > 1 {
-			f.AddViolations(&f.DoubleOwned, 1, "session %s: epoch %d had the owners %s", k.session, k.epoch, ownerList(who[k], incarnations[k]))
+			f.AddViolations(
+				&f.DoubleOwned,
+				1,
+				"session %s: epoch %d had the owners %s",
+				k.session,
+				k.epoch,
+				ownerList(who[k], incarnations[k]),
+			)
 		}
 	}
 	f.checkEpochsRecorded(h)
@@ -78,7 +85,14 @@ func (f *Findings) checkEpochsRecorded(h *History) {
 		}
 	}
 	for _, k := range sortedEpochs(missing) {
-		f.AddViolations(&f.DoubleOwned, 1, "session %s: %s served under epoch %d, which the cluster never gave", k.session, ownerList(missing[k], nil), k.epoch)
+		f.AddViolations(
+			&f.DoubleOwned,
+			1,
+			"session %s: %s served under epoch %d, which the cluster never gave",
+			k.session,
+			ownerList(missing[k], nil),
+			k.epoch,
+		)
 	}
 }
 
@@ -170,7 +184,18 @@ func (f *Findings) checkIntervals(h *History) {
 			}
 			latest := latestIn[cell]
 			if latest != nil && s.first <= latest.last {
-				f.AddViolations(&f.DoubleOwned, 1, "session %s: %s served under epoch %d until %d, %s under epoch %d from %d", id, latest.owner, latest.epoch, latest.last, s.owner, s.epoch, s.first)
+				f.AddViolations(
+					&f.DoubleOwned,
+					1,
+					"session %s: %s served under epoch %d until %d, %s under epoch %d from %d",
+					id,
+					latest.owner,
+					latest.epoch,
+					latest.last,
+					s.owner,
+					s.epoch,
+					s.first,
+				)
 			}
 			if latest == nil || s.last > latest.last {
 				latestIn[cell] = s
@@ -206,7 +231,15 @@ func (f *Findings) checkMigrations(h *History) {
 			ok = ok || c.Epoch == m.Epoch && c.Migration == m.Migration && h.nodeName(c.Owner) == h.nodeName(m.To)
 		}
 		if !ok {
-			f.AddViolations(&f.Contradictions, 1, "session %s: migration %d to %s is done, but epoch %d in the session's history does not match it", m.Session, m.Migration, m.To, m.Epoch)
+			f.AddViolations(
+				&f.Contradictions,
+				1,
+				"session %s: migration %d to %s is done, but epoch %d in the session's history does not match it",
+				m.Session,
+				m.Migration,
+				m.To,
+				m.Epoch,
+			)
 		}
 	}
 }

@@ -51,7 +51,12 @@ func newBenchCmd(con cliext.Console) *cobra.Command {
 	f.IntVar(&b.ValueBytes, "value-bytes", 64, "size of values")
 	f.DurationVar(&b.Duration, "duration", 10*time.Second, "how long to measure")
 	f.BoolVar(&b.Confirmed, "confirmed", false, "have reads confirmed by a majority of the voters, not answered under the owner's lease")
-	f.StringVar(&b.LedgerFile, "ledger", "", "write every operation to this file, for baton verify --ledger; the sessions are then kept for an hour")
+	f.StringVar(
+		&b.LedgerFile,
+		"ledger",
+		"",
+		"write every operation to this file, for baton verify --ledger; the sessions are then kept for an hour",
+	)
 	f.IntVar(&b.Rate, "target", 0, "calls per second of all clients together; latency then counts from when a call was due (0: unlimited)")
 	f.Uint64Var(&b.Seed, "seed", 0, "seed of the mix of operations (0: random)")
 	// With a flag that only scenarios have, parsing fails before the command runs. Name the
@@ -108,10 +113,29 @@ func checkBenchOptions(b demo.BenchOptions) error {
 }
 
 func printBench(con cliext.Console, w io.Writer, b demo.BenchResult) {
-	fmt.Fprintf(w, "%s: %d operations in %s, %.0f/s, %d errors, %d clients over %d connections, %d-byte values\n",
-		b.Op, b.Ops, (time.Duration(b.DurationUS) * time.Microsecond).Round(time.Millisecond), b.OpsPerS, b.Errors, b.Clients, b.Conns, b.ValueBytes)
-	fmt.Fprintf(w, "latency p50 %s, p90 %s, p99 %s, max %s; %.1f s of processor time\n",
-		con.FormatMicros(b.LatencyUS.P50), con.FormatMicros(b.LatencyUS.P90), con.FormatMicros(b.LatencyUS.P99), con.FormatMicros(b.LatencyUS.Max), b.CPUS)
+	fmt.Fprintf(
+		w,
+		"%s: %d operations in %s, %.0f/s, %d errors, %d clients over %d connections, %d-byte values\n",
+		b.Op,
+		b.Ops,
+		(time.Duration(b.DurationUS) * time.Microsecond).Round(time.Millisecond),
+		b.OpsPerS,
+		b.Errors,
+		b.Clients,
+		b.Conns,
+		b.ValueBytes,
+	)
+	fmt.Fprintf(
+		w,
+		"latency p50 %s, p90 %s, p99 %s, max %s; %.1f s of processor time\n",
+		con.FormatMicros(
+			b.LatencyUS.P50,
+		),
+		con.FormatMicros(b.LatencyUS.P90),
+		con.FormatMicros(b.LatencyUS.P99),
+		con.FormatMicros(b.LatencyUS.Max),
+		b.CPUS,
+	)
 	printMinutes(con, w, b.MinutesP99US)
 	if b.Leased > 0 {
 		fmt.Fprintf(w, "%d reads were answered under a lease\n", b.Leased)

@@ -35,7 +35,12 @@ func newDemoCmd(con cliext.Console) *cobra.Command {
 	f.BoolVar(&d.Kill, "kill", true, "kill nodes with SIGKILL, and stop one past its failover")
 	f.BoolVar(&d.RollingRestart, "rolling-restart", true, "restart all three nodes, one by one")
 	f.Uint64Var(&d.Seed, "seed", 0, "seed of all choices (0: a random one)")
-	f.StringVar(&d.HTTPAddr, "http", "", "serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)")
+	f.StringVar(
+		&d.HTTPAddr,
+		"http",
+		"",
+		"serve a page here that shows the nodes and their sessions, and the first node's /livez, /readyz and /metrics,\nfor example 127.0.0.1:7402 (default: none)",
+	)
 	f.BoolVar(&d.Keep, "keep", false, "keep the nodes' data and logs, and the ledger")
 	f.StringVar(&d.LedgerFile, "ledger", "", "write the clients' history to this file")
 	f.StringVar(&d.Binary, "baton", "", "another binary to run the nodes with")
@@ -94,11 +99,47 @@ func printDemo(con cliext.Console, w io.Writer, out demo.Result) {
 	}
 	fmt.Fprintf(w, "\n%s after %s\n\n", word, (time.Duration(out.DurationUS) * time.Microsecond).Round(100*time.Millisecond))
 	fmt.Fprintf(w, "  acknowledged   %d operations on %d sessions (%d needed a second attempt)\n", out.Acked, out.Sessions, out.Retried)
-	fmt.Fprintf(w, "  lost           %d\n  duplicated     %d\n  double owned   %d\n  stale reads    %d\n", out.Lost, out.Duplicated, out.DoubleOwned, out.StaleReads)
-	fmt.Fprintf(w, "  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n", out.Pivots, con.FormatMicros(out.PivotPauseUS.P50), con.FormatMicros(out.PivotPauseUS.P99), con.FormatMicros(out.PivotPauseUS.Max))
-	fmt.Fprintf(w, "  failovers      %d sessions, answered again after %s p50, %s p99, %s at most\n", out.Failovers, con.FormatMicros(out.FailoverUS.P50), con.FormatMicros(out.FailoverUS.P99), con.FormatMicros(out.FailoverUS.Max))
-	fmt.Fprintf(w, "  nodes          %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n", out.Kills, out.Stalls, out.LeaderPauses, out.Drains, out.Rolled)
-	fmt.Fprintf(w, "  compared       %d final reads through other nodes, %d serving intervals, %d state hashes at index %d\n", out.FinalReads, out.Verify.Checked, len(out.Verify.Hashes), out.Verify.Index)
+	fmt.Fprintf(
+		w,
+		"  lost           %d\n  duplicated     %d\n  double owned   %d\n  stale reads    %d\n",
+		out.Lost,
+		out.Duplicated,
+		out.DoubleOwned,
+		out.StaleReads,
+	)
+	fmt.Fprintf(
+		w,
+		"  pivots         %d live moves, clients paused %s p50, %s p99, %s at most\n",
+		out.Pivots,
+		con.FormatMicros(out.PivotPauseUS.P50),
+		con.FormatMicros(out.PivotPauseUS.P99),
+		con.FormatMicros(out.PivotPauseUS.Max),
+	)
+	fmt.Fprintf(
+		w,
+		"  failovers      %d sessions, answered again after %s p50, %s p99, %s at most\n",
+		out.Failovers,
+		con.FormatMicros(out.FailoverUS.P50),
+		con.FormatMicros(out.FailoverUS.P99),
+		con.FormatMicros(out.FailoverUS.Max),
+	)
+	fmt.Fprintf(
+		w,
+		"  nodes          %d killed, %d stalled past failover, %d paused leaders, %d drained, %d restarted in turn\n",
+		out.Kills,
+		out.Stalls,
+		out.LeaderPauses,
+		out.Drains,
+		out.Rolled,
+	)
+	fmt.Fprintf(
+		w,
+		"  compared       %d final reads through other nodes, %d serving intervals, %d state hashes at index %d\n",
+		out.FinalReads,
+		out.Verify.Checked,
+		len(out.Verify.Hashes),
+		out.Verify.Index,
+	)
 	for _, v := range out.Violations {
 		fmt.Fprintf(w, "  %s %s\n", con.Colorize(w, false, "!"), v)
 	}

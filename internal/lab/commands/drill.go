@@ -79,8 +79,15 @@ func printDrill(con cliext.Console, w io.Writer, out demo.DrillResult) {
 		role = ", the leader,"
 	}
 	fmt.Fprintf(w, "%s%s was killed; %d sessions with clients moved\n", out.Node, role, out.Moved)
-	fmt.Fprintf(w, "%d sessions of this drill were served again after %s p50, %s p99, %s at most; %d were not\n",
-		out.Sessions, con.FormatMicros(out.ServedUS.P50), con.FormatMicros(out.ServedUS.P99), con.FormatMicros(out.ServedUS.Max), out.Unserved)
+	fmt.Fprintf(
+		w,
+		"%d sessions of this drill were served again after %s p50, %s p99, %s at most; %d were not\n",
+		out.Sessions,
+		con.FormatMicros(out.ServedUS.P50),
+		con.FormatMicros(out.ServedUS.P99),
+		con.FormatMicros(out.ServedUS.Max),
+		out.Unserved,
+	)
 	fmt.Fprintln(w, out.Timeline)
 	fmt.Fprintf(w, "%d lost, %d counted twice, %d refused; verify ok: %v\n", out.Lost, out.Duplicated, out.Refused, out.Verify.OK)
 	fmt.Fprintf(w, "start %s again: it comes back without sessions; `baton rebalance` gives it some\n", out.Node)

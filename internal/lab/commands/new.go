@@ -32,7 +32,8 @@ func newProjectCmd(con cliext.Console) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 	}
 	cmd.Flags().StringVar(&language, "lang", "typescript", "the language of the handlers: typescript, python or go")
-	cmd.Flags().StringVar(&cloneFlag, "clone", "", "your clone of Baton (default: the clone that holds this program, or the current directory)")
+	cmd.Flags().
+		StringVar(&cloneFlag, "clone", "", "your clone of Baton (default: the clone that holds this program, or the current directory)")
 	cmd.RunE = con.Run(func(ctx context.Context, args []string) error {
 		clone, err := scaffold.FindClone(cloneCandidates(cloneFlag)...)
 		if err != nil {

@@ -273,8 +273,17 @@ func (b *bencher) callOnce(ctx context.Context, s *baton.Session, op string, ver
 func (b *bencher) buildResult(took time.Duration) BenchResult {
 	ops := b.hist.TotalCount() - b.errors
 	return BenchResult{
-		Op: b.Op, Clients: b.Clients, Conns: b.Conns, ValueBytes: b.ValueBytes,
-		Ops: ops, OpsPerS: float64(ops) / took.Seconds(), Errors: b.errors, Leased: b.leased, DurationUS: took.Microseconds(), Target: b.Rate, Seed: b.Seed,
+		Op:           b.Op,
+		Clients:      b.Clients,
+		Conns:        b.Conns,
+		ValueBytes:   b.ValueBytes,
+		Ops:          ops,
+		OpsPerS:      float64(ops) / took.Seconds(),
+		Errors:       b.errors,
+		Leased:       b.leased,
+		DurationUS:   took.Microseconds(),
+		Target:       b.Rate,
+		Seed:         b.Seed,
 		MinutesP99US: b.minutesP99(),
 		LatencyUS:    Latency{b.hist.ValueAtQuantile(50), b.hist.ValueAtQuantile(90), b.hist.ValueAtQuantile(99), b.hist.Max()},
 	}

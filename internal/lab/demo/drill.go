@@ -75,7 +75,16 @@ func Drill(ctx context.Context, d DrillOptions) (out DrillResult, err error) {
 	}
 	v := workload.NewSurvivors(drillThinkTime)
 	defer v.Close()
-	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: users, PKI: d.Cluster.PKI, NoStandby: !d.Standby, RequestTimeout: workload.CallTimeout, Credentials: d.Cluster.createOpenToken})
+	c, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{
+			Addrs:          users,
+			PKI:            d.Cluster.PKI,
+			NoStandby:      !d.Standby,
+			RequestTimeout: workload.CallTimeout,
+			Credentials:    d.Cluster.createOpenToken,
+		},
+	)
 	if err != nil {
 		return out, err
 	}
@@ -142,6 +151,12 @@ func (d *DrillOptions) killAndMeasure(ctx context.Context, v *workload.Survivors
 		}
 	}
 	out.Verify, err = a.Verify(request)
-	out.Verify.Hashes, out.Verify.Violations, out.Verify.Unreachable = nonNil(out.Verify.Hashes), nonNil(out.Verify.Violations), nonNil(out.Verify.Unreachable)
+	out.Verify.Hashes, out.Verify.Violations, out.Verify.Unreachable = nonNil(
+		out.Verify.Hashes,
+	), nonNil(
+		out.Verify.Violations,
+	), nonNil(
+		out.Verify.Unreachable,
+	)
 	return out, err
 }

@@ -119,7 +119,14 @@ func (d *demo) drainNode(ctx context.Context) {
 	if report.Lost != 0 || report.Duplicated != 0 || report.Remaining != 0 {
 		d.recordFailure("drain of %s: %d lost, %d duplicated, %d remaining", n.Name, report.Lost, report.Duplicated, report.Remaining)
 	}
-	d.progress.printLine("drain", "%s is empty: %d moved, pause %s p50, %s at most", n.Name, report.Moved, FormatMicros(report.PauseUS.P50), FormatMicros(report.PauseUS.Max))
+	d.progress.printLine(
+		"drain",
+		"%s is empty: %d moved, pause %s p50, %s at most",
+		n.Name,
+		report.Moved,
+		FormatMicros(report.PauseUS.P50),
+		FormatMicros(report.PauseUS.Max),
+	)
 	d.drains++
 	if err := d.retryAdmin(ctx, func(ctx context.Context, a *admin.Client) error { return a.Undrain(ctx, n.Name) }); err != nil {
 		d.recordFailure("undrain of %s: %v", n.Name, err)
@@ -197,7 +204,13 @@ func (d *demo) waitServed(ctx context.Context, o checker.Outage) bool {
 	defer cancel()
 	for d.ledger.CountMoved(o.Owned) < len(o.Owned) {
 		if ctx.Err() != nil {
-			d.recordFailure("%d of the %d sessions of %s were not served again within %s", len(o.Owned)-d.ledger.CountMoved(o.Owned), len(o.Owned), o.Node, serveTimeout)
+			d.recordFailure(
+				"%d of the %d sessions of %s were not served again within %s",
+				len(o.Owned)-d.ledger.CountMoved(o.Owned),
+				len(o.Owned),
+				o.Node,
+				serveTimeout,
+			)
 			return false
 		}
 		workload.Sleep(ctx, pollEvery)

@@ -66,7 +66,17 @@ func (m *mover) run(ctx context.Context, rng *rand.Rand) {
 		err := m.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
 			ctx, cancel := context.WithTimeout(ctx, moveDeadline+localcluster.AdminTimeout)
 			defer cancel()
-			_, err := a.Migrate(ctx, admin.MigrateRequest{Session: id, To: to, Reason: "load_balancing", DeadlineUS: moveDeadline.Microseconds(), Priority: 3, By: "demo"})
+			_, err := a.Migrate(
+				ctx,
+				admin.MigrateRequest{
+					Session:    id,
+					To:         to,
+					Reason:     "load_balancing",
+					DeadlineUS: moveDeadline.Microseconds(),
+					Priority:   3,
+					By:         "demo",
+				},
+			)
 			return err
 		})
 		if err == nil {

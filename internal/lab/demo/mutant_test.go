@@ -37,7 +37,19 @@ func runDemo(t *testing.T, bin string) Result {
 	t.Helper()
 	// The command line of the mutant itself runs the demo, so the test sees its exit code.
 	var stderr bytes.Buffer
-	cmd := exec.Command(bin, "demo", "--json", "-q", "--duration", "30s", "--rolling-restart=false", "--min-acked", "1000", "--min-pivots", "20")
+	cmd := exec.Command(
+		bin,
+		"demo",
+		"--json",
+		"-q",
+		"--duration",
+		"30s",
+		"--rolling-restart=false",
+		"--min-acked",
+		"1000",
+		"--min-pivots",
+		"20",
+	)
 	cmd.Stderr = &stderr
 	stdout, runErr := cmd.Output()
 	var d Result
@@ -48,7 +60,15 @@ func runDemo(t *testing.T, bin string) Result {
 	if code := cmd.ProcessState.ExitCode(); d.OK != (code == 0) || !d.OK && code != exitViolation {
 		t.Fatalf("exit code %d, ok is %v", code, d.OK)
 	}
-	t.Logf("lost %d, duplicated %d, double owned %d, stale reads %d, refused %d: %v", d.Lost, d.Duplicated, d.DoubleOwned, d.StaleReads, d.Refused, d.Violations)
+	t.Logf(
+		"lost %d, duplicated %d, double owned %d, stale reads %d, refused %d: %v",
+		d.Lost,
+		d.Duplicated,
+		d.DoubleOwned,
+		d.StaleReads,
+		d.Refused,
+		d.Violations,
+	)
 	return d
 }
 

@@ -32,7 +32,10 @@ func (d *demo) attachObservers(ctx context.Context, n *localcluster.Node) *obser
 	o := &observers{ledger: d.ledger}
 	ctx, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
-	c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, ResponseTimeout: observerTimeout, RequestTimeout: demoTimeout})
+	c, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, ResponseTimeout: observerTimeout, RequestTimeout: demoTimeout},
+	)
 	if err != nil {
 		return o
 	}

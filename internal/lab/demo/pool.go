@@ -49,7 +49,10 @@ func OpenPool(ctx context.Context, t Target, o PoolOptions) (*Pool, error) {
 	g.SetLimit(4 * workload.OpenersMax)
 	for i := range p.Sessions {
 		g.Go(func() error {
-			s, err := p.clients[i%len(p.clients)].Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("bench-%08x-%d", run, i), TTL: time.Hour, Node: o.Node})
+			s, err := p.clients[i%len(p.clients)].Open(
+				ctx,
+				baton.OpenOptions{ID: fmt.Sprintf("bench-%08x-%d", run, i), TTL: time.Hour, Node: o.Node},
+			)
 			if err != nil {
 				return err
 			}

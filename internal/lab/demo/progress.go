@@ -75,7 +75,15 @@ func (s *progress) drawBar(acked int, rate float64) {
 	full := int(part * width)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	fmt.Fprintf(s.w, "\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s", s.elapsed().Seconds(), strings.Repeat("=", full), strings.Repeat(" ", width-full), acked, rate)
+	fmt.Fprintf(
+		s.w,
+		"\r\x1b[K%6.1fs  [%s%s]  %d acknowledged, %.0f/s",
+		s.elapsed().Seconds(),
+		strings.Repeat("=", full),
+		strings.Repeat(" ", width-full),
+		acked,
+		rate,
+	)
 	s.bar = true
 }
 

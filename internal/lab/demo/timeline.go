@@ -39,6 +39,15 @@ func FindTimeline(all []admin.Failover, node string, killed time.Time) (t Timeli
 
 // String formats the timeline as one line.
 func (t Timeline) String() string {
-	return fmt.Sprintf("killed 0, suspected %s (%s), promises out %s, fenced %s, assigned %s, served %s",
-		FormatMicros(t.SuspectedUS), t.Why, FormatMicros(t.PromisesOutUS), FormatMicros(t.FencedUS), FormatMicros(t.AssignedUS), FormatMicros(t.ServedUS))
+	return fmt.Sprintf(
+		"killed 0, suspected %s (%s), promises out %s, fenced %s, assigned %s, served %s",
+		FormatMicros(
+			t.SuspectedUS,
+		),
+		t.Why,
+		FormatMicros(t.PromisesOutUS),
+		FormatMicros(t.FencedUS),
+		FormatMicros(t.AssignedUS),
+		FormatMicros(t.ServedUS),
+	)
 }

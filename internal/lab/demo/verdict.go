@@ -101,7 +101,10 @@ func (d *demo) readAllFinal(ctx context.Context, h *checker.History) []checker.F
 	var mu sync.Mutex
 	var out []checker.Final
 	for _, n := range d.cluster.Nodes {
-		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, RelayOnly: true, Network: singleAddrNetwork{n.User}})
+		c, err := baton.Dial(
+			ctx,
+			baton.ClientConfig{Addrs: []string{n.User}, PKI: d.cluster.PKI, RelayOnly: true, Network: singleAddrNetwork{n.User}},
+		)
 		if err != nil {
 			d.recordFailure("final reads through %s: %v", n.Name, err)
 			continue
@@ -144,7 +147,15 @@ func (d *demo) verifyCluster(ctx context.Context) admin.Verdict {
 	}
 	for _, s := range v.Hashes {
 		if s.Hash != v.Hashes[0].Hash || s.Index != v.Hashes[0].Index {
-			d.recordFailure("state hashes differ: %s has %s at %d, %s has %s at %d", s.Node, s.Hash, s.Index, v.Hashes[0].Node, v.Hashes[0].Hash, v.Hashes[0].Index)
+			d.recordFailure(
+				"state hashes differ: %s has %s at %d, %s has %s at %d",
+				s.Node,
+				s.Hash,
+				s.Index,
+				v.Hashes[0].Node,
+				v.Hashes[0].Hash,
+				v.Hashes[0].Index,
+			)
 		}
 	}
 	return v
@@ -206,5 +217,10 @@ func (d *demo) checkCoverage(out *Result, short bool) {
 	need(!d.Kill || out.Kills >= 2 && out.Stalls >= 1, "%d of 2 nodes were killed, %d of 1 stalled past failover", out.Kills, out.Stalls)
 	need(!d.Kill || out.LeaderPauses >= leaderPausesPerPhase, "%d of %d leaders were paused", out.LeaderPauses, leaderPausesPerPhase)
 	need(!d.Kill || out.Failovers >= 1, "no session failed over")
-	need(!d.RollingRestart || out.Rolled == localcluster.Size, "only %d of %d nodes were restarted gracefully", out.Rolled, localcluster.Size)
+	need(
+		!d.RollingRestart || out.Rolled == localcluster.Size,
+		"only %d of %d nodes were restarted gracefully",
+		out.Rolled,
+		localcluster.Size,
+	)
 }

@@ -45,7 +45,10 @@ func (l *ErrorLog) Write(b []byte) (int, error) {
 func (l *ErrorLog) add(source, text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.entries = append(l.entries[max(0, len(l.entries)+1-errorsKept):], errorEntry{time.Now(), source, strings.TrimSpace(text[:min(len(text), errorBytesMax)])})
+	l.entries = append(
+		l.entries[max(0, len(l.entries)+1-errorsKept):],
+		errorEntry{time.Now(), source, strings.TrimSpace(text[:min(len(text), errorBytesMax)])},
+	)
 }
 
 func (p *Page) showErrors(w http.ResponseWriter, _ *http.Request) {

@@ -97,7 +97,10 @@ func (p *Page) handler(addr string) http.Handler {
 		mux.Handle("GET "+AppPath, http.StripPrefix(AppPath, http.FileServerFS(app)))
 	}
 	if p.controls != nil {
-		mux.Handle("GET /dashboard/", refuseOtherSites(http.StripPrefix("/dashboard", dashboard.Handler(dashboard.API(p.admin, AdminTimeout)))))
+		mux.Handle(
+			"GET /dashboard/",
+			refuseOtherSites(http.StripPrefix("/dashboard", dashboard.Handler(dashboard.API(p.admin, AdminTimeout)))),
+		)
 		mux.Handle("GET /session", refuseOtherSites(http.HandlerFunc(p.showSession)))
 		mux.Handle("GET /errors", refuseOtherSites(http.HandlerFunc(p.showErrors)))
 		mux.HandleFunc("POST /app/{act}", p.handleAppAction)
@@ -239,7 +242,10 @@ func (p *Page) moveSession(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), AdminTimeout)
 	defer cancel()
 	writeActionResult(w, p.cluster.WithAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-		_, err := a.Migrate(ctx, admin.MigrateRequest{Session: r.PathValue("id"), To: r.PathValue("node"), Reason: "user_requested", By: "the page"})
+		_, err := a.Migrate(
+			ctx,
+			admin.MigrateRequest{Session: r.PathValue("id"), To: r.PathValue("node"), Reason: "user_requested", By: "the page"},
+		)
 		return err
 	}))
 }

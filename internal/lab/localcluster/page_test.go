@@ -66,7 +66,8 @@ func TestPage(t *testing.T) {
 
 func TestPageRefusesForeignHosts(t *testing.T) {
 	w := httptest.NewRecorder()
-	(&Page{cluster: &Cluster{}}).handler("127.0.0.1:7402").ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://rebound.example:7402/", nil))
+	(&Page{cluster: &Cluster{}}).handler("127.0.0.1:7402").
+		ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://rebound.example:7402/", nil))
 	if w.Code != http.StatusForbidden {
 		t.Errorf("status %d", w.Code)
 	}
@@ -80,9 +81,11 @@ func TestPageRefusesOtherSites(t *testing.T) {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, "http://127.0.0.1:7402"+path, nil)
 			r.Header.Set("Sec-Fetch-Site", site)
 			page.ServeHTTP(w, r)
-			if path == "/" && (!strings.Contains(w.Body.String(), "dev.js") || w.Header().Get("Content-Security-Policy") != "frame-ancestors 'none'") {
+			if path == "/" &&
+				(!strings.Contains(w.Body.String(), "dev.js") || w.Header().Get("Content-Security-Policy") != "frame-ancestors 'none'") {
 				t.Errorf("a link to the page gives %v %s", w.Header(), w.Body)
-			} else if path != "/" && w.Code != http.StatusForbidden {
+			} else if path != "/" &&
+				w.Code != http.StatusForbidden {
 				t.Errorf("%s, %s: status %d", route, site, w.Code)
 			}
 		}

@@ -40,7 +40,10 @@ func readSession(ctx context.Context, a *admin.Client, id string) (out pageSessi
 	}
 	out = pageSession{Keys: content.Keys, Collections: []admin.ItemPage{}, Failures: info.Contents.Failures}
 	for _, c := range info.Contents.Collections {
-		page, err := a.ReadItems(ctx, admin.ItemsRequest{ID: id, Collection: c.Name, Reverse: c.Kind == admin.KindList, Limit: itemsShown, By: "the page"})
+		page, err := a.ReadItems(
+			ctx,
+			admin.ItemsRequest{ID: id, Collection: c.Name, Reverse: c.Kind == admin.KindList, Limit: itemsShown, By: "the page"},
+		)
 		if err != nil {
 			return out, err
 		}

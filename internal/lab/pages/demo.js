@@ -17,10 +17,18 @@ const $ = id => document.getElementById(id)
 const colour = name => `--node: var(--${name}, var(--dim))`
 const pause = ms => new Promise(done => setTimeout(done, ms))
 const near = ['localhost', '127.0.0.1', '[::1]'].includes(location.hostname)
-let cluster, client, mine, words = 0, moves = 0, longest = 0, wrong = 0
+let cluster,
+  client,
+  mine,
+  words = 0,
+  moves = 0,
+  longest = 0,
+  wrong = 0
 
 function note(text) {
-  const li = document.createElement('li'), time = document.createElement('time'), span = document.createElement('span')
+  const li = document.createElement('li'),
+    time = document.createElement('time'),
+    span = document.createElement('span')
   time.textContent = new Date().toLocaleTimeString([], { hour12: false })
   span.textContent = text
   li.append(time, span)
@@ -30,7 +38,8 @@ function note(text) {
 
 // ---- The nodes
 
-const cards = new Map(), dots = new Map()
+const cards = new Map(),
+  dots = new Map()
 
 function card(name) {
   if (cards.has(name)) return cards.get(name)
@@ -41,8 +50,15 @@ function card(name) {
     const act = e.target.dataset?.act
     if (!act) return
     e.target.disabled = true
-    const r = await fetch(act === 'move' ? `/sessions/${encodeURIComponent(mine.id)}/move/${name}` : `/nodes/${name}/${act}`, { method: 'POST' })
-    note(r.ok ? `${name}: ${{ move: 'your session moves here', drain: 'is drained', undrain: 'takes sessions again', restart: 'starts', kill: 'was killed' }[act]}` : `${name}: ${await r.text()}`)
+    const r = await fetch(
+      act === 'move' ? `/sessions/${encodeURIComponent(mine.id)}/move/${name}` : `/nodes/${name}/${act}`,
+      { method: 'POST' },
+    )
+    note(
+      r.ok
+        ? `${name}: ${{ move: 'your session moves here', drain: 'is drained', undrain: 'takes sessions again', restart: 'starts', kill: 'was killed' }[act]}`
+        : `${name}: ${await r.text()}`,
+    )
     await show()
   }
   $('nodes').append(el)
@@ -51,7 +67,9 @@ function card(name) {
 }
 
 function showNode(n) {
-  const el = card(n.name), down = n.state === 'down', badge = el.querySelector('.badge')
+  const el = card(n.name),
+    down = n.state === 'down',
+    badge = el.querySelector('.badge')
   el.classList.toggle('down', down)
   el.classList.toggle('mine', mine?.state.is === 'live' && mine.state.node === n.name)
   badge.textContent = n.leader ? n.state + ', leader' : n.state
@@ -65,7 +83,8 @@ function showNode(n) {
     return b
   }
   set('move', 'Move me', n.state === 'active' && mine?.state.is === 'live' && mine.state.node !== n.name)
-  set('drain', n.state === 'draining' ? 'Undrain' : 'Drain', !down && n.state !== 'starting').dataset.act = n.state === 'draining' ? 'undrain' : 'drain'
+  set('drain', n.state === 'draining' ? 'Undrain' : 'Drain', !down && n.state !== 'starting').dataset.act =
+    n.state === 'draining' ? 'undrain' : 'drain'
   set('restart', down ? 'Start' : 'Restart', true)
   set('kill', 'Kill', !down)
 }
@@ -92,7 +111,10 @@ function showSessions(sessions) {
     home[id === mine?.id ? 'prepend' : 'append'](dot)
     const to = dot.getBoundingClientRect()
     if (from.width && !matchMedia('(prefers-reduced-motion: reduce)').matches) {
-      dot.animate([{ transform: `translate(${from.x - to.x}px, ${from.y - to.y}px)` }, {}], { duration: 500, easing: 'ease-out' })
+      dot.animate([{ transform: `translate(${from.x - to.x}px, ${from.y - to.y}px)` }, {}], {
+        duration: 500,
+        easing: 'ease-out',
+      })
     }
   }
 }
@@ -102,8 +124,11 @@ async function show() {
     cluster = await (await fetch('/cluster')).json()
     cluster.nodes.forEach(showNode)
     if (!cluster.error) showSessions(cluster.sessions)
-    $('lead').textContent = cluster.error ? 'Too few nodes run for a majority. Start one: nothing is lost.'
-      : cluster.controls ? 'Your session lives on one of these three nodes. Take the node away from it.' : 'Sessions are moved, nodes drained, killed and restarted. Watch yours.'
+    $('lead').textContent = cluster.error
+      ? 'Too few nodes run for a majority. Start one: nothing is lost.'
+      : cluster.controls
+        ? 'Your session lives on one of these three nodes. Take the node away from it.'
+        : 'Sessions are moved, nodes drained, killed and restarted. Watch yours.'
   } catch {
     $('lead').textContent = 'The program that runs the nodes has ended.'
   }
@@ -116,7 +141,9 @@ function showState(s) {
   $('state').classList.toggle('bad', s.is !== 'live')
   if (s.is === 'live') {
     $('moves').textContent = ++moves
-    note(`your session ${s.planned ? 'moved to' : 'was recovered by'} ${s.node}, ${s.pauseMs < 1 ? 'without a pause' : `after ${s.pauseMs.toFixed(0)} ms`}`)
+    note(
+      `your session ${s.planned ? 'moved to' : 'was recovered by'} ${s.node}, ${s.pauseMs < 1 ? 'without a pause' : `after ${s.pauseMs.toFixed(0)} ms`}`,
+    )
   } else if (s.is === 'ended') note('your session ended: ' + s.error.message)
 }
 
@@ -125,7 +152,9 @@ async function openSession() {
     const again = client.resume(sessionStorage.baton)
     await again.attach()
     return again
-  } catch { /* there is none, or it is over, or of another cluster */ }
+  } catch {
+    /* there is none, or it is over, or of another cluster */
+  }
   return client.open({ ttlSeconds: 600, disposable: true })
 }
 
@@ -163,7 +192,13 @@ async function run() {
 $('more').onclick = async () => {
   $('more').disabled = true
   const more = await Promise.all(Array.from({ length: 10 }, () => client.open({ ttlSeconds: 30, disposable: true })))
-  for (const s of more) (async () => { for (;;) { await s.incr('n'); await pause(1000) } })().catch(() => {})
+  for (const s of more)
+    (async () => {
+      for (;;) {
+        await s.incr('n')
+        await pause(1000)
+      }
+    })().catch(() => {})
   note('10 sessions more, each with one call a second')
   $('more').disabled = false
   show()

@@ -69,7 +69,13 @@ func CopySDK(ctx context.Context, dir, clone string) error {
 	cmd := exec.CommandContext(ctx, "make", "-s", "-C", dir, "update-baton")
 	cmd.Env = append(os.Environ(), "CLONE="+clone) // make would interpret the path in an argument
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("%scannot copy Baton's package into the project (%w): when you have fixed that, run `make -C %q update-baton CLONE=%q`", out, err, dir, clone)
+		return fmt.Errorf(
+			"%scannot copy Baton's package into the project (%w): when you have fixed that, run `make -C %q update-baton CLONE=%q`",
+			out,
+			err,
+			dir,
+			clone,
+		)
 	}
 	return nil
 }

@@ -68,7 +68,10 @@ func (v *Survivors) Open(ctx context.Context, n int, place func(i int) string) e
 	g.SetLimit(4 * OpenersMax)
 	for i := range n {
 		g.Go(func() error {
-			s, err := v.Clients[i%len(v.Clients)].Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("survivor-%s-%d", run, i), TTL: time.Hour, Node: place(i)})
+			s, err := v.Clients[i%len(v.Clients)].Open(
+				ctx,
+				baton.OpenOptions{ID: fmt.Sprintf("survivor-%s-%d", run, i), TTL: time.Hour, Node: place(i)},
+			)
 			if err != nil {
 				return err
 			}

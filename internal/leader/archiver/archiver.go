@@ -71,8 +71,14 @@ type Archiver struct {
 // New returns an Archiver. It starts no goroutine: see Lead and Probe.
 func New(cfg Config) *Archiver {
 	return &Archiver{
-		cfg: &cfg, backlog: &backlog{log: cfg.Log}, prober: &prober{cfg: &cfg, to: newConnection(&cfg, "this node could not write backups if it were the leader")},
-		segments: newConnection(&cfg, "the log is not being backed up"), bases: newConnection(&cfg, "a base of the backup was not written, or old files were not deleted"),
+		cfg:     &cfg,
+		backlog: &backlog{log: cfg.Log},
+		prober:  &prober{cfg: &cfg, to: newConnection(&cfg, "this node could not write backups if it were the leader")},
+		segments: newConnection(
+			&cfg,
+			"the log is not being backed up",
+		),
+		bases: newConnection(&cfg, "a base of the backup was not written, or old files were not deleted"),
 	}
 }
 
@@ -97,7 +103,12 @@ func (a *Archiver) Status() admin.BackupStatus {
 	if v.progress == nil {
 		return admin.BackupStatus{}
 	}
-	chain := admin.ChainStatus{Cell: v.chain.Cell, Name: v.chain.String(), Index: v.progress.GetIndex(), Time: archive.TimeOf(v.progress.GetUnixUs())}
+	chain := admin.ChainStatus{
+		Cell:  v.chain.Cell,
+		Name:  v.chain.String(),
+		Index: v.progress.GetIndex(),
+		Time:  archive.TimeOf(v.progress.GetUnixUs()),
+	}
 	status := admin.BackupStatus{
 		Target: v.policy.GetTarget(), EveryUS: int64(v.policy.GetIntervalUs()), Encrypted: len(v.policy.GetKeys()) > 0,
 		Continuous: true, RetainUS: int64(v.policy.GetRetainUs()), Last: chain.Time, Gaps: v.progress.GetGaps(),

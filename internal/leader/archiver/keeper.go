@@ -121,7 +121,11 @@ func (k *keeper) removeExpired(ctx context.Context, v view, chain *archive.Chain
 		return nil
 	}
 	for _, f := range chain.Expired(archive.TimeOf(v.nowUS - int64(v.policy.GetRetainUs()))) {
-		if err := k.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return t.Remove(ctx, f.Name()) }); err != nil {
+		if err := k.to.call(
+			ctx,
+			v.policy,
+			func(ctx context.Context, t backup.Target) error { return t.Remove(ctx, f.Name()) },
+		); err != nil {
 			return err
 		}
 	}

@@ -125,7 +125,12 @@ func (s *shipper) upload(ctx context.Context, v view, segment *fsm.Segment) erro
 	if err := keys.Encrypt(&content, segment.Write); err != nil {
 		return err
 	}
-	file := archive.File{Chain: v.chain, First: segment.Begin.GetFirst(), Last: segment.End.GetLast(), Time: archive.TimeOf(s.endTimeUS(v, segment))}
+	file := archive.File{
+		Chain: v.chain,
+		First: segment.Begin.GetFirst(),
+		Last:  segment.End.GetLast(),
+		Time:  archive.TimeOf(s.endTimeUS(v, segment)),
+	}
 	file.Sum, file.HasSum = v.sum, file.Last == v.index || !v.hasCells
 	if err := s.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
 		err := s.to.put(ctx, t, file.Name(), bytes.NewReader(content.Bytes()))

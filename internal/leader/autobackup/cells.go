@@ -78,7 +78,11 @@ func (s *Scheduler) reportMissingCells(sets []backup.Set, cells []string, now ti
 		if len(missing) == 0 || now.Sub(at) < min(s.cfg.Every, s.cfg.Timeout) {
 			continue
 		}
-		s.incomplete = fmt.Sprintf("the backup of %s lacks the cells %s: they must run, and write to the same target", at.Format(time.RFC3339), strings.Join(missing, ", "))
+		s.incomplete = fmt.Sprintf(
+			"the backup of %s lacks the cells %s: they must run, and write to the same target",
+			at.Format(time.RFC3339),
+			strings.Join(missing, ", "),
+		)
 		if at.After(s.reported) {
 			s.reported = at
 			s.updateStatus(func(st *admin.BackupStatus) { st.Failures++ })
@@ -93,7 +97,10 @@ func (s *Scheduler) reportMissingCells(sets []backup.Set, cells []string, now ti
 func (s *Scheduler) oldFilesOfCell(list []backup.Info, written backup.Info, cells []string) []backup.Info {
 	isFirst, complete := written.Cell == wire.FirstCellName, newestComplete(list)
 	isOwn := func(b backup.Info) bool { return b.Cell == written.Cell || b.Cell == "" && isFirst }
-	own := append(slices.DeleteFunc(slices.Clone(list), func(b backup.Info) bool { return !isOwn(b) || !b.Time.Before(written.Time) }), written)
+	own := append(
+		slices.DeleteFunc(slices.Clone(list), func(b backup.Info) bool { return !isOwn(b) || !b.Time.Before(written.Time) }),
+		written,
+	)
 	if s.cfg.Keep < 0 || len(own) <= s.cfg.Keep {
 		return nil
 	}

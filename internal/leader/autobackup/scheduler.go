@@ -233,7 +233,17 @@ func (s *Scheduler) writeBackup(ctx context.Context, info backup.Info) (backup.I
 	if err := s.callTarget(ctx, func() error { return s.cfg.Target.Put(ctx, info.Name(), io.TeeReader(content, sink)) }); err != nil {
 		return backup.Info{}, fmt.Errorf("cannot write to %v: %w", s.cfg.Target, err)
 	}
-	s.cfg.Log.Info("wrote a backup", "target", s.cfg.Target.String(), "name", info.Name(), "bytes", int64(size), "took", s.cfg.Clock.Now()-began)
+	s.cfg.Log.Info(
+		"wrote a backup",
+		"target",
+		s.cfg.Target.String(),
+		"name",
+		info.Name(),
+		"bytes",
+		int64(size),
+		"took",
+		s.cfg.Clock.Now()-began,
+	)
 	return info, nil
 }
 

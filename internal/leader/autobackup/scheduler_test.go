@@ -234,7 +234,8 @@ func TestCellsWriteSets(t *testing.T) {
 
 		stopFirst()
 		expectSets(330, "0s 1 false, 1h0m0s 1 false, 1h0m10s 2 true, 3h0m0s 1 false, 4h0m0s 1 false, 5h0m0s 1 false")
-		if st := b.Status(); !strings.Contains(st.Error, "lacks the cells first") || st.Failures != 4 || !st.Last.Equal(f.timeOf(60).Add(setStep)) {
+		if st := b.Status(); !strings.Contains(st.Error, "lacks the cells first") || st.Failures != 4 ||
+			!st.Last.Equal(f.timeOf(60).Add(setStep)) {
 			t.Fatalf("status without the first cell: %+v", st)
 		}
 		f.lead(first)

@@ -40,7 +40,14 @@ func Call[Req, Resp any](ctx context.Context, c *Client, cell uint32, m peer.Met
 // Try sends a user's request to one node of a cell, once. wait is how long the method may delay its response on purpose.
 // If the node fails, Try returns RETRY, the request may still take effect, and later requests go to another node.
 // While the cell is down, or this cell is recovering, it returns RETRY at once.
-func Try[Req, Resp any](ctx context.Context, c *Client, cell uint32, m peer.Method[Req, Resp], wait time.Duration, req Req) (resp Resp, err error) {
+func Try[Req, Resp any](
+	ctx context.Context,
+	c *Client,
+	cell uint32,
+	m peer.Method[Req, Resp],
+	wait time.Duration,
+	req Req,
+) (resp Resp, err error) {
 	if err := c.checkServing(); err != nil {
 		return resp, err
 	}
@@ -61,7 +68,15 @@ func Try[Req, Resp any](ctx context.Context, c *Client, cell uint32, m peer.Meth
 	return resp, c.errUnavailable(cell, err)
 }
 
-func callNode[Req, Resp any](ctx context.Context, c *Client, cell uint32, addr string, timeout time.Duration, m peer.Method[Req, Resp], req Req) (Resp, error) {
+func callNode[Req, Resp any](
+	ctx context.Context,
+	c *Client,
+	cell uint32,
+	addr string,
+	timeout time.Duration,
+	m peer.Method[Req, Resp],
+	req Req,
+) (Resp, error) {
 	var envelope *wire.CellCall
 	c.read(func(cells store.Cells) { envelope = newEnvelope(cells, cell) })
 	ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -83,12 +98,22 @@ var errNoAddress = wire.Errorf(wire.Code_UNAVAILABLE, "the roster has no address
 
 // errUnavailable returns the error of a call to a cell whose last node has failed with cause.
 func (c *Client) errUnavailable(cell uint32, cause error) error {
-	return wire.Errorf(wire.Code_RETRY, "cell %s is unavailable (%s): retry", c.Name(cell), strings.TrimSuffix(wire.AsError(cause).Message, ": retry"))
+	return wire.Errorf(
+		wire.Code_RETRY,
+		"cell %s is unavailable (%s): retry",
+		c.Name(cell),
+		strings.TrimSuffix(wire.AsError(cause).Message, ": retry"),
+	)
 }
 
 // newEnvelope addresses a call to a cell, with the recovery numbers that checkEnvelope compares.
 func newEnvelope(cells store.Cells, cell uint32) *wire.CellCall {
-	return &wire.CellCall{Cell: cell, RecoveredUs: cells.RecoveredUS(cell), From: cells.ID(), FromRecoveredUs: cells.RecoveredUS(cells.ID())}
+	return &wire.CellCall{
+		Cell:            cell,
+		RecoveredUs:     cells.RecoveredUS(cell),
+		From:            cells.ID(),
+		FromRecoveredUs: cells.RecoveredUS(cells.ID()),
+	}
 }
 
 // checkEnvelope returns an error unless this node's cell may serve a call.
@@ -97,8 +122,12 @@ func checkEnvelope(cells store.Cells, call *wire.CellCall, duringRecovery bool) 
 	case !cells.Enabled() || own != call.GetCell() || cells.RecoveredUS(own) < call.GetRecoveredUs():
 		return errOtherCell(call.GetCell())
 	case call.GetFromRecoveredUs() < known:
-		return wire.Errorf(wire.Code_NOT_AUTHORISED, "the calling node's cell has been recovered from another log: remove the node's data directory, "+
-			"or, if this recovery is the later one, repeat it with an --epoch-floor above %d", known)
+		return wire.Errorf(
+			wire.Code_NOT_AUTHORISED,
+			"the calling node's cell has been recovered from another log: remove the node's data directory, "+
+				"or, if this recovery is the later one, repeat it with an --epoch-floor above %d",
+			known,
+		)
 	case cells.Recovering() && call.GetFrom() != own && !duringRecovery:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "it is recovering")
 	}

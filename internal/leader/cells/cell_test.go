@@ -50,11 +50,19 @@ type testNode struct {
 // newCells returns a cluster of two cells of the given size that know each other. The first cell has all slots.
 func newCells(t *testing.T, size int) (first, second *testCell) {
 	first, second = newCell(t), newCell(t)
-	first.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}}})
+	first.must(
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}},
+		},
+	)
 	added := first.must(&wire.Command{Kind: &wire.Command_AddCell{AddCell: &wire.AddCell{Name: "second", LogId: []byte("2")}}})
 	second.id = added.GetCell()
 	second.must(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: second.id, Name: "second", LogId: []byte("2"), Epochs: added.GetEpoch()},
+		ClusterId: []byte(
+			"c",
+		),
+		FeatureLevel: wire.FeatureLevel,
+		Cell:         &wire.NewCell{Id: second.id, Name: "second", LogId: []byte("2"), Epochs: added.GetEpoch()},
 	}}})
 	network := pipeNetwork{nodes: map[string]*testNode{}}
 	for range size {
@@ -92,14 +100,28 @@ func (c *testCell) record() (r *wire.CellRecord) {
 func (c *testCell) addNode(network pipeNetwork) {
 	id := fmt.Sprintf("c%dn%d", c.id, len(c.nodes))
 	endpoint := &wire.Endpoint{Host: id, UserPort: 1, MgmtPort: 2}
-	res := c.must(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: id, Name: id, Nonce: []byte(rand.Text()), Endpoint: endpoint}}})
+	res := c.must(
+		&wire.Command{
+			Kind: &wire.Command_RegisterWorker{
+				RegisterWorker: &wire.RegisterWorker{Id: id, Name: id, Nonce: []byte(rand.Text()), Endpoint: endpoint},
+			},
+		},
+	)
 	services := peer.NewServices()
 	n := &testNode{cell: c, owner: &wire.Owner{Worker: id, Incarnation: res.GetEpoch()}, addr: endpoint.MgmtAddr()}
 	n.peers = peer.New(peer.Config{Self: id, Services: services, Network: network, TLS: &tls.Config{}})
 	n.serves.Store(true)
 	n.Client = NewClient(Config{
-		Self: id, Log: nodeLog{n}, View: c.View, Peers: n.peers, Services: services, Clock: bubbleClock{began: c.began}, Logger: slog.New(slog.DiscardHandler),
-		CheckReady: n.checkReady, Serves: n.serves.Load, SpareBytes: func(context.Context) uint64 { return 1<<40 - c.takenBytes.Load() },
+		Self:       id,
+		Log:        nodeLog{n},
+		View:       c.View,
+		Peers:      n.peers,
+		Services:   services,
+		Clock:      bubbleClock{began: c.began},
+		Logger:     slog.New(slog.DiscardHandler),
+		CheckReady: n.checkReady,
+		Serves:     n.serves.Load,
+		SpareBytes: func(context.Context) uint64 { return 1<<40 - c.takenBytes.Load() },
 	})
 	MethodLocate.Register(services, func(context.Context, *wire.LocateReq) (*wire.LocateResp, error) {
 		return &wire.LocateResp{Location: &wire.Location{Owner: n.owner}}, nil

@@ -21,7 +21,11 @@ import (
 // hopsMax bounds the cells that Follow tries: a stale home, a handoff's source and its target, and one more.
 const hopsMax = 4
 
-var methodPropose = peer.Method[*wire.ProposeReq, *wire.ProposeResp]{Name: "cell.propose", ServedBy: peer.LeaderOfCell, DuringRecovery: true}
+var methodPropose = peer.Method[*wire.ProposeReq, *wire.ProposeResp]{
+	Name:           "cell.propose",
+	ServedBy:       peer.LeaderOfCell,
+	DuringRecovery: true,
+}
 
 // Log is this cell's Raft group.
 type Log interface {

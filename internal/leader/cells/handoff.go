@@ -91,7 +91,11 @@ func (h *handoff) advance(ctx context.Context) error {
 	if err := h.checkTarget(ctx); err != nil { // ceded slots open no session, so they must not wait for the target
 		return err
 	}
-	_, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_CedeSlots{CedeSlots: &wire.CedeSlots{Handoff: h.id}}})
+	_, err := h.client.commit(
+		ctx,
+		h.id.GetSource(),
+		&wire.Command{Kind: &wire.Command_CedeSlots{CedeSlots: &wire.CedeSlots{Handoff: h.id}}},
+	)
 	if wire.CodeOf(err) == wire.Code_SESSIONS_LEFT {
 		return nil // a session was opened meanwhile
 	}
@@ -103,7 +107,11 @@ func (h *handoff) checkTarget(ctx context.Context) error {
 	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
 		return err
 	}
-	if _, err := h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}}); err != nil {
+	if _, err := h.client.commit(
+		ctx,
+		h.id.GetTarget(),
+		&wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}},
+	); err != nil {
 		return h.explainRefusal(h.id, err)
 	}
 	return h.importAll(ctx)
@@ -114,7 +122,11 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	var recovered bool
 	h.client.read(func(cells store.Cells) { recovered = cells.RecoveredUS(h.id.GetTarget()) != 0 })
 	if recovered { // the target may have lost its ExpectSlots; otherwise it refuses this one
-		_, _ = h.client.commit(ctx, h.id.GetTarget(), &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}})
+		_, _ = h.client.commit(
+			ctx,
+			h.id.GetTarget(),
+			&wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}},
+		)
 	}
 	err := h.importAll(ctx)
 	if err == nil {
@@ -134,11 +146,25 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
 		return err
 	}
-	if _, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_ForgetSlots{ForgetSlots: &wire.ForgetSlots{Handoff: h.id}}}); err != nil {
+	if _, err := h.client.commit(
+		ctx,
+		h.id.GetSource(),
+		&wire.Command{Kind: &wire.Command_ForgetSlots{ForgetSlots: &wire.ForgetSlots{Handoff: h.id}}},
+	); err != nil {
 		return err
 	}
 	h.handoffs.Add(1)
-	h.client.cfg.Logger.Info("slots have moved to another cell", "cell", h.client.Name(h.id.GetTarget()), "first", h.id.GetFirst(), "count", h.id.GetCount(), "sessions", ceded.GetExported())
+	h.client.cfg.Logger.Info(
+		"slots have moved to another cell",
+		"cell",
+		h.client.Name(h.id.GetTarget()),
+		"first",
+		h.id.GetFirst(),
+		"count",
+		h.id.GetCount(),
+		"sessions",
+		ceded.GetExported(),
+	)
 	return nil
 }
 
@@ -200,7 +226,8 @@ func (h *handoff) exportSessions(ctx context.Context, left int) error {
 		handoff: h, term: term, ctx: ctx, stop: stop, slots: make(chan struct{}, movesMax), idle: map[string]*idleBatch{},
 		final: h.finalAt != 0 && clock.Now() >= h.finalAt, blocked: h.isBlocked(),
 	}
-	if h.passes++; !p.blocked && (p.final || h.passes > 1 && left <= holdAtMost && !h.overdue && !h.copying && h.worstFailure(stuckFailures) == nil) {
+	if h.passes++; !p.blocked &&
+		(p.final || h.passes > 1 && left <= holdAtMost && !h.overdue && !h.copying && h.worstFailure(stuckFailures) == nil) {
 		hold := &wire.OfferSlots{Handoff: h.id, HoldUs: uint64(holdFor.Microseconds())}
 		if _, err := h.client.commit(ctx, h.id.GetSource(), &wire.Command{Kind: &wire.Command_OfferSlots{OfferSlots: hold}}); err != nil {
 			return err

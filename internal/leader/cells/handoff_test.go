@@ -38,7 +38,13 @@ func TestHandoff(t *testing.T) {
 				second.Inject(memlog.Any, tc.fault())
 				second.lead()
 				stop := first.lead()
-				first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
+				first.must(
+					&wire.Command{
+						Kind: &wire.Command_SetCellState{
+							SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE},
+						},
+					},
+				)
 				for second.record().SlotCount() < wire.Slots/2 || first.record().GetOutgoing() != nil {
 					time.Sleep(300 * time.Millisecond)
 					if time.Since(first.began) > 10*time.Minute {
@@ -54,7 +60,13 @@ func TestHandoff(t *testing.T) {
 				}
 				for _, id := range ids {
 					if stays := wire.SlotOf(id) < wire.Slots/2; first.has(id) != stays || second.has(id) == stays {
-						t.Errorf("%s of slot %d: in the first cell %t, in the second %t", id, wire.SlotOf(id), first.has(id), second.has(id))
+						t.Errorf(
+							"%s of slot %d: in the first cell %t, in the second %t",
+							id,
+							wire.SlotOf(id),
+							first.has(id),
+							second.has(id),
+						)
 					}
 				}
 			})
@@ -95,7 +107,13 @@ func TestHandoffOfALargeSession(t *testing.T) {
 		})
 		second.lead()
 		first.lead()
-		first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
+		first.must(
+			&wire.Command{
+				Kind: &wire.Command_SetCellState{
+					SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE},
+				},
+			},
+		)
 		for !second.has(id) {
 			time.Sleep(time.Second)
 			if time.Since(first.began) > 10*time.Minute {
@@ -140,7 +158,13 @@ func (c *testCell) has(session string) (found bool) {
 func TestNewCellIsAwaitedAfterAHandoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		first, second := newCells(t, 1)
-		first.must(&wire.Command{Kind: &wire.Command_SetCellState{SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE}}})
+		first.must(
+			&wire.Command{
+				Kind: &wire.Command_SetCellState{
+					SetCellState: &wire.SetCellState{Cell: second.id, State: wire.CellState_CELL_STATE_ACTIVE},
+				},
+			},
+		)
 		first.lead()
 		synctest.Wait()
 		second.lead()
@@ -151,7 +175,12 @@ func TestNewCellIsAwaitedAfterAHandoff(t *testing.T) {
 		var known uint64
 		second.View(func(st *store.Reader) { known = st.Cells().Record(first.id).GetVersion() })
 		if second.record().SlotCount() == 0 || known < version {
-			t.Errorf("the second cell has %d slots, and version %d of the first cell's record instead of %d", second.record().SlotCount(), known, version)
+			t.Errorf(
+				"the second cell has %d slots, and version %d of the first cell's record instead of %d",
+				second.record().SlotCount(),
+				known,
+				version,
+			)
 		}
 	})
 }

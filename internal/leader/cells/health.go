@@ -226,7 +226,11 @@ func (h *Health) markDown(cell uint32, s *suspicion) {
 }
 
 func (h *Health) errDown(cell uint32) error {
-	return wire.Errorf(wire.Code_RETRY, "cell %s, which has the session, is unavailable: retry later; a call may still take effect", h.cfg.nameOf(cell))
+	return wire.Errorf(
+		wire.Code_RETRY,
+		"cell %s, which has the session, is unavailable: retry later; a call may still take effect",
+		h.cfg.nameOf(cell),
+	)
 }
 
 // FindNode returns the management address of a cell's leader, or else of any of its nodes that responds. It returns RETRY
@@ -234,7 +238,11 @@ func (h *Health) errDown(cell uint32) error {
 func (h *Health) FindNode(ctx context.Context, cell uint32) (addr string, leads bool, err error) {
 	if addr, leads = h.pingAll(ctx, cell, FindTimeout, func(p pong) bool { return p.Leads }); addr == "" {
 		h.suspect(cell)
-		return "", false, wire.Errorf(wire.Code_RETRY, "cell %s is unavailable, because none of its nodes responds: retry", h.cfg.nameOf(cell))
+		return "", false, wire.Errorf(
+			wire.Code_RETRY,
+			"cell %s is unavailable, because none of its nodes responds: retry",
+			h.cfg.nameOf(cell),
+		)
 	}
 	return addr, leads, nil
 }

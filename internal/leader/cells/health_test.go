@@ -32,7 +32,8 @@ func TestOneFailedRequestWarnsAllUsers(t *testing.T) {
 		_, _, lookup := n.locate(ctx, second)
 		_, try := Try(ctx, n.Client, second.id, MethodLocate, time.Minute, &wire.LocateReq{})
 		<-n.health.Watch(ctx, second.id).Done()
-		if wire.CodeOf(lookup) != wire.Code_RETRY || wire.CodeOf(try) != wire.Code_RETRY || n.Responds(ctx, second.id) || time.Since(began) != 0 {
+		if wire.CodeOf(lookup) != wire.Code_RETRY || wire.CodeOf(try) != wire.Code_RETRY || n.Responds(ctx, second.id) ||
+			time.Since(began) != 0 {
 			t.Fatalf("a cell that is down took %v to fail with %v and %v", time.Since(began), lookup, try)
 		}
 

@@ -19,7 +19,11 @@ const pageBytes = 128 << 10
 var (
 	methodExport    = peer.Method[*wire.ExportReq, *wire.ExportResp]{Name: "cell.export", ServedBy: peer.LeaderOfCell}
 	methodMigration = peer.Method[*wire.MigrationReq, *wire.Migration]{Name: "cell.migration", ServedBy: peer.NodeOfCell}
-	methodMissing   = peer.Method[*wire.MissingImports, *wire.MissingImports]{Name: "cell.missing", ServedBy: peer.LeaderOfCell, DuringRecovery: true}
+	methodMissing   = peer.Method[*wire.MissingImports, *wire.MissingImports]{
+		Name:           "cell.missing",
+		ServedBy:       peer.LeaderOfCell,
+		DuringRecovery: true,
+	}
 )
 
 // importPages collects the content of ImportSessions commands, and commits them one after the other.

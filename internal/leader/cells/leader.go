@@ -24,7 +24,13 @@ type Leader struct {
 func NewLeader(c *Client, director Director, tasks Tasks) *Leader {
 	e := newExchange(c)
 	m, settings := newMover(c, e, director, tasks), newSettingsCopier(c)
-	return &Leader{exchange: e, mover: m, reconciler: newReconciler(m, settings), courier: &courier{client: c, wake: newSignal()}, settings: settings}
+	return &Leader{
+		exchange:   e,
+		mover:      m,
+		reconciler: newReconciler(m, settings),
+		courier:    &courier{client: c, wake: newSignal()},
+		settings:   settings,
+	}
 }
 
 // Run runs until ctx ends. Call it while this node leads.

@@ -171,7 +171,11 @@ func (m *mover) expect(ctx context.Context, h *wire.Handoff) error {
 func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 	switch code, name := wire.CodeOf(err), m.client.Name(h.GetTarget()); code {
 	case wire.Code_BUDGET_EXCEEDED:
-		return wire.Errorf(code, "cell %s has no room for the next slots: raise the byte budget or the disk budget with `baton limits`, or add a cell", name)
+		return wire.Errorf(
+			code,
+			"cell %s has no room for the next slots: raise the byte budget or the disk budget with `baton limits`, or add a cell",
+			name,
+		)
 	case wire.Code_UPGRADE_NOT_FINAL:
 		return wire.Errorf(code, "cell %s has a lower feature level: run `baton upgrade finalize`", name)
 	case wire.Code_CHANGE_MISMATCH:
@@ -184,7 +188,15 @@ func (m *mover) explainRefusal(h *wire.Handoff, err error) error {
 func (m *mover) offer(ctx context.Context, h *wire.Handoff) error {
 	_, err := m.client.commit(ctx, h.GetSource(), &wire.Command{Kind: &wire.Command_OfferSlots{OfferSlots: &wire.OfferSlots{Handoff: h}}})
 	if err == nil {
-		m.client.cfg.Logger.Info("slots begin to move to another cell", "cell", m.client.Name(h.GetTarget()), "first", h.GetFirst(), "count", h.GetCount())
+		m.client.cfg.Logger.Info(
+			"slots begin to move to another cell",
+			"cell",
+			m.client.Name(h.GetTarget()),
+			"first",
+			h.GetFirst(),
+			"count",
+			h.GetCount(),
+		)
 	}
 	return err
 }

@@ -72,10 +72,18 @@ func TestHandoffOfAnUnreadableSession(t *testing.T) {
 		first, second := newCells(t, 1)
 		register := func(version uint32) {
 			n := first.nodes[0]
-			first.must(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: n.owner.Worker, Incarnation: n.owner.Incarnation}}})
+			first.must(
+				&wire.Command{
+					Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: n.owner.Worker, Incarnation: n.owner.Incarnation}},
+				},
+			)
 			res := first.must(&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{
-				Id: n.owner.Worker, Name: n.owner.Worker, Nonce: []byte{byte(version)}, Predecessor: n.owner.Incarnation, StateVersion: version,
-				Endpoint: &wire.Endpoint{Host: n.owner.Worker, UserPort: 1, MgmtPort: 2},
+				Id:           n.owner.Worker,
+				Name:         n.owner.Worker,
+				Nonce:        []byte{byte(version)},
+				Predecessor:  n.owner.Incarnation,
+				StateVersion: version,
+				Endpoint:     &wire.Endpoint{Host: n.owner.Worker, UserPort: 1, MgmtPort: 2},
 			}}})
 			n.owner = &wire.Owner{Worker: n.owner.Worker, Incarnation: res.GetEpoch()}
 		}

@@ -100,14 +100,23 @@ func (p *pass) chooseTarget(sum *store.Summary) (*wire.Owner, error) {
 		candidates = migrate.Candidates(st.Cells().Record(p.id.GetTarget()).GetWorkers())
 		isUnreadable, hasAppHere = sum.StateVersion > st.NewestReadableVersion(), st.LacksApp(nil, sum.ID)
 	})
-	i, ok := migrate.Place(sum.ID+strconv.Itoa(p.failureOf(sum.ID).count), migrate.Suited(candidates, sum.ID, sum.StateVersion), migrate.PlacementFactor)
+	i, ok := migrate.Place(
+		sum.ID+strconv.Itoa(p.failureOf(sum.ID).count),
+		migrate.Suited(candidates, sum.ID, sum.StateVersion),
+		migrate.PlacementFactor,
+	)
 	switch {
 	case !sum.Valid && isUnreadable:
 		return nil, nil
 	case !sum.Valid && !sum.Asleep:
 		return nil, wire.Errorf(wire.Code_NO_OWNER, "it waits for an owner")
 	case !ok:
-		return nil, wire.Errorf(wire.Code_NO_TARGET, "cell %s has no active node that reads state version %d", p.client.Name(p.id.GetTarget()), sum.StateVersion)
+		return nil, wire.Errorf(
+			wire.Code_NO_TARGET,
+			"cell %s has no active node that reads state version %d",
+			p.client.Name(p.id.GetTarget()),
+			sum.StateVersion,
+		)
 	case hasAppHere && !candidates[i].Row.HasApp(sum.ID):
 		return nil, errNoApp(p.client.Name(p.id.GetTarget()), sum.ID)
 	}
@@ -116,7 +125,12 @@ func (p *pass) chooseTarget(sum *store.Summary) (*wire.Owner, error) {
 
 // errNoApp returns the error for a cell that has no app for some sessions.
 func errNoApp(cell, sessions string) error {
-	return wire.Errorf(wire.Code_NO_APP, "no app for %s is connected to cell %s: let the app reach the web ports (--web) of its nodes", sessions, cell)
+	return wire.Errorf(
+		wire.Code_NO_APP,
+		"no app for %s is connected to cell %s: let the app reach the web ports (--web) of its nodes",
+		sessions,
+		cell,
+	)
 }
 
 func (p *pass) requester() string { return "handoff to cell " + p.client.Name(p.id.GetTarget()) }
@@ -175,7 +189,11 @@ func (p *pass) exportIdle(b *idleBatch, ids []string) (notIdle []string, err err
 	if b.sessions[0].Valid {
 		return p.director.MoveIdle(ctx, b.sessions, b.targets, p.requester())
 	}
-	_, err = p.client.commit(ctx, p.id.GetSource(), &wire.Command{Kind: &wire.Command_ExportUnowned{ExportUnowned: &wire.ExportUnowned{Handoff: p.id, Sessions: ids}}})
+	_, err = p.client.commit(
+		ctx,
+		p.id.GetSource(),
+		&wire.Command{Kind: &wire.Command_ExportUnowned{ExportUnowned: &wire.ExportUnowned{Handoff: p.id, Sessions: ids}}},
+	)
 	return nil, err
 }
 
@@ -186,7 +204,13 @@ func (p *pass) startMove(session string, to *wire.Owner) {
 	case <-p.ctx.Done():
 		return
 	}
-	req := migrate.Request{Session: session, Target: to.GetWorker(), Reason: wire.Reason_REASON_LOAD_BALANCING, Deadline: moveTimeout, By: p.requester()}
+	req := migrate.Request{
+		Session:  session,
+		Target:   to.GetWorker(),
+		Reason:   wire.Reason_REASON_LOAD_BALANCING,
+		Deadline: moveTimeout,
+		By:       p.requester(),
+	}
 	f := p.failureOf(session)
 	if p.final {
 		req.Reason, req.Disconnect = wire.Reason_REASON_EMERGENCY, true

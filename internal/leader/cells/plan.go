@@ -46,7 +46,10 @@ func planHandoffs(cells store.Cells) (plans []*wire.Handoff) {
 		lacks[id] = shares[id] - other.SlotCount() + int(other.GetOutgoing().GetCount())
 		if lacks[id] > 0 && other.GetIncoming() == nil {
 			first, count := lastSlots(own.GetSlots(), uint32(min(excess, lacks[id], handoffSlotsMax)))
-			plans = append(plans, &wire.Handoff{Generation: own.GetGeneration() + 1, Source: own.GetId(), Target: id, First: first, Count: count})
+			plans = append(
+				plans,
+				&wire.Handoff{Generation: own.GetGeneration() + 1, Source: own.GetId(), Target: id, First: first, Count: count},
+			)
 		}
 	}
 	slices.SortStableFunc(plans, func(a, b *wire.Handoff) int { return lacks[b.GetTarget()] - lacks[a.GetTarget()] })

@@ -134,7 +134,10 @@ func (r reconciler) surveyAll(ctx context.Context, found []uint32, former *wire.
 		var list *wire.CellList
 		r.client.read(func(cells store.Cells) { list = cells.ListAfterRecovery(former) })
 		if list.HasRemoved(own) {
-			return nil, wire.Errorf(wire.Code_UNKNOWN_CELL, "it has been removed from the cluster: stop its nodes, and remove their data directories")
+			return nil, wire.Errorf(
+				wire.Code_UNKNOWN_CELL,
+				"it has been removed from the cluster: stop its nodes, and remove their data directories",
+			)
 		}
 		ids := slices.Clone(found)
 		for _, m := range list.GetMembers() {
@@ -147,8 +150,12 @@ func (r reconciler) surveyAll(ctx context.Context, found []uint32, former *wire.
 			cmd := &wire.ReconcileCell{Former: former}
 			for _, id := range ids {
 				if err := failures[id]; err != nil {
-					return nil, wire.Errorf(wire.Code_RETRY, "it needs cell %s, which must run or be restored too, and have a node in the roster or in --join: %s",
-						cmp.Or(list.Member(id).GetName(), r.client.Name(id)), wire.AsError(err).Message)
+					return nil, wire.Errorf(
+						wire.Code_RETRY,
+						"it needs cell %s, which must run or be restored too, and have a node in the roster or in --join: %s",
+						cmp.Or(list.Member(id).GetName(), r.client.Name(id)),
+						wire.AsError(err).Message,
+					)
 				}
 				cmd.Reports = append(cmd.Reports, responses[id].GetReport())
 			}
@@ -198,7 +205,10 @@ func (r reconciler) serveSurvey(ctx context.Context, req *wire.SurveyReq) (*wire
 		}
 		resp.Report = st.Cells().Report(req.GetFence().GetCell())
 		if after := req.GetRevocationsAfter(); after != nil {
-			resp.Revocations = slices.DeleteFunc(st.Revocations("", after.GetIdentity(), revocationsPage), func(v *wire.Revocation) bool { return v.GetSession() != "" })
+			resp.Revocations = slices.DeleteFunc(
+				st.Revocations("", after.GetIdentity(), revocationsPage),
+				func(v *wire.Revocation) bool { return v.GetSession() != "" },
+			)
 		}
 	})
 	if resp == nil {

@@ -23,8 +23,13 @@ func (c *Client) checkDisks(ctx context.Context, cmd *wire.ExpectSlots) error {
 	target := cmd.GetHandoff().GetTarget()
 	spare, err := Call(ctx, c, target, methodSpareBytes, struct{}{})
 	if err == nil && spare < cmd.GetDiskBytes() {
-		err = wire.Errorf(wire.Code_BUDGET_EXCEEDED, "the next slots have %d MB, but the disks of cell %s have room for %d MB: enlarge them",
-			cmd.GetDiskBytes()/1e6, c.Name(target), spare/1e6)
+		err = wire.Errorf(
+			wire.Code_BUDGET_EXCEEDED,
+			"the next slots have %d MB, but the disks of cell %s have room for %d MB: enlarge them",
+			cmd.GetDiskBytes()/1e6,
+			c.Name(target),
+			spare/1e6,
+		)
 	}
 	return err
 }

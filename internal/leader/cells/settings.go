@@ -18,7 +18,10 @@ const spreadTimeout = attemptTimeout + 2*time.Second
 var (
 	methodReadSettings  = peer.Method[*wire.Tick, *wire.CellRecord]{Name: "cell.read-settings", ServedBy: peer.LeaderOfCell}
 	methodAdoptSettings = peer.Method[*wire.CellRecord, *wire.Tick]{Name: "cell.adopt-settings", ServedBy: peer.LeaderOfCell}
-	methodRevocations   = peer.Method[*wire.RevocationRangesReq, *wire.CopyRoster]{Name: "cell.revocation-ranges", ServedBy: peer.LeaderOfCell}
+	methodRevocations   = peer.Method[*wire.RevocationRangesReq, *wire.CopyRoster]{
+		Name:     "cell.revocation-ranges",
+		ServedBy: peer.LeaderOfCell,
+	}
 )
 
 // SpreadSettings makes all other cells commit the first cell's present settings now, instead of in the background.
@@ -116,8 +119,14 @@ func (s *settingsCopier) serveRead(ctx context.Context, tick *wire.Tick) (r *wir
 func (s *settingsCopier) serveAdopt(ctx context.Context, first *wire.CellRecord) (*wire.Tick, error) {
 	// The second command has no ranges. It shuts out delayed ranges of an older version, which could otherwise lift a
 	// revocation after the comparison below. Its refusal means that they are shut out already.
-	results, err := s.client.Propose(ctx, s.client.ID(),
-		copyCommand(&wire.CopyRoster{Records: []*wire.CellRecord{first}}), copyCommand(&wire.CopyRoster{RevocationsVersion: first.GetVersion()}))
+	results, err := s.client.Propose(
+		ctx,
+		s.client.ID(),
+		copyCommand(
+			&wire.CopyRoster{Records: []*wire.CellRecord{first}},
+		),
+		copyCommand(&wire.CopyRoster{RevocationsVersion: first.GetVersion()}),
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +151,10 @@ func copyCommand(c *wire.CopyRoster) *wire.Command {
 func (s *settingsCopier) copyRevocations(ctx context.Context, source uint32) error {
 	for req := (&wire.RevocationRangesReq{}); ; {
 		s.client.read(func(cells store.Cells) {
-			req.Sums, req.Version = cells.RevocationSums(), max(cells.Row().GetRevocationsVersion(), cells.Record(wire.FirstCell).GetVersion())
+			req.Sums, req.Version = cells.RevocationSums(), max(
+				cells.Row().GetRevocationsVersion(),
+				cells.Record(wire.FirstCell).GetVersion(),
+			)
 		})
 		page, err := Call(ctx, s.client, source, methodRevocations, req)
 		if err != nil || len(page.GetRevocations()) == 0 {

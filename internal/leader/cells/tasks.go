@@ -35,7 +35,12 @@ func (w *taskWait) check(ctx context.Context, isEmpty bool) error {
 		return nil
 	}
 	if n := w.Running(ctx); n > 0 {
-		return wire.Errorf(wire.Code_RETRY, "%d tasks still run on the cell's nodes: it waits for them, for up to %v (--task-grace)", n, w.Grace)
+		return wire.Errorf(
+			wire.Code_RETRY,
+			"%d tasks still run on the cell's nodes: it waits for them, for up to %v (--task-grace)",
+			n,
+			w.Grace,
+		)
 	}
 	return nil
 }

@@ -77,7 +77,11 @@ func (c Confirmation) asMoveInput(nowUS uint64) migrate.Input {
 // confirmationFromProto converts a worker's response. An unknown verdict rejects the
 // move.
 func confirmationFromProto(a *wire.MoveAnswer) Confirmation {
-	c := Confirmation{a.GetVerdict(), a.GetReason(), time.Duration(min(a.GetAfterUs(), uint64(deferMax/time.Microsecond))) * time.Microsecond}
+	c := Confirmation{
+		a.GetVerdict(),
+		a.GetReason(),
+		time.Duration(min(a.GetAfterUs(), uint64(deferMax/time.Microsecond))) * time.Microsecond,
+	}
 	if _, known := wire.Verdict_name[int32(c.Verdict)]; !known {
 		return Reject("unknown verdict, possibly from a newer version")
 	}
@@ -165,7 +169,11 @@ type jointConfirmation struct {
 
 // confirmWithSourceAndTarget calls source and target concurrently. On error, blame is the id of
 // the worker whose call failed.
-func (r *run) confirmWithSourceAndTarget(ctx context.Context, source, target *wire.WorkerRow, req *wire.ConfirmReq) (answers []jointConfirmation, blame string, err error) {
+func (r *run) confirmWithSourceAndTarget(
+	ctx context.Context,
+	source, target *wire.WorkerRow,
+	req *wire.ConfirmReq,
+) (answers []jointConfirmation, blame string, err error) {
 	var wg sync.WaitGroup
 	var resp [2]*wire.ConfirmResp
 	var errs [2]error
@@ -179,7 +187,12 @@ func (r *run) confirmWithSourceAndTarget(ctx context.Context, source, target *wi
 			e = wire.Errorf(wire.Code_UNAVAILABLE, "%d moves got %d verdicts", len(req.GetOffers()), len(resp[i].GetAnswers()))
 		}
 		if e != nil {
-			return nil, rows[i].GetId(), wire.Errorf(wire.AsError(e).Code, "worker %s did not confirm the move: %s", rows[i].GetId(), wire.AsError(e).Message)
+			return nil, rows[i].GetId(), wire.Errorf(
+				wire.AsError(e).Code,
+				"worker %s did not confirm the move: %s",
+				rows[i].GetId(),
+				wire.AsError(e).Message,
+			)
 		}
 	}
 	answers = make([]jointConfirmation, len(req.GetOffers()))

@@ -406,7 +406,10 @@ func (d *Director) Fence(ctx context.Context, worker string, incarnation uint64)
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "too few servers have agreed to the fence in time; the attempt continues while the node seems dead")
+		return wire.Errorf(
+			wire.Code_DEADLINE_EXCEEDED,
+			"too few servers have agreed to the fence in time; the attempt continues while the node seems dead",
+		)
 	}
 }
 

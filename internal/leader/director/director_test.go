@@ -39,7 +39,8 @@ func TestMoveHappyPath(t *testing.T) {
 				if got := len(row.GetAttachments()); (got == 1) != attached || warmed != attached {
 					t.Errorf("%d attachments, warmed %v", got, warmed)
 				}
-				if rep.State != migrate.Completed || rep.From != "n1" || rep.To != "n2" || rep.Epoch != row.GetEpoch() || rep.PauseUS != 2100 {
+				if rep.State != migrate.Completed || rep.From != "n1" || rep.To != "n2" || rep.Epoch != row.GetEpoch() ||
+					rep.PauseUS != 2100 {
 					t.Errorf("report %+v", rep)
 				}
 				if n := len(rep.Steps); n != 10 || rep.Steps[n-1].State != migrate.Completed {
@@ -348,7 +349,8 @@ func TestTunableDefaults(t *testing.T) {
 	}
 	tu = Tunables{AttachedBatch: 1 << 20, AssignBatch: 1 << 20, ExpireBatch: 1 << 20, MigrationTimeout: time.Hour}
 	tu.setDefaults()
-	if tu.AttachedBatch != wire.EntryCommandsMax || tu.AssignBatch != wire.EntryCommandsMax || tu.ExpireBatch != wire.EntryCommandsMax || tu.MigrationTimeout != migrate.DeadlineMax {
+	if tu.AttachedBatch != wire.EntryCommandsMax || tu.AssignBatch != wire.EntryCommandsMax || tu.ExpireBatch != wire.EntryCommandsMax ||
+		tu.MigrationTimeout != migrate.DeadlineMax {
 		t.Errorf("got %+v", tu)
 	}
 	if !slices.Equal(calls, []string{"prepare", "invite", "warm", "send"}) {

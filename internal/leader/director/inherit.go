@@ -45,7 +45,12 @@ func (p *placer) assignCommands(s *store.Reader, list []assignment, by string) (
 			reason, ended := ownerlessReason(s, a.was.Owner)
 			i = len(cmds)
 			open[a.was.Owner.GetIncarnation()] = i
-			cmds = append(cmds, assigning{cmd: &wire.Command{Kind: &wire.Command_Inherit{Inherit: &wire.Inherit{Reason: reason, ProcessEnded: ended, By: by}}}})
+			cmds = append(
+				cmds,
+				assigning{
+					cmd: &wire.Command{Kind: &wire.Command_Inherit{Inherit: &wire.Inherit{Reason: reason, ProcessEnded: ended, By: by}}},
+				},
+			)
 		}
 		cmds[i].inherit(a)
 	}

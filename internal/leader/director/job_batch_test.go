@@ -36,7 +36,10 @@ func (w *world) batchPivot(req *wire.SendSessionReq) *wire.CommitPivot {
 	pivot := &wire.CommitPivot{Migration: id, Digest: 1, Attested: id}
 	for _, planned := range req.GetBatch() {
 		if session := planned.GetSession(); w.leavesBatch == nil || !w.leavesBatch(session) {
-			pivot.Batch = append(pivot.Batch, &wire.BatchedPivot{Session: session, Epoch: planned.GetEpoch(), Change: w.row(session).GetChange()})
+			pivot.Batch = append(
+				pivot.Batch,
+				&wire.BatchedPivot{Session: session, Epoch: planned.GetEpoch(), Change: w.row(session).GetChange()},
+			)
 		}
 	}
 	return pivot

@@ -109,13 +109,24 @@ func (r *run) planRebalanceMove(j *jobRun, place int, now time.Duration, nowUS u
 	switch {
 	case w.GetState() != wire.WorkerState_WORKER_STATE_ACTIVE, w.GetStateVersion() < sum.StateVersion, s.LacksApp(w, sum.ID):
 		j.abandoned++
-		j.lastFailure = fmt.Sprintf("%s: the planned target %s no longer accepts sessions, or cannot serve this one", step.Session, step.To.GetWorker())
+		j.lastFailure = fmt.Sprintf(
+			"%s: the planned target %s no longer accepts sessions, or cannot serve this one",
+			step.Session,
+			step.To.GetWorker(),
+		)
 		return nil
 	case sum.Migration != 0 || r.isMoving(sum.ID) || !p.isEligible(w.GetId()):
 		j.retryStep(place, now+backoffMin)
 		return nil
 	}
-	return r.newJobMove(j, nowUS, &sum, &wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()}, wire.Reason_REASON_LOAD_BALANCING, place)
+	return r.newJobMove(
+		j,
+		nowUS,
+		&sum,
+		&wire.Owner{Worker: w.GetId(), Incarnation: w.GetIncarnation()},
+		wire.Reason_REASON_LOAD_BALANCING,
+		place,
+	)
 }
 
 // retryStep schedules a retry of the move at index place of a rebalance's plan, or abandons

@@ -288,7 +288,14 @@ func (r *run) endJobOrAllowMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 		return false
 	}
 	if drain && s.OwnsOnlyUnreadable(row.GetWorker()) {
-		r.handleJobWithoutTarget(j, now, s, wire.Code_STATE_TOO_NEW, "no active worker can read the remaining sessions", "start a build with their state version")
+		r.handleJobWithoutTarget(
+			j,
+			now,
+			s,
+			wire.Code_STATE_TOO_NEW,
+			"no active worker can read the remaining sessions",
+			"start a build with their state version",
+		)
 		return false
 	}
 	j.noTarget = false

@@ -77,7 +77,8 @@ func TestDrainJob(t *testing.T) {
 		defer end()
 		j := w.over(w.startDrain("n1").GetId())
 		w.expect(j, jobDone, sessions)
-		if j.GetPlanned() != sessions || j.GetAborted() != 0 || j.GetFailed() != 0 || wire.PauseQuantile(j, 0.5) == 0 || j.GetPauseMaxUs() != 2100 {
+		if j.GetPlanned() != sessions || j.GetAborted() != 0 || j.GetFailed() != 0 || wire.PauseQuantile(j, 0.5) == 0 ||
+			j.GetPauseMaxUs() != 2100 {
 			t.Errorf("job %v", j)
 		}
 		_, batches := w.proposed(isBegin)

@@ -373,7 +373,8 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 				t.Errorf("entry %d came %v after the one before; the log takes %v", i, at[i]-at[i-1], logLatency)
 			}
 		}
-		if f := d.Failovers(); len(f) != 1 || f[0].Worker != "n2" || f[0].Sessions != attached || f[0].Others == 0 || f[0].Assigned.IsZero() {
+		if f := d.Failovers(); len(f) != 1 || f[0].Worker != "n2" || f[0].Sessions != attached || f[0].Others == 0 ||
+			f[0].Assigned.IsZero() {
 			t.Errorf("the failover is remembered as %+v", f)
 		}
 		if late == 0 {
@@ -632,7 +633,10 @@ func TestManyKeysExpireAtOnce(t *testing.T) {
 		for seq := uint64(1); seq <= 20; seq++ {
 			c := &wire.KeyWrite{Writer: 1, Seq: seq, Ack: seq}
 			for i := range 1000 {
-				c.Ops = append(c.Ops, &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: fmt.Append(nil, seq, i), Args: [][]byte{{'v'}}, TtlUs: 5e6})
+				c.Ops = append(
+					c.Ops,
+					&wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: fmt.Append(nil, seq, i), Args: [][]byte{{'v'}}, TtlUs: 5e6},
+				)
 			}
 			write(c)
 		}

@@ -64,7 +64,15 @@ func (r *run) startMove(m *move) {
 	case len(r.moves) < r.cfg.MovesMax:
 		r.beginMove(m)
 	case len(r.queue) >= r.cfg.QueueMax:
-		r.rejectMove(m, wire.Errorf(wire.Code_OVERLOADED, "%d migrations are under way and %d wait, which is the limit; retry later", len(r.moves), len(r.queue)))
+		r.rejectMove(
+			m,
+			wire.Errorf(
+				wire.Code_OVERLOADED,
+				"%d migrations are under way and %d wait, which is the limit; retry later",
+				len(r.moves),
+				len(r.queue),
+			),
+		)
 	default:
 		// Insert after earlier requests of the same priority.
 		at := len(r.queue)
@@ -291,7 +299,11 @@ func (r *run) callWorkerAsync(m *move, a migrate.Action) {
 	r.runAsync(func() func() {
 		switch a.Kind {
 		case migrate.ActPrepare:
-			_, in.Err = r.cfg.Call.Prepare(ctx, target, &wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell, Batch: batch, Token: batchToken})
+			_, in.Err = r.cfg.Call.Prepare(
+				ctx,
+				target,
+				&wire.PrepareReq{Migration: mig, Attached: attached, SourceCell: sourceCell, Batch: batch, Token: batchToken},
+			)
 		case migrate.ActInvite:
 			var resp *wire.InviteResp
 			resp, in.Err = r.cfg.Call.Invite(ctx, source, &wire.InviteReq{
@@ -384,7 +396,12 @@ func (r *run) resolveMovePlanIn(m *move, s *store.Reader) (*migrate.Plan, error)
 		return nil, wire.Errorf(wire.Code_NO_OWNER, "session %q has no valid owner and is about to get one; retry", sum.ID)
 	}
 	if mig := s.Migration(sum.Migration); mig.GetPhase() == wire.Phase_PHASE_BEGUN {
-		return nil, wire.Errorf(wire.Code_MIGRATION_ACTIVE, "session %q is being moved already, by migration %d; wait for that to end", sum.ID, sum.Migration)
+		return nil, wire.Errorf(
+			wire.Code_MIGRATION_ACTIVE,
+			"session %q is being moved already, by migration %d; wait for that to end",
+			sum.ID,
+			sum.Migration,
+		)
 	}
 	if m.epoch != 0 && sum.Epoch != m.epoch {
 		return nil, wire.Errorf(wire.Code_STALE_EPOCH, "session %q has moved since this was planned", sum.ID)
@@ -428,7 +445,14 @@ func (r *run) resolveTarget(m *move, s *store.Reader, sum *store.Summary) (*wire
 	case w.GetState() == wire.WorkerState_WORKER_STATE_DRAINING:
 		return nil, wire.Errorf(wire.Code_TARGET_DRAINING, "worker %q is being drained; choose another, or end the drain", m.req.Target)
 	case w.GetStateVersion() < sum.StateVersion:
-		return nil, wire.Errorf(wire.Code_STATE_TOO_NEW, "session %q has state version %d, worker %q only %d; choose another", sum.ID, sum.StateVersion, m.req.Target, w.GetStateVersion())
+		return nil, wire.Errorf(
+			wire.Code_STATE_TOO_NEW,
+			"session %q has state version %d, worker %q only %d; choose another",
+			sum.ID,
+			sum.StateVersion,
+			m.req.Target,
+			w.GetStateVersion(),
+		)
 	case s.LacksApp(w, sum.ID):
 		return nil, errNoApp(sum.ID, w.GetName())
 	}

@@ -26,7 +26,12 @@ type placer struct {
 // active, gossip does not report it dead, and avoid does not exclude it.
 func newPlacer(s *store.Reader, alive func(string) (bool, bool), avoid func(id string) bool) *placer {
 	counts := s.Counts()
-	p := &placer{workers: migrate.Candidates(s.Workers()), index: map[string]int{}, ownerless: counts.Ownerless, sessions: counts.Sessions - counts.Asleep}
+	p := &placer{
+		workers:   migrate.Candidates(s.Workers()),
+		index:     map[string]int{},
+		ownerless: counts.Ownerless,
+		sessions:  counts.Sessions - counts.Asleep,
+	}
 	for i := range p.workers {
 		w := &p.workers[i]
 		p.index[w.ID], w.Load = i, counts.Owned[w.ID]
@@ -110,12 +115,22 @@ func (p *placer) suitedFor(sum *store.Summary) []migrate.Candidate {
 
 // errNoApp returns the error for a move that would take a session away from its apps.
 func errNoApp(session, target string) *wire.Error {
-	return wire.Errorf(wire.Code_NO_APP, "no app for session %q is connected to %s: let the app reach the web ports of all nodes", session, target)
+	return wire.Errorf(
+		wire.Code_NO_APP,
+		"no app for session %q is connected to %s: let the app reach the web ports of all nodes",
+		session,
+		target,
+	)
 }
 
 // errStateTooNew returns the error for a session that no active worker can read.
 func errStateTooNew(sum *store.Summary) *wire.Error {
-	return wire.Errorf(wire.Code_STATE_TOO_NEW, "session %q has state version %d, and no node that takes sessions can read that: start a build with this version", sum.ID, sum.StateVersion)
+	return wire.Errorf(
+		wire.Code_STATE_TOO_NEW,
+		"session %q has state version %d, and no node that takes sessions can read that: start a build with this version",
+		sum.ID,
+		sum.StateVersion,
+	)
 }
 
 // loadBound returns the load bound of worker i among workers, counting the ownerless sessions in the

@@ -59,7 +59,14 @@ func PlanRebalance(view func(func(*store.Reader)), alive func(string) (bool, boo
 // newBalancer returns a balancer with an empty plan for the eligible workers of p.
 func newBalancer(view func(func(*store.Reader)), p *placer, opt RebalanceOptions) *balancer {
 	p.policy = opt.Policy
-	b := &balancer{view: view, p: p, loads: make([]int, len(p.workers)), quota: make([]int, len(p.workers)), taken: map[string]bool{}, movesMax: wire.JobMovesMax}
+	b := &balancer{
+		view:     view,
+		p:        p,
+		loads:    make([]int, len(p.workers)),
+		quota:    make([]int, len(p.workers)),
+		taken:    map[string]bool{},
+		movesMax: wire.JobMovesMax,
+	}
 	if opt.MovesMax > 0 {
 		b.movesMax = min(b.movesMax, opt.MovesMax)
 	}

@@ -95,7 +95,8 @@ func TestPlanRebalance(t *testing.T) {
 				}
 			}
 			for i, m := range plan.Moves {
-				if m.To.GetWorker() != "n3" || m.From == "n3" || m.Epoch != w.row(m.Session).GetEpoch() || i > 0 && m.Session <= plan.Moves[i-1].Session {
+				if m.To.GetWorker() != "n3" || m.From == "n3" || m.Epoch != w.row(m.Session).GetEpoch() ||
+					i > 0 && m.Session <= plan.Moves[i-1].Session {
 					t.Errorf("move %+v", m)
 				}
 			}

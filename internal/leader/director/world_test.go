@@ -537,7 +537,13 @@ func (w *world) director(change ...func(*DirectorConfig)) (d *Director, end func
 		ClusterID: func() []byte { return testCluster }, Self: "n1", Fencing: promises{w},
 		Alive: w.alive,
 		Call: Calls{
-			Prepare: w.Prepare, Invite: w.Invite, AwaitWarm: w.AwaitWarm, SendSession: w.SendSession, Order: w.Order, MoveIdle: w.MoveIdle, Confirm: w.Confirm,
+			Prepare:     w.Prepare,
+			Invite:      w.Invite,
+			AwaitWarm:   w.AwaitWarm,
+			SendSession: w.SendSession,
+			Order:       w.Order,
+			MoveIdle:    w.MoveIdle,
+			Confirm:     w.Confirm,
 		},
 	}
 	for _, f := range change {

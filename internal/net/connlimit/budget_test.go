@@ -34,7 +34,12 @@ type testBudget struct {
 func withBudget(t *testing.T, files int, test func(*testing.T, *testBudget)) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := Limits{Bytes: poolBytes, Files: files}
-		test(t, &testBudget{Budget: NewBudget(Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)})})
+		test(
+			t,
+			&testBudget{
+				Budget: NewBudget(Config{Strangers: limits, Users: limits, Clock: env.OSClock{}, Log: slog.New(slog.DiscardHandler)}),
+			},
+		)
 	})
 }
 

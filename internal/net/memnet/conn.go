@@ -79,7 +79,10 @@ func (c *conn) AcceptStream(ctx context.Context) (rpcnet.MuxStream, error) {
 
 func (c *conn) CloseWithError(code quic.ApplicationErrorCode, why string) error {
 	if c.err() == nil {
-		c.end(&quic.ApplicationError{ErrorCode: code, ErrorMessage: why}, &quic.ApplicationError{Remote: true, ErrorCode: code, ErrorMessage: why})
+		c.end(
+			&quic.ApplicationError{ErrorCode: code, ErrorMessage: why},
+			&quic.ApplicationError{Remote: true, ErrorCode: code, ErrorMessage: why},
+		)
 	}
 	return nil
 }
@@ -128,7 +131,13 @@ func (p *pipe) reset(code quic.StreamErrorCode, byReader bool) {
 	p.update(func() {
 		if _, done := p.readErr.(*quic.StreamError); !done {
 			p.data = nil
-			p.readErr, p.writeErr = &quic.StreamError{ErrorCode: code, Remote: !byReader}, &quic.StreamError{ErrorCode: code, Remote: byReader}
+			p.readErr, p.writeErr = &quic.StreamError{
+				ErrorCode: code,
+				Remote:    !byReader,
+			}, &quic.StreamError{
+				ErrorCode: code,
+				Remote:    byReader,
+			}
 		}
 	})
 }

@@ -47,8 +47,11 @@ type Enrolment struct {
 // NewEnrolment returns an Enrolment that passes requests to handle.
 func NewEnrolment(handle func(context.Context, *wire.EnrolReq) (*wire.EnrolResp, error)) *Enrolment {
 	return &Enrolment{
-		Handle: handle, readers: connlimit.Set{Max: enrolReadersMax}, slots: make(chan struct{}, enrolConnsMax), handling: make(chan struct{}, 1),
-		limiter: rate.NewLimiter(enrolsPerSecond, enrolConnsMax),
+		Handle:   handle,
+		readers:  connlimit.Set{Max: enrolReadersMax},
+		slots:    make(chan struct{}, enrolConnsMax),
+		handling: make(chan struct{}, 1),
+		limiter:  rate.NewLimiter(enrolsPerSecond, enrolConnsMax),
 	}
 }
 
@@ -102,7 +105,13 @@ func (e *Enrolment) handleRequest(ctx context.Context, req *wire.EnrolReq) (*wir
 // Enrol sends one request to the node at addr. It also returns the state of the
 // handshake. An error is a *wire.Error: UNAVAILABLE if no node responds,
 // otherwise the error of the handshake or of the node.
-func Enrol(ctx context.Context, network env.Network, conf *tls.Config, addr string, req *wire.EnrolReq) (*wire.EnrolResp, tls.ConnectionState, error) {
+func Enrol(
+	ctx context.Context,
+	network env.Network,
+	conf *tls.Config,
+	addr string,
+	req *wire.EnrolReq,
+) (*wire.EnrolResp, tls.ConnectionState, error) {
 	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)
 	defer cancel()
 	fail := func(err error) (*wire.EnrolResp, tls.ConnectionState, error) {

@@ -104,7 +104,10 @@ func (c fastClock) AfterFunc(d time.Duration, f func()) env.Timer {
 
 // A pending request fails when pings fail, although its own connection stays open.
 func TestHTTPNodeStopsResponding(t *testing.T) {
-	s := NewHTTPServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), slog.New(slog.DiscardHandler))
+	s := NewHTTPServer(
+		http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
+		slog.New(slog.DiscardHandler),
+	)
 	t.Cleanup(s.Close)
 	var conns atomic.Int32
 	m := startMgmt(t, nil, map[string]func(net.Conn){rpcnet.ALPNAdmin: func(c net.Conn) {

@@ -69,22 +69,31 @@ func (m Method[Req, Resp]) Register(s *Services, fn func(context.Context, Req) (
 	if m.ServedBy == 0 {
 		panic("peer: the method " + m.Name + " does not say who serves it")
 	}
-	s.add(m.Name, handler{servedBy: m.ServedBy, lane: m.Lane, immediate: m.Immediate, local: fn, serve: func(ctx context.Context, body []byte) (_ []byte, err error) {
-		if m.ServedBy.namesCell() {
-			if body, err = s.openCellCall(body, m.ServedBy, m.DuringRecovery); err != nil {
-				return nil, err
-			}
-		}
-		req, err := decode[Req](body, m.ServedBy)
-		if err != nil {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the request to %q: %v", m.Name, err)
-		}
-		resp, err := fn(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		return encode(resp)
-	}})
+	s.add(
+		m.Name,
+		handler{
+			servedBy:  m.ServedBy,
+			lane:      m.Lane,
+			immediate: m.Immediate,
+			local:     fn,
+			serve: func(ctx context.Context, body []byte) (_ []byte, err error) {
+				if m.ServedBy.namesCell() {
+					if body, err = s.openCellCall(body, m.ServedBy, m.DuringRecovery); err != nil {
+						return nil, err
+					}
+				}
+				req, err := decode[Req](body, m.ServedBy)
+				if err != nil {
+					return nil, wire.Errorf(wire.Code_BAD_REQUEST, "cannot decode the request to %q: %v", m.Name, err)
+				}
+				resp, err := fn(ctx, req)
+				if err != nil {
+					return nil, err
+				}
+				return encode(resp)
+			},
+		},
+	)
 }
 
 // Call sends req to the node whose management port is at addr (host:port). It dials if necessary; calls share

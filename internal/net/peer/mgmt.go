@@ -105,7 +105,11 @@ func ListenMgmt(cfg MgmtConfig) (*Mgmt, error) {
 	}
 	ln, err := cfg.Network.Listen(cfg.Addr)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the management port %s is in use by another process; stop that process or choose another port", cfg.Addr)
+		return nil, wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the management port %s is in use by another process; stop that process or choose another port",
+			cfg.Addr,
+		)
 	}
 	if err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the management port %s: %w", cfg.Addr, err)

@@ -319,7 +319,14 @@ func (p *Peers) dial(addr string) (*clientConn, error) {
 // dialSecure connects to addr, completes the TLS handshake and calls greet, all before the
 // deadline of ctx. greet must read from the server: in TLS 1.3 a client learns only then that
 // its certificate was rejected.
-func dialSecure(ctx context.Context, network env.Network, guard *Guard, conf *tls.Config, addr string, greet func(net.Conn) error) (rpcnet.SecureConn, error) {
+func dialSecure(
+	ctx context.Context,
+	network env.Network,
+	guard *Guard,
+	conf *tls.Config,
+	addr string,
+	greet func(net.Conn) error,
+) (rpcnet.SecureConn, error) {
 	raw, err := network.Dial(ctx, addr)
 	if err != nil {
 		return nil, unavailableError(err, "cannot reach %s: %v", addr, err)
@@ -352,7 +359,13 @@ func dialSecure(ctx context.Context, network env.Network, guard *Guard, conf *tl
 }
 
 func (p *Peers) newHello() *wire.PeerHello {
-	return &wire.PeerHello{Version: wire.Version, ClusterId: bytes.Clone(p.cfg.ClusterID()), LogId: p.cfg.LogID(), Cell: p.cfg.Cell, Node: p.cfg.Self}
+	return &wire.PeerHello{
+		Version:   wire.Version,
+		ClusterId: bytes.Clone(p.cfg.ClusterID()),
+		LogId:     p.cfg.LogID(),
+		Cell:      p.cfg.Cell,
+		Node:      p.cfg.Self,
+	}
 }
 
 // isOtherCell reports whether a peer's cell has another name or, if both logs are known, another log.
@@ -365,7 +378,12 @@ func (p *Peers) isOtherCell(theirs *wire.PeerHello) bool {
 // two clusters.
 func (p *Peers) checkHello(theirs *wire.PeerHello) error {
 	if theirs.Version != wire.Version {
-		return wire.Errorf(wire.Code_WRONG_VERSION, "the peer protocols differ: %d here, %d there; upgrade one version at a time", wire.Version, theirs.Version)
+		return wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"the peer protocols differ: %d here, %d there; upgrade one version at a time",
+			wire.Version,
+			theirs.Version,
+		)
 	}
 	if len(theirs.Node) > idBytesMax || len(theirs.ClusterId) > idBytesMax {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "a node or cluster id has more than %d bytes", idBytesMax)
@@ -379,7 +397,12 @@ func (p *Peers) checkCluster(theirs []byte) error {
 	if len(ours) == 0 || len(theirs) == 0 || bytes.Equal(ours, theirs) {
 		return nil
 	}
-	return wire.Errorf(wire.Code_WRONG_CLUSTER, "the two ends belong to different clusters (%x and %x); check the address and the data directory", ours, theirs)
+	return wire.Errorf(
+		wire.Code_WRONG_CLUSTER,
+		"the two ends belong to different clusters (%x and %x); check the address and the data directory",
+		ours,
+		theirs,
+	)
 }
 
 // exchangeHellos sends our hello and reads the peer's. The caller sets the
@@ -427,8 +450,12 @@ func handshakeError(addr string, err error) error {
 	// The peer rejects us with a TLS alert, which crypto/tls wraps like this.
 	var op *net.OpError
 	if errors.As(err, &op) && op.Op == "remote error" {
-		return &transportError{cause: err, err: wire.Errorf(wire.Code_NOT_AUTHORISED,
-			"%s refuses our certificate or protocol (%v); check that both ends belong to one cluster, have certificates that are valid and not locked out, and run the same version", addr, op.Err)}
+		return &transportError{cause: err, err: wire.Errorf(
+			wire.Code_NOT_AUTHORISED,
+			"%s refuses our certificate or protocol (%v); check that both ends belong to one cluster, have certificates that are valid and not locked out, and run the same version",
+			addr,
+			op.Err,
+		)}
 	}
 	return unavailableError(err, "the handshake with %s failed: %v", addr, err)
 }

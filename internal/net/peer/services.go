@@ -84,7 +84,11 @@ func (s *Services) find(method string) (handler, error) {
 	defer s.mu.RUnlock()
 	h, ok := s.handlers[method]
 	if !ok {
-		return h, wire.Errorf(wire.Code_UNKNOWN_METHOD, "%q is not served here; the node may still be starting, or run another version", method)
+		return h, wire.Errorf(
+			wire.Code_UNKNOWN_METHOD,
+			"%q is not served here; the node may still be starting, or run another version",
+			method,
+		)
 	}
 	return h, nil
 }

@@ -46,7 +46,12 @@ func (w *frameWriter) send(m proto.Message) error {
 	}
 	if len(w.pending) > pendingBytesMax {
 		w.mu.Unlock()
-		return wire.Errorf(wire.Code_OVERLOADED, "%d bytes wait to be sent to %s; it does not keep up", pendingBytesMax, w.conn.RemoteAddr())
+		return wire.Errorf(
+			wire.Code_OVERLOADED,
+			"%d bytes wait to be sent to %s; it does not keep up",
+			pendingBytesMax,
+			w.conn.RemoteAddr(),
+		)
 	}
 	var err error
 	w.pending, err = rpcnet.AppendFrame(w.pending, m, wire.PeerFrameBytesMax)

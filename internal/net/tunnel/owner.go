@@ -155,7 +155,9 @@ func (c ownerConn) Context() context.Context                             { retur
 func (c ownerConn) RemoteAddr() net.Addr                                 { return nodeName(c.end.from) }
 
 func (ownerConn) ConnectionState() quic.ConnectionState {
-	return quic.ConnectionState{TLS: tls.ConnectionState{Version: tls.VersionTLS13, HandshakeComplete: true, NegotiatedProtocol: rpcnet.ALPNRelay}}
+	return quic.ConnectionState{
+		TLS: tls.ConnectionState{Version: tls.VersionTLS13, HandshakeComplete: true, NegotiatedProtocol: rpcnet.ALPNRelay},
+	}
 }
 
 func (c ownerConn) CloseWithError(quic.ApplicationErrorCode, string) error {

@@ -90,7 +90,11 @@ func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (
 	var life wire.Life
 	if req.Session != "" {
 		var err error
-		life, err = operator.CommitAuditRecord(ctx, accessLog{s.cfg.Cells}, &wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By})
+		life, err = operator.CommitAuditRecord(
+			ctx,
+			accessLog{s.cfg.Cells},
+			&wire.NoteAct{Session: req.Session, Act: "disconnect", Detail: cmp.Or(req.Client, req.Identity), By: req.By},
+		)
 		if err != nil && (req.Identity == "" || !wire.CodeOf(err).EndsSession()) {
 			return admin.Disconnected{}, err
 		}
@@ -110,12 +114,31 @@ func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (
 		// this node's.
 		now := s.cfg.Wall()
 		newSecond = s.cfg.Clock.Now() + untilNewSecond(now, before.NewestUS)
-		revoke := &wire.Revoke{Session: f.Session, FirstEpoch: life.FirstEpoch, Identity: f.Identity, IssuedUs: max(now.UnixMicro(), before.NewestUS), LifeUs: uint64(req.LifeUS), By: req.By}
+		revoke := &wire.Revoke{
+			Session:    f.Session,
+			FirstEpoch: life.FirstEpoch,
+			Identity:   f.Identity,
+			IssuedUs:   max(now.UnixMicro(), before.NewestUS),
+			LifeUs:     uint64(req.LifeUS),
+			By:         req.By,
+		}
 		if _, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Revoke{Revoke: revoke}}); err != nil {
 			return admin.Disconnected{}, err
 		}
 	}
-	s.cfg.Log.Info("clients were disconnected", "session", f.Session, "identity", f.Identity, "clients", out.Clients, "revoked", out.Revoked, "by", req.By)
+	s.cfg.Log.Info(
+		"clients were disconnected",
+		"session",
+		f.Session,
+		"identity",
+		f.Identity,
+		"clients",
+		out.Clients,
+		"revoked",
+		out.Revoked,
+		"by",
+		req.By,
+	)
 	var lagging []string
 	if f.Session == "" {
 		lagging = s.cfg.Cells.Labels(s.cfg.Cells.SpreadSettings(ctx))
@@ -163,7 +186,12 @@ func (s *Service) resolveClient(ctx context.Context, f admin.ClientFilter) (admi
 	case err != nil:
 		return f, err
 	case found.Total == 0:
-		return f, wire.Errorf(wire.Code_NOT_ATTACHED, "no such client is attached to session %q: `baton clients list --session %s` lists them", f.Session, f.Session)
+		return f, wire.Errorf(
+			wire.Code_NOT_ATTACHED,
+			"no such client is attached to session %q: `baton clients list --session %s` lists them",
+			f.Session,
+			f.Session,
+		)
 	case found.Total > 1 && found.Clients[0].Identity != found.Clients[1].Identity:
 		return f, wire.Errorf(wire.Code_BAD_REQUEST, "several users have the client id %s: disconnect one by its identity", f.Client)
 	}
@@ -180,16 +208,28 @@ func (s *Service) ReplaceSecret(ctx context.Context, req admin.ReplaceSecretRequ
 		rand.Read(req.Secret)
 	}
 	if len(req.Secret) != wire.SecretBytes {
-		return admin.ReplacedSecret{}, wire.Errorf(wire.Code_BAD_SECRET, "a session's secret has %d bytes, this one %d", wire.SecretBytes, len(req.Secret))
+		return admin.ReplacedSecret{}, wire.Errorf(
+			wire.Code_BAD_SECRET,
+			"a session's secret has %d bytes, this one %d",
+			wire.SecretBytes,
+			len(req.Secret),
+		)
 	}
-	life, err := operator.CommitAuditRecord(ctx, accessLog{s.cfg.Cells}, &wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By})
+	life, err := operator.CommitAuditRecord(
+		ctx,
+		accessLog{s.cfg.Cells},
+		&wire.NoteAct{Session: req.Session, Act: "replace secret", By: req.By},
+	)
 	if err != nil {
 		return admin.ReplacedSecret{}, err
 	}
 	res, err := s.apply(ctx, &wire.Command{Kind: &wire.Command_Locate{Locate: &wire.Locate{Session: req.Session}}})
 	if err == nil {
 		_, err = s.apply(ctx, &wire.Command{Kind: &wire.Command_ReplaceSecret{ReplaceSecret: &wire.ReplaceSecret{
-			Session: req.Session, FirstEpoch: life.FirstEpoch, Version: res.GetLocation().GetSecretVersion(), SecretHash: wire.HashSecret(req.Secret),
+			Session:    req.Session,
+			FirstEpoch: life.FirstEpoch,
+			Version:    res.GetLocation().GetSecretVersion(),
+			SecretHash: wire.HashSecret(req.Secret),
 		}}})
 	}
 	if err != nil {
@@ -340,8 +380,14 @@ func (s *Service) serve(ctx context.Context, req clientsRequest) (resp clientsRe
 		}
 		resp.NewestUS = max(resp.NewestUS, c.Grant.GetIssuedUs())
 		resp.Clients = append(resp.Clients, admin.ClientInfo{
-			Session: c.Session, Client: hex.EncodeToString(c.Instance), Identity: c.Grant.GetIdentity(), Permission: c.Permission.Label(),
-			Via: admin.ViaAttachment, Address: admission.FormatAddress(c.Grant.GetAddress()), Node: s.cfg.Name, Expires: timeOf(c.Grant.GetExpiresUs()),
+			Session:    c.Session,
+			Client:     hex.EncodeToString(c.Instance),
+			Identity:   c.Grant.GetIdentity(),
+			Permission: c.Permission.Label(),
+			Via:        admin.ViaAttachment,
+			Address:    admission.FormatAddress(c.Grant.GetAddress()),
+			Node:       s.cfg.Name,
+			Expires:    timeOf(c.Grant.GetExpiresUs()),
 		})
 	}
 	resp.Total, resp.Clients = len(resp.Clients), firstClients(resp.Clients, req.Limit)
@@ -370,7 +416,12 @@ func (s *Service) addUnattached(resp *clientsResponse, f admin.ClientFilter) {
 // firstClients sorts list and cuts it to a ClientFilter's limit.
 func firstClients(list []admin.ClientInfo, limit int) []admin.ClientInfo {
 	slices.SortFunc(list, func(a, b admin.ClientInfo) int {
-		return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Token, b.Token), cmp.Compare(a.Client, b.Client))
+		return cmp.Or(
+			cmp.Compare(a.Session, b.Session),
+			cmp.Compare(a.Identity, b.Identity),
+			cmp.Compare(a.Token, b.Token),
+			cmp.Compare(a.Client, b.Client),
+		)
 	})
 	if limit <= 0 {
 		limit = 1000

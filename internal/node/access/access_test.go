@@ -60,14 +60,30 @@ func (noNetwork) Dial(context.Context, string) (net.Conn, error) { return nil, e
 func newParts(t *testing.T) *parts {
 	log := memlog.New(memlog.Config{Stamp: func() (uint64, int64) { return 1, wall().UnixMicro() }})
 	t.Cleanup(log.Close)
-	log.Commit(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), ByteBudget: 1 << 30}}})
+	log.Commit(
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: make([]byte, wire.IDBytes), ByteBudget: 1 << 30}},
+		},
+	)
 	p := &parts{log: log, services: peer.NewServices()}
 	p.register("n1")
-	peers := peer.New(peer.Config{Self: "n1", Services: p.services, Network: noNetwork{}, TLS: pkitest.Node(t, "n1").PeerClient(rpcnet.ALPNPeer)})
+	peers := peer.New(
+		peer.Config{Self: "n1", Services: p.services, Network: noNetwork{}, TLS: pkitest.Node(t, "n1").PeerClient(rpcnet.ALPNPeer)},
+	)
 	t.Cleanup(peers.Close)
 	p.gate = admission.NewGate(admission.Config{View: log.View, Clock: env.OSClock{}, Wall: wall, Log: quiet})
 	p.roster = &roster.Roster{Self: "n1", View: log.View, Peers: peers, Servers: func() []cluster.Server { return nil }}
-	p.cells = cells.NewClient(cells.Config{Self: "n1", Log: leaderLog{log}, View: log.View, Peers: peers, Services: p.services, Clock: env.OSClock{}, Logger: quiet})
+	p.cells = cells.NewClient(
+		cells.Config{
+			Self:     "n1",
+			Log:      leaderLog{log},
+			View:     log.View,
+			Peers:    peers,
+			Services: p.services,
+			Clock:    env.OSClock{},
+			Logger:   quiet,
+		},
+	)
 	t.Cleanup(p.cells.Close)
 	return p
 }
@@ -159,7 +175,9 @@ func TestRevocationCoversAnIssuerWhoseClockIsAhead(t *testing.T) {
 
 func TestSessionIsNotUnusedWhileANodeIsSilent(t *testing.T) {
 	p := newParts(t)
-	c := NewCallers(CallersConfig{Gate: p.gate, View: p.log.View, Subscribe: func(func(uint64, []store.Event)) {}, Roster: p.roster, Cells: p.cells})
+	c := NewCallers(
+		CallersConfig{Gate: p.gate, View: p.log.View, Subscribe: func(func(uint64, []store.Event)) {}, Roster: p.roster, Cells: p.cells},
+	)
 	c.RegisterPeerCalls(p.services)
 	_, err := c.FindUnused(t.Context(), []string{"s"})
 	wantCode(t, err, wire.Code_OK)
@@ -185,7 +203,13 @@ func TestTokensAroundARevocation(t *testing.T) {
 				wantCode(t, err, wire.Code_OK)
 				p.log.View(func(st *store.Reader) {
 					if before, after := st.Revoked("", "ada", earlier), st.Revoked("", "ada", issue()); !before || after {
-						t.Errorf("at %v with an issuer %v ahead, the earlier token is revoked: %t, the later: %t", phase, ahead, before, after)
+						t.Errorf(
+							"at %v with an issuer %v ahead, the earlier token is revoked: %t, the later: %t",
+							phase,
+							ahead,
+							before,
+							after,
+						)
 					}
 				})
 			})

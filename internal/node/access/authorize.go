@@ -66,7 +66,12 @@ func ValidIdentity(name string) bool {
 }
 
 func identityOf(g *wire.Grant) *Identity {
-	return &Identity{Name: g.GetIdentity(), Permission: baton.Permission(g.GetAllowed()), IssuedAt: timeOf(g.GetIssuedUs()), Expires: timeOf(g.GetExpiresUs())}
+	return &Identity{
+		Name:       g.GetIdentity(),
+		Permission: baton.Permission(g.GetAllowed()),
+		IssuedAt:   timeOf(g.GetIssuedUs()),
+		Expires:    timeOf(g.GetExpiresUs()),
+	}
 }
 
 // timeOf converts Unix microseconds to a time, and 0 to the zero time.
@@ -195,7 +200,10 @@ func (a *Authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 			return nil, err
 		}
 		if g = who.Grant; g.GetIdentity() != last.GetIdentity() { // the client has sent no IdentityTag
-			return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "the credentials are of another user than before: resume the session as a new client")
+			return nil, wire.Errorf(
+				wire.Code_NOT_AUTHORISED,
+				"the credentials are of another user than before: resume the session as a new client",
+			)
 		}
 	}
 	g.Requested, g.Address = wire.Permission(r.Permission), admission.Address(r.Remote)
@@ -277,7 +285,15 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 	defer cancel()
 	defer func() {
 		if p := recover(); p != nil {
-			a.cfg.Log.Error("Config.Authorize panicked: the client was refused", "panic", p, "session", r.Session, "stack", string(debug.Stack()))
+			a.cfg.Log.Error(
+				"Config.Authorize panicked: the client was refused",
+				"panic",
+				p,
+				"session",
+				r.Session,
+				"stack",
+				string(debug.Stack()),
+			)
 			err = errAuthorizeFailed
 		}
 	}()
@@ -293,15 +309,32 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 	case err != nil:
 		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "%v", err)
 	case !ValidIdentity(id.Name) || id.Permission > baton.PermitInternal:
-		a.cfg.Log.Error("Config.Authorize returned an invalid name or permission: the client was refused", "session", r.Session, "max_bytes", wire.IdentityBytesMax)
+		a.cfg.Log.Error(
+			"Config.Authorize returned an invalid name or permission: the client was refused",
+			"session",
+			r.Session,
+			"max_bytes",
+			wire.IdentityBytesMax,
+		)
 		return nil, errAuthorizeFailed
 	case len(id.Claims) > 0 && !validClaims(id.Claims):
-		a.cfg.Log.Error("Config.Authorize returned claims that are too large, or no JSON object: the client was refused", "session", r.Session, "max_bytes", wire.CredentialsBytesMax)
+		a.cfg.Log.Error(
+			"Config.Authorize returned claims that are too large, or no JSON object: the client was refused",
+			"session",
+			r.Session,
+			"max_bytes",
+			wire.CredentialsBytesMax,
+		)
 		return nil, errAuthorizeFailed
 	case !id.Expires.IsZero() && !id.Expires.After(a.cfg.Wall()):
 		return nil, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the credentials have expired: log in again")
 	}
-	g := &wire.Grant{Identity: id.Name, Allowed: wire.Permission(id.Permission), IssuedUs: unixMicro(id.IssuedAt), ExpiresUs: unixMicro(id.Expires)}
+	g := &wire.Grant{
+		Identity:  id.Name,
+		Allowed:   wire.Permission(id.Permission),
+		IssuedUs:  unixMicro(id.IssuedAt),
+		ExpiresUs: unixMicro(id.Expires),
+	}
 	if r.Login && len(id.Claims) > 0 {
 		hash := sha256.Sum256(id.Claims)
 		g.Claims = id.Claims

@@ -124,7 +124,11 @@ func TestAnswerBelongsToItsClaims(t *testing.T) {
 	who, err := a.CheckCredentials(t.Context(), editor)
 	wantCode(t, err, wire.Code_OK)
 	pass := func() *wire.Grant {
-		return &wire.Grant{Identity: "ada", ClaimsHash: who.Grant.GetClaimsHash(), Login: &wire.Login{Permission: wire.Permission_PERMISSION_CALL}}
+		return &wire.Grant{
+			Identity:   "ada",
+			ClaimsHash: who.Grant.GetClaimsHash(),
+			Login:      &wire.Login{Permission: wire.Permission_PERMISSION_CALL},
+		}
 	}
 
 	if g, err := a.renew(t.Context(), editor, pass()); g.GetLogin() == nil {

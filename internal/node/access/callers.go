@@ -72,7 +72,9 @@ func (c *Callers) ServeClient(st *rpcnet.Stream, first *wire.ClientFrame, who wo
 	if st.ALPN() == rpcnet.ALPNUser {
 		port = admission.QUIC
 	}
-	caller := c.cfg.Gate.Admit(admission.Credentials{Port: port, Grant: who.Grant, Session: cmp.Or(attach.GetSession(), first.GetOpen().GetSession())})
+	caller := c.cfg.Gate.Admit(
+		admission.Credentials{Port: port, Grant: who.Grant, Session: cmp.Or(attach.GetSession(), first.GetOpen().GetSession())},
+	)
 	defer caller.Leave()
 	var err error
 	if attach.GetListen() {
@@ -134,9 +136,19 @@ func (c *Callers) serveInUse(_ context.Context, sessions []string) ([]string, er
 // FindUnused returns those of some sessions that no caller uses at any node. The nodes of a cell that is down are not
 // asked, because they reach none of these sessions.
 func (c *Callers) FindUnused(ctx context.Context, sessions []string) ([]string, error) {
-	responses, unreachable := roster.CallWorkers(ctx, c.cfg.Roster, c.cfg.Roster.UnfencedWorkersOf(c.cfg.Cells.UpCells()), callInUse, sessions)
+	responses, unreachable := roster.CallWorkers(
+		ctx,
+		c.cfg.Roster,
+		c.cfg.Roster.UnfencedWorkersOf(c.cfg.Cells.UpCells()),
+		callInUse,
+		sessions,
+	)
 	if len(unreachable) > 0 {
-		return nil, wire.Errorf(wire.Code_RETRY, "the user is at the quota of sessions, and node %s does not tell which of them are in use: retry", unreachable[0])
+		return nil, wire.Errorf(
+			wire.Code_RETRY,
+			"the user is at the quota of sessions, and node %s does not tell which of them are in use: retry",
+			unreachable[0],
+		)
 	}
 	unused := slices.Clone(sessions)
 	for _, used := range responses {

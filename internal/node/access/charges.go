@@ -90,7 +90,10 @@ func (r *chargeReporter) report(ctx context.Context, node string, work map[wire.
 		charges = append(charges, charge{key.Kind, []byte(key.Name), sum})
 	}
 	workers := r.roster.UnfencedWorkersOf(func(uint32) bool { return true })
-	workers = slices.DeleteFunc(workers, func(w *wire.WorkerRow) bool { return node != allNodes && w.GetId() != node && w.GetName() != node })
+	workers = slices.DeleteFunc(
+		workers,
+		func(w *wire.WorkerRow) bool { return node != allNodes && w.GetId() != node && w.GetName() != node },
+	)
 	roster.CallWorkers(ctx, r.roster, workers, callCharge, charges)
 }
 

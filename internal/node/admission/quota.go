@@ -24,7 +24,11 @@ func (g *Gate) CountOpen(key wire.CallerKey) error {
 	}
 	if g.opens.exceeds(g.cfg.Clock.Now(), key, quota.GetOpens()) {
 		g.refusals[key.Kind].Add(1)
-		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this %v has opened or resumed too many sessions within a second: retry later", key.Kind)
+		return wire.Errorf(
+			wire.Code_QUOTA_EXCEEDED,
+			"this %v has opened or resumed too many sessions within a second: retry later",
+			key.Kind,
+		)
 	}
 	return nil
 }
@@ -56,7 +60,12 @@ func (o *openCounter) exceeds(now time.Duration, key wire.CallerKey, max uint64)
 // streams of one client instance count once; instance is nil for an event stream.
 func (c *Caller) Listen(instance []byte) error {
 	g := c.gate
-	c.listener = &listener{session: c.Session, identity: c.Grant.GetIdentity(), address: string(c.Grant.GetAddress()), instance: string(instance)}
+	c.listener = &listener{
+		session:  c.Session,
+		identity: c.Grant.GetIdentity(),
+		address:  string(c.Grant.GetAddress()),
+		instance: string(instance),
+	}
 	if len(instance) == 0 {
 		c.listener.stream = c
 	}
@@ -69,7 +78,10 @@ func (c *Caller) Listen(instance []byte) error {
 	})
 	if !ok {
 		g.refusals[c.account.key.Kind].Add(1)
-		return wire.Errorf(wire.Code_QUOTA_EXCEEDED, "this user, or this address, has as many listeners as its quota of sessions: end some first")
+		return wire.Errorf(
+			wire.Code_QUOTA_EXCEEDED,
+			"this user, or this address, has as many listeners as its quota of sessions: end some first",
+		)
 	}
 	return nil
 }

@@ -112,7 +112,12 @@ func (c *Caller) wait(ctx context.Context, delay time.Duration) error {
 	}
 	c.gate.delayed.Add(int64(delay))
 	c.account.warning.Do(func() {
-		c.gate.cfg.Log.Warn("a caller is over its rate limit: its requests are delayed", describe(c.account.key), "bytes_per_second", c.limiter.work.perSecond)
+		c.gate.cfg.Log.Warn(
+			"a caller is over its rate limit: its requests are delayed",
+			describe(c.account.key),
+			"bytes_per_second",
+			c.limiter.work.perSecond,
+		)
 	})
 	if env.Sleep(ctx, c.gate.cfg.Clock, delay) != nil {
 		return c.refuseOverRate()

@@ -274,7 +274,12 @@ func (d *Departure) RecordUnfinishedDrain(ctx context.Context, drainErr error) {
 		why = fmt.Sprintf("the shutdown of %s was interrupted with %d sessions left", d.cfg.Name, left)
 	}
 	d.unfinished.Store(&why)
-	end := &wire.EndJob{State: wire.JobState_JOB_STATE_FAILED, Code: wire.Code_JOB_NOT_DONE, Failed: uint64(left), Reason: why + "; see `baton report`"}
+	end := &wire.EndJob{
+		State:  wire.JobState_JOB_STATE_FAILED,
+		Code:   wire.Code_JOB_NOT_DONE,
+		Failed: uint64(left),
+		Reason: why + "; see `baton report`",
+	}
 	d.cfg.Cluster.FSM().View(func(st *store.Reader) { end.Job = st.Worker(d.cfg.ID).GetJob() })
 	if err := d.apply(ctx, &wire.Command{Kind: &wire.Command_EndJob{EndJob: end}}); err != nil {
 		d.cfg.Log.Debug("cannot end the drain", "job", end.Job, "err", err)

@@ -190,7 +190,11 @@ func (k *Keeper) registerAsSuccessor(ctx context.Context, predecessor uint64, an
 			predecessor = res.GetCurrent()
 		case code == wire.Code_PREDECESSOR_ALIVE:
 			if !waiting {
-				k.cfg.Log.Warn("nothing proves that the former incarnation has ended: waiting until it is fenced", "incarnation", predecessor)
+				k.cfg.Log.Warn(
+					"nothing proves that the former incarnation has ended: waiting until it is fenced",
+					"incarnation",
+					predecessor,
+				)
 				waiting = true
 			}
 			if err := k.requestFence(ctx, predecessor); err != nil {
@@ -200,7 +204,11 @@ func (k *Keeper) registerAsSuccessor(ctx context.Context, predecessor uint64, an
 				return 0, err
 			}
 		default:
-			return 0, wire.Errorf(code, "another process runs as node %s: was the data directory copied? stop one of them, and wipe its data", k.cfg.Name)
+			return 0, wire.Errorf(
+				code,
+				"another process runs as node %s: was the data directory copied? stop one of them, and wipe its data",
+				k.cfg.Name,
+			)
 		}
 	}
 }
@@ -242,9 +250,13 @@ func (k *Keeper) serveFenceRequest(ctx context.Context, req *wire.SucceedReq) (*
 	if at := row.GetEndpoint().MgmtAddr(); at != req.GetAddr() && row.GetId() != k.cfg.ID {
 		there, err := k.cfg.Locator.Locate(ctx, at, row.GetId(), roster.CallTimeout)
 		if err == nil && there.GetSelf() && there.GetIncarnation() == req.GetIncarnation() {
-			return nil, wire.Errorf(wire.Code_PREDECESSOR_ALIVE,
+			return nil, wire.Errorf(
+				wire.Code_PREDECESSOR_ALIVE,
 				"node %s runs at %s already, as incarnation %d: was its data directory copied? stop one of the two, and wipe its directory: it then joins as a new node",
-				row.GetName(), at, req.GetIncarnation())
+				row.GetName(),
+				at,
+				req.GetIncarnation(),
+			)
 		}
 	}
 	k.cfg.Suspect(row.GetId(), req.GetIncarnation())

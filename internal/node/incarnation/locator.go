@@ -102,8 +102,12 @@ func (l *Locator) awaitOriginalGone(ctx context.Context) error {
 			return err
 		}
 		if err := env.Sleep(ctx, l.cfg.Clock, twinPollInterval); err != nil {
-			return wire.Errorf(wire.Code_PREDECESSOR_ALIVE,
-				"the data directory %s is a copy, and gossip still reports node %s as alive: stop the original, and start this one again", l.cfg.Data, l.cfg.Name)
+			return wire.Errorf(
+				wire.Code_PREDECESSOR_ALIVE,
+				"the data directory %s is a copy, and gossip still reports node %s as alive: stop the original, and start this one again",
+				l.cfg.Data,
+				l.cfg.Name,
+			)
 		}
 	}
 }
@@ -163,9 +167,14 @@ func (l *Locator) WatchTwin(ctx context.Context, group Group) error {
 
 // twinError is the error for a twin that responded at addr.
 func (l *Locator) twinError(there *wire.WhereResp, addr string) error {
-	return wire.Errorf(wire.Code_PREDECESSOR_ALIVE,
+	return wire.Errorf(
+		wire.Code_PREDECESSOR_ALIVE,
 		"node %s runs at %s already, as incarnation %d: the data directory %s is a copy; stop one of the two, and wipe its directory: it then joins as a new node",
-		l.cfg.Name, addr, there.GetIncarnation(), l.cfg.Data)
+		l.cfg.Name,
+		addr,
+		there.GetIncarnation(),
+		l.cfg.Data,
+	)
 }
 
 // Locate returns the information that the node at addr has about the node id.

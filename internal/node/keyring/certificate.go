@@ -51,7 +51,13 @@ func (k *Keyring) KeepCertificateRenewed(ctx context.Context, name string) {
 }
 
 func (k *Keyring) renewCertificate(ctx context.Context, name string) error {
-	renewed, unreachable := roster.CallWorkers(ctx, k.cfg.Roster, k.cfg.Roster.ClusterWorkers(), callRenew, renewal{name, k.cfg.Identity.Certificate()})
+	renewed, unreachable := roster.CallWorkers(
+		ctx,
+		k.cfg.Roster,
+		k.cfg.Roster.ClusterWorkers(),
+		callRenew,
+		renewal{name, k.cfg.Identity.Certificate()},
+	)
 	for _, certificate := range renewed {
 		if certificate != nil {
 			return k.cfg.Identity.SaveRenewed(certificate)
@@ -103,7 +109,11 @@ func (w *certWatcher) refreshAndWarn() {
 	}
 	wall := w.clock.Wall()
 	if leaf.Sub(wall) < certWarning {
-		w.log.Warn("the node's certificate ends: run `baton pki renew` where the authority's key is, and copy "+w.name+".crt here", "at", leaf)
+		w.log.Warn(
+			"the node's certificate ends: run `baton pki renew` where the authority's key is, and copy "+w.name+".crt here",
+			"at",
+			leaf,
+		)
 		w.warnedAt = now
 	}
 	if authority.Sub(wall) < certWarning {

@@ -44,7 +44,10 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 		return nil, errNoAuthority(nil)
 	}
 	if string(req.GetClusterId()) != string(k.cfg.ClusterID()) {
-		return nil, wire.Errorf(wire.Code_TOKEN_WRONG_CLUSTER, "the join token is of another cluster of the same authority: make one here with `baton join-token create`")
+		return nil, wire.Errorf(
+			wire.Code_TOKEN_WRONG_CLUSTER,
+			"the join token is of another cluster of the same authority: make one here with `baton join-token create`",
+		)
 	}
 	if err := pki.CheckRequest(req.GetName(), req.GetHost()); err != nil {
 		return nil, err
@@ -58,11 +61,19 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 		Id: req.GetToken(), SecretHash: pki.SecretHash(req.GetSecret()), Name: req.GetName(), KeyHash: key,
 	}}})
 	if err != nil {
-		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the log is unavailable, so the token may or may not have been used: retry (%v)", err)
+		return nil, wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the log is unavailable, so the token may or may not have been used: retry (%v)",
+			err,
+		)
 	}
 	if res[0].GetCode() == wire.Code_NAME_IN_USE {
 		if _, unreachable := k.gatherStates(ctx); slices.Contains(unreachable, req.GetName()) || k.wasJustRemoved(req.GetName()) {
-			return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the former node %s does not respond, and its name is free once it is fenced: retry", req.GetName())
+			return nil, wire.Errorf(
+				wire.Code_UNAVAILABLE,
+				"the former node %s does not respond, and its name is free once it is fenced: retry",
+				req.GetName(),
+			)
 		}
 	}
 	if code := res[0].GetCode(); code != wire.Code_OK {
@@ -76,7 +87,15 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 	if err := k.cfg.Trust.RecordEnrolment(ctx, resp.GetCertificate(), req.GetToken()); err != nil {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "the new machine cannot be recorded: retry (%v)", err)
 	}
-	k.cfg.Logger.Info("a node got its certificate by a join token", "name", req.GetName(), "host", req.GetHost(), "again", res[0].GetDuplicate())
+	k.cfg.Logger.Info(
+		"a node got its certificate by a join token",
+		"name",
+		req.GetName(),
+		"host",
+		req.GetHost(),
+		"again",
+		res[0].GetDuplicate(),
+	)
 	return resp, nil
 }
 
@@ -103,5 +122,10 @@ func (k *Keyring) issueFiles(req *wire.EnrolReq, authority string) (*wire.EnrolR
 	if err != nil {
 		return nil, err
 	}
-	return &wire.EnrolResp{Certificate: cert, ClusterKey: k.cfg.Identity.Secret(), AuthorityKey: authorityKey, Succession: k.cfg.Identity.Succession()}, nil
+	return &wire.EnrolResp{
+		Certificate:  cert,
+		ClusterKey:   k.cfg.Identity.Secret(),
+		AuthorityKey: authorityKey,
+		Succession:   k.cfg.Identity.Succession(),
+	}, nil
 }

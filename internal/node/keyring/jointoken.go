@@ -25,7 +25,11 @@ func (k *Keyring) CreateJoinToken(ctx context.Context, req admin.JoinTokenReq) (
 		if !slices.Contains(unreachable, req.Name) && slices.ContainsFunc(k.cfg.Roster.ClusterWorkers(), func(w *wire.WorkerRow) bool {
 			return (w.GetName() == req.Name || w.GetId() == req.Name) && w.GetState() != wire.WorkerState_WORKER_STATE_FENCED
 		}) {
-			return admin.JoinTokenResp{}, wire.Errorf(wire.Code_NAME_IN_USE, "node %s is running: stop it first to replace it, or choose another name", req.Name)
+			return admin.JoinTokenResp{}, wire.Errorf(
+				wire.Code_NAME_IN_USE,
+				"node %s is running: stop it first to replace it, or choose another name",
+				req.Name,
+			)
 		}
 	}
 	if !anyCanSign(states) {
@@ -51,14 +55,22 @@ func anyCanSign(states map[string]keyState) bool {
 func errNoAuthority(unreachable []string) error {
 	const remedy = "put ca.key into the --pki directory of one node, finish `baton pki replace` if it has begun, or issue the certificate with `baton pki issue`"
 	if len(unreachable) > 0 {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "no reachable node has the authority's key, and %s cannot be reached: retry later, or "+remedy, strings.Join(unreachable, ", "))
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"no reachable node has the authority's key, and %s cannot be reached: retry later, or "+remedy,
+			strings.Join(unreachable, ", "),
+		)
 	}
 	return wire.Errorf(wire.Code_NO_AUTHORITY, "no node has the authority's key: "+remedy)
 }
 
 // RevokeJoinToken invalidates a join token. It runs on the first cell's leader.
 func (k *Keyring) RevokeJoinToken(ctx context.Context, req admin.JoinTokenReq) (admin.JoinTokenResp, error) {
-	return k.commitToken(ctx, req.ID, &wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}})
+	return k.commitToken(
+		ctx,
+		req.ID,
+		&wire.Command{Kind: &wire.Command_RevokeJoinToken{RevokeJoinToken: &wire.RevokeJoinToken{Id: req.ID}}},
+	)
 }
 
 // commitToken commits c, and returns the resulting state of the token with the given id.
@@ -93,8 +105,16 @@ func (k *Keyring) JoinTokens() []admin.JoinTokenInfo {
 			usedBy = append(usedBy, u.GetName())
 		}
 		info := admin.JoinTokenInfo{
-			ID: hex.EncodeToString(t.GetId()), State: "pending", Name: t.GetName(), Node: strings.Join(usedBy, ","), Nodes: int(t.GetNodes()), By: t.GetBy(),
-			At: time.UnixMicro(t.GetWallUs()).UTC(), ExpiresInUS: int64(t.GetExpiresUs() - min(now, t.GetExpiresUs())),
+			ID: hex.EncodeToString(
+				t.GetId(),
+			),
+			State:       "pending",
+			Name:        t.GetName(),
+			Node:        strings.Join(usedBy, ","),
+			Nodes:       int(t.GetNodes()),
+			By:          t.GetBy(),
+			At:          time.UnixMicro(t.GetWallUs()).UTC(),
+			ExpiresInUS: int64(t.GetExpiresUs() - min(now, t.GetExpiresUs())),
 		}
 		switch {
 		case t.GetRevoked():

@@ -49,11 +49,20 @@ func (k *Keyring) CreateOpenTokenFor(ctx context.Context, issuer string, req adm
 		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
 	}
 	if life < time.Second || life > admin.OpenTokenLifeMax {
-		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "an open token is valid for 1s to %v, not %v", admin.OpenTokenLifeMax, life)
+		return admin.OpenToken{}, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"an open token is valid for 1s to %v, not %v",
+			admin.OpenTokenLifeMax,
+			life,
+		)
 	}
 	permission := wire.Permission(wire.Permission_value["PERMISSION_"+strings.ToUpper(req.Permission)])
 	if permission == wire.Permission_PERMISSION_UNSPECIFIED && req.Permission != "" {
-		return admin.OpenToken{}, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call, close or internal", req.Permission)
+		return admin.OpenToken{}, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"invalid permission %q: use listen, call, close or internal",
+			req.Permission,
+		)
 	}
 	ring := k.Ring() // before the checks, so that a caller from before a lock-out gets no token of the new keys
 	if err := cmp.Or(k.checkRing(ring), k.cfg.Trust.Check(trust.CallerOf(ctx))); err != nil {
@@ -73,17 +82,28 @@ func (k *Keyring) RedeemOpenToken(token []byte, session string, resume bool) (wo
 	t, err := ring.ReadOpenToken(string(token))
 	switch {
 	case t.Generation > ring.Generation() && k.cfg.Cells.Enabled(): // another cell may be ahead of this node
-		return worker.Admission{}, wire.Errorf(wire.Code_RETRY, "the open token needs generation %d of the keys, which this node does not have yet: retry", t.Generation)
+		return worker.Admission{}, wire.Errorf(
+			wire.Code_RETRY,
+			"the open token needs generation %d of the keys, which this node does not have yet: retry",
+			t.Generation,
+		)
 	case err != nil:
 		return worker.Admission{}, cmp.Or(k.checkRing(ring), err)
 	case t.Session != session:
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_WRONG_SESSION, "the open token is for session %q: open that one", t.Session)
 	case !k.isIssuerValid(t):
-		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the API token that has made the open token was revoked: get another open token")
+		return worker.Admission{}, wire.Errorf(
+			wire.Code_TOKEN_EXPIRED,
+			"the API token that has made the open token was revoked: get another open token",
+		)
 	case t.ExpiresUS <= k.openClockUS():
 		return worker.Admission{}, wire.Errorf(wire.Code_TOKEN_EXPIRED, "the open token has expired: get another one")
 	case !resume && (wire.Permission(t.Permission) == wire.Permission_PERMISSION_LISTEN || wire.Permission(t.Permission) == wire.Permission_PERMISSION_CALL):
-		return worker.Admission{}, wire.Errorf(wire.Code_PERMISSION_DENIED, "this token has the permission %s: it does not open the session", wire.Permission(t.Permission).Label())
+		return worker.Admission{}, wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"this token has the permission %s: it does not open the session",
+			wire.Permission(t.Permission).Label(),
+		)
 	}
 	grant := &wire.Grant{Identity: t.Identity, Allowed: wire.Permission(t.Permission), IssuedUs: t.IssuedUS, ByToken: true}
 	return worker.Admission{Grant: grant, Nonce: t.Nonce, DeadlineUS: t.ExpiresUS, Issuer: t.Issuer}, nil

@@ -176,7 +176,11 @@ func (k *Keyring) Describe(ctx context.Context) admin.KeyRing {
 // lost leadership in between.
 func (k *Keyring) awaitApplied(ctx context.Context) error {
 	if err := k.cfg.Log.Barrier(ctx); err != nil {
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the change was made, but this node cannot reach a quorum any more to show it: list the current state (%v)", err)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the change was made, but this node cannot reach a quorum any more to show it: list the current state (%v)",
+			err,
+		)
 	}
 	return nil
 }

@@ -52,14 +52,28 @@ func RepairDamagedNode(ctx context.Context, cfg RepairConfig, cause error) (kept
 	}
 	defer func() { _ = lock.Close() }()
 	mgmt, err := peer.ListenMgmt(peer.MgmtConfig{
-		Network: cfg.Network, Clock: cfg.Clock, Addr: cfg.MgmtAddr, Log: cfg.Log, TLS: identity.PeerServer(rpcnet.ALPNPeer, rpcnet.ALPNAdmin),
+		Network: cfg.Network,
+		Clock:   cfg.Clock,
+		Addr:    cfg.MgmtAddr,
+		Log:     cfg.Log,
+		TLS:     identity.PeerServer(rpcnet.ALPNPeer, rpcnet.ALPNAdmin),
 	})
 	if err != nil {
 		return false, err
 	}
 	node, err := cluster.NewDamaged(cluster.DamagedConfig{
-		Lock: lock, Cause: cause, Name: cfg.Name, Advertise: cfg.Advertise(mgmt.Addr()),
-		Cell: cfg.Cell, Join: cfg.Join, Timings: timings, Disk: cfg.Disk, Room: cfg.Room, Network: cfg.Network, Clock: cfg.Clock, Log: cfg.Log,
+		Lock:      lock,
+		Cause:     cause,
+		Name:      cfg.Name,
+		Advertise: cfg.Advertise(mgmt.Addr()),
+		Cell:      cfg.Cell,
+		Join:      cfg.Join,
+		Timings:   timings,
+		Disk:      cfg.Disk,
+		Room:      cfg.Room,
+		Network:   cfg.Network,
+		Clock:     cfg.Clock,
+		Log:       cfg.Log,
 	})
 	if err != nil {
 		_ = mgmt.Close()

@@ -54,7 +54,14 @@ func Enrol(ctx context.Context, cfg EnrolConfig) error {
 	if err != nil {
 		return err
 	}
-	req := &wire.EnrolReq{ClusterId: token.Cluster[:], Token: token.ID[:], Secret: token.Secret[:], Name: cfg.Name, Host: cfg.Host, Request: request}
+	req := &wire.EnrolReq{
+		ClusterId: token.Cluster[:],
+		Token:     token.ID[:],
+		Secret:    token.Secret[:],
+		Name:      cfg.Name,
+		Host:      cfg.Host,
+		Request:   request,
+	}
 	for {
 		for _, addr := range cfg.Addrs {
 			resp, cs, callErr := peer.Enrol(ctx, cfg.Network, token.EnrolClient(), addr, req)

@@ -53,8 +53,14 @@ func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.D
 			return fmt.Errorf("a new cluster is founded only if its backup target has no backups: %w", err)
 		}
 		if other != "" {
-			return wire.Errorf(wire.Code_WRONG_CLUSTER, "no new cluster was founded, because %v has backups of cluster %s. If that cluster runs: %s. "+
-				"If it is lost, use `baton snapshot restore`. A new cluster needs its own --backup-to", cfg.Backups, other, joinInstead)
+			return wire.Errorf(
+				wire.Code_WRONG_CLUSTER,
+				"no new cluster was founded, because %v has backups of cluster %s. If that cluster runs: %s. "+
+					"If it is lost, use `baton snapshot restore`. A new cluster needs its own --backup-to",
+				cfg.Backups,
+				other,
+				joinInstead,
+			)
 		}
 	}
 	// With certificates that were issued by hand, empty nodes may wait for this one. They run no Raft.
@@ -73,8 +79,13 @@ func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.D
 	wait, cancel := context.WithTimeout(ctx, foundingWait)
 	defer cancel()
 	if host := awaitCaller(wait, listener, protocols); host != "" {
-		return wire.Errorf(wire.Code_WRONG_CLUSTER, "no new cluster was founded, because a node of an existing cluster calls this address from %s: %s. "+
-			"For a new cluster, stop that node or choose another --mgmt-addr", host, joinInstead)
+		return wire.Errorf(
+			wire.Code_WRONG_CLUSTER,
+			"no new cluster was founded, because a node of an existing cluster calls this address from %s: %s. "+
+				"For a new cluster, stop that node or choose another --mgmt-addr",
+			host,
+			joinInstead,
+		)
 	}
 	return ctx.Err()
 }

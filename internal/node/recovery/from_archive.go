@@ -85,7 +85,12 @@ func (c NewCluster) plan(ctx context.Context, from ArchiveSource, out *Replayed)
 	}
 	cut, found := out.Plan.Find(cell)
 	if err == nil && !found {
-		err = wire.Errorf(wire.Code_UNKNOWN_CELL, "the archive does not have cell %s at %s: use another moment, or --empty", cell, archive.FormatTime(out.Plan.Time))
+		err = wire.Errorf(
+			wire.Code_UNKNOWN_CELL,
+			"the archive does not have cell %s at %s: use another moment, or --empty",
+			cell,
+			archive.FormatTime(out.Plan.Time),
+		)
 	}
 	return cut, err
 }

@@ -59,7 +59,10 @@ func InspectSnapshot(r io.Reader, keys []backup.PrivateKey, visit func(backup.In
 		return nil
 	})
 	if err == nil && (sum != 0 || !found) {
-		return wire.Errorf(wire.Code_SNAPSHOT_BAD, "the archive lacks a cell, or its cells do not have each slot exactly once: use another backup")
+		return wire.Errorf(
+			wire.Code_SNAPSHOT_BAD,
+			"the archive lacks a cell, or its cells do not have each slot exactly once: use another backup",
+		)
 	}
 	return err
 }
@@ -196,7 +199,11 @@ func (c NewCluster) readCell(r io.Reader, st *store.Store) error {
 	case found && c.Empty:
 		return st.BecomeEmptyCell(into, c.Cell)
 	case !found || c.Cell != "" && c.Cell != cmp.Or(st.Cells().Own().GetName(), wire.FirstCellName):
-		return wire.Errorf(wire.Code_UNKNOWN_CELL, "the backup does not have cell %s: use another, or --empty if that cell has none", wanted)
+		return wire.Errorf(
+			wire.Code_UNKNOWN_CELL,
+			"the backup does not have cell %s: use another, or --empty if that cell has none",
+			wanted,
+		)
 	}
 	return nil
 }
@@ -206,16 +213,28 @@ func (c NewCluster) checkClusterID(st *store.Store) ([]byte, error) {
 	id, _ := hex.DecodeString(c.ClusterID)
 	switch former := st.Cluster().GetClusterId(); {
 	case c.ClusterID == "" && (st.Cells().ID() != wire.FirstCell || c.Empty):
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "this cell cannot begin a new cluster: to replace it in its cluster, add --cluster-id %x; "+
-			"to restore all cells, begin with the first, and give the others its new id", former)
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"this cell cannot begin a new cluster: to replace it in its cluster, add --cluster-id %x; "+
+				"to restore all cells, begin with the first, and give the others its new id",
+			former,
+		)
 	case c.ClusterID == "":
 		return nil, nil
 	case !st.Cells().Enabled():
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the backup is older than the cluster's second cell, so it can only begin a new cluster: leave out --cluster-id, or use a later backup")
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the backup is older than the cluster's second cell, so it can only begin a new cluster: leave out --cluster-id, or use a later backup",
+		)
 	case c.InitPKI:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a cell needs the certificates of its cluster: use --pki instead of --init")
 	case !slices.Equal(id, former) && !wire.SameLineage(id, former):
-		return nil, wire.Errorf(wire.Code_WRONG_CLUSTER, "the backup is of cluster %x, from which cluster %s was not restored: check --cluster-id", former, c.ClusterID)
+		return nil, wire.Errorf(
+			wire.Code_WRONG_CLUSTER,
+			"the backup is of cluster %x, from which cluster %s was not restored: check --cluster-id",
+			former,
+			c.ClusterID,
+		)
 	}
 	return id, nil
 }
@@ -268,7 +287,14 @@ func (c NewCluster) recovery() store.Recovery {
 		by = "an operator"
 	}
 	now := env.OSClock{}.Wall().UnixMicro()
-	return store.Recovery{Floor: max(c.EpochFloor, uint64(max(now, 0))), WallUS: now, By: by, ByteBudget: c.ByteBudget, DiskBudget: c.DiskBudget, NoBackups: c.NoBackups}
+	return store.Recovery{
+		Floor:      max(c.EpochFloor, uint64(max(now, 0))),
+		WallUS:     now,
+		By:         by,
+		ByteBudget: c.ByteBudget,
+		DiskBudget: c.DiskBudget,
+		NoBackups:  c.NoBackups,
+	}
 }
 
 // newRoot returns the function that generates the root key of a new cluster;

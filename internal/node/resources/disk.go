@@ -115,7 +115,8 @@ func (w *DiskWatch) stepAside(ctx context.Context, self *wire.Owner, low bool) {
 	w.View(func(st *store.Reader) {
 		row = st.Worker(w.ID)
 		wanted = low && slices.ContainsFunc(st.Workers(), func(other *wire.WorkerRow) bool {
-			return other.Id != w.ID && other.State == wire.WorkerState_WORKER_STATE_ACTIVE && !st.HasLowDisk(other.Id) && w.seemsAlive(other.Id)
+			return other.Id != w.ID && other.State == wire.WorkerState_WORKER_STATE_ACTIVE && !st.HasLowDisk(other.Id) &&
+				w.seemsAlive(other.Id)
 		})
 	})
 	if row.GetIncarnation() != self.Incarnation || w.Departing() {
@@ -125,7 +126,14 @@ func (w *DiskWatch) stepAside(ctx context.Context, self *wire.Owner, low bool) {
 	case wanted && row.State == wire.WorkerState_WORKER_STATE_ACTIVE:
 		w.Log.Warn("this node's disk is low, so its sessions move to other nodes")
 		w.propose(ctx, &wire.Command{Kind: &wire.Command_StartJob{StartJob: &wire.StartJob{
-			Nonce: []byte(rand.Text()), Kind: wire.JobKind_JOB_KIND_DRAIN, Worker: w.ID, Incarnation: self.Incarnation, UntilRegister: true, By: DrainReason,
+			Nonce: []byte(
+				rand.Text(),
+			),
+			Kind:          wire.JobKind_JOB_KIND_DRAIN,
+			Worker:        w.ID,
+			Incarnation:   self.Incarnation,
+			UntilRegister: true,
+			By:            DrainReason,
 		}}})
 	case !wanted && isOwnDrain:
 		w.propose(ctx, &wire.Command{Kind: &wire.Command_SetWorkerState{SetWorkerState: &wire.SetWorkerState{

@@ -46,8 +46,12 @@ func (w *reserveWriter) Write(p []byte) (int, error) {
 		}
 		step := max(len(p), reserveCheckBytes)
 		if free < w.reserve+w.reserve/8+uint64(step) {
-			return 0, wire.Errorf(wire.Code_UNAVAILABLE, "the backup does not fit in %s, because a node on that disk needs a reserve of %d MiB: make room there, or use another disk",
-				w.dir, w.reserve>>20)
+			return 0, wire.Errorf(
+				wire.Code_UNAVAILABLE,
+				"the backup does not fit in %s, because a node on that disk needs a reserve of %d MiB: make room there, or use another disk",
+				w.dir,
+				w.reserve>>20,
+			)
 		}
 		w.allowed = step
 	}

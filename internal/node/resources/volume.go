@@ -172,7 +172,9 @@ func (v *Volume) setState(next wire.DiskState) {
 	case wire.DiskLow:
 		v.cfg.Log.Error("the disk is low: enlarge it, or delete sessions or other files", figures...)
 	case wire.DiskFull:
-		v.cfg.Log.Error("the disk is full, so this node stores and serves nothing until it has room: enlarge it, or delete other files", figures...)
+		v.cfg.Log.Error(
+			"the disk is full, so this node stores and serves nothing until it has room: enlarge it, or delete other files",
+			figures...)
 	}
 }
 
@@ -227,7 +229,11 @@ func (v *Volume) FitsSnapshot(bytes uint64) bool {
 func (v *Volume) FitsCatchUp(snapshotBytes uint64) bool {
 	fits := v.FitsSnapshot(snapshotBytes)
 	if v.setStranded(!fits) && !fits {
-		v.cfg.Log.Error("this node needs a snapshot to catch up, and the disk has no room for it beside the database", "snapshot_bytes", snapshotBytes)
+		v.cfg.Log.Error(
+			"this node needs a snapshot to catch up, and the disk has no room for it beside the database",
+			"snapshot_bytes",
+			snapshotBytes,
+		)
 	}
 	return fits
 }

@@ -155,9 +155,15 @@ func (c *testCell) view(fn func(*store.Reader)) {
 func startTestCell(t *testing.T, voters ...string) *testCell {
 	c := &testCell{store: store.New(), disks: map[string]*testDisk{}}
 	c.store.SetVoters(1, voters)
-	_, _ = c.propose(t.Context(), &wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: 2}}})
+	_, _ = c.propose(
+		t.Context(),
+		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: 2}}},
+	)
 	for _, id := range voters {
-		res, _ := c.propose(t.Context(), &wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: id, Nonce: []byte("n")}}})
+		res, _ := c.propose(
+			t.Context(),
+			&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: id, Nonce: []byte("n")}}},
+		)
 		c.disks[id] = newTestDisk(500*mib, 0)
 		w := &DiskWatch{
 			ID: id, Volume: c.disks[id].open(), Incarnation: res[0].GetEpoch, EndIncarnation: func() { c.ended.Add(1) },

@@ -69,7 +69,10 @@ func (r *Roster) ClusterWorkers() []*wire.WorkerRow {
 // UnfencedWorkersOf returns the workers that are not fenced, in the cells that match selects. match must not read the
 // state machine, whose lock is held.
 func (r *Roster) UnfencedWorkersOf(match func(cell uint32) bool) []*wire.WorkerRow {
-	return slices.DeleteFunc(r.workersOf(match), func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED })
+	return slices.DeleteFunc(
+		r.workersOf(match),
+		func(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_FENCED },
+	)
 }
 
 func (r *Roster) workersOf(match func(cell uint32) bool) (rows []*wire.WorkerRow) {
@@ -117,7 +120,13 @@ func (r *Roster) WorkerName(id string) string {
 
 // CallWorkers sends req to all of workers concurrently. It returns the responses by worker id, and the names
 // of the workers that failed or did not respond within CallTimeout. That timeout does not apply to this node.
-func CallWorkers[Req, Resp any](ctx context.Context, r *Roster, workers []*wire.WorkerRow, m peer.Method[Req, Resp], req Req) (responses map[string]Resp, unreachable []string) {
+func CallWorkers[Req, Resp any](
+	ctx context.Context,
+	r *Roster,
+	workers []*wire.WorkerRow,
+	m peer.Method[Req, Resp],
+	req Req,
+) (responses map[string]Resp, unreachable []string) {
 	remote, cancel := context.WithTimeout(ctx, CallTimeout)
 	defer cancel()
 	responses = make(map[string]Resp)

@@ -49,7 +49,10 @@ func (p *plan) decideBackupParts(o *outcome) {
 // pauseAttemptsMax bounds the attempts of pauseBackupsAtLevel2, each of which can lose against another change of the policy.
 const pauseAttemptsMax = 4
 
-var errPolicyChanges = wire.Errorf(wire.Code_CHANGE_MISMATCH, "the backup policy keeps changing, so the backups are not paused: check `baton snapshot policy`")
+var errPolicyChanges = wire.Errorf(
+	wire.Code_CHANGE_MISMATCH,
+	"the backup policy keeps changing, so the backups are not paused: check `baton snapshot policy`",
+)
 
 // pauseBackupsAtLevel2 revokes the parts of the backup policy whose ids are not in kept. Below wire.BackupMakersLevel that takes
 // a command of its own.
@@ -60,12 +63,19 @@ func (r *Registry) pauseBackupsAtLevel2(ctx context.Context, kept []string) erro
 		if next == nil {
 			return nil
 		}
-		res, err := r.cfg.Propose(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: next}}})
+		res, err := r.cfg.Propose(
+			ctx,
+			&wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: &wire.SetBackupPolicy{Policy: next}}},
+		)
 		if err == nil {
 			err = r.cfg.CatchUp(ctx)
 		}
 		if err != nil {
-			return wire.Errorf(wire.Code_UNAVAILABLE, "the backups may not be paused: repeat the command, and check `baton snapshot policy` (%v)", err)
+			return wire.Errorf(
+				wire.Code_UNAVAILABLE,
+				"the backups may not be paused: repeat the command, and check `baton snapshot policy` (%v)",
+				err,
+			)
 		}
 		if res[0].GetCode() == wire.Code_OK {
 			return nil

@@ -59,7 +59,11 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 	}
 	if h.IsNamedOperator() && record == nil {
 		if err := r.cfg.CatchUp(ctx); err != nil {
-			return c, wire.Errorf(wire.Code_NOT_LEADER, "this node does not know operator %s yet, and cannot reach a quorum: try another node", h.Name)
+			return c, wire.Errorf(
+				wire.Code_NOT_LEADER,
+				"this node does not know operator %s yet, and cannot reach a quorum: try another node",
+				h.Name,
+			)
 		}
 		record = r.read().Find(h.ID)
 	}
@@ -68,9 +72,17 @@ func (r *Registry) Authenticate(ctx context.Context, cs tls.ConnectionState) (Ca
 	}
 	switch now := r.cfg.Clock.Wall(); {
 	case record == nil && h.IsNamedOperator():
-		return c, wire.Errorf(wire.Code_NOT_AUTHORISED, "this credential of %s is not on record: `baton operator create` makes a new one", c.Name)
+		return c, wire.Errorf(
+			wire.Code_NOT_AUTHORISED,
+			"this credential of %s is not on record: `baton operator create` makes a new one",
+			c.Name,
+		)
 	case now.After(h.NotAfter) || hasExpired(record, now):
-		return c, wire.Errorf(wire.Code_NOT_AUTHORISED, "this credential of %s has expired: `baton operator create` makes a new one", c.Name)
+		return c, wire.Errorf(
+			wire.Code_NOT_AUTHORISED,
+			"this credential of %s has expired: `baton operator create` makes a new one",
+			c.Name,
+		)
 	}
 	return c, r.Check(c)
 }

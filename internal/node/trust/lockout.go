@@ -127,7 +127,10 @@ func hasPublicKey(c *wire.Credential) bool { return len(c.GetPublicKey()) > 0 }
 // createKeys completes cmd with a new authority, secret and key ring.
 func (r *Registry) createKeys(cmd *wire.SetTrust, o outcome, generation uint64, by Caller) (err error) {
 	if !o.keepsNode(by.Node) { // the response would not arrive; after this code the client tries its next address
-		return wire.Errorf(wire.Code_UNAVAILABLE, "the request came through a node that it locks out: give --addr the address of another node")
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"the request came through a node that it locks out: give --addr the address of another node",
+		)
 	}
 	if !o.keepsNode(r.cfg.Roster.Self) {
 		return ErrOwnNode

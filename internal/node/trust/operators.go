@@ -35,22 +35,34 @@ func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (a
 		if id, err := hex.DecodeString(name); err == nil && len(id) == wire.IDBytes && !r.cfg.Identity.IsShared() {
 			name = hex.EncodeToString(id)
 			if t.Find(name) == nil && !req.Force && name != CallerOf(ctx).ID {
-				return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the cluster has no record of the id %s, and nothing was revoked: check it with `baton operator list`. "+
-					"If it is a certificate of the built-in operator, which `baton pki show` lists, add --force", name)
+				return nil, wire.Errorf(
+					wire.Code_BAD_REQUEST,
+					"the cluster has no record of the id %s, and nothing was revoked: check it with `baton operator list`. "+
+						"If it is a certificate of the built-in operator, which `baton pki show` lists, add --force",
+					name,
+				)
 			}
 			h := pki.Holder{ID: name, Name: string(pki.RoleAdmin), Role: pki.RoleAdmin, Authority: r.cfg.Identity.Authority()}
 			if c, added := put(t, h, wire.UnknownMaker, r.cfg.Clock.Wall()); added {
 				c.BuiltIn = true
 			}
 		} else if name == string(pki.RoleAdmin) {
-			return nil, wire.Errorf(wire.Code_BAD_REQUEST, "revoke a certificate of the built-in operator by its id, which `baton pki show` and the audit log have")
+			return nil, wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"revoke a certificate of the built-in operator by its id, which `baton pki show` and the audit log have",
+			)
 		}
 		for _, c := range t.Credentials {
 			if isMachine(c) || c.Name != name && c.Id != name {
 				continue
 			}
 			if c.Id == CallerOf(ctx).ID {
-				return nil, wire.Errorf(wire.Code_BAD_REQUEST, "this request uses the credential %s of %s: revoke it with another credential, so that an admin remains", c.Id, c.Name)
+				return nil, wire.Errorf(
+					wire.Code_BAD_REQUEST,
+					"this request uses the credential %s of %s: revoke it with another credential, so that an admin remains",
+					c.Id,
+					c.Name,
+				)
 			}
 			c.Revoked, revoked = true, append(revoked, c)
 		}
@@ -62,7 +74,10 @@ func (r *Registry) RevokeOperator(ctx context.Context, req admin.OperatorRef) (a
 }
 
 // changeOperators commits a change of the credentials that change returns, and waits for the other nodes.
-func (r *Registry) changeOperators(ctx context.Context, change func(*wire.Trust) ([]*wire.Credential, error)) (out admin.OperatorChange, err error) {
+func (r *Registry) changeOperators(
+	ctx context.Context,
+	change func(*wire.Trust) ([]*wire.Credential, error),
+) (out admin.OperatorChange, err error) {
 	err = r.update(ctx, func(cmd *wire.SetTrust) error {
 		changed, err := change(cmd.Trust)
 		out.Credentials = r.describeOperators(cmd.Trust, changed)
@@ -89,7 +104,14 @@ func (r *Registry) describeOperators(t *wire.Trust, list []*wire.Credential) []a
 		if isMachine(c) {
 			continue
 		}
-		info := admin.OperatorInfo{ID: c.Id, Name: c.Name, Role: publicpki.Role(c.Role), State: "valid", By: t.Find(c.MadeBy).GetName(), At: time.Unix(c.MadeUnix, 0).UTC()}
+		info := admin.OperatorInfo{
+			ID:    c.Id,
+			Name:  c.Name,
+			Role:  publicpki.Role(c.Role),
+			State: "valid",
+			By:    t.Find(c.MadeBy).GetName(),
+			At:    time.Unix(c.MadeUnix, 0).UTC(),
+		}
 		if c.ExpiresUnix != 0 {
 			info.Expires = time.Unix(c.ExpiresUnix, 0).UTC()
 		}

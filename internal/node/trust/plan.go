@@ -104,12 +104,21 @@ func (p *plan) vouchFor(name string) error {
 	}
 	switch len(ids) {
 	case 0:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "cannot keep %q: no valid machine, operator, API token, backup target or backup key has that name or id, or its key is being locked out", name)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"cannot keep %q: no valid machine, operator, API token, backup target or backup key has that name or id, or its key is being locked out",
+			name,
+		)
 	case 1:
 		p.vouched[ids[0]] = true
 		return nil
 	}
-	return wire.Errorf(wire.Code_BAD_REQUEST, "%q is the name of %s: give --keep the id instead; --dry-run describes each", name, strings.Join(ids, " and "))
+	return wire.Errorf(
+		wire.Code_BAD_REQUEST,
+		"%q is the name of %s: give --keep the id instead; --dry-run describes each",
+		name,
+		strings.Join(ids, " and "),
+	)
 }
 
 // isStolen reports whether c is a target, or its key was on a target's disk.
@@ -206,13 +215,22 @@ func (p *plan) apply() outcome {
 		o.kept = append(o.kept, c)
 	}
 	order := []string{admin.ActionLockOut, admin.ActionDecide, admin.ActionRevoke, admin.ActionKeep}
-	slices.SortStableFunc(o.items, func(a, b admin.LockOutItem) int { return slices.Index(order, a.Action) - slices.Index(order, b.Action) })
+	slices.SortStableFunc(
+		o.items,
+		func(a, b admin.LockOutItem) int { return slices.Index(order, a.Action) - slices.Index(order, b.Action) },
+	)
 	return o
 }
 
 func (p *plan) decideTokens(o *outcome) {
 	for _, t := range p.apiTokens {
-		item := admin.LockOutItem{Action: admin.ActionKeep, Kind: admin.KindAPIToken, Name: t.GetName(), ID: tokenID(t), At: time.UnixMicro(t.GetWallUs()).UTC()}
+		item := admin.LockOutItem{
+			Action: admin.ActionKeep,
+			Kind:   admin.KindAPIToken,
+			Name:   t.GetName(),
+			ID:     tokenID(t),
+			At:     time.UnixMicro(t.GetWallUs()).UTC(),
+		}
 		switch item.Why = p.suspicionOfMaker(t.GetMadeBy(), p.trust.Credentials); {
 		case p.vouched[item.ID]:
 			item.Why, o.command.KeptTokens = "on request", append(o.command.KeptTokens, t.GetHash())
@@ -225,8 +243,12 @@ func (p *plan) decideTokens(o *outcome) {
 	}
 	for _, t := range p.joinTokens {
 		o.items = append(o.items, admin.LockOutItem{
-			Action: admin.ActionRevoke, Kind: admin.KindJoinToken, Name: t.GetName(), ID: hex.EncodeToString(t.GetId()), At: time.UnixMicro(t.GetWallUs()).UTC(),
-			Why: cmp.Or(p.suspicionOfMaker(t.GetMadeBy(), p.trust.Credentials), "it trusts the former authority"),
+			Action: admin.ActionRevoke,
+			Kind:   admin.KindJoinToken,
+			Name:   t.GetName(),
+			ID:     hex.EncodeToString(t.GetId()),
+			At:     time.UnixMicro(t.GetWallUs()).UTC(),
+			Why:    cmp.Or(p.suspicionOfMaker(t.GetMadeBy(), p.trust.Credentials), "it trusts the former authority"),
 		})
 	}
 }
@@ -254,7 +276,11 @@ func (o outcome) checkDecided() error {
 // checkSurvivors fails if the caller would lose access, or a cell its majority.
 func (o outcome) checkSurvivors(caller Caller, nodes []admin.NodeStatus) error {
 	if !slices.ContainsFunc(o.kept, func(c *wire.Credential) bool { return c.Id == caller.ID }) {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "the lock-out would revoke the credential that requests it, %s: run it on the machine of a node that stays", caller.Name)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"the lock-out would revoke the credential that requests it, %s: run it on the machine of a node that stays",
+			caller.Name,
+		)
 	}
 	margin := map[string]int{} // by cell: the voters that stay and respond, minus the other voters
 	for _, n := range nodes {
@@ -266,7 +292,12 @@ func (o outcome) checkSurvivors(caller Caller, nodes []admin.NodeStatus) error {
 	}
 	for _, n := range nodes {
 		if n.Voter && n.Reachable && !o.keepsNode(n.ID) && margin[n.Cell] <= 0 {
-			return wire.Errorf(wire.Code_QUORUM_AT_RISK, "without %s, no majority of the voters would run: start the voters that are down, or add a node and run `baton raft replace %s`", n.Name, n.Name)
+			return wire.Errorf(
+				wire.Code_QUORUM_AT_RISK,
+				"without %s, no majority of the voters would run: start the voters that are down, or add a node and run `baton raft replace %s`",
+				n.Name,
+				n.Name,
+			)
 		}
 	}
 	return nil

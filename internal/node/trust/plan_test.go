@@ -12,9 +12,20 @@ import (
 
 // addNode adds a machine whose node responds.
 func (p *plan) addNode(id, name, madeBy, token string) {
-	p.trust.Credentials = append(p.trust.Credentials,
-		&wire.Credential{Id: id, Name: name, Role: "node", MadeBy: madeBy, JoinToken: []byte(token), Worker: id, PublicKey: []byte{4}, Held: []string{"@" + id}},
-		&wire.Credential{Id: "@" + id, Name: "admin@" + name, Role: "admin", MadeBy: id, BuiltIn: true})
+	p.trust.Credentials = append(
+		p.trust.Credentials,
+		&wire.Credential{
+			Id:        id,
+			Name:      name,
+			Role:      "node",
+			MadeBy:    madeBy,
+			JoinToken: []byte(token),
+			Worker:    id,
+			PublicKey: []byte{4},
+			Held:      []string{"@" + id},
+		},
+		&wire.Credential{Id: "@" + id, Name: "admin@" + name, Role: "admin", MadeBy: id, BuiltIn: true},
+	)
 	p.nodes = append(p.nodes, admin.NodeStatus{ID: id, Name: name, Reachable: true, Voter: len(p.nodes) < 3})
 }
 

@@ -156,7 +156,11 @@ func (r *Registry) prune(t *wire.Trust) error {
 			return !r.isValid(c)
 		})
 		if i < 0 {
-			return wire.Errorf(wire.Code_TOO_MANY, "the cluster has %d credentials of operators and machines, which is the most: revoke some with `baton operator revoke`", wire.CredentialsMax)
+			return wire.Errorf(
+				wire.Code_TOO_MANY,
+				"the cluster has %d credentials of operators and machines, which is the most: revoke some with `baton operator revoke`",
+				wire.CredentialsMax,
+			)
 		}
 		t.Credentials = slices.Delete(t.Credentials, i, i+1)
 	}

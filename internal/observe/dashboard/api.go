@@ -138,7 +138,16 @@ type sessionsResponse struct {
 // searchSessions returns one page of the ids with a prefix. Its cost does not grow with the number of
 // sessions, because the store keeps them in the order of their ids.
 func (a *api) searchSessions(ctx context.Context, q url.Values) (any, error) {
-	list, err := a.source.Sessions(ctx, admin.SessionFilter{Prefix: q.Get("prefix"), Owner: q.Get("owner"), After: q.Get("after"), Failures: q.Get("failures") != "", Limit: sessionsShown + 1})
+	list, err := a.source.Sessions(
+		ctx,
+		admin.SessionFilter{
+			Prefix:   q.Get("prefix"),
+			Owner:    q.Get("owner"),
+			After:    q.Get("after"),
+			Failures: q.Get("failures") != "",
+			Limit:    sessionsShown + 1,
+		},
+	)
 	return sessionsResponse{list[:min(len(list), sessionsShown)], len(list) > sessionsShown}, err
 }
 

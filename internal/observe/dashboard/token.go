@@ -26,7 +26,9 @@ const (
 // dashboard, and otherwise responds with 401. find returns the token with a hash, or nil, or an error if it cannot
 // tell at present. It is called for each request, also of strangers, so it must cause no work on other nodes.
 func RequireToken(next http.Handler, find func(hash []byte) (*wire.APIToken, error), gate *admission.Gate, log *slog.Logger) http.Handler {
-	pending := &admission.Budget{Limits: admission.Limits{Token: admission.Usage{Count: pendingOfTokenMax}, All: admission.Usage{Count: pendingMax}}}
+	pending := &admission.Budget{
+		Limits: admission.Limits{Token: admission.Usage{Count: pendingOfTokenMax}, All: admission.Usage{Count: pendingMax}},
+	}
 	warnings := rate.Sometimes{Interval: time.Minute}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, presented := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")

@@ -82,7 +82,8 @@ func TestJournalOutlivesProcesses(t *testing.T) {
 		for _, restart := range r.Restarts {
 			stops = append(stops, restart.FromVersion+" "+restart.Stop)
 		}
-		if !slices.Equal(stops, []string{" none", "v1 clean", "v2 forced", "v3 crash"}) || r.Calls != 3 || r.CutOffTotal != 1 || len(r.CutOff) != 1 {
+		if !slices.Equal(stops, []string{" none", "v1 clean", "v2 forced", "v3 crash"}) || r.Calls != 3 || r.CutOffTotal != 1 ||
+			len(r.CutOff) != 1 {
 			t.Errorf("%+v", r)
 		}
 		if r := reportOf(t, time.Minute, j); len(r.Restarts) != 3 || r.Calls != 2 {
@@ -98,7 +99,13 @@ func TestFailoverOfTwoLeadersIsReportedOnce(t *testing.T) {
 	a, b := startJournal(t.TempDir(), "v1", &first), startJournal(t.TempDir(), "v1", &second)
 	reportOf(t, time.Hour, a)
 	first[1].Sessions = 2
-	if f := reportOf(t, time.Hour, a, b).Failovers; len(f) != 1 || f[0].Sessions != 6 || f[0].TookUS != 3e6 || a.Stats().Failovers.Count() != 1 {
+	if f := reportOf(
+		t,
+		time.Hour,
+		a,
+		b,
+	).Failovers; len(f) != 1 || f[0].Sessions != 6 || f[0].TookUS != 3e6 ||
+		a.Stats().Failovers.Count() != 1 {
 		t.Errorf("%+v", f)
 	}
 }
@@ -113,7 +120,15 @@ func TestFailedWritesAreCounted(t *testing.T) {
 // TestForgetAlarmNames: no name of an alarm stays in the files or reaches them later, and the runs still count.
 func TestForgetAlarmNames(t *testing.T) {
 	m := meter.New()
-	j := New(Config{Dir: t.TempDir(), Meter: m, Clock: env.OSClock{}, Failovers: func() []admin.Failover { return nil }, Log: slog.New(slog.DiscardHandler)})
+	j := New(
+		Config{
+			Dir:       t.TempDir(),
+			Meter:     m,
+			Clock:     env.OSClock{},
+			Failovers: func() []admin.Failover { return nil },
+			Log:       slog.New(slog.DiscardHandler),
+		},
+	)
 	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind ada", Known: true})
 	j.Start()
 	m.RecordRun(meter.Run{Session: "open", Kind: meter.Alarm, Method: "remind bob", Known: true})
@@ -132,7 +147,10 @@ func TestForgetAlarmNames(t *testing.T) {
 func TestForgetSessions(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	j := New(Config{Dir: dir, Log: slog.New(slog.DiscardHandler)})
-	rig.Must(t, j.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}))
+	rig.Must(
+		t,
+		j.load.append(now, interval{Load: meter.Load{Sessions: map[string]meter.SessionLoad{"ended": {Calls: 1}, "open": {Calls: 2}}}}),
+	)
 	rig.Must(t, os.Rename(j.load.path, j.load.olderPath()))
 	rig.Must(t, j.events.append(now, event{Disruptions: &meter.Disruptions{
 		CutOffs: []meter.CutOff{{Session: "ended", Identity: "ended user"}, {Session: "open"}},

@@ -93,7 +93,10 @@ func (r *Reader) Top(ctx context.Context, req admin.TopRequest) (admin.Top, erro
 		for _, e := range excerpts {
 			owner = cmp.Or(owner, e.Owners[id])
 		}
-		top.Sessions = append(top.Sessions, admin.SessionLoad{Session: id, Node: owner, Calls: s.Calls, HandlerUS: s.Time.Microseconds(), Bytes: s.Bytes})
+		top.Sessions = append(
+			top.Sessions,
+			admin.SessionLoad{Session: id, Node: owner, Calls: s.Calls, HandlerUS: s.Time.Microseconds(), Bytes: s.Bytes},
+		)
 	}
 	top.Methods = listMethods(load)
 	return top, nil
@@ -114,7 +117,12 @@ func listMethods(load meter.Load) []admin.MethodStats {
 	list := []admin.MethodStats{}
 	for method, l := range load.Methods {
 		stats := admin.MethodStats{
-			Method: method.Name, Kind: method.Kind, Calls: l.Times.Count(), Codes: l.Errors, TotalUS: l.Times.Sum.Microseconds(), LatencyUS: quantilesOf(l.Times),
+			Method:    method.Name,
+			Kind:      method.Kind,
+			Calls:     l.Times.Count(),
+			Codes:     l.Errors,
+			TotalUS:   l.Times.Sum.Microseconds(),
+			LatencyUS: quantilesOf(l.Times),
 		}
 		for _, n := range l.Errors {
 			stats.Errors += n
@@ -146,7 +154,12 @@ func (r *Reader) Report(ctx context.Context, req admin.ReportRequest) (admin.Rep
 
 // mergeReport returns the report of the excerpts, without its period.
 func mergeReport(excerpts []excerpt) admin.Report {
-	report := admin.Report{Restarts: []admin.Restart{}, Failovers: mergeFailovers(excerpts), CutOff: mergeCutOffs(excerpts), Pauses: mergePauses(excerpts)}
+	report := admin.Report{
+		Restarts:  []admin.Restart{},
+		Failovers: mergeFailovers(excerpts),
+		CutOff:    mergeCutOffs(excerpts),
+		Pauses:    mergePauses(excerpts),
+	}
 	var load meter.Load
 	var all meter.Disruptions
 	for _, e := range excerpts {
@@ -204,7 +217,14 @@ func mergeCutOffs(excerpts []excerpt) []admin.CutOffCall {
 	for _, e := range excerpts {
 		for _, c := range e.Disruptions.CutOffs {
 			list = append(list, admin.CutOffCall{
-				At: c.At.UTC(), Node: e.Node, Session: c.Session, Identity: c.Identity, Method: c.Method.Name, Kind: c.Method.Kind, RanUS: c.Ran.Microseconds(), Why: c.Why,
+				At:       c.At.UTC(),
+				Node:     e.Node,
+				Session:  c.Session,
+				Identity: c.Identity,
+				Method:   c.Method.Name,
+				Kind:     c.Method.Kind,
+				RanUS:    c.Ran.Microseconds(),
+				Why:      c.Why,
 			})
 		}
 	}
@@ -224,7 +244,10 @@ func mergePauses(excerpts []excerpt) []admin.ClientPause {
 	}
 	list := []admin.ClientPause{}
 	for _, p := range all.Pauses {
-		list = append(list, admin.ClientPause{At: p.At.UTC(), Node: nodes[p], Session: p.Session, Identity: p.Identity, PauseUS: p.Took.Microseconds()})
+		list = append(
+			list,
+			admin.ClientPause{At: p.At.UTC(), Node: nodes[p], Session: p.Session, Identity: p.Identity, PauseUS: p.Took.Microseconds()},
+		)
 	}
 	return list
 }

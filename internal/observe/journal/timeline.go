@@ -56,7 +56,10 @@ func mergeTimelines(excerpts []excerpt, req excerptRequest) (steps []admin.LoadS
 			}
 		}
 		seconds := req.Since.Seconds() / float64(req.Steps)
-		steps = append(steps, admin.LoadStep{CallsPerS: sum.Calls / seconds, ErrorsPerS: sum.Errors / seconds, LatencyUS: quantilesOf(sum.Times)})
+		steps = append(
+			steps,
+			admin.LoadStep{CallsPerS: sum.Calls / seconds, ErrorsPerS: sum.Errors / seconds, LatencyUS: quantilesOf(sum.Times)},
+		)
 	}
 	return steps
 }

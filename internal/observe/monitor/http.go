@@ -37,7 +37,12 @@ const (
 func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 	l, err := m.cfg.Network.Listen(m.cfg.Addr)
 	if err != nil {
-		return "", nil, wire.Errorf(wire.Code_UNAVAILABLE, "cannot listen on the HTTP port %s: %w; stop the process that uses it or choose another --http", m.cfg.Addr, err)
+		return "", nil, wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"cannot listen on the HTTP port %s: %w; stop the process that uses it or choose another --http",
+			m.cfg.Addr,
+			err,
+		)
 	}
 	addr = l.Addr().String()
 	handler := m.Handler()
@@ -54,7 +59,13 @@ func (m *Monitor) Listen() (addr string, closePort func(), err error) {
 				conns.Remove(c)
 			}
 		},
-		Handler: httppace.Handler(handler, requestsPerSecond), ReadHeaderTimeout: headerTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: headerBytesMax,
+		Handler: httppace.Handler(
+			handler,
+			requestsPerSecond,
+		),
+		ReadHeaderTimeout: headerTimeout,
+		IdleTimeout:       idleTimeout,
+		MaxHeaderBytes:    headerBytesMax,
 	}
 	done := make(chan struct{})
 	go func() {

@@ -24,54 +24,124 @@ func newMetricDesc(name, help string, labels ...string) *prometheus.Desc {
 }
 
 var (
-	metricReady          = newMetricDesc("ready", "1 while the node is ready, else 0.")
-	metricFault          = newMetricDesc("fault", "1 for each reason why the node is not ready.", "code")
-	metricLeader         = newMetricDesc("raft_leader", "1 while this node leads.")
-	metricVoters         = newMetricDesc("raft_voters", "Voters by state: alive or lost according to gossip, or missing if no server has the vote.", "state")
-	metricTerm           = newMetricDesc("raft_term", "Raft's term.")
-	metricCommit         = newMetricDesc("raft_commit_index", "Index of the last entry that is known to be committed.")
-	metricApplied        = newMetricDesc("raft_applied_index", "Index of the last entry that was applied.")
-	metricLast           = newMetricDesc("raft_last_index", "Index of the last entry in the log.")
-	metricContact        = newMetricDesc("raft_last_contact_seconds", "Time since the last contact with the leader; 0 on the leader.")
-	metricWrites         = newMetricDesc("log_writes_total", "Synced writes to the log.")
-	metricBytes          = newMetricDesc("log_bytes_total", "Bytes appended to the log.")
-	metricFsync          = newMetricDesc("log_write_seconds", "How long synced writes to the log took.")
-	metricCommitTime     = newMetricDesc("commit_seconds", "How long this node's commands took to be on the disks of a majority, their wait in the queue included.")
-	metricEntries        = newMetricDesc("log_entries_total", "Entries that this node put into the log as leader.")
-	metricCommands       = newMetricDesc("log_commands_total", "Commands in the entries that this node put into the log as leader.")
-	metricPending        = newMetricDesc("commands_pending", "Commands that are queued for the log or wait for their result.")
-	metricSessions       = newMetricDesc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
-	metricUnreadable     = newMetricDesc("sessions_unreadable", "Sessions without an owner because no active node can read their state version, as this node has applied it.")
-	metricOwned          = newMetricDesc("sessions_owned", "Sessions that this node owns.")
-	metricToSpread       = newMetricDesc("sessions_to_spread", "Sessions that the nodes with much less than their share lack. Only a leader that spreads sessions reports more than 0.")
-	metricKeys           = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
-	metricBudget         = newMetricDesc("byte_budget_bytes", "Bytes of the awake sessions, without their items, and of the Redis keys, and their limit.", "what")
-	metricDiskBudget     = newMetricDesc("disk_budget_bytes", "Bytes of all sessions, their items and the Redis keys, and their limit.", "what")
-	metricDisk           = newMetricDesc("disk_free_bytes", "Free space on the file system of the data directory.")
-	metricMemory         = newMetricDesc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
-	metricResponses      = newMetricDesc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
-	metricRedisConns     = newMetricDesc("redis_connections", "Connections of clients of the Redis protocol now.")
-	metricRedisMany      = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
-	metricRedisWork      = newMetricDesc("redis_overworked_total", "Redis commands that were refused because they needed too much work at one time.")
-	metricRedisPaced     = newMetricDesc("redis_paced_seconds_total", "How long Redis requests were delayed, because their user was ahead of its share while others wrote.")
-	metricKeyQuota       = newMetricDesc("key_quota_bytes", "Bytes that the Redis keys with a prefix hold together, and their limit. Only prefixes with a limit have it.", "prefix", "what")
-	metricLease          = newMetricDesc("lease_left_seconds", "How long the worker's lease still lasts, 0 without one.")
-	metricHandshake      = newMetricDesc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
-	metricConns          = newMetricDesc("user_connections", "Connections of clients now.")
-	metricRefused        = newMetricDesc("user_refused_total", "Connections of clients that were refused by a limit.", "by")
-	metricCallers        = newMetricDesc("callers", "Callers that have a request, a stream or a connection at this node, by kind: token, user, or the address of anonymous clients.", "kind")
-	metricCallerRefusals = newMetricDesc("caller_refusals_total", "Requests that this node refused because their caller had used up its share, by kind of caller.", "kind")
-	metricClientMemory   = newMetricDesc("client_memory_bytes", "Estimated memory of the connections, streams and requests of strangers and of users, and its limit.", "pool", "what")
-	metricClientsShed    = newMetricDesc("clients_shed_total", "Connections, streams and requests of strangers and of users that were refused or ended because their pool of memory was full.", "pool")
-	metricDenied         = newMetricDesc("access_denied_total", "Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.", "code")
-	metricUserPaced      = newMetricDesc("user_paced_seconds_total", "How long requests of clients were delayed because their user was over the rate limit.")
-	metricRevoked        = newMetricDesc("revocations", "Revocations in the cluster, as this node has applied it.")
-	metricAlarms         = newMetricDesc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
-	metricFences         = newMetricDesc("fences_total", "Fences of this node's director.")
-	metricClock          = newMetricDesc("clock_ahead_seconds", "How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.")
-	metricTimeJump       = newMetricDesc("time_jump_seconds", "Jumps of log time after outages: all that were applied, and the jump that waits for an operator.", "state")
-	metricSetAside       = newMetricDesc("damaged_directories", "Directories in which this node has set damaged files aside, and which an operator has not deleted yet.")
-	metricCert           = newMetricDesc("certificate_end_timestamp_seconds", "Expiry of the node's certificate and of its authority's.", "of")
+	metricReady  = newMetricDesc("ready", "1 while the node is ready, else 0.")
+	metricFault  = newMetricDesc("fault", "1 for each reason why the node is not ready.", "code")
+	metricLeader = newMetricDesc("raft_leader", "1 while this node leads.")
+	metricVoters = newMetricDesc(
+		"raft_voters",
+		"Voters by state: alive or lost according to gossip, or missing if no server has the vote.",
+		"state",
+	)
+	metricTerm       = newMetricDesc("raft_term", "Raft's term.")
+	metricCommit     = newMetricDesc("raft_commit_index", "Index of the last entry that is known to be committed.")
+	metricApplied    = newMetricDesc("raft_applied_index", "Index of the last entry that was applied.")
+	metricLast       = newMetricDesc("raft_last_index", "Index of the last entry in the log.")
+	metricContact    = newMetricDesc("raft_last_contact_seconds", "Time since the last contact with the leader; 0 on the leader.")
+	metricWrites     = newMetricDesc("log_writes_total", "Synced writes to the log.")
+	metricBytes      = newMetricDesc("log_bytes_total", "Bytes appended to the log.")
+	metricFsync      = newMetricDesc("log_write_seconds", "How long synced writes to the log took.")
+	metricCommitTime = newMetricDesc(
+		"commit_seconds",
+		"How long this node's commands took to be on the disks of a majority, their wait in the queue included.",
+	)
+	metricEntries    = newMetricDesc("log_entries_total", "Entries that this node put into the log as leader.")
+	metricCommands   = newMetricDesc("log_commands_total", "Commands in the entries that this node put into the log as leader.")
+	metricPending    = newMetricDesc("commands_pending", "Commands that are queued for the log or wait for their result.")
+	metricSessions   = newMetricDesc("sessions", "Sessions in the cluster, as this node has applied it.", "state")
+	metricUnreadable = newMetricDesc(
+		"sessions_unreadable",
+		"Sessions without an owner because no active node can read their state version, as this node has applied it.",
+	)
+	metricOwned    = newMetricDesc("sessions_owned", "Sessions that this node owns.")
+	metricToSpread = newMetricDesc(
+		"sessions_to_spread",
+		"Sessions that the nodes with much less than their share lack. Only a leader that spreads sessions reports more than 0.",
+	)
+	metricKeys   = newMetricDesc("keys", "Keys of the Redis protocol in the cluster, as this node has applied it.")
+	metricBudget = newMetricDesc(
+		"byte_budget_bytes",
+		"Bytes of the awake sessions, without their items, and of the Redis keys, and their limit.",
+		"what",
+	)
+	metricDiskBudget = newMetricDesc(
+		"disk_budget_bytes",
+		"Bytes of all sessions, their items and the Redis keys, and their limit.",
+		"what",
+	)
+	metricDisk       = newMetricDesc("disk_free_bytes", "Free space on the file system of the data directory.")
+	metricMemory     = newMetricDesc("memory_limit_bytes", "Memory of the machine, or of the container or service if that is less.")
+	metricResponses  = newMetricDesc("responses_total", "Responses of this node to calls and queries, by error code.", "code")
+	metricRedisConns = newMetricDesc("redis_connections", "Connections of clients of the Redis protocol now.")
+	metricRedisMany  = newMetricDesc("redis_refused_total", "Redis connections that were refused because there were too many.")
+	metricRedisWork  = newMetricDesc(
+		"redis_overworked_total",
+		"Redis commands that were refused because they needed too much work at one time.",
+	)
+	metricRedisPaced = newMetricDesc(
+		"redis_paced_seconds_total",
+		"How long Redis requests were delayed, because their user was ahead of its share while others wrote.",
+	)
+	metricKeyQuota = newMetricDesc(
+		"key_quota_bytes",
+		"Bytes that the Redis keys with a prefix hold together, and their limit. Only prefixes with a limit have it.",
+		"prefix",
+		"what",
+	)
+	metricLease     = newMetricDesc("lease_left_seconds", "How long the worker's lease still lasts, 0 without one.")
+	metricHandshake = newMetricDesc("user_handshakes_total", "Connections of clients, by kind of handshake.", "kind")
+	metricConns     = newMetricDesc("user_connections", "Connections of clients now.")
+	metricRefused   = newMetricDesc("user_refused_total", "Connections of clients that were refused by a limit.", "by")
+	metricCallers   = newMetricDesc(
+		"callers",
+		"Callers that have a request, a stream or a connection at this node, by kind: token, user, or the address of anonymous clients.",
+		"kind",
+	)
+	metricCallerRefusals = newMetricDesc(
+		"caller_refusals_total",
+		"Requests that this node refused because their caller had used up its share, by kind of caller.",
+		"kind",
+	)
+	metricClientMemory = newMetricDesc(
+		"client_memory_bytes",
+		"Estimated memory of the connections, streams and requests of strangers and of users, and its limit.",
+		"pool",
+		"what",
+	)
+	metricClientsShed = newMetricDesc(
+		"clients_shed_total",
+		"Connections, streams and requests of strangers and of users that were refused or ended because their pool of memory was full.",
+		"pool",
+	)
+	metricDenied = newMetricDesc(
+		"access_denied_total",
+		"Streams of clients that this node refused or ended for their credentials, secret, permission or quota, by error code.",
+		"code",
+	)
+	metricUserPaced = newMetricDesc(
+		"user_paced_seconds_total",
+		"How long requests of clients were delayed because their user was over the rate limit.",
+	)
+	metricRevoked = newMetricDesc("revocations", "Revocations in the cluster, as this node has applied it.")
+	metricAlarms  = newMetricDesc("false_alarms_total", "Suspicions of this node's director that proved wrong.")
+	metricFences  = newMetricDesc("fences_total", "Fences of this node's director.")
+	metricClock   = newMetricDesc(
+		"clock_ahead_seconds",
+		"How far this node's clock is ahead of those of most nodes; negative: behind. 0 for less than two seconds.",
+	)
+	metricTimeJump = newMetricDesc(
+		"time_jump_seconds",
+		"Jumps of log time after outages: all that were applied, and the jump that waits for an operator.",
+		"state",
+	)
+	metricSetAside = newMetricDesc(
+		"damaged_directories",
+		"Directories in which this node has set damaged files aside, and which an operator has not deleted yet.",
+	)
+	metricCert = newMetricDesc(
+		"certificate_end_timestamp_seconds",
+		"Expiry of the node's certificate and of its authority's.",
+		"of",
+	)
 )
 
 // Describe implements prometheus.Collector.

@@ -6,22 +6,57 @@ import (
 )
 
 var (
-	metricAlarmRuns      = newMetricDesc("alarm_runs_total", "Runs of alarms and of the result handlers of tasks on this node: ok, retried or failed.", "outcome")
-	metricMessages       = newMetricDesc("messages_total", "Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped because the sender has ended or can neither handle nor keep them.", "outcome")
-	metricInboxes        = newMetricDesc("messages_waiting", "Messages between sessions that wait for delivery in the cluster, as this node has applied it.")
-	metricKept           = newMetricDesc("failures_kept", "Alarms, results of tasks and returned messages that wait for an operator in the cluster, as this node has applied it.")
-	metricAttempts       = newMetricDesc("task_attempts_total", "Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.", "outcome")
+	metricAlarmRuns = newMetricDesc(
+		"alarm_runs_total",
+		"Runs of alarms and of the result handlers of tasks on this node: ok, retried or failed.",
+		"outcome",
+	)
+	metricMessages = newMetricDesc(
+		"messages_total",
+		"Messages between sessions that this node handled: delivered, returned by their handler's failure, or dropped because the sender has ended or can neither handle nor keep them.",
+		"outcome",
+	)
+	metricInboxes = newMetricDesc(
+		"messages_waiting",
+		"Messages between sessions that wait for delivery in the cluster, as this node has applied it.",
+	)
+	metricKept = newMetricDesc(
+		"failures_kept",
+		"Alarms, results of tasks and returned messages that wait for an operator in the cluster, as this node has applied it.",
+	)
+	metricAttempts = newMetricDesc(
+		"task_attempts_total",
+		"Attempts of tasks: ok, retried, failed or superseded on this node, or found lost by it.",
+		"outcome",
+	)
 	metricTasks          = newMetricDesc("tasks_running", "Attempts of tasks that run on this node now.")
-	metricTasksPostponed = newMetricDesc("tasks_postponed_total", "Starts of attempts that had to wait, because this node ran as many as it may.")
-	metricHookFailures   = newMetricDesc("hook_failures_total", "Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.")
-	metricSignals        = newMetricDesc("signals_total", "Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.", "outcome")
-	metricTimeouts       = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
-	metricSentAway       = newMetricDesc("clients_sent_away_total", "Clients that this node has sent to other nodes, because the log did not answer.")
+	metricTasksPostponed = newMetricDesc(
+		"tasks_postponed_total",
+		"Starts of attempts that had to wait, because this node ran as many as it may.",
+	)
+	metricHookFailures = newMetricDesc(
+		"hook_failures_total",
+		"Failed runs of hooks that have a transaction, such as OnJoin or the upgrade hook.",
+	)
+	metricSignals = newMetricDesc(
+		"signals_total",
+		"Signals and changes of presence in the sessions of this node: received, delivered to a client or handler, replaced under load, or refused.",
+		"outcome",
+	)
+	metricTimeouts = newMetricDesc("handler_timeouts_total", "Handlers that exceeded the time limit.")
+	metricSentAway = newMetricDesc(
+		"clients_sent_away_total",
+		"Clients that this node has sent to other nodes, because the log did not answer.",
+	)
 
-	metricRecords      = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
-	metricRecordBytes  = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the byte budget.")
-	metricReplays      = newMetricDesc("idempotency_replays_total", "Repeated calls that this node, as the owner, answered from a record.")
-	metricKeyRefusals  = newMetricDesc("idempotency_refusals_total", "Calls that this node, as the owner, refused for their key: reused with another input, or share_full.", "reason")
+	metricRecords     = newMetricDesc("idempotency_records", "Idempotency records in the cluster, as this node has applied it.")
+	metricRecordBytes = newMetricDesc("idempotency_record_bytes", "Bytes that idempotency records count against the byte budget.")
+	metricReplays     = newMetricDesc("idempotency_replays_total", "Repeated calls that this node, as the owner, answered from a record.")
+	metricKeyRefusals = newMetricDesc(
+		"idempotency_refusals_total",
+		"Calls that this node, as the owner, refused for their key: reused with another input, or share_full.",
+		"reason",
+	)
 	metricHistoryBytes = newMetricDesc("push_history_bytes", "Size of the push history of all sessions.")
 )
 

@@ -1,10 +1,17 @@
 package monitor
 
 var (
-	metricApps         = newMetricDesc("apps_connected", "Apps that are connected to this node.")
-	metricAppRuns      = newMetricDesc("app_runs_total", "Runs of handlers and tasks in apps: ok, failed, missed by the app's cache, lost with the app, crashed for good, or postponed because no app was connected.", "outcome")
-	metricRooms        = newMetricDesc("app_rooms", "Sessions of this node whose memory, ticks or signal handlers an app runs now.")
-	metricUnsaved      = newMetricDesc("app_rooms_unsaved_total", "Planned stops of such sessions at which the app failed to commit its memory.")
+	metricApps    = newMetricDesc("apps_connected", "Apps that are connected to this node.")
+	metricAppRuns = newMetricDesc(
+		"app_runs_total",
+		"Runs of handlers and tasks in apps: ok, failed, missed by the app's cache, lost with the app, crashed for good, or postponed because no app was connected.",
+		"outcome",
+	)
+	metricRooms   = newMetricDesc("app_rooms", "Sessions of this node whose memory, ticks or signal handlers an app runs now.")
+	metricUnsaved = newMetricDesc(
+		"app_rooms_unsaved_total",
+		"Planned stops of such sessions at which the app failed to commit its memory.",
+	)
 	metricMemoryLosses = newMetricDesc("app_memory_losses_total", "Memories of sessions that were lost with unsaved changes.", "reason")
 )
 

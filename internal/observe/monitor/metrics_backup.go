@@ -3,13 +3,31 @@ package monitor
 import "github.com/baton-cluster/baton/store"
 
 var (
-	metricBackupAge         = newMetricDesc("backup_unarchived_age_seconds", "Age of the oldest write that the continuous backup cannot restore yet, 0 if none. Take the maximum over the nodes.")
+	metricBackupAge = newMetricDesc(
+		"backup_unarchived_age_seconds",
+		"Age of the oldest write that the continuous backup cannot restore yet, 0 if none. Take the maximum over the nodes.",
+	)
 	metricBackupGaps        = newMetricDesc("backup_gaps_total", "Gaps in the continuous backup of this node's cell.")
-	metricBackupUnreachable = newMetricDesc("backup_target_unreachable", "1 while this node could not write the continuous backup if it were the leader, else 0.")
-	metricBackupPaused      = newMetricDesc("backup_paused", "1 from a lock-out that has revoked a part of the backup policy until an operator has set that part again, else 0.")
-	metricBackupFailures    = newMetricDesc("backup_failures_total", "Failed attempts of this node, as leader, to write a backup or to delete old backups.")
-	metricBackupLast        = newMetricDesc("backup_last_success_timestamp_seconds", "The newest moment that this node knows to be in a backup, 0 if none.")
-	metricBackupInterval    = newMetricDesc("backup_interval_seconds", "Time between the full backups of feature level 1, 0 if this node has no such schedule.")
+	metricBackupUnreachable = newMetricDesc(
+		"backup_target_unreachable",
+		"1 while this node could not write the continuous backup if it were the leader, else 0.",
+	)
+	metricBackupPaused = newMetricDesc(
+		"backup_paused",
+		"1 from a lock-out that has revoked a part of the backup policy until an operator has set that part again, else 0.",
+	)
+	metricBackupFailures = newMetricDesc(
+		"backup_failures_total",
+		"Failed attempts of this node, as leader, to write a backup or to delete old backups.",
+	)
+	metricBackupLast = newMetricDesc(
+		"backup_last_success_timestamp_seconds",
+		"The newest moment that this node knows to be in a backup, 0 if none.",
+	)
+	metricBackupInterval = newMetricDesc(
+		"backup_interval_seconds",
+		"Time between the full backups of feature level 1, 0 if this node has no such schedule.",
+	)
 )
 
 func (src *Sources) collectBackups(to sink) {

@@ -11,16 +11,33 @@ import (
 )
 
 var (
-	metricCellSlots       = newMetricDesc("cell_slots", "Slots that this node's cell has, and the share that it should have.", "what")
-	metricCellHandoff     = newMetricDesc("cell_handoff_slots", "Slots in the cell's handoffs that are under way, by direction: in or out.", "direction")
-	metricCellParcels     = newMetricDesc("cell_parcels", "Sessions that the outgoing handoff has exported. The cell keeps their copies until the handoff ends.")
-	metricCellStuck       = newMetricDesc("cell_handoff_stuck", "1 on the leader while the cell's current or next handoff makes no progress, else 0.")
+	metricCellSlots   = newMetricDesc("cell_slots", "Slots that this node's cell has, and the share that it should have.", "what")
+	metricCellHandoff = newMetricDesc(
+		"cell_handoff_slots",
+		"Slots in the cell's handoffs that are under way, by direction: in or out.",
+		"direction",
+	)
+	metricCellParcels = newMetricDesc(
+		"cell_parcels",
+		"Sessions that the outgoing handoff has exported. The cell keeps their copies until the handoff ends.",
+	)
+	metricCellStuck = newMetricDesc(
+		"cell_handoff_stuck",
+		"1 on the leader while the cell's current or next handoff makes no progress, else 0.",
+	)
 	metricCellHandoffs    = newMetricDesc("cell_handoffs_total", "Outgoing handoffs that this node has finished as leader.")
 	metricCellOutgoing    = newMetricDesc("cell_outgoing_messages", "Messages that wait in this cell for sessions of other cells.")
 	metricCellMessages    = newMetricDesc("cell_messages_total", "Messages that other cells have accepted from this node as leader.")
-	metricCellUnreachable = newMetricDesc("cell_unreachable", "1 on the leader if its last request to another cell's leader failed, else 0.", "other")
-	metricCellRequests    = newMetricDesc("cell_roster_requests_total", "Requests of this node, as leader, to exchange the roster with other cells.")
-	metricCellBytes       = newMetricDesc("cell_roster_bytes_total", "Bytes of the roster requests and of their responses.")
+	metricCellUnreachable = newMetricDesc(
+		"cell_unreachable",
+		"1 on the leader if its last request to another cell's leader failed, else 0.",
+		"other",
+	)
+	metricCellRequests = newMetricDesc(
+		"cell_roster_requests_total",
+		"Requests of this node, as leader, to exchange the roster with other cells.",
+	)
+	metricCellBytes = newMetricDesc("cell_roster_bytes_total", "Bytes of the roster requests and of their responses.")
 
 	cellMetrics = []*prometheus.Desc{
 		metricCellSlots, metricCellHandoff, metricCellParcels, metricCellStuck, metricCellHandoffs, metricCellOutgoing, metricCellMessages,

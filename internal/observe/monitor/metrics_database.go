@@ -3,24 +3,62 @@ package monitor
 import "github.com/prometheus/client_golang/prometheus"
 
 var (
-	metricDatabase     = newMetricDesc("database_bytes", "Size of the database's files.")
-	metricDebt         = newMetricDesc("database_compaction_debt_bytes", "Estimate of the bytes that compactions have yet to rewrite.")
-	metricCache        = newMetricDesc("database_cache_bytes", "Memory of the cached blocks of the database's files, and its limit.", "what")
-	metricCacheLookups = newMetricDesc("database_cache_lookups_total", "Lookups of blocks in the cache, by outcome: hit or miss.", "outcome")
-	metricWriteBacks   = newMetricDesc("database_write_backs_total", "Batches of changed rows that were written to the database's files.")
-	metricStalls       = newMetricDesc("database_stalls_total", "How often the node had to wait with the next entry, because write-backs or compactions lagged.")
-	metricSnapshot     = newMetricDesc("snapshot_bytes", "Size of the newest snapshot, which a node that is far behind fetches. It shares its files with the database.")
-	metricBacklog      = newMetricDesc("snapshot_backlog_bytes", "Log that was applied since the newest snapshot, and that a restart would apply again.")
-	metricScrubs       = newMetricDesc("scrub_passes_total", "Complete checks of the database's files.")
-	metricRepairs      = newMetricDesc("scrub_repairs_total", "How often damaged files of the database were replaced.")
-	metricDamage       = newMetricDesc("scrub_damage", "1 while the database has damage that could not be repaired, else 0.")
-	metricDiskState    = newMetricDesc("disk_state", "0 while the disk has room, 1 while it is below the node's reserve, and 2 while it is so full that the node stores and serves nothing.")
-	metricReclaims     = newMetricDesc("database_reclaims_total", "Compactions of the whole database that the node has run to free its disk, or for an erasure.")
-	metricErasureLate  = newMetricDesc("erasure_overdue", "1 while the node's files may hold data that was deleted before the cluster's deadline, else 0.")
+	metricDatabase = newMetricDesc("database_bytes", "Size of the database's files.")
+	metricDebt     = newMetricDesc("database_compaction_debt_bytes", "Estimate of the bytes that compactions have yet to rewrite.")
+	metricCache    = newMetricDesc(
+		"database_cache_bytes",
+		"Memory of the cached blocks of the database's files, and its limit.",
+		"what",
+	)
+	metricCacheLookups = newMetricDesc(
+		"database_cache_lookups_total",
+		"Lookups of blocks in the cache, by outcome: hit or miss.",
+		"outcome",
+	)
+	metricWriteBacks = newMetricDesc("database_write_backs_total", "Batches of changed rows that were written to the database's files.")
+	metricStalls     = newMetricDesc(
+		"database_stalls_total",
+		"How often the node had to wait with the next entry, because write-backs or compactions lagged.",
+	)
+	metricSnapshot = newMetricDesc(
+		"snapshot_bytes",
+		"Size of the newest snapshot, which a node that is far behind fetches. It shares its files with the database.",
+	)
+	metricBacklog = newMetricDesc(
+		"snapshot_backlog_bytes",
+		"Log that was applied since the newest snapshot, and that a restart would apply again.",
+	)
+	metricScrubs    = newMetricDesc("scrub_passes_total", "Complete checks of the database's files.")
+	metricRepairs   = newMetricDesc("scrub_repairs_total", "How often damaged files of the database were replaced.")
+	metricDamage    = newMetricDesc("scrub_damage", "1 while the database has damage that could not be repaired, else 0.")
+	metricDiskState = newMetricDesc(
+		"disk_state",
+		"0 while the disk has room, 1 while it is below the node's reserve, and 2 while it is so full that the node stores and serves nothing.",
+	)
+	metricReclaims = newMetricDesc(
+		"database_reclaims_total",
+		"Compactions of the whole database that the node has run to free its disk, or for an erasure.",
+	)
+	metricErasureLate = newMetricDesc(
+		"erasure_overdue",
+		"1 while the node's files may hold data that was deleted before the cluster's deadline, else 0.",
+	)
 
 	databaseMetrics = []*prometheus.Desc{
-		metricDatabase, metricDebt, metricCache, metricCacheLookups, metricWriteBacks, metricStalls, metricSnapshot, metricBacklog, metricScrubs, metricRepairs, metricDamage,
-		metricDiskState, metricReclaims, metricErasureLate,
+		metricDatabase,
+		metricDebt,
+		metricCache,
+		metricCacheLookups,
+		metricWriteBacks,
+		metricStalls,
+		metricSnapshot,
+		metricBacklog,
+		metricScrubs,
+		metricRepairs,
+		metricDamage,
+		metricDiskState,
+		metricReclaims,
+		metricErasureLate,
 	}
 )
 

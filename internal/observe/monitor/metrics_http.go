@@ -1,10 +1,18 @@
 package monitor
 
 var (
-	metricHTTPRequests = newMetricDesc("http_requests_total", "Requests to the HTTP API that have ended, by route and error code.", "route", "code")
-	metricHTTPPending  = newMetricDesc("http_requests_pending", "Requests to the HTTP API that run now, without event streams.")
-	metricHTTPStreams  = newMetricDesc("http_streams", "Event streams of the HTTP API that are open now.")
-	metricHTTPGaps     = newMetricDesc("http_stream_gaps_total", "Gap events that were sent, because a client was behind the history of pushes.")
+	metricHTTPRequests = newMetricDesc(
+		"http_requests_total",
+		"Requests to the HTTP API that have ended, by route and error code.",
+		"route",
+		"code",
+	)
+	metricHTTPPending = newMetricDesc("http_requests_pending", "Requests to the HTTP API that run now, without event streams.")
+	metricHTTPStreams = newMetricDesc("http_streams", "Event streams of the HTTP API that are open now.")
+	metricHTTPGaps    = newMetricDesc(
+		"http_stream_gaps_total",
+		"Gap events that were sent, because a client was behind the history of pushes.",
+	)
 )
 
 // collectHTTP reports the HTTP API, if the node has a web port.

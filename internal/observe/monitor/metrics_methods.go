@@ -9,15 +9,42 @@ import (
 )
 
 var (
-	metricMethodTime   = newMetricDesc("method_seconds", "Runs of handlers on this node and how long they took, without the wait for the session and for the commit.", "kind", "method")
-	metricMethodErrors = newMetricDesc("method_errors_total", "Runs of handlers on this node that failed, by error code.", "kind", "method", "code")
-	metricPanics       = newMetricDesc("handler_panics_total", "Runs of handlers of all kinds that panicked.")
-	metricCutOff       = newMetricDesc("calls_cut_off_total", "Handlers that were not allowed to finish: by a shutdown, the loss of their session's ownership, or their time limit.", "reason")
-	metricMoves        = newMetricDesc("moves_total", "Moves of sessions that this node directed as leader: moved or failed.", "outcome")
-	metricMovePause    = newMetricDesc("move_pause_seconds", "How long these moves froze their sessions. Moves of idle sessions have no pause.")
-	metricClientPause  = newMetricDesc("client_pause_seconds", "How long requests waited for a stream to this node after a move, a failover or a lost connection, as clients reported it.")
-	metricFailovers    = newMetricDesc("failover_seconds", "Failovers that this node directed as leader, from the loss of a node until its sessions with clients had new owners, an election included.")
-	metricJournal      = newMetricDesc("journal_failures_total", "Failed reads and writes of the journal behind baton top and baton report.")
+	metricMethodTime = newMetricDesc(
+		"method_seconds",
+		"Runs of handlers on this node and how long they took, without the wait for the session and for the commit.",
+		"kind",
+		"method",
+	)
+	metricMethodErrors = newMetricDesc(
+		"method_errors_total",
+		"Runs of handlers on this node that failed, by error code.",
+		"kind",
+		"method",
+		"code",
+	)
+	metricPanics = newMetricDesc("handler_panics_total", "Runs of handlers of all kinds that panicked.")
+	metricCutOff = newMetricDesc(
+		"calls_cut_off_total",
+		"Handlers that were not allowed to finish: by a shutdown, the loss of their session's ownership, or their time limit.",
+		"reason",
+	)
+	metricMoves     = newMetricDesc("moves_total", "Moves of sessions that this node directed as leader: moved or failed.", "outcome")
+	metricMovePause = newMetricDesc(
+		"move_pause_seconds",
+		"How long these moves froze their sessions. Moves of idle sessions have no pause.",
+	)
+	metricClientPause = newMetricDesc(
+		"client_pause_seconds",
+		"How long requests waited for a stream to this node after a move, a failover or a lost connection, as clients reported it.",
+	)
+	metricFailovers = newMetricDesc(
+		"failover_seconds",
+		"Failovers that this node directed as leader, from the loss of a node until its sessions with clients had new owners, an election included.",
+	)
+	metricJournal = newMetricDesc(
+		"journal_failures_total",
+		"Failed reads and writes of the journal behind baton top and baton report.",
+	)
 )
 
 // collectMethods reports the runs of handlers, and the disruptions that clients may notice.
@@ -25,7 +52,9 @@ func (src *Sources) collectMethods(to sink) {
 	runs, disruptions := src.Meter.Totals()
 	// Export one series of each metric from the start, so that queries do not fail on a new node.
 	unknown := meter.Method{Kind: meter.Call.String(), Name: meter.Unknown}
-	runs.Add(meter.Load{Methods: map[meter.Method]meter.MethodLoad{unknown: {Errors: map[string]uint64{wire.Code_UNKNOWN_METHOD.Label(): 0}}}})
+	runs.Add(
+		meter.Load{Methods: map[meter.Method]meter.MethodLoad{unknown: {Errors: map[string]uint64{wire.Code_UNKNOWN_METHOD.Label(): 0}}}},
+	)
 	var panics uint64
 	for method, load := range runs.Methods {
 		to.distribution(metricMethodTime, load.Times, method.Kind, method.Name)

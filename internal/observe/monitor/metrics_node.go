@@ -13,13 +13,35 @@ import (
 )
 
 var (
-	metricBuild         = newMetricDesc("build_info", "Always 1. The labels name this node and its build, with the highest feature level that the build supports.", "node", "version", "commit", "feature_level")
-	metricFeatureLevel  = newMetricDesc("feature_level", "The cluster's feature level, as this node has applied it.")
-	metricLag           = newMetricDesc("replication_lag_entries", "Entries of the leader's log that a follower lacks. Only the leader has it.", "follower")
-	metricBrokenLinks   = newMetricDesc("broken_links", "Nodes to whose port (management or user) this node cannot connect. That includes nodes that are down.", "port")
-	metricGatewayConns  = newMetricDesc("gateway_connections", "Connections of clients now, by protocol: quic, relay, websocket or redis.", "gateway")
+	metricBuild = newMetricDesc(
+		"build_info",
+		"Always 1. The labels name this node and its build, with the highest feature level that the build supports.",
+		"node",
+		"version",
+		"commit",
+		"feature_level",
+	)
+	metricFeatureLevel = newMetricDesc("feature_level", "The cluster's feature level, as this node has applied it.")
+	metricLag          = newMetricDesc(
+		"replication_lag_entries",
+		"Entries of the leader's log that a follower lacks. Only the leader has it.",
+		"follower",
+	)
+	metricBrokenLinks = newMetricDesc(
+		"broken_links",
+		"Nodes to whose port (management or user) this node cannot connect. That includes nodes that are down.",
+		"port",
+	)
+	metricGatewayConns = newMetricDesc(
+		"gateway_connections",
+		"Connections of clients now, by protocol: quic, relay, websocket or redis.",
+		"gateway",
+	)
 	metricRedisCommands = newMetricDesc("redis_commands_total", "Commands of Redis clients.")
-	metricRedisFailed   = newMetricDesc("redis_failures_total", "Commands of Redis clients that the node or the cluster refused, or whose outcome is unknown.")
+	metricRedisFailed   = newMetricDesc(
+		"redis_failures_total",
+		"Commands of Redis clients that the node or the cluster refused, or whose outcome is unknown.",
+	)
 )
 
 // buildCommit returns the revision that the program was built from, or "" if it is unknown.

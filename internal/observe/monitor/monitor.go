@@ -125,19 +125,43 @@ func (m *Monitor) Faults() []admin.Fault {
 		out = append(out, admin.Fault(f))
 	}
 	if _, ok := src.LeaseLeft(src.Worker.Incarnation()); !ok {
-		out = append(out, admin.Fault{Code: "no_lease", Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it"})
+		out = append(
+			out,
+			admin.Fault{
+				Code:    "no_lease",
+				Message: "the worker could not renew its lease with a majority of the servers: each of its reads waits for a majority of the voters to confirm it",
+			},
+		)
 	}
 	src.View(func(st *store.Reader) {
 		if st.Cells().Recovering() {
-			out = append(out, admin.Fault{Code: "recovering", Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells list` on this node shows what it waits for"})
+			out = append(
+				out,
+				admin.Fault{
+					Code:    "recovering",
+					Message: "the node's cell serves nothing until it has reconciled with all other cells: `baton cells list` on this node shows what it waits for",
+				},
+			)
 		}
 	})
 	if src.Worker.Stalled() {
-		out = append(out, admin.Fault{Code: "stalled", Message: "the worker's proposals get no results: clients that wait for a response are sent to other nodes"})
+		out = append(
+			out,
+			admin.Fault{
+				Code:    "stalled",
+				Message: "the worker's proposals get no results: clients that wait for a response are sent to other nodes",
+			},
+		)
 	}
 	src.View(func(s *store.Reader) {
 		if all := s.Cells(); all.List().HasRemoved(all.ID()) {
-			out = append(out, admin.Fault{Code: "cell_removed", Message: "this node's cell has been removed from the cluster: stop the node, and delete its data directory"})
+			out = append(
+				out,
+				admin.Fault{
+					Code:    "cell_removed",
+					Message: "this node's cell has been removed from the cluster: stop the node, and delete its data directory",
+				},
+			)
 		}
 	})
 	return append(out, m.certFault()...)

@@ -248,7 +248,10 @@ func (c *collector) skipTo(name string) {
 }
 
 func (c *collector) failIncomplete(collection string) {
-	c.err = cmp.Or[error](c.err, wire.Errorf(wire.Code_SNAPSHOT_BAD, "collection %q of session %q is damaged: use another backup", collection, c.current.ID))
+	c.err = cmp.Or[error](
+		c.err,
+		wire.Errorf(wire.Code_SNAPSHOT_BAD, "collection %q of session %q is damaged: use another backup", collection, c.current.ID),
+	)
 }
 
 func (c *collector) Revocation(v *wire.Revocation) {

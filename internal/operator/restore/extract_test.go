@@ -23,13 +23,31 @@ func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
 		}
 		return res[0]
 	}
-	apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: 1}}})
+	apply(
+		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: 1}}},
+	)
 	apply(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
-	n := apply(&wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS}}}).Current
+	n := apply(
+		&wire.Command{
+			Kind: &wire.Command_BeginRestore{
+				BeginRestore: &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS},
+			},
+		},
+	).Current
 	for i, page := range pages {
-		apply(&wire.Command{Kind: &wire.Command_StageRestore{StageRestore: &wire.StageRestore{Session: "s", Nonce: id, Restore: n, Number: uint64(i), Page: page}}})
+		apply(
+			&wire.Command{
+				Kind: &wire.Command_StageRestore{
+					StageRestore: &wire.StageRestore{Session: "s", Nonce: id, Restore: n, Number: uint64(i), Page: page},
+				},
+			},
+		)
 	}
-	apply(&wire.Command{Kind: &wire.Command_EndRestore{EndRestore: &wire.EndRestore{Session: "s", Nonce: id, Restore: n, Pages: uint64(len(pages))}}})
+	apply(
+		&wire.Command{
+			Kind: &wire.Command_EndRestore{EndRestore: &wire.EndRestore{Session: "s", Nonce: id, Restore: n, Pages: uint64(len(pages))}},
+		},
+	)
 	var file bytes.Buffer
 	rig.Must(t, fsm.WriteSnapshot(&file, s.Snapshot()))
 	return file.Bytes()
@@ -38,7 +56,12 @@ func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
 func TestPagesOfABackup(t *testing.T) {
 	const hourUS = uint64(time.Hour / time.Microsecond)
 	item := func(n uint64) *wire.CollectionChange {
-		return &wire.CollectionChange{Name: "b", List: true, Last: n, Items: []*wire.ItemChange{{Key: wire.ListKey(n), Value: make([]byte, wire.ValueBytesMax)}}}
+		return &wire.CollectionChange{
+			Name:  "b",
+			List:  true,
+			Last:  n,
+			Items: []*wire.ItemChange{{Key: wire.ListKey(n), Value: make([]byte, wire.ValueBytesMax)}},
+		}
 	}
 	want := []*wire.RestorePage{
 		{

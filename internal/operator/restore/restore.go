@@ -132,8 +132,13 @@ func (r *Restorer) complete(ctx context.Context, s *Session, ref admin.RestoreRe
 	// Another copy of that request may have succeeded, or be on its way. The abort decides.
 	switch restored, abortErr := r.abort(ctx, ref); {
 	case abortErr != nil:
-		return wire.Errorf(wire.Code_UNAVAILABLE, "it is unknown whether session %q was restored (%v): check with `baton session explain`, "+
-			"and get a secret with `baton session replace-secret`", ref.ID, err)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"it is unknown whether session %q was restored (%v): check with `baton session explain`, "+
+				"and get a secret with `baton session replace-secret`",
+			ref.ID,
+			err,
+		)
 	case restored:
 		return nil
 	}
@@ -195,7 +200,15 @@ func convertTimer(t *wire.TimerChange, saved *savedTime, now time.Time) {
 func (r *Restorer) findRevocations(ctx context.Context, s *Session, id string) (list []admin.Revocation, err error) {
 	for _, v := range r.from.revocations[s.ID] {
 		if left := v.saved.until(v.GetUntilUs(), time.Now()); left > 0 || v.GetUntilUs() == 0 {
-			list = append(list, admin.Revocation{RevocationKey: admin.RevocationKey{Identity: v.GetIdentity()}, At: time.UnixMicro(v.GetIssuedUs()), EndsInUS: int64(left), By: v.GetBy()})
+			list = append(
+				list,
+				admin.Revocation{
+					RevocationKey: admin.RevocationKey{Identity: v.GetIdentity()},
+					At:            time.UnixMicro(v.GetIssuedUs()),
+					EndsInUS:      int64(left),
+					By:            v.GetBy(),
+				},
+			)
 		}
 	}
 	// A listing begins after its key, so it starts at the id without its last character.

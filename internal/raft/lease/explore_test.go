@@ -176,7 +176,19 @@ func (x *model) own(id byte) *server {
 // past times are equal.
 func (x *model) key() string {
 	k := make(keyer, 0, 512)
-	k.add(x.left.ticks, x.left.longs, x.left.rounds, x.left.crashes, x.left.changes, x.left.elections, x.left.polls, x.left.asks, x.left.late, x.left.lowers, x.commit)
+	k.add(
+		x.left.ticks,
+		x.left.longs,
+		x.left.rounds,
+		x.left.crashes,
+		x.left.changes,
+		x.left.elections,
+		x.left.polls,
+		x.left.asks,
+		x.left.late,
+		x.left.lowers,
+		x.commit,
+	)
 	k.add(int(x.holder.incarnation), int(x.holder.config), since(x.holder.until, x.now), flag(x.holder.held))
 	for _, s := range x.holder.pending {
 		k.add('w', int(s.Server[0]), int(s.Nonce), int(s.Config), since(s.at, x.now), int(s.T))
@@ -188,8 +200,21 @@ func (x *model) key() string {
 	}
 	for _, id := range []byte(allServers) {
 		s := x.servers[id]
-		k.add('s', flag(s.up), len(s.disk), flag(s.srv.withdrawn[expInc]), since(s.srv.promises[expInc], x.nowS), since(s.srv.quiet, x.nowS),
-			s.term, s.applied, s.leads, int(s.bound), int(s.srv.bound), int(s.over), since(s.voters.unknownUntil, x.nowS))
+		k.add(
+			's',
+			flag(s.up),
+			len(s.disk),
+			flag(s.srv.withdrawn[expInc]),
+			since(s.srv.promises[expInc], x.nowS),
+			since(s.srv.quiet, x.nowS),
+			s.term,
+			s.applied,
+			s.leads,
+			int(s.bound),
+			int(s.srv.bound),
+			int(s.over),
+			since(s.voters.unknownUntil, x.nowS),
+		)
 		for _, f := range s.voters.earlier {
 			k.add('v', len(f.voters), since(f.end, x.nowS))
 		}
@@ -207,8 +232,19 @@ func (x *model) key() string {
 	lines := make([]string, len(x.net))
 	for i, m := range x.net {
 		var l keyer
-		l.add(int(m.kind), int(m.to), int(m.ren.Nonce), int(m.ren.T), int(m.grant.Nonce), int(m.grant.Code), int(m.leader), m.ask.round, flag(m.ask.Withdraw),
-			flag(m.prom.Withdrawn), int(m.prom.Left))
+		l.add(
+			int(m.kind),
+			int(m.to),
+			int(m.ren.Nonce),
+			int(m.ren.T),
+			int(m.grant.Nonce),
+			int(m.grant.Code),
+			int(m.leader),
+			m.ask.round,
+			flag(m.ask.Withdraw),
+			flag(m.prom.Withdrawn),
+			int(m.prom.Left),
+		)
 		lines[i] = string(l)
 	}
 	slices.Sort(lines)

@@ -21,7 +21,12 @@ func boundServer(bound time.Duration) *Server {
 // passed. Every T/4 the worker renews with the first renewing servers. The first server
 // is the leader; the others respond after rtt. It returns the time of agreement and the
 // number of withdrawals.
-func play(t *testing.T, renewing int, k func(now time.Duration) Conditions, rtt, limit time.Duration) (agreed time.Duration, withdrawn int) {
+func play(
+	t *testing.T,
+	renewing int,
+	k func(now time.Duration) Conditions,
+	rtt, limit time.Duration,
+) (agreed time.Duration, withdrawn int) {
 	servers := map[string]*Server{}
 	facts := Facts{Current: true, CaughtUp: true}
 	const T = TDefault

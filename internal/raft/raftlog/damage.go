@@ -31,8 +31,12 @@ func DamagedFileError(path string, why any) error {
 // BadSnapshotError is DamagedFileError for a snapshot, which may also be one that only a newer build can read.
 func BadSnapshotError(what string, why error) error {
 	if wire.CodeOf(why) == wire.Code_WRONG_VERSION {
-		return wire.Errorf(wire.Code_WRONG_VERSION,
-			"the data was written by a newer version of Baton: start that version on it, or a later one; nothing is damaged, so do not remove the directory (%s: %s)", what, wire.AsError(why).Message)
+		return wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"the data was written by a newer version of Baton: start that version on it, or a later one; nothing is damaged, so do not remove the directory (%s: %s)",
+			what,
+			wire.AsError(why).Message,
+		)
 	}
 	return readError(wire.Code_SNAPSHOT_BAD, "the snapshot "+what, why)
 }
@@ -54,7 +58,13 @@ func unavailableError(what string, err error) error {
 	if errors.Is(err, syscall.ENOSPC) {
 		advice = "make room on its disk"
 	}
-	return wire.Errorf(wire.Code_UNAVAILABLE, "%s cannot be opened: %w; no damage was found: %s, then start this node again", what, err, advice)
+	return wire.Errorf(
+		wire.Code_UNAVAILABLE,
+		"%s cannot be opened: %w; no damage was found: %s, then start this node again",
+		what,
+		err,
+		advice,
+	)
 }
 
 // contentErrors are the errors of system calls that tell of lost or changed files. Others, such as a lack of
@@ -64,7 +74,8 @@ var contentErrors = []syscall.Errno{syscall.ENOENT, syscall.ENOTDIR, syscall.EIS
 func isEnvironmentError(err error) bool {
 	var errno syscall.Errno
 	var write writeError
-	return errors.As(err, &write) || errors.Is(err, bolterrors.ErrTimeout) || errors.As(err, &errno) && !slices.Contains(contentErrors, errno)
+	return errors.As(err, &write) || errors.Is(err, bolterrors.ErrTimeout) ||
+		errors.As(err, &errno) && !slices.Contains(contentErrors, errno)
 }
 
 // writeError marks the failure of a write, which says nothing about the content of files.

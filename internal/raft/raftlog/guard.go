@@ -64,7 +64,14 @@ func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 		defer g.armIsolation()()
 	}
 	overrun := startAwakeTimer(g.Clock, g.Limit, func() {
-		g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk has not finished a write (%s) within %s: this node stops, so that other nodes can continue; check the disk", what, g.Limit))
+		g.Fail(
+			wire.Errorf(
+				wire.Code_INTERNAL,
+				"the disk has not finished a write (%s) within %s: this node stops, so that other nodes can continue; check the disk",
+				what,
+				g.Limit,
+			),
+		)
 	})
 	defer func() {
 		overrun.stop()
@@ -76,7 +83,15 @@ func (g *Guard) runWithTimeLimit(what string, fn func() error) (err error) {
 			g.Fail(wire.Errorf(wire.Code_INTERNAL, "%v: this node stops, because what it acknowledges is on no disk", err))
 		} else if err != nil {
 			g.broken.Store(true)
-			g.Fail(wire.Errorf(wire.Code_INTERNAL, "the disk failed a write (%s): %v; this node stops: check the disk%s", what, err, g.freeSpaceHint()))
+			g.Fail(
+				wire.Errorf(
+					wire.Code_INTERNAL,
+					"the disk failed a write (%s): %v; this node stops: check the disk%s",
+					what,
+					err,
+					g.freeSpaceHint(),
+				),
+			)
 		}
 	}()
 	err = fn()

@@ -65,7 +65,10 @@ func (d WALDisk) Open(dir string) (logs raft.LogStore, stable raft.StableStore, 
 	if beside == nil {
 		beside = osBeside{}
 	}
-	l := &walLog{path: path, files: &deferredFiles{VFS: files, segmentBytes: int64(cmp.Or(d.SegmentBytes, segmentBytesFor(DiskBytes(dir))))}}
+	l := &walLog{
+		path:  path,
+		files: &deferredFiles{VFS: files, segmentBytes: int64(cmp.Or(d.SegmentBytes, segmentBytesFor(DiskBytes(dir))))},
+	}
 	meta := &walMeta{beside.NewMetaStore(), l.files}
 	var store VoteStore
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -147,8 +150,16 @@ func (l *walLog) open(path string, store VoteStore, meta *walMeta, snaps raft.Sn
 	if err := found.repair(); err != nil {
 		return writeError{err}
 	}
-	l.WAL, err = wal.Open(path, wal.WithLogger(hclog.NewNullLogger()), wal.WithMetaStore(meta),
-		wal.WithSegmentFiler(walFiler{segment.NewFiler(path, l.files), l.files}), wal.WithCodec(walCodec{}), wal.WithSegmentSize(int(l.files.segmentBytes)))
+	l.WAL, err = wal.Open(
+		path,
+		wal.WithLogger(hclog.NewNullLogger()),
+		wal.WithMetaStore(meta),
+		wal.WithSegmentFiler(
+			walFiler{segment.NewFiler(path, l.files), l.files},
+		),
+		wal.WithCodec(walCodec{}),
+		wal.WithSegmentSize(int(l.files.segmentBytes)),
+	)
 	if err != nil && !errors.Is(err, wal.ErrCorrupt) {
 		return writeError{err}
 	} else if err != nil {

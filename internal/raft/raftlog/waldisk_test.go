@@ -847,7 +847,11 @@ func TestWALChangedVote(t *testing.T) {
 	l := mustWAL(t, dir)
 	rig.Must(t, l.vote.Set([]byte("LastVoteCand"), []byte("aaa")))
 	rig.Must(t, l.Close())
-	edit(t, filepath.Join(dir, LogDir, voteFile), func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("YWFh"), []byte("YWFi")) }) // base64
+	edit(
+		t,
+		filepath.Join(dir, LogDir, voteFile),
+		func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("YWFh"), []byte("YWFi")) },
+	) // base64
 	if _, err := openWAL(dir); !errors.Is(err, ErrDamaged) {
 		t.Errorf("error %v, want damage", err)
 	}

@@ -125,5 +125,9 @@ func readResponse(r io.Reader) (raft.AppendEntriesResponse, error) {
 	if _, err := io.ReadFull(r, b[:]); err != nil {
 		return raft.AppendEntriesResponse{}, err
 	}
-	return raft.AppendEntriesResponse{Term: binary.BigEndian.Uint64(b[:]), LastLog: binary.BigEndian.Uint64(b[8:]), Success: b[16] == 1}, nil
+	return raft.AppendEntriesResponse{
+		Term:    binary.BigEndian.Uint64(b[:]),
+		LastLog: binary.BigEndian.Uint64(b[8:]),
+		Success: b[16] == 1,
+	}, nil
 }

@@ -49,7 +49,12 @@ type absence struct {
 // necessary, with the server's current address and the current log.
 var ErrAway = wire.Errorf(wire.Code_UNAVAILABLE, "the server did not answer heartbeats")
 
-func (t *holdingTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t *holdingTransport) AppendEntries(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	if isHeartbeat(req) {
 		err := t.raftNetwork.AppendEntries(to, addr, req, resp)
 		t.recordHeartbeat(to, req.Term, err == nil)
@@ -61,7 +66,13 @@ func (t *holdingTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddre
 	return t.raftNetwork.AppendEntries(to, addr, req, resp)
 }
 
-func (t *holdingTransport) InstallSnapshot(to raft.ServerID, addr raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *holdingTransport) InstallSnapshot(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.InstallSnapshotRequest,
+	resp *raft.InstallSnapshotResponse,
+	data io.Reader,
+) error {
 	late := func() {
 		if file, ok := data.(io.Closer); ok {
 			_ = file.Close() // otherwise the open file keeps its disk space after raft has deleted it

@@ -32,7 +32,13 @@ func (a *absent) AppendEntries(_ raft.ServerID, _ raft.ServerAddress, req *raft.
 	return nil
 }
 
-func (a *absent) InstallSnapshot(raft.ServerID, raft.ServerAddress, *raft.InstallSnapshotRequest, *raft.InstallSnapshotResponse, io.Reader) error {
+func (a *absent) InstallSnapshot(
+	raft.ServerID,
+	raft.ServerAddress,
+	*raft.InstallSnapshotRequest,
+	*raft.InstallSnapshotResponse,
+	io.Reader,
+) error {
 	a.sent++
 	return nil
 }

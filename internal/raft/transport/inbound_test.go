@@ -38,14 +38,20 @@ func TestSnapshotsAreChecked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			network := inbox{requests: make(chan raft.RPC)}
 			pause := func() (func(), bool) { return func() {}, true }
-			g := newInboundGuard(network, nil, nil, Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()})
+			g := newInboundGuard(
+				network,
+				nil,
+				nil,
+				Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()},
+			)
 			defer g.Close()
 			responses, data := make(chan raft.RPCResponse, 1), strings.NewReader("state")
 			network.requests <- raft.RPC{
 				Command: &raft.InstallSnapshotRequest{Term: c.term, LastLogIndex: c.index, LastLogTerm: 3}, Reader: data, RespChan: responses,
 			}
 			probe := <-g.Consumer()
-			if req, ok := probe.Command.(*raft.AppendEntriesRequest); !ok || req.PrevLogEntry != c.index || req.PrevLogTerm != 3 || req.Term != c.term {
+			if req, ok := probe.Command.(*raft.AppendEntriesRequest); !ok || req.PrevLogEntry != c.index || req.PrevLogTerm != 3 ||
+				req.Term != c.term {
 				t.Fatalf("raft first gets %+v", probe.Command)
 			}
 			probe.Respond(&raft.AppendEntriesResponse{Term: 5, Success: c.inLog}, nil)
@@ -68,7 +74,12 @@ func TestNoSnapshotIsTakenDuringAnInstall(t *testing.T) {
 	network := inbox{requests: make(chan raft.RPC)}
 	var paused atomic.Bool
 	pause := func() (func(), bool) { return func() { paused.Store(false) }, paused.CompareAndSwap(false, true) }
-	g := newInboundGuard(network, nil, nil, Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()})
+	g := newInboundGuard(
+		network,
+		nil,
+		nil,
+		Config{Applied: func() uint64 { return 100 }, PauseSnapshots: pause, Log: hclog.NewNullLogger()},
+	)
 	defer g.Close()
 	responses := make(chan raft.RPCResponse)
 	network.requests <- raft.RPC{Command: &raft.InstallSnapshotRequest{Term: 5, LastLogIndex: 101}, RespChan: responses}

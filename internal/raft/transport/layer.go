@@ -202,7 +202,10 @@ func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string, appe
 	if err := c.SetDeadline(env.DeadlineAfter(s.timeout)); err != nil {
 		return err
 	}
-	if err := writePreamble(c, &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: appendStream}); err != nil {
+	if err := writePreamble(
+		c,
+		&wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: appendStream},
+	); err != nil {
 		return err
 	}
 	theirs, err := readPreamble(c)

@@ -37,7 +37,12 @@ func readPreamble(r io.Reader) (*wire.PeerHello, error) {
 	}
 	n := binary.BigEndian.Uint32(head[:])
 	if n > preambleBytesMax {
-		return nil, wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a preamble of %d bytes was announced; at most %d are allowed", n, preambleBytesMax)
+		return nil, wire.Errorf(
+			wire.Code_FRAME_TOO_LARGE,
+			"a preamble of %d bytes was announced; at most %d are allowed",
+			n,
+			preambleBytesMax,
+		)
 	}
 	body := make([]byte, n)
 	if _, err := io.ReadFull(r, body); err != nil {
@@ -68,13 +73,27 @@ type Members struct {
 func (a Members) checkPreamble(h *wire.PeerHello, expect string) *wire.Error {
 	switch {
 	case h.GetVersion() != wire.Version:
-		return wire.Errorf(wire.Code_WRONG_VERSION, "this node uses protocol version %d, the peer %d: upgrade the older node", wire.Version, h.GetVersion())
+		return wire.Errorf(
+			wire.Code_WRONG_VERSION,
+			"this node uses protocol version %d, the peer %d: upgrade the older node",
+			wire.Version,
+			h.GetVersion(),
+		)
 	case h.GetNode() == "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the peer's preamble has no node id")
 	case h.GetNode() == a.Self:
-		return wire.Errorf(wire.Code_BAD_REQUEST, "node %s connected to itself: two nodes share an advertised address, or a data directory was copied", a.Self)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"node %s connected to itself: two nodes share an advertised address, or a data directory was copied",
+			a.Self,
+		)
 	case expect != "" && h.GetNode() != expect:
-		return wire.Errorf(wire.Code_UNAVAILABLE, "found node %s at the address of %s: its disk was replaced, or addresses were swapped", h.GetNode(), expect)
+		return wire.Errorf(
+			wire.Code_UNAVAILABLE,
+			"found node %s at the address of %s: its disk was replaced, or addresses were swapped",
+			h.GetNode(),
+			expect,
+		)
 	}
 	theirs := h.GetClusterId()
 	if len(a.ClusterID) > 0 && len(theirs) > 0 {
@@ -86,5 +105,9 @@ func (a Members) checkPreamble(h *wire.PeerHello, expect string) *wire.Error {
 	if _, known := a.Servers[h.GetNode()]; known || slices.Contains(a.VoteServers, h.GetNode()) {
 		return nil
 	}
-	return wire.Errorf(wire.Code_WRONG_CLUSTER, "node %s is not a server of this node's cluster, and the two have no cluster id in common yet", h.GetNode())
+	return wire.Errorf(
+		wire.Code_WRONG_CLUSTER,
+		"node %s is not a server of this node's cluster, and the two have no cluster id in common yet",
+		h.GetNode(),
+	)
 }

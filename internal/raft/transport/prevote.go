@@ -32,7 +32,12 @@ type pendingPreVote struct {
 	repeat chan struct{} // closed if the request should be sent again
 }
 
-func (t *preVoteRepeater) RequestPreVote(to raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t *preVoteRepeater) RequestPreVote(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
 	p := &pendingPreVote{req, make(chan struct{})}
 	t.mu.Lock()
 	t.pending[to] = p

@@ -13,7 +13,12 @@ const appendBytesMax = 2 << 20
 // that was sent.
 type sizeLimiter struct{ raftNetwork }
 
-func (p sizeLimiter) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (p sizeLimiter) AppendEntries(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	truncateEntries(req)
 	return p.raftNetwork.AppendEntries(to, addr, req, resp)
 }

@@ -19,7 +19,12 @@ type syncedTransport struct {
 	progress *progress
 }
 
-func (t syncedTransport) AppendEntries(to raft.ServerID, addr raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+func (t syncedTransport) AppendEntries(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse,
+) error {
 	if err := t.raftNetwork.AppendEntries(to, addr, req, resp); err != nil {
 		return err
 	}

@@ -104,7 +104,13 @@ func New(ctx context.Context, c Config) *Transport {
 	t = sizeLimiter{t}
 	t = voteRetrier{t, c.Clock, c.Heartbeat}
 	// The followers' timeouts for a lost leader differ by up to two heartbeat timeouts.
-	preVotes := &preVoteRepeater{raftNetwork: t, ctx: ctx, clock: c.Clock, limit: 2 * c.Heartbeat, pending: map[raft.ServerID]*pendingPreVote{}}
+	preVotes := &preVoteRepeater{
+		raftNetwork: t,
+		ctx:         ctx,
+		clock:       c.Clock,
+		limit:       2 * c.Heartbeat,
+		pending:     map[raft.ServerID]*pendingPreVote{},
+	}
 	t = newInboundGuard(preVotes, streams.appends, preVotes.observePreVote, c)
 	followers := &progress{pacer: newPacer(c.Clock, c.Voters), last: map[raft.ServerID]uint64{}}
 	t = syncedTransport{t, ctx, c.Synced, followers}

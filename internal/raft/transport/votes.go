@@ -19,14 +19,24 @@ type voteRetrier struct {
 	limit time.Duration // no retries after this time
 }
 
-func (t voteRetrier) RequestVote(to raft.ServerID, addr raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+func (t voteRetrier) RequestVote(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestVoteRequest,
+	resp *raft.RequestVoteResponse,
+) error {
 	return t.retry(func() error {
 		*resp = raft.RequestVoteResponse{}
 		return t.raftNetwork.RequestVote(to, addr, req, resp)
 	})
 }
 
-func (t voteRetrier) RequestPreVote(to raft.ServerID, addr raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (t voteRetrier) RequestPreVote(
+	to raft.ServerID,
+	addr raft.ServerAddress,
+	req *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
 	return t.retry(func() error {
 		*resp = raft.RequestPreVoteResponse{}
 		return t.raftNetwork.RequestPreVote(to, addr, req, resp)

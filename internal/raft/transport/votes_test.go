@@ -34,7 +34,12 @@ func (s *stale) RequestVote(_ raft.ServerID, _ raft.ServerAddress, _ *raft.Reque
 	return err
 }
 
-func (s *stale) RequestPreVote(_ raft.ServerID, _ raft.ServerAddress, _ *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+func (s *stale) RequestPreVote(
+	_ raft.ServerID,
+	_ raft.ServerAddress,
+	_ *raft.RequestPreVoteRequest,
+	resp *raft.RequestPreVoteResponse,
+) error {
 	err := s.answer()
 	resp.Granted = err == nil
 	return err

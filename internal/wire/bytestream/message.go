@@ -19,7 +19,12 @@ const messageHeaderBytes = 4
 // if m exceeds MessageBytesMax.
 func AppendMessage(dst, m []byte) ([]byte, error) {
 	if len(m) > MessageBytesMax {
-		return dst, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a message must have at most %d bytes, got %d: write it as plain bytes, or in parts", MessageBytesMax, len(m))
+		return dst, wire.Errorf(
+			wire.Code_VALUE_TOO_LARGE,
+			"a message must have at most %d bytes, got %d: write it as plain bytes, or in parts",
+			MessageBytesMax,
+			len(m),
+		)
 	}
 	return append(binary.BigEndian.AppendUint32(dst, uint32(len(m))), m...), nil
 }
@@ -34,7 +39,12 @@ func ReadMessage(r io.Reader) ([]byte, error) {
 	}
 	size := binary.BigEndian.Uint32(header[:])
 	if size > MessageBytesMax {
-		return nil, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a message of %d bytes was announced, at most %d are allowed: are these messages?", size, MessageBytesMax)
+		return nil, wire.Errorf(
+			wire.Code_VALUE_TOO_LARGE,
+			"a message of %d bytes was announced, at most %d are allowed: are these messages?",
+			size,
+			MessageBytesMax,
+		)
 	}
 	m := make([]byte, size)
 	if _, err := io.ReadFull(r, m); err != nil {

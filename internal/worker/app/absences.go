@@ -92,5 +92,7 @@ func (p *Pool) MissingHandlers() (handlers []string) {
 }
 
 func errMissingHandler(name string) error {
-	return handler.PermanentError{Err: wire.Errorf(wire.Code_UNKNOWN_METHOD, "for %v, no app of the session's type has had the handler %q", missingHandlerWait, name)}
+	return handler.PermanentError{
+		Err: wire.Errorf(wire.Code_UNKNOWN_METHOD, "for %v, no app of the session's type has had the handler %q", missingHandlerWait, name),
+	}
 }

@@ -31,7 +31,9 @@ func TestAccessEndsWithLaterMeasures(t *testing.T) {
 		}
 		revoke := func(id, user string, issuedUS int64) func() {
 			return func() {
-				p.log.Commit(&wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Session: id, Identity: user, IssuedUs: issuedUS}}})
+				p.log.Commit(
+					&wire.Command{Kind: &wire.Command_Revoke{Revoke: &wire.Revoke{Session: id, Identity: user, IssuedUs: issuedUS}}},
+				)
 			}
 		}
 		for _, tt := range []struct {

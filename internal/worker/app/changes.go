@@ -27,8 +27,19 @@ type changes struct {
 }
 
 func (c changes) apply(m *message) error {
-	err := cmp.Or(c.applyState(m.Delete, m.Put), applyEdits(c.tx, m.Edits), ifAny(m.Pushes, c.applyPushes), ifAny(m.Alarms, c.applyAlarms),
-		ifAny(m.Tasks, c.applyTasks), ifAny(m.Messages, c.applyMessages), ifAny(m.Signals, c.applySignals), ifAny(m.Expel, c.applyExpulsions))
+	err := cmp.Or(
+		c.applyState(m.Delete, m.Put),
+		applyEdits(c.tx, m.Edits),
+		ifAny(m.Pushes, c.applyPushes),
+		ifAny(m.Alarms, c.applyAlarms),
+		ifAny(
+			m.Tasks,
+			c.applyTasks,
+		),
+		ifAny(m.Messages, c.applyMessages),
+		ifAny(m.Signals, c.applySignals),
+		ifAny(m.Expel, c.applyExpulsions),
+	)
 	if m.Advance {
 		c.tx.AdvanceLabel()
 	}
@@ -97,7 +108,12 @@ func (c changes) applyPushes(list []byte) error {
 	return nil
 }
 
-var errTooManyAlarmChanges = wire.Errorf(wire.Code_TOO_MANY, "a handler sets and cancels at most %d alarms, and as many tasks; a session has at most %d of both together", alarmChangesMax, wire.AlarmsMax)
+var errTooManyAlarmChanges = wire.Errorf(
+	wire.Code_TOO_MANY,
+	"a handler sets and cancels at most %d alarms, and as many tasks; a session has at most %d of both together",
+	alarmChangesMax,
+	wire.AlarmsMax,
+)
 
 // decodeEffects is decodeBounded for a list that a handler may make too long. It fails with tooMany then.
 func decodeEffects(list []byte, limit int, tooMany error, v any) error {

@@ -42,7 +42,10 @@ func (t *target) itemKey() string {
 
 func (t *target) check() error {
 	if (t.List == "") == (t.Map == "") || t.Number != nil && t.List == "" || t.Key != nil && t.Map == "" {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "an edit or a read names a list, whose items have numbers, or a map, whose items have keys")
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"an edit or a read names a list, whose items have numbers, or a map, whose items have keys",
+		)
 	}
 	return nil
 }
@@ -87,7 +90,12 @@ func (e *edit) apply(tx *handler.Tx) (err error) {
 	case e.Op == "clear":
 		err = tx.Clear(id.Name)
 	default:
-		err = wire.Errorf(wire.Code_BAD_REQUEST, "%q is no edit of the collection %q", wire.Clip(e.Op, labelBytesMax), wire.Clip(id.Name, labelBytesMax))
+		err = wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"%q is no edit of the collection %q",
+			wire.Clip(e.Op, labelBytesMax),
+			wire.Clip(id.Name, labelBytesMax),
+		)
 	}
 	return err
 }
@@ -173,7 +181,11 @@ func (s *selection) page(from *wire.Page) (*page, error) {
 		case s.Bytes:
 			it.Value, it.Bytes = nil, append([]byte{}, it.Value...)
 		case !json.Valid(it.Value) || !utf8.Valid(it.Value):
-			return nil, wire.Errorf(wire.Code_BAD_PAYLOAD, "a value of %q does not hold JSON: declare the collection as it was written", cmp.Or(s.List, s.Map, "the state"))
+			return nil, wire.Errorf(
+				wire.Code_BAD_PAYLOAD,
+				"a value of %q does not hold JSON: declare the collection as it was written",
+				cmp.Or(s.List, s.Map, "the state"),
+			)
 		}
 		if s.State {
 			p.State[strings.TrimPrefix(it.Key, wire.AppPrefix)] = it.Value

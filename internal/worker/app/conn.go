@@ -268,7 +268,11 @@ func (c *conn) readHello() error {
 		return err
 	}
 	if c.serves = c.types.prefixesWithin(c.prefix); len(c.serves) == 0 {
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the token covers only ids with the prefix %q, and the app serves no such session type", c.prefix)
+		return wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"the token covers only ids with the prefix %q, and the app serves no such session type",
+			c.prefix,
+		)
 	}
 	c.processID = wire.Clip(hello.Process, labelBytesMax)
 	c.log = c.log.With("app", wire.Clip(hello.Name, labelBytesMax), "version", wire.Clip(hello.Version, labelBytesMax))
@@ -324,7 +328,10 @@ func (c *conn) handleMessage(m *message) error {
 		x.started.Store(true)
 	case m.Type == "signals" && len(x.in) >= roomSignalsMax: // the node is behind
 	case len(x.in) == cap(x.in):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a task must wait for the ack, and a read for its page, before the next message with the same id")
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"a task must wait for the ack, and a read for its page, before the next message with the same id",
+		)
 	default:
 		x.in <- m
 		if m.Type == "result" || m.Type == "miss" || m.Type == "busy" {

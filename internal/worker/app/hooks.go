@@ -23,8 +23,13 @@ func (r Router) AppHooks(session string) (h handler.AppHooks) {
 	isServed := false
 	version, versionsDiffer := r.Pool.hooksVersion(session)
 	for _, c := range r.Pool.connections() {
-		if t := c.types[typ]; t != nil && strings.HasPrefix(session, c.prefix) && !c.leaving.Load() && (!versionsDiffer || t.StateVersion == version) {
-			h.Join, h.Leave, h.Expiry, h.Failure, isServed = h.Join || t.OnJoin, h.Leave || t.OnLeave, h.Expiry || t.OnExpiry, h.Failure || t.OnFailure, true
+		if t := c.types[typ]; t != nil && strings.HasPrefix(session, c.prefix) && !c.leaving.Load() &&
+			(!versionsDiffer || t.StateVersion == version) {
+			h.Join, h.Leave, h.Expiry, h.Failure, isServed = h.Join ||
+				t.OnJoin, h.Leave ||
+				t.OnLeave, h.Expiry ||
+				t.OnExpiry, h.Failure ||
+				t.OnFailure, true
 		}
 	}
 	if !isServed && r.isServedByApps(session) {

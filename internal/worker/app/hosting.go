@@ -240,7 +240,11 @@ func (e *roomExchange) judgeEnd(m *message) bool {
 	p, session := e.hosting.pool, e.hosting.room.Session
 	switch {
 	case m.Type == "busy":
-		p.recordPostponed(session, "memory", wire.Errorf(wire.Code_NO_APP, "the app has no memory left for the session: raise its memoryBytes, or start more apps"))
+		p.recordPostponed(
+			session,
+			"memory",
+			wire.Errorf(wire.Code_NO_APP, "the app has no memory left for the session: raise its memoryBytes, or start more apps"),
+		)
 		e.conn.fullAt.Store(time.Now().UnixNano())
 	case m.Error != nil:
 		e.recordFailedSave(wire.Clip(m.Error.Message, 200))

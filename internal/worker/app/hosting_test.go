@@ -52,7 +52,11 @@ func (p *testPool) connectWithState(name string, stateVersion int) *scriptedApp 
 			}
 		}
 	}()
-	a.send(`{"type":"hello","types":{"game":{"room":true,"memory":"live","calls":{%q:{}},"alarms":{%[1]q:{}},"signals":{"steer":{}},"state_version":%[2]d}}}`, name, stateVersion)
+	a.send(
+		`{"type":"hello","types":{"game":{"room":true,"memory":"live","calls":{%q:{}},"alarms":{%[1]q:{}},"signals":{"steer":{}},"state_version":%[2]d}}}`,
+		name,
+		stateVersion,
+	)
 	return a
 }
 

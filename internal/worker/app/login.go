@@ -27,7 +27,11 @@ func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permissi
 		}
 	}
 	if answer.Permission != "" {
-		return 0, wire.Errorf(wire.Code_BAD_REQUEST, "invalid permission %q: use listen, call or close", wire.Clip(answer.Permission, labelBytesMax))
+		return 0, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"invalid permission %q: use listen, call or close",
+			wire.Clip(answer.Permission, labelBytesMax),
+		)
 	}
 	return 0, nil
 }

@@ -65,7 +65,10 @@ func parseManifest(types []byte) (m manifest, err error) {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the types of a hello have at most %d bytes", manifestBytesMax)
 	}
 	if err := json.Unmarshal(types, &m); err != nil || len(m) == 0 {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a hello must have an object \"types\" with at least one session type and its handlers")
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"a hello must have an object \"types\" with at least one session type and its handlers",
+		)
 	}
 	for name, t := range m {
 		if !topic.IsName(name) || t == nil {
@@ -106,7 +109,13 @@ func isReservedName(name string) bool {
 }
 
 func errBadName(kind, name string) error {
-	return wire.Errorf(wire.Code_BAD_REQUEST, "invalid %s %q: a name has 1 to %d letters, digits, or any of _.-", kind, wire.Clip(name, labelBytesMax), topic.NameBytesMax)
+	return wire.Errorf(
+		wire.Code_BAD_REQUEST,
+		"invalid %s %q: a name has 1 to %d letters, digits, or any of _.-",
+		kind,
+		wire.Clip(name, labelBytesMax),
+		topic.NameBytesMax,
+	)
 }
 
 func (t *sessionType) check() error {
@@ -117,13 +126,23 @@ func (t *sessionType) check() error {
 			case !topic.IsName(name):
 				return errBadName("handler", name)
 			case h.Attempts > 1000 || min(h.TimeoutMS, h.BackoffMS) < 0 || max(h.TimeoutMS, h.BackoffMS) > day:
-				return wire.Errorf(wire.Code_BAD_REQUEST, "the task %q may have up to 1000 attempts, and a timeout and a backoff of up to 24 hours", name)
+				return wire.Errorf(
+					wire.Code_BAD_REQUEST,
+					"the task %q may have up to 1000 attempts, and a timeout and a backoff of up to 24 hours",
+					name,
+				)
 			}
 		}
 	}
 	for _, name := range slices.Concat(slices.Collect(maps.Keys(t.Calls)), slices.Collect(maps.Keys(t.Queries))) {
 		if isReservedName(name) {
-			return wire.Errorf(wire.Code_BAD_REQUEST, "rename %q: methods that begin with %s or %s are Baton's own", name, kv.MethodPrefix, wire.ReservedPrefix)
+			return wire.Errorf(
+				wire.Code_BAD_REQUEST,
+				"rename %q: methods that begin with %s or %s are Baton's own",
+				name,
+				kv.MethodPrefix,
+				wire.ReservedPrefix,
+			)
 		}
 	}
 	for name := range t.Calls {

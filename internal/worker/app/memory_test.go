@@ -34,7 +34,8 @@ func (p *testPool) startRun(kind, name string) startedRun {
 	r := handlertest.Request()
 	r.Fence.Session = "game:1"
 	r.Caller = protectedCaller{r.Caller, s.protections}
-	tx := handler.NewOverlay(&handler.Guard{Application: Router{Application: noHooks{}, Pool: p.Pool}}, new(handlertest.Session), 1).Begin(r)
+	tx := handler.NewOverlay(&handler.Guard{Application: Router{Application: noHooks{}, Pool: p.Pool}}, new(handlertest.Session), 1).
+		Begin(r)
 	go func() {
 		_, err := (&run{pool: p.Pool, tx: tx, view: tx.View(), req: &request{Kind: kind, Name: name}}).execute()
 		s.done <- err

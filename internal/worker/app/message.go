@@ -184,7 +184,11 @@ func parseFrame(frame []byte) ([]message, error) {
 	}
 	var messages []message
 	if err := decodeBounded(frame, frameMessagesMax, &messages); err != nil {
-		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a WebSocket message must be a JSON array of protocol messages: %s", wire.Clip(wire.AsError(err).Message, 200))
+		return nil, wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"a WebSocket message must be a JSON array of protocol messages: %s",
+			wire.Clip(wire.AsError(err).Message, 200),
+		)
 	}
 	return messages, nil
 }

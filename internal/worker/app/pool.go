@@ -146,7 +146,12 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusServiceUnavailable, wire.Code_UNAVAILABLE, wire.AsError(unavailable).Message)
 		return
 	case token.GetRole() != wire.TokenRole_TOKEN_ROLE_APP:
-		refuse(w, http.StatusUnauthorized, wire.Code_TOKEN_UNKNOWN, "the token is unknown, revoked or not of the role app: create one with `baton token create NAME --role app`")
+		refuse(
+			w,
+			http.StatusUnauthorized,
+			wire.Code_TOKEN_UNKNOWN,
+			"the token is unknown, revoked or not of the role app: create one with `baton token create NAME --role app`",
+		)
 		return
 	case !strings.Contains(r.Header.Get("Sec-WebSocket-Protocol"), Subprotocol):
 		refuse(w, http.StatusBadRequest, wire.Code_BAD_REQUEST, "this is for WebSockets with the subprotocol "+Subprotocol)
@@ -167,9 +172,16 @@ func (p *Pool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	ws.SetReadLimit(-1) // readFrame has the limit, and reports it as a typed error
 	c := &conn{
-		ws: ws, tokenHash: hash, prefix: token.GetPrefix(), since: time.Now(), seed: rand.Uint64(), out: make(chan []byte, queuedMax), pending: map[uint64]*exchange{},
-		rooms: map[string]*exchange{}, left: make(chan struct{}),
-		log: p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
+		ws:        ws,
+		tokenHash: hash,
+		prefix:    token.GetPrefix(),
+		since:     time.Now(),
+		seed:      rand.Uint64(),
+		out:       make(chan []byte, queuedMax),
+		pending:   map[uint64]*exchange{},
+		rooms:     map[string]*exchange{},
+		left:      make(chan struct{}),
+		log:       p.cfg.Log.With("token", token.GetName(), "remote", r.RemoteAddr),
 	}
 	c.ctx, c.end = context.WithCancelCause(p.ctx)
 	c.turns = turns{ping: c.ping, lost: c.ctx.Done(), charge: p.cfg.ChargeTime}
@@ -242,7 +254,12 @@ func (p *Pool) add(c *conn) error {
 	conns := append(slices.Clip(p.conns), c)
 	ofToken := prefixesOf(conns, func(other *conn) bool { return bytes.Equal(other.tokenHash, c.tokenHash) })
 	if len(ofToken) > tokenPrefixesMax || len(prefixesOf(conns, func(*conn) bool { return true })) > wire.AppPrefixesMax {
-		return wire.Errorf(wire.Code_TOO_MANY, "the apps of one token serve at most %d session types, and all apps %d", tokenPrefixesMax, wire.AppPrefixesMax)
+		return wire.Errorf(
+			wire.Code_TOO_MANY,
+			"the apps of one token serve at most %d session types, and all apps %d",
+			tokenPrefixesMax,
+			wire.AppPrefixesMax,
+		)
 	}
 	c.process = p.processes.greet(c, p.conns)
 	p.conns = conns
@@ -374,9 +391,19 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 		p.tooNew.Add(session)
 		err = otherVersionError(session, name, serving, other)
 	case isSilent:
-		err = wire.Errorf(wire.Code_NO_APP, "the apps that serve the session type %q do not respond to node %s: see their logs", typ, p.cfg.Self)
+		err = wire.Errorf(
+			wire.Code_NO_APP,
+			"the apps that serve the session type %q do not respond to node %s: see their logs",
+			typ,
+			p.cfg.Self,
+		)
 	case err == nil:
-		err = wire.Errorf(wire.Code_NO_APP, "no app that serves the session type %q is connected to node %s: check the id, and start the app", typ, p.cfg.Self)
+		err = wire.Errorf(
+			wire.Code_NO_APP,
+			"no app that serves the session type %q is connected to node %s: check the id, and start the app",
+			typ,
+			p.cfg.Self,
+		)
 	}
 	return choice{}, err
 }

@@ -61,11 +61,15 @@ func newTestPoolAt(t *testing.T, featureLevel uint32) *testPool {
 		&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "n1", Name: "n1", Nonce: []byte("n")}}})
 	p.self = &wire.Owner{Worker: "n1", Incarnation: res[2].GetEpoch()}
 	p.Pool = NewPool(Config{
-		Self: "n1", Nodes: func() []Node { return nil }, View: p.log.View, Log: slog.New(slog.DiscardHandler), HandlerTimeout: testHandlerTimeout,
-		Gate:      admission.NewGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),
-		Rooms:     func() []*room.Room { return p.rooms },
-		Call:      func(ctx context.Context, _, _ string, payload []byte) ([]byte, error) { return p.call(ctx, payload) },
-		FindToken: func([]byte) (*wire.APIToken, error) { return token, nil },
+		Self:           "n1",
+		Nodes:          func() []Node { return nil },
+		View:           p.log.View,
+		Log:            slog.New(slog.DiscardHandler),
+		HandlerTimeout: testHandlerTimeout,
+		Gate:           admission.NewGate(admission.Config{View: p.log.View, Clock: env.OSClock{}, Wall: time.Now}),
+		Rooms:          func() []*room.Room { return p.rooms },
+		Call:           func(ctx context.Context, _, _ string, payload []byte) ([]byte, error) { return p.call(ctx, payload) },
+		FindToken:      func([]byte) (*wire.APIToken, error) { return token, nil },
 	})
 	server := &http.Server{Handler: p.Pool}
 	var running sync.WaitGroup

@@ -102,7 +102,8 @@ type pardon <-chan struct{}
 // too, or if a message has ended the connection, because it would do so again.
 func (x *exchange) pardon() pardon {
 	cause := context.Cause(x.conn.ctx)
-	if cause == nil || x.conn.pulse.isSilent() || errors.As(cause, new(*wire.Error)) || websocket.CloseStatus(cause) == websocket.StatusMessageTooBig {
+	if cause == nil || x.conn.pulse.isSilent() || errors.As(cause, new(*wire.Error)) ||
+		websocket.CloseStatus(cause) == websocket.StatusMessageTooBig {
 		return nil
 	}
 	return x.nextHello

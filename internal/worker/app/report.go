@@ -57,7 +57,11 @@ func (p *Pool) noteChange() {
 
 // Report keeps the log informed of the sessions for which this node has a dependable app, until ctx ends. self returns
 // the worker's present incarnation.
-func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func(context.Context, ...*wire.Command) ([]*wire.Result, error)) {
+func (p *Pool) Report(
+	ctx context.Context,
+	self func() *wire.Owner,
+	propose func(context.Context, ...*wire.Command) ([]*wire.Result, error),
+) {
 	for changed := p.changed; ; {
 		select {
 		case <-changed:
@@ -66,7 +70,11 @@ func (p *Pool) Report(ctx context.Context, self func() *wire.Owner, propose func
 			return
 		}
 		conns, isCurrent := slices.DeleteFunc(slices.Clone(p.connections()), func(c *conn) bool { return !c.isDependable() }), false
-		report := &wire.ReportApps{Owner: self(), Prefixes: prefixesOf(conns, func(*conn) bool { return true }), ExpiryPrefixes: expiryPrefixesOf(conns)}
+		report := &wire.ReportApps{
+			Owner:          self(),
+			Prefixes:       prefixesOf(conns, func(*conn) bool { return true }),
+			ExpiryPrefixes: expiryPrefixesOf(conns),
+		}
 		p.cfg.View(func(st *store.Reader) {
 			isCurrent = !st.IsValidOwner(report.Owner) || store.ReportsNothingNew(report, st.Worker(report.Owner.GetWorker()))
 		})

@@ -156,7 +156,10 @@ func (p *Pool) Suspend(ctx context.Context, session string) (resume func(), err 
 		return resume, nil
 	case <-ctx.Done():
 		resume()
-		return nil, wire.Errorf(wire.Code_OVERLOADED, "the session's app has not saved its memory before the move's deadline, because a handler is slow")
+		return nil, wire.Errorf(
+			wire.Code_OVERLOADED,
+			"the session's app has not saved its memory before the move's deadline, because a handler is slow",
+		)
 	}
 }
 

@@ -21,7 +21,8 @@ type Router struct {
 // admits both calls and queries.
 func (r Router) Method(name string) handler.Method {
 	m := r.Application.Method(name)
-	if m.Kind != 0 && !(yieldsToApps(name, m) && slices.ContainsFunc(r.Pool.connections(), func(c *conn) bool { return c.types.hasMethod(name) })) {
+	if m.Kind != 0 &&
+		!(yieldsToApps(name, m) && slices.ContainsFunc(r.Pool.connections(), func(c *conn) bool { return c.types.hasMethod(name) })) {
 		return m
 	}
 	return handler.Method{Kind: handler.MethodRead, Remote: true}
@@ -101,7 +102,11 @@ func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err err
 	}
 	if m.Kind == 0 {
 		if !r.isServedByApps(v.Session()) {
-			return false, wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no method %q; an app serves only sessions with an id TYPE:NAME that its token covers", method)
+			return false, wire.Errorf(
+				wire.Code_UNKNOWN_METHOD,
+				"this server has no method %q; an app serves only sessions with an id TYPE:NAME that its token covers",
+				method,
+			)
 		}
 		return true, nil
 	}

@@ -70,8 +70,21 @@ func (r *run) execute() ([]byte, error) {
 func (r *run) failAsCrashed() error {
 	r.pool.suspects.forget(r.req.Request)
 	r.pool.crashed.Add(1)
-	r.pool.cfg.Log.Error("a request does not run again: app after app was lost while it ran", "session", r.req.Session, "handler", r.req.Name)
-	return handler.PermanentError{Err: wire.Errorf(wire.Code_APP_CRASHED, "%d apps were lost or blocked while they ran %q, so it does not run again; nothing was changed", lossesMax, r.req.Name)}
+	r.pool.cfg.Log.Error(
+		"a request does not run again: app after app was lost while it ran",
+		"session",
+		r.req.Session,
+		"handler",
+		r.req.Name,
+	)
+	return handler.PermanentError{
+		Err: wire.Errorf(
+			wire.Code_APP_CRASHED,
+			"%d apps were lost or blocked while they ran %q, so it does not run again; nothing was changed",
+			lossesMax,
+			r.req.Name,
+		),
+	}
 }
 
 // chooseApp returns the app for the request, if the caller may use its handler. It does not wait for an app, because the
@@ -98,7 +111,11 @@ func (r *run) chooseApp() (app choice, err error) {
 		r.pool.recordPostponed(req.Session, req.Name, err)
 		return app, err
 	case isMethod && app.handler.Internal && !r.view.MayCallInternal():
-		return app, wire.Errorf(wire.Code_PERMISSION_DENIED, "method %q is internal: it needs the permission internal, which the tokens of back ends have", req.Name)
+		return app, wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"method %q is internal: it needs the permission internal, which the tokens of back ends have",
+			req.Name,
+		)
 	case app.kind == kindCall && r.tx == nil:
 		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
 	case r.needsMigration(stored, app.version):

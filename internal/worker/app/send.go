@@ -31,7 +31,12 @@ func (c changes) applyMessages(list []byte) error {
 	}
 	for _, m := range messages {
 		if !c.token.Covers(m.To) {
-			return wire.Errorf(wire.Code_PERMISSION_DENIED, "the app cannot send to %q: its token covers only sessions whose ids begin with %q", wire.Clip(m.To, labelBytesMax), c.token.GetPrefix())
+			return wire.Errorf(
+				wire.Code_PERMISSION_DENIED,
+				"the app cannot send to %q: its token covers only sessions whose ids begin with %q",
+				wire.Clip(m.To, labelBytesMax),
+				c.token.GetPrefix(),
+			)
 		}
 		if err := c.tx.SendOpening(m.To, m.Name, orNull(m.Input), m.Open.options(c.token)); err != nil {
 			return err

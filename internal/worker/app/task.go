@@ -29,9 +29,20 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	_, name, _ := strings.Cut(a.Name, ":")
 	losses := taskLosses{a.Losses, a.Fence().IdempotencyKey()}
 	req := &request{
-		Type: "task", Session: a.Session, Name: name, Key: a.Key, Input: orNull(a.Input), NullInput: isNull(a.Input), Identity: a.Identity, Epoch: a.Epoch,
-		Request: losses.task, Attempt: a.Number, Checkpoint: a.Checkpoint, Traceparent: tracing.FromContext(a),
-		Suspect: losses.GetCount() > 0, Isolate: losses.needIsolation(),
+		Type:        "task",
+		Session:     a.Session,
+		Name:        name,
+		Key:         a.Key,
+		Input:       orNull(a.Input),
+		NullInput:   isNull(a.Input),
+		Identity:    a.Identity,
+		Epoch:       a.Epoch,
+		Request:     losses.task,
+		Attempt:     a.Number,
+		Checkpoint:  a.Checkpoint,
+		Traceparent: tracing.FromContext(a),
+		Suspect:     losses.GetCount() > 0,
+		Isolate:     losses.needIsolation(),
 	}
 	app, err := p.chooseForAttempt(a, name)
 	if err != nil {
@@ -58,7 +69,11 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 		if x.pardon().await(a, losses.patience()) {
 			next = losses.addBrokenLink()
 		}
-		return nil, task.LostError{Err: wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number), Losses: next.TaskLosses, After: next.stagger()}
+		return nil, task.LostError{
+			Err:    wire.Errorf(wire.Code_TASK_LOST, "the app that ran attempt %d was lost", a.Number),
+			Losses: next.TaskLosses,
+			After:  next.stagger(),
+		}
 	}
 	return p.countResult(result, err)
 }

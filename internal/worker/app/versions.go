@@ -56,7 +56,11 @@ func (p *Pool) checkVersions(types manifest) (err error) {
 	p.cfg.View(func(st *store.Reader) {
 		for name, t := range types {
 			if t.StateVersion > 0 && st.FeatureLevel() < versionsLevel {
-				err = wire.Errorf(wire.Code_BAD_REQUEST, "the type %q has a state version, which needs a finalized upgrade of the nodes: run `baton upgrade finalize`", name)
+				err = wire.Errorf(
+					wire.Code_BAD_REQUEST,
+					"the type %q has a state version, which needs a finalized upgrade of the nodes: run `baton upgrade finalize`",
+					name,
+				)
 			}
 		}
 	})
@@ -99,9 +103,22 @@ func (p *Pool) hooksVersion(session string) (version uint32, differ bool) {
 // otherVersionError explains why the apps of another version than serving do not get a run.
 func otherVersionError(session, name string, serving, other uint32) error {
 	if other > serving {
-		return wire.Errorf(wire.Code_NO_APP, "only apps with the state version %d have %q, and they get the session %q when the apps with version %d have left", other, name, session, serving)
+		return wire.Errorf(
+			wire.Code_NO_APP,
+			"only apps with the state version %d have %q, and they get the session %q when the apps with version %d have left",
+			other,
+			name,
+			session,
+			serving,
+		)
 	}
-	return wire.Errorf(wire.Code_NO_APP, "the session %q has the state version %d, and the connected apps only %d: start an app with version %[2]d or a higher one", session, serving, other)
+	return wire.Errorf(
+		wire.Code_NO_APP,
+		"the session %q has the state version %d, and the connected apps only %d: start an app with version %[2]d or a higher one",
+		session,
+		serving,
+		other,
+	)
 }
 
 // NewerSessions returns examples of the sessions that requests have met, and that are newer than all connected apps of their type.
@@ -143,7 +160,12 @@ func (p *Pool) migrate(tx *handler.Tx) error {
 	to := p.servingVersion(tx.Session(), from)
 	tx.SetCause(tx.Fence().Client+" by an app", uint64(to))
 	v := tx.View()
-	r := &run{pool: p, tx: tx, view: v, req: &request{Kind: kindMigrate, Name: kindMigrate, Input: strconv.AppendUint(nil, uint64(from), 10)}}
+	r := &run{
+		pool: p,
+		tx:   tx,
+		view: v,
+		req:  &request{Kind: kindMigrate, Name: kindMigrate, Input: strconv.AppendUint(nil, uint64(from), 10)},
+	}
 	if to > from && hasAppData(v) {
 		if _, err := r.execute(); err != nil {
 			return err

@@ -76,8 +76,10 @@ func New(ctx context.Context, cfg Config) *Caller {
 // Wait returns when the Caller's goroutines have ended. The context of New must have ended.
 func (c *Caller) Wait() { c.jobs.Wait() }
 
-var errBlockingCall = wire.Errorf(wire.Code_BLOCKING_CALL,
-	"a handler that writes must not wait for a session, because that can deadlock and repeats after a crash: use tx.Send, or call from a task")
+var errBlockingCall = wire.Errorf(
+	wire.Code_BLOCKING_CALL,
+	"a handler that writes must not wait for a session, because that can deadlock and repeats after a crash: use tx.Send, or call from a task",
+)
 
 // CheckMethod returns BAD_REQUEST unless an application may have a method of that name.
 func CheckMethod(method string) error {
@@ -105,9 +107,21 @@ func (c *Caller) query(ctx context.Context, req Request) (Response, error) {
 		if err != nil {
 			return err
 		}
-		query := &wire.NodeCall{Seq: seq, Method: req.Method, Payload: req.Payload, TimeoutUs: timeoutUS(ctx), Again: again, Caller: req.Caller, Traceparent: tracing.FromContext(ctx)}
+		query := &wire.NodeCall{
+			Seq:         seq,
+			Method:      req.Method,
+			Payload:     req.Payload,
+			TimeoutUs:   timeoutUS(ctx),
+			Again:       again,
+			Caller:      req.Caller,
+			Traceparent: tracing.FromContext(ctx),
+		}
 		again, query.EarlierOwners = true, owners.countBefore(loc)
-		resp, err = c.send(ctx, loc, &wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Instance: c.instance, Query: query})
+		resp, err = c.send(
+			ctx,
+			loc,
+			&wire.CallReq{Session: session, Incarnation: c.cfg.Worker.Incarnation(), Instance: c.instance, Query: query},
+		)
 		return err
 	}
 	for wait := (appWait{}); resp == nil || resp.GetReplies()[0].GetCode() == wire.Code_NO_APP && c.awaitApp(ctx, session, &wait); {
@@ -136,7 +150,12 @@ func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, 
 
 // OpenSessionFor is OpenSession for an authorized client or back end, whose quotas, revocations and open token
 // apply. client may be nil. A repeat with the same nonce opens no second session (S10); nil stands for a random nonce.
-func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *worker.Admission, nonce []byte) (id string, secret []byte, err error) {
+func (c *Caller) OpenSessionFor(
+	ctx context.Context,
+	o SessionOptions,
+	client *worker.Admission,
+	nonce []byte,
+) (id string, secret []byte, err error) {
 	random := make([]byte, 2*wire.IDBytes+wire.SecretBytes)
 	if _, err := io.ReadFull(c.cfg.Rand, random); err != nil {
 		return "", nil, wire.Errorf(wire.Code_INTERNAL, "cannot generate random bytes: %w", err)
@@ -154,7 +173,15 @@ func (c *Caller) OpenSessionFor(ctx context.Context, o SessionOptions, client *w
 	if o.TTL != 0 && o.TTL < wire.TTLMin {
 		return "", nil, wire.ErrBadTTL
 	}
-	req := &wire.OpenReq{Session: o.ID, Secret: o.Secret, Nonce: nonce, Instance: nonce, TtlUs: uint64(o.TTL.Microseconds()), Shared: o.Shared, Disposable: o.Disposable}
+	req := &wire.OpenReq{
+		Session:    o.ID,
+		Secret:     o.Secret,
+		Nonce:      nonce,
+		Instance:   nonce,
+		TtlUs:      uint64(o.TTL.Microseconds()),
+		Shared:     o.Shared,
+		Disposable: o.Disposable,
+	}
 	if err := c.retry(ctx, o.ID, func(ctx context.Context) error {
 		defer func() { req.Again = true }()
 		return c.cfg.Worker.Open(ctx, req, o.Identity, client)

@@ -175,7 +175,13 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 	var resp *wire.CallResp
 	loc, err := c.find(c.ctx, session)
 	life := loc.Life()
-	req := &wire.CallReq{Session: session, Incarnation: calls[0].incarnation, Instance: c.instance, FirstEpoch: life.FirstEpoch, Recovery: life.Recovery}
+	req := &wire.CallReq{
+		Session:     session,
+		Incarnation: calls[0].incarnation,
+		Instance:    c.instance,
+		FirstEpoch:  life.FirstEpoch,
+		Recovery:    life.Recovery,
+	}
 	if err == nil {
 		switch n := slices.IndexFunc(calls, func(cl *call) bool { return cl.life != wire.Life{} && cl.life != life }); {
 		case n == 0:
@@ -185,8 +191,16 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		}
 		for _, cl := range calls {
 			req.Calls = append(req.Calls, &wire.NodeCall{
-				Seq: cl.seq, Method: cl.method, Payload: cl.payload, TimeoutUs: timeoutUS(cl.ctx), Again: cl.sent, Caller: cl.caller, Key: cl.key,
-				Traceparent: tracing.FromContext(cl.ctx), FirstSeq: cl.firstSeq, EarlierOwners: cl.owners.countBefore(loc),
+				Seq:           cl.seq,
+				Method:        cl.method,
+				Payload:       cl.payload,
+				TimeoutUs:     timeoutUS(cl.ctx),
+				Again:         cl.sent,
+				Caller:        cl.caller,
+				Key:           cl.key,
+				Traceparent:   tracing.FromContext(cl.ctx),
+				FirstSeq:      cl.firstSeq,
+				EarlierOwners: cl.owners.countBefore(loc),
 			})
 			cl.sent = true
 		}
@@ -228,8 +242,11 @@ func (c *Caller) refuseOtherLife(session string, cl *call) ([]*wire.Reply, error
 	if loc, err := c.cfg.Router.FindInLog(ctx, session); !isGone(err) && (err != nil || loc.Life() == cl.life) {
 		return nil, err // the location may have been old
 	}
-	return []*wire.Reply{errorReply(wire.Errorf(wire.Code_CLIENT_GONE,
-		"session %q was opened again or recovered during the call: it is not known whether the call took effect before that", session))}, nil
+	return []*wire.Reply{errorReply(wire.Errorf(
+		wire.Code_CLIENT_GONE,
+		"session %q was opened again or recovered during the call: it is not known whether the call took effect before that",
+		session,
+	))}, nil
 }
 
 // errorReply returns the reply whose outcome is err.

@@ -72,6 +72,8 @@ func (r *Request) check(allowed ...string) error {
 func (c *Caller) recordPause(req Request, began time.Duration) {
 	if req.Caller != nil && c.cfg.Meter != nil {
 		took := min(c.cfg.Clock.Now()-began, meter.PauseMax)
-		c.cfg.Meter.RecordPause(meter.Pause{At: c.cfg.Clock.Wall(), Session: req.Session, Identity: req.Caller.GetGrant().GetIdentity(), Took: took})
+		c.cfg.Meter.RecordPause(
+			meter.Pause{At: c.cfg.Clock.Wall(), Session: req.Session, Identity: req.Caller.GetGrant().GetIdentity(), Took: took},
+		)
 	}
 }

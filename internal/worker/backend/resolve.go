@@ -49,7 +49,12 @@ func isFailureOfHandler(err error) bool {
 
 // DiscardFailure deletes a kept failure. No handler runs.
 func (c *Caller) DiscardFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
-	return c.resolveFailure(ctx, session, &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_DISCARD}, Discarded)
+	return c.resolveFailure(
+		ctx,
+		session,
+		&wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_DISCARD},
+		Discarded,
+	)
 }
 
 // resolveFailure returns done if the request has taken effect.

@@ -45,7 +45,12 @@ func (c *Caller) unfinishedError(session string, last error) error {
 	if c.ctx.Err() != nil {
 		return wire.Errorf(wire.Code_SHUTTING_DOWN, "this node has stopped; the request may still take effect%s", detail)
 	}
-	return wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "session %q did not answer in time; the request may still take effect%s", session, detail)
+	return wire.Errorf(
+		wire.Code_DEADLINE_EXCEEDED,
+		"session %q did not answer in time; the request may still take effect%s",
+		session,
+		detail,
+	)
 }
 
 // find is Worker.Find, bounded by attemptTimeout.

@@ -9,7 +9,8 @@ type AppHooks struct {
 
 // Takes reports whether an app runs the hook for an origin, or has yet to say so.
 func (h AppHooks) Takes(o Origin) bool {
-	return h.Away || o == FromJoin && h.Join || o == FromLeave && h.Leave || o == FromExpiry && h.Expiry || o == FromUndeliverable && h.Failure
+	return h.Away || o == FromJoin && h.Join || o == FromLeave && h.Leave || o == FromExpiry && h.Expiry ||
+		o == FromUndeliverable && h.Failure
 }
 
 // AppHooks returns the hooks of a session's apps. An Application with Hooks.Apps has a method of the same name for that.

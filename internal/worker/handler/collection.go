@@ -13,8 +13,16 @@ import (
 const trimBytesMax = 4 << 20
 
 var (
-	errTooManyChanges     = wire.Errorf(wire.Code_TOO_MANY_ITEMS, "a handler changes at most %d items: continue in another call", wire.ItemChangesMax)
-	errTooManyCollections = wire.Errorf(wire.Code_COLLECTIONS_FULL, "a session has at most %d collections: clear one first", wire.CollectionsMax)
+	errTooManyChanges = wire.Errorf(
+		wire.Code_TOO_MANY_ITEMS,
+		"a handler changes at most %d items: continue in another call",
+		wire.ItemChangesMax,
+	)
+	errTooManyCollections = wire.Errorf(
+		wire.Code_COLLECTIONS_FULL,
+		"a session has at most %d collections: clear one first",
+		wire.CollectionsMax,
+	)
 )
 
 // CollectionID names a collection, and the kind that its user expects.
@@ -27,7 +35,11 @@ type CollectionID struct {
 func (id CollectionID) check(l *wire.Collection) error {
 	switch {
 	case l == nil && !wire.IsCollectionName(id.Name):
-		return wire.Errorf(wire.Code_BAD_KEY, "the name of a collection has 1 to %d letters, digits, or any of _.-", wire.CollectionNameBytesMax)
+		return wire.Errorf(
+			wire.Code_BAD_KEY,
+			"the name of a collection has 1 to %d letters, digits, or any of _.-",
+			wire.CollectionNameBytesMax,
+		)
 	case l != nil && l.GetList() && !id.IsList:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the collection %q is a list, not a map: clear it, or use another name", id.Name)
 	case l != nil && !l.GetList() && id.IsList:
@@ -188,7 +200,12 @@ func (tx *Tx) Trim(list string, upTo uint64) (more bool, err error) {
 				return wire.Errorf(wire.Code_INTERNAL, "the list %q lacks some of its items", list)
 			}
 			for _, item := range page.Items {
-				deletes, size = append(deletes, &wire.ItemChange{Key: item.Key, Delete: true, Replaced: state.Replacing(item.Value)}), size+len(item.Value)
+				deletes, size = append(
+					deletes,
+					&wire.ItemChange{Key: item.Key, Delete: true, Replaced: state.Replacing(item.Value)},
+				), size+len(
+					item.Value,
+				)
 			}
 		}
 		more = l.First()+uint64(len(deletes)) <= upTo

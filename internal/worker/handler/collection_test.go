@@ -230,7 +230,11 @@ func TestChangesOfOneRunAreBounded(t *testing.T) {
 	count(wire.Code_TOO_MANY_ITEMS, wire.ItemChangesMax, func(tx *handler.Tx, _ int) error { return appendTo(tx, "l", 1) })
 	count(wire.Code_VALUE_TOO_LARGE, 3, func(tx *handler.Tx, _ int) error { return appendTo(tx, "l", 1_000_000) })
 	count(wire.Code_VALUE_TOO_LARGE, 0, func(tx *handler.Tx, _ int) error { return appendTo(tx, "l", wire.ValueBytesMax+1) })
-	count(wire.Code_COLLECTIONS_FULL, wire.CollectionsMax-1, func(tx *handler.Tx, i int) error { return appendTo(tx, fmt.Sprint("l", i), 1) })
+	count(
+		wire.Code_COLLECTIONS_FULL,
+		wire.CollectionsMax-1,
+		func(tx *handler.Tx, i int) error { return appendTo(tx, fmt.Sprint("l", i), 1) },
+	)
 	count(wire.Code_BAD_KEY, 0, func(tx *handler.Tx, _ int) error { return appendTo(tx, "a list", 1) })
 	count(wire.Code_BAD_REQUEST, 0, func(tx *handler.Tx, _ int) error { return tx.SetItem(handler.CollectionID{Name: "l"}, "k", nil) })
 	count(wire.Code_TOO_MANY_ITEMS, 4, func(tx *handler.Tx, _ int) error {

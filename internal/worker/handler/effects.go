@@ -16,7 +16,11 @@ import (
 // EffectBytesMax bounds the effects of one handler, so that they fit a proposal of the log.
 const EffectBytesMax = 3 << 20
 
-var errEffectsTooLarge = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler's changes, pushes, alarms and messages have at most %d bytes together", EffectBytesMax)
+var errEffectsTooLarge = wire.Errorf(
+	wire.Code_VALUE_TOO_LARGE,
+	"a handler's changes, pushes, alarms and messages have at most %d bytes together",
+	EffectBytesMax,
+)
 
 // EffectBytes returns an upper bound for the encoded size of a Write's effects.
 func EffectBytes(w *wire.Write) int {
@@ -57,7 +61,15 @@ func (tx *Tx) End() {
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
 	tx.dropEndedOutputs()
-	w := &wire.Write{Pushes: tx.pushes, Recipients: tx.recipients, Timers: tx.timers, Sends: tx.sends, Close: tx.closes, Expel: tx.expelled, Collections: withoutPushedValues(o.drafts.ownChanges())}
+	w := &wire.Write{
+		Pushes:      tx.pushes,
+		Recipients:  tx.recipients,
+		Timers:      tx.timers,
+		Sends:       tx.sends,
+		Close:       tx.closes,
+		Expel:       tx.expelled,
+		Collections: withoutPushedValues(o.drafts.ownChanges()),
+	}
 	for key, b := range o.own {
 		w.Changes = append(w.Changes, &wire.Change{Key: key, Value: b.value, Delete: b.delete})
 	}

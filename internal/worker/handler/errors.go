@@ -14,7 +14,11 @@ const ErrorBytesMax = 4 << 10
 var (
 	ErrBadKey        = wire.Errorf(wire.Code_BAD_KEY, "a key has 1 to %d bytes of UTF-8", wire.KeyBytesMax)
 	ErrValueTooLarge = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a value has at most %d bytes", wire.ValueBytesMax)
-	ErrStateTooLarge = wire.Errorf(wire.Code_STATE_TOO_LARGE, "a session's state has at most %d bytes: delete keys first", wire.StateBytesMax)
+	ErrStateTooLarge = wire.Errorf(
+		wire.Code_STATE_TOO_LARGE,
+		"a session's state has at most %d bytes: delete keys first",
+		wire.StateBytesMax,
+	)
 )
 
 var errEnded = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it must not keep its transaction")

@@ -25,7 +25,10 @@ type SessionInfo struct {
 }
 
 // ErrNoAuthorizer is the error of an Authorizer that has no hook for a session.
-var ErrNoAuthorizer error = wire.Errorf(wire.Code_PERMISSION_DENIED, "a login gives no access to this session, because its type has no authorize: define it, or use a ticket")
+var ErrNoAuthorizer error = wire.Errorf(
+	wire.Code_PERMISSION_DENIED,
+	"a login gives no access to this session, because its type has no authorize: define it, or use a ticket",
+)
 
 // Expel ends the access that a user's login has got so far, when this handler's Write commits. It fails with BAD_REQUEST,
 // or with TOO_MANY beyond wire.ExpelMax users.
@@ -36,7 +39,11 @@ func (tx *Tx) Expel(user string) error {
 	case tx.ended:
 		return errEnded
 	case user == "" || len(user) > wire.IdentityBytesMax || !utf8.ValidString(user):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "only a user can be expelled: an identity has 1 to %d bytes of UTF-8", wire.IdentityBytesMax)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"only a user can be expelled: an identity has 1 to %d bytes of UTF-8",
+			wire.IdentityBytesMax,
+		)
 	case slices.Contains(tx.expelled, user):
 	case len(tx.expelled) >= wire.ExpelMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a handler expels at most %d users", wire.ExpelMax)

@@ -60,7 +60,9 @@ type OutputPage struct {
 
 // ReadOutput returns the outputs of a task that follow its first after outputs. It fails like View.Read.
 func ReadOutput(from Reader, task, key string, after uint64) (OutputPage, error) {
-	page, err := from.Read(&wire.Read{Collection: wire.OutputList(task, key), List: true, After: wire.ListKey(after), Limit: wire.PageItemsMax})
+	page, err := from.Read(
+		&wire.Read{Collection: wire.OutputList(task, key), List: true, After: wire.ListKey(after), Limit: wire.PageItemsMax},
+	)
 	out := OutputPage{Outputs: []json.RawMessage{}, Next: after + uint64(len(page.GetItems())), More: page.GetMore()}
 	for _, item := range page.GetItems() {
 		out.Outputs = append(out.Outputs, item.GetValue())

@@ -74,9 +74,19 @@ func (tx *Tx) StartTask(name, key string, input []byte) error {
 	case len(input) > wire.ValueBytesMax:
 		return ErrValueTooLarge
 	case tx.Timer(wire.TaskTimer(name, key)).KeepsFailure():
-		return wire.Errorf(wire.Code_TASK_RUNNING, "the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task", name, key)
+		return wire.Errorf(
+			wire.Code_TASK_RUNNING,
+			"the result handler of the task %q with the key %q has failed, and the result is kept: run baton session retry, or cancel the task",
+			name,
+			key,
+		)
 	case tx.Timer(wire.TaskTimer(name, key)) != nil:
-		return wire.Errorf(wire.Code_TASK_RUNNING, "the session already has the task %q with the key %q: wait for its result, or cancel it", name, key)
+		return wire.Errorf(
+			wire.Code_TASK_RUNNING,
+			"the session already has the task %q with the key %q: wait for its result, or cancel it",
+			name,
+			key,
+		)
 	}
 	state := &wire.TimerState{Cause: tx.req.causeOfTask(input), Traceparent: tx.req.Caller.Traceparent()}
 	return tx.ChangeTimer(&wire.TimerChange{Id: wire.TaskTimer(name, key), Payload: bytes.Clone(input), State: state})
@@ -92,7 +102,11 @@ func (tx *Tx) CancelTask(name, key string) bool {
 func (v *View) Task(name, key string) (TaskProgress, bool) {
 	a := v.timer(wire.TaskTimer(name, key))
 	state := a.GetState()
-	return TaskProgress{Attempts: state.GetAttempts(), Checkpoint: bytes.Clone(state.GetCheckpoint()), Outputs: state.GetCheckpointOutputs()}, a != nil
+	return TaskProgress{
+		Attempts:   state.GetAttempts(),
+		Checkpoint: bytes.Clone(state.GetCheckpoint()),
+		Outputs:    state.GetCheckpointOutputs(),
+	}, a != nil
 }
 
 // TaskID identifies a task within its session.

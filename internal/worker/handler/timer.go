@@ -23,7 +23,12 @@ const AlarmPeriodMin = 10 * time.Millisecond
 func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) error {
 	switch {
 	case !isAlarmName(name):
-		return wire.Errorf(wire.Code_BAD_KEY, "the name of an alarm has 1 to %d bytes of UTF-8, and does not begin with %q", wire.KeyBytesMax, wire.ReservedPrefix)
+		return wire.Errorf(
+			wire.Code_BAD_KEY,
+			"the name of an alarm has 1 to %d bytes of UTF-8, and does not begin with %q",
+			wire.KeyBytesMax,
+			wire.ReservedPrefix,
+		)
 	case !tx.over.guard.Hooks().Alarm:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "no handler runs alarms: register one with Mux.OnAlarm")
 	}
@@ -59,7 +64,10 @@ func (tx *Tx) setAlarm(id *wire.TimerID, after, every time.Duration, payload []b
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the period of an alarm is at least %v, not %v", AlarmPeriodMin, every)
 	}
 	return tx.ChangeTimer(&wire.TimerChange{
-		Id: id, AfterUs: microseconds(after), Payload: bytes.Clone(payload), State: &wire.TimerState{EveryUs: microseconds(every), Cause: NewCause()},
+		Id:      id,
+		AfterUs: microseconds(after),
+		Payload: bytes.Clone(payload),
+		State:   &wire.TimerState{EveryUs: microseconds(every), Cause: NewCause()},
 	})
 }
 

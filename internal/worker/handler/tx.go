@@ -213,7 +213,12 @@ func (tx *Tx) PushTo(recipient string, payload []byte) error {
 }
 
 // ErrTooManyPushes is the error for the pushes of one handler that do not fit the outbox. A retry would not help.
-var ErrTooManyPushes = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a handler makes at most %d pushes of %d bytes together: push several values as one", wire.OutboxMax, wire.OutboxBytesMax)
+var ErrTooManyPushes = wire.Errorf(
+	wire.Code_VALUE_TOO_LARGE,
+	"a handler makes at most %d pushes of %d bytes together: push several values as one",
+	wire.OutboxMax,
+	wire.OutboxBytesMax,
+)
 
 func (tx *Tx) push(recipient string, payload []byte) error {
 	tx.mu.Lock()
@@ -246,7 +251,12 @@ func (tx *Tx) Send(to, method string, payload []byte) error {
 }
 
 // ErrTooManyMessages is the error for the messages of one handler beyond their limits.
-var ErrTooManyMessages = wire.Errorf(wire.Code_INBOX_FULL, "a handler sends at most %d messages of %d bytes together", wire.SendsMax, wire.SendBytesMax)
+var ErrTooManyMessages = wire.Errorf(
+	wire.Code_INBOX_FULL,
+	"a handler sends at most %d messages of %d bytes together",
+	wire.SendsMax,
+	wire.SendBytesMax,
+)
 
 // SendOpening is Send for a message that opens its receiver if there is none, unless open is nil.
 func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageOpen) error {
@@ -259,7 +269,11 @@ func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageO
 	case tx.ended:
 		return errEnded
 	case method == "" || len(method) > wire.MethodBytesMax || !utf8.ValidString(method) || wire.IsReservedMethod(method):
-		return wire.Errorf(wire.Code_BAD_REQUEST, "a method's name has 1 to %d bytes of UTF-8, and is not one of Baton's own", wire.MethodBytesMax)
+		return wire.Errorf(
+			wire.Code_BAD_REQUEST,
+			"a method's name has 1 to %d bytes of UTF-8, and is not one of Baton's own",
+			wire.MethodBytesMax,
+		)
 	case len(payload) > wire.ValueBytesMax:
 		return ErrValueTooLarge
 	case len(tx.sends) >= wire.SendsMax || tx.sent+len(payload) > wire.SendBytesMax:
@@ -270,7 +284,10 @@ func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageO
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
 	}
 	tx.sent += len(payload)
-	tx.sends = append(tx.sends, &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent(), Open: open})
+	tx.sends = append(
+		tx.sends,
+		&wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent(), Open: open},
+	)
 	return nil
 }
 

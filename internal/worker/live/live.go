@@ -109,7 +109,13 @@ func (l *Table) Identity(session string) (identity string) {
 func (l *Table) addEpoch(row *wire.SessionRow, position uint64) (h, former *holding) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	h = &holding{epoch: row.GetEpoch(), first: position, identity: row.GetIdentity(), turn: make(chan struct{}, 1), over: make(chan struct{})}
+	h = &holding{
+		epoch:    row.GetEpoch(),
+		first:    position,
+		identity: row.GetIdentity(),
+		turn:     make(chan struct{}, 1),
+		over:     make(chan struct{}),
+	}
 	if former = l.held[row.GetId()]; former != nil {
 		if former.epoch >= h.epoch && !former.ending {
 			return nil, nil
@@ -217,7 +223,11 @@ func (l *Table) Freeze(m *wire.Migration) (State, error) {
 	})
 	switch {
 	case !ok:
-		return State{}, wire.Errorf(wire.Code_OVERLOADED, "the application's freeze hook held up the move for more than %v", handler.FreezeGrace)
+		return State{}, wire.Errorf(
+			wire.Code_OVERLOADED,
+			"the application's freeze hook held up the move for more than %v",
+			handler.FreezeGrace,
+		)
 	case refused != nil:
 		return State{}, refused
 	}

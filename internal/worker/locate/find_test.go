@@ -20,17 +20,24 @@ func newRouter(t *testing.T) (*Router, *memlog.Log) {
 	)
 	self := &wire.Owner{Worker: "a", Incarnation: res[1].GetEpoch()}
 	return New(t.Context(), Config{
-		Self: func() *wire.Owner { return self }, Serving: func() bool { return true }, View: log.NewPausedReplica().View, Propose: log.ProposeWait,
+		Self:    func() *wire.Owner { return self },
+		Serving: func() bool { return true },
+		View:    log.NewPausedReplica().View,
+		Propose: log.ProposeWait,
 		Assign: func(context.Context, string) (*wire.Location, error) {
 			return nil, wire.Errorf(wire.Code_NO_TARGET, "no worker")
 		},
-		Clock: env.OSClock{}, Spawn: func(f func()) { go f() },
+		Clock: env.OSClock{},
+		Spawn: func(f func()) { go f() },
 	}), log
 }
 
 func mustOpen(t *testing.T, r *Router, id string) {
 	t.Helper()
-	res, err := r.Open(t.Context(), &wire.OpenSession{Session: id, Nonce: []byte(id), SecretHash: []byte("hash"), TtlUs: uint64(time.Hour.Microseconds())})
+	res, err := r.Open(
+		t.Context(),
+		&wire.OpenSession{Session: id, Nonce: []byte(id), SecretHash: []byte("hash"), TtlUs: uint64(time.Hour.Microseconds())},
+	)
 	if err != nil || res.GetCode() != wire.Code_OK {
 		t.Fatal(res, err)
 	}
@@ -51,7 +58,9 @@ func TestFindFails(t *testing.T) {
 	remove := log.Inject(memlog.Any, memlog.Refuse(wire.Code_OVERLOADED))
 	want("the log is overloaded", "other", wire.Code_RETRY)
 	remove()
-	log.Commit(&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: r.cfg.Self().GetIncarnation()}}})
+	log.Commit(
+		&wire.Command{Kind: &wire.Command_FenceWorker{FenceWorker: &wire.FenceWorker{Id: "a", Incarnation: r.cfg.Self().GetIncarnation()}}},
+	)
 	want("no worker can own it", "s", wire.Code_RETRY)
 }
 

@@ -41,7 +41,11 @@ func (r *Router) ServeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Resu
 	res, err := r.openHere(ctx, o, true)
 	row := res.GetRow()
 	return &wire.Result{Code: res.GetCode(), Cell: res.GetCell(), Row: &wire.SessionRow{
-		Owner: row.GetOwner(), Epoch: row.GetEpoch(), FirstEpoch: row.GetFirstEpoch(), SecretHash: row.GetSecretHash(), SecretVersion: row.GetSecretVersion(),
+		Owner:         row.GetOwner(),
+		Epoch:         row.GetEpoch(),
+		FirstEpoch:    row.GetFirstEpoch(),
+		SecretHash:    row.GetSecretHash(),
+		SecretVersion: row.GetSecretVersion(),
 	}}, err
 }
 
@@ -67,7 +71,8 @@ func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
 		revoked = st.Revoked(o.GetSession(), o.GetIdentity(), o.GetIssuedUs())
 		if revoked {
 			s := st.Header(o.GetSession())
-			revoked = s == nil && st.MissingSessionCode(o.GetSession()) != wire.Code_OTHER_CELL || s != nil && !bytes.Equal(s.Nonce, o.GetNonce())
+			revoked = s == nil && st.MissingSessionCode(o.GetSession()) != wire.Code_OTHER_CELL ||
+				s != nil && !bytes.Equal(s.Nonce, o.GetNonce())
 		}
 	})
 	return revoked
@@ -124,7 +129,10 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
 	r.cfg.View(func(st *store.Reader) {
-		if self := st.Worker(owner.GetWorker()); !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING && !st.LacksApp(self, session) {
+		if self := st.Worker(
+			owner.GetWorker(),
+		); !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING &&
+			!st.LacksApp(self, session) {
 			return
 		}
 		candidates := migrate.Candidates(st.Workers())

@@ -88,7 +88,10 @@ type Request struct {
 func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) {
 	g := r.Grant
 	if g.GetIdentity() == "" {
-		return nil, wire.Errorf(wire.Code_NOT_AUTHORISED, "without a ticket, a client needs credentials that name its user: log in, and check the nodes' --auth")
+		return nil, wire.Errorf(
+			wire.Code_NOT_AUTHORISED,
+			"without a ticket, a client needs credentials that name its user: log in, and check the nodes' --auth",
+		)
 	}
 	if len(g.GetClaimsHash()) > 0 && len(g.GetClaims()) == 0 {
 		return nil, errClaimsDropped
@@ -103,7 +106,10 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	// An admitted user may know a later session of the id than a node that lags.
 	lags := resp.GetLogin().GetPermission() >= r.Needs && resp.GetLocation().GetFirstEpoch() < g.GetFirstEpoch()
 	if err == nil && (opens || lags) {
-		resp, err = s.ask(ctx, &wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Claims: g.GetClaims(), Needs: r.Needs, Current: true})
+		resp, err = s.ask(
+			ctx,
+			&wire.LoginReq{Session: r.Session, User: g.GetIdentity(), Claims: g.GetClaims(), Needs: r.Needs, Current: true},
+		)
 	}
 	if err == nil {
 		err = r.checkAnswer(resp, req.GetOpen())
@@ -124,15 +130,31 @@ func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {
 	loc, known, user := resp.GetLocation(), r.Grant.GetFirstEpoch(), r.Grant.GetIdentity()
 	switch permission := resp.GetLogin().GetPermission(); {
 	case !loc.GetFound() && wantedOpen:
-		return wire.Errorf(loc.GetGone(), "there is no session %q, and the authorizeOpen of its type does not let %q open it", r.Session, user)
+		return wire.Errorf(
+			loc.GetGone(),
+			"there is no session %q, and the authorizeOpen of its type does not let %q open it",
+			r.Session,
+			user,
+		)
 	case !loc.GetFound():
 		return wire.Errorf(loc.GetGone(), "there is no session %q", r.Session)
 	case known != 0 && known != loc.GetFirstEpoch():
-		return wire.Errorf(wire.Code_SESSION_EXPIRED, "session %q has ended, and another was opened with its id: use a new handle for that one", r.Session)
+		return wire.Errorf(
+			wire.Code_SESSION_EXPIRED,
+			"session %q has ended, and another was opened with its id: use a new handle for that one",
+			r.Session,
+		)
 	case permission == wire.Permission_PERMISSION_UNSPECIFIED:
 		return wire.Errorf(wire.Code_PERMISSION_DENIED, "the authorize of session %q does not admit %q", r.Session, user)
 	case permission < r.Needs:
-		return wire.Errorf(wire.Code_PERMISSION_DENIED, "this request needs the permission %s, but the authorize of session %q gives %q only %s", r.Needs.Label(), r.Session, user, permission.Label())
+		return wire.Errorf(
+			wire.Code_PERMISSION_DENIED,
+			"this request needs the permission %s, but the authorize of session %q gives %q only %s",
+			r.Needs.Label(),
+			r.Session,
+			user,
+			permission.Label(),
+		)
 	}
 	return nil
 }

@@ -105,7 +105,9 @@ func (p *Peer) refuse(name string, err error) {
 	if now := cfg.Clock.Now(); err != nil && (p.refusedAt == 0 || now-p.refusedAt >= time.Second) {
 		e := wire.AsError(err)
 		p.refusedAt = max(now, 1)
-		_ = p.link.Send(p.room.newFrame(&wire.Signals{Signals: []*wire.Signal{{Name: wire.Clip(name, 64), Code: e.Code, Message: e.Message}}}))
+		_ = p.link.Send(
+			p.room.newFrame(&wire.Signals{Signals: []*wire.Signal{{Name: wire.Clip(name, 64), Code: e.Code, Message: e.Message}}}),
+		)
 	}
 }
 

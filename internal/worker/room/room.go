@@ -168,7 +168,13 @@ func NewSignal(to, name string, payload []byte) (Addressed, error) {
 		return Addressed{}, err
 	}
 	if len(payload) > wire.HandlerSignalBytesMax {
-		return Addressed{}, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the signal %q has %d bytes; a handler's signal has at most %d", name, len(payload), wire.HandlerSignalBytesMax)
+		return Addressed{}, wire.Errorf(
+			wire.Code_VALUE_TOO_LARGE,
+			"the signal %q has %d bytes; a handler's signal has at most %d",
+			name,
+			len(payload),
+			wire.HandlerSignalBytesMax,
+		)
 	}
 	return Addressed{&wire.Signal{Name: name, Payload: payload}, to}, nil
 }

@@ -149,13 +149,20 @@ func (t *Table) checkCanStart(e *sessionStreams, att Attachment, f *wire.StreamR
 	client := string(f.GetInstance())
 	switch {
 	case f.GetOpened() || f.GetBorn() < att.Since || f.GetBorn() > e.epoch || f.GetStream() <= e.lost[client]:
-		return wire.Errorf(wire.Code_STREAM_LOST, "the stream has ended, or its node has failed and the progress of its handler is unknown: open another stream")
+		return wire.Errorf(
+			wire.Code_STREAM_LOST,
+			"the stream has ended, or its node has failed and the progress of its handler is unknown: open another stream",
+		)
 	case t.cfg.App.Method(f.GetMethod()).Kind != handler.MethodStream:
 		return wire.Errorf(wire.Code_UNKNOWN_METHOD, "this server has no stream method %q", f.GetMethod())
 	case len(e.byKey) >= wire.StreamsPerSessionMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "a session has at most %d byte streams at once: end some first", wire.StreamsPerSessionMax)
 	case att.Shared && e.countUserStreams(client, att.Identity) >= wire.StreamsPerMemberMax:
-		return wire.Errorf(wire.Code_TOO_MANY, "a user has at most %d byte streams in a shared session: end some first", wire.StreamsPerMemberMax)
+		return wire.Errorf(
+			wire.Code_TOO_MANY,
+			"a user has at most %d byte streams in a shared session: end some first",
+			wire.StreamsPerMemberMax,
+		)
 	case t.running.Load() >= streamsMax:
 		return wire.Errorf(wire.Code_TOO_MANY, "this node serves %d byte streams already: try again later", streamsMax)
 	}

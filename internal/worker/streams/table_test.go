@@ -70,7 +70,11 @@ func inTable(t *testing.T, test func(*testing.T, *Table, app)) {
 
 // open connects stream 1 of the session "s", which was born in epoch 2.
 func (t *Table) open(l Link, method string, epoch uint64) (*Stream, error) {
-	return t.Connect(l, &wire.StreamReq{Session: "s", Instance: []byte("c"), Stream: 1, Born: 2, Method: method}, Attachment{Epoch: epoch, First: 1 << 40, Since: epoch})
+	return t.Connect(
+		l,
+		&wire.StreamReq{Session: "s", Instance: []byte("c"), Stream: 1, Born: 2, Method: method},
+		Attachment{Epoch: epoch, First: 1 << 40, Since: epoch},
+	)
 }
 
 func wantCode(t *testing.T, what string, err error, want wire.Code) {

@@ -64,7 +64,12 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 // TASK_SUPERSEDED once the attempt has been replaced.
 func (a *Attempt) Call(method string, payload []byte) ([]byte, error) {
 	if len(payload) > wire.ValueBytesMax {
-		return nil, wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the input of a call has at most %d bytes, not %d", wire.ValueBytesMax, len(payload))
+		return nil, wire.Errorf(
+			wire.Code_VALUE_TOO_LARGE,
+			"the input of a call has at most %d bytes, not %d",
+			wire.ValueBytesMax,
+			len(payload),
+		)
 	}
 	call, err := proto.Marshal(&wire.TaskCall{Attempt: a.Ref, Method: method, Payload: payload})
 	if err != nil {
@@ -116,7 +121,15 @@ type reporter struct {
 }
 
 func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Config, info handler.TaskAttempt) *reporter {
-	return &reporter{ctx: ctx, cancel: cancel, cfg: cfg, info: info, wake: make(chan struct{}, 1), sending: make(chan struct{}, 1), next: info.Outputs}
+	return &reporter{
+		ctx:     ctx,
+		cancel:  cancel,
+		cfg:     cfg,
+		info:    info,
+		wake:    make(chan struct{}, 1),
+		sending: make(chan struct{}, 1),
+		next:    info.Outputs,
+	}
 }
 
 // queueOutput reports false if the queue is full.
@@ -178,14 +191,23 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
 func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure error) error {
 	report.Result = &wire.Reply{Payload: result}
 	if failure == nil && len(result) > wire.ValueBytesMax {
-		failure = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "the result of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(result))
+		failure = wire.Errorf(
+			wire.Code_VALUE_TOO_LARGE,
+			"the result of a task has at most %d bytes, not %d",
+			wire.ValueBytesMax,
+			len(result),
+		)
 	}
 	if failure != nil {
 		report.Result = handler.ErrorReply(failure)
 	}
 	err := r.sendAfterOutputs(report)
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
-		return r.sendAfterOutputs(&wire.TaskReport{Result: &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"}})
+		return r.sendAfterOutputs(
+			&wire.TaskReport{
+				Result: &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"},
+			},
+		)
 	}
 	return err
 }

@@ -17,9 +17,19 @@ func startSpan(ctx context.Context, tracer trace.Tracer, a *handler.TaskAttempt)
 	if tracer == nil {
 		return ctx, func(error) {}
 	}
-	ctx, span := tracer.Start(tracing.WithParent(ctx, a.Traceparent), "task "+a.Name, trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(
-		attribute.String("baton.session", a.Session), attribute.String("baton.task.key", a.Key), attribute.Int("baton.task.attempt", int(a.Number)),
-	))
+	ctx, span := tracer.Start(
+		tracing.WithParent(ctx, a.Traceparent),
+		"task "+a.Name,
+		trace.WithSpanKind(trace.SpanKindConsumer),
+		trace.WithAttributes(
+			attribute.String(
+				"baton.session",
+				a.Session,
+			),
+			attribute.String("baton.task.key", a.Key),
+			attribute.Int("baton.task.attempt", int(a.Number)),
+		),
+	)
 	return ctx, func(err error) {
 		if err != nil {
 			span.SetStatus(codes.Error, handler.ErrorReply(err).GetMessage())

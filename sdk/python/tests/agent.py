@@ -46,7 +46,13 @@ async def think(state):
 
 async def act(state, config):
     question = state["messages"][-2].text
-    result = f"{interrupt('first?')} {interrupt('second?')}" if question == "ask twice" else "y" * 3_000_000 if question == "fetch" else "done"
+    result = (
+        f"{interrupt('first?')} {interrupt('second?')}"
+        if question == "ask twice"
+        else "y" * 3_000_000
+        if question == "fetch"
+        else "done"
+    )
     effects[config["configurable"]["checkpoint_ns"]] += 1
     if "EFFECTS" in os.environ:
         with open(os.environ["EFFECTS"], "a") as log:
@@ -88,7 +94,9 @@ async def ask(tx, turn: Turn):
 async def answer(t, turn: Turn):
     saver, graph = build(t)
     input = Command(resume=turn.text) if turn.resumes else {"messages": [turn.text]}
-    async for message in saver.stream_messages(graph, input, {"configurable": {"checkpoint_id": turn.fork}} if turn.fork else None):
+    async for message in saver.stream_messages(
+        graph, input, {"configurable": {"checkpoint_id": turn.fork}} if turn.fork else None
+    ):
         await t.emit(message.text[:2000])
 
 
@@ -100,7 +108,9 @@ async def answered(tx, outcome):
 @chat.query
 async def show(view, checkpoint: str | None = None):
     saver, graph = build(view)
-    state = await graph.aget_state({"configurable": {"thread_id": "main", "checkpoint_id": checkpoint}} if checkpoint else saver.config)
+    state = await graph.aget_state(
+        {"configurable": {"thread_id": "main", "checkpoint_id": checkpoint}} if checkpoint else saver.config
+    )
     return {
         "checkpoint": state.config["configurable"].get("checkpoint_id"),
         "messages": [message.text[:2000] for message in state.values.get("messages", [])],

@@ -51,7 +51,9 @@ class DevCluster:
 
     def run(self, *args):
         """Runs a command of baton, and returns its output."""
-        return subprocess.run([BATON, *args], env=self.env, check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+        return subprocess.run(
+            [BATON, *args], env=self.env, check=True, stdout=subprocess.PIPE, text=True
+        ).stdout.strip()
 
     @contextmanager
     def killed(self, url):

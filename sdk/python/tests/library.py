@@ -109,14 +109,22 @@ async def check_library(call, await_report):
             await call(name, input)
         return getattr(raised.value, "app_code", raised.value.code), raised.value.message
 
-    assert [await call("add", book) for book in [{"Title": "a"}, {"Title": "b"}, Book(Title="c", due=date(2030, 1, 2))]] == [1, 2, 3]
+    assert [
+        await call("add", book) for book in [{"Title": "a"}, {"Title": "b"}, Book(Title="c", due=date(2030, 1, 2))]
+    ] == [1, 2, 3]
     assert await refusal("add", {"Title": 1}) == ("bad_payload", "input.Title: Input should be a valid string")
     assert await call("edit") == [{"Title": "B", "due": None}, None, 2, 3]
     assert await refusal("regret") == ("regret", "0 left")
     assert (await refusal("set_missing"))[0] == "bad_key"
     assert (await refusal("write"))[0] == "handler_error"
-    assert await refusal("remove_shelf") == ("handler_error", "state.shelves: Input should be greater than or equal to 0")
-    assert [await call("numbers", s) for s in [{}, {"after": 2}, {"limit": 1, "reverse": True}, {"before": 3}, {"before": 0}]] == [[2, 3], [3], [3], [2], []]
+    assert await refusal("remove_shelf") == (
+        "handler_error",
+        "state.shelves: Input should be greater than or equal to 0",
+    )
+    assert [
+        await call("numbers", s)
+        for s in [{}, {"after": 2}, {"limit": 1, "reverse": True}, {"before": 3}, {"before": 0}]
+    ] == [[2, 3], [3], [3], [2], []]
 
     await call("store", {"b": 400_000, "a/😀": 200_000, "a/\uffff": 0, "a/c": 1})
     await call("store", {"a/c": None, "missing": None})

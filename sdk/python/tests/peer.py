@@ -28,10 +28,27 @@ class Peer:
         return self
 
     def run(self, name, **fields):
-        return {"type": "run", "id": next(self._ids), "kind": "call", "session": "s:1", "name": name, "input": None, "version": "v1", **fields}
+        return {
+            "type": "run",
+            "id": next(self._ids),
+            "kind": "call",
+            "session": "s:1",
+            "name": name,
+            "input": None,
+            "version": "v1",
+            **fields,
+        }
 
     def task(self, name, **fields):
-        return {"type": "task", "id": next(self._ids), "session": "s:1", "name": name, "input": None, "attempt": 1, **fields}
+        return {
+            "type": "task",
+            "id": next(self._ids),
+            "session": "s:1",
+            "name": name,
+            "input": None,
+            "attempt": 1,
+            **fields,
+        }
 
     async def exchange(self, name, **fields):
         await self.send(self.run(name, **fields))
@@ -48,7 +65,10 @@ async def listen(**options):
         await socket.wait_closed()
 
     async with serve(keep, "127.0.0.1", 0, subprotocols=["baton-app.1"], max_size=8 << 20, **options) as node:
-        node.url, node.accept = f"{'https' if 'ssl' in options else 'http'}://127.0.0.1:{node.sockets[0].getsockname()[1]}", peers.get
+        node.url, node.accept = (
+            f"{'https' if 'ssl' in options else 'http'}://127.0.0.1:{node.sockets[0].getsockname()[1]}",
+            peers.get,
+        )
         yield node
 
 

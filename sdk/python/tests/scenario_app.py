@@ -30,7 +30,11 @@ def fail(run, code=None, message="no", repeat=1, first=math.inf, permanent=False
 
 
 def describe(error):
-    return f"{error.code}: {len(error.message.encode())} bytes" if len(error.message) > 50 else f"{error.code}: {error.message}"
+    return (
+        f"{error.code}: {len(error.message.encode())} bytes"
+        if len(error.message) > 50
+        else f"{error.code}: {error.message}"
+    )
 
 
 async def log_output(tx, _):
@@ -45,12 +49,16 @@ def set_alarms(tx, alarms):
 
 TRANSACTION_ACTIONS = {
     "log": lambda tx, text: tx.state.log.append(text),
-    "logCaller": lambda tx, _: tx.state.log.append(f"identity {tx.identity}, member {tx.member.id if tx.member else 'none'}"),
+    "logCaller": lambda tx, _: tx.state.log.append(
+        f"identity {tx.identity}, member {tx.member.id if tx.member else 'none'}"
+    ),
     "logOutput": log_output,
     "push": lambda tx, value: tx.push("news", value),
     "setAlarms": set_alarms,
     "cancelAlarm": lambda tx, key: tx.cancel_alarm("ring", key=key),
-    "startTask": lambda tx, task: tx.start_task(hasty if task.get("name") == "hasty" else work, task["do"], key=task.get("key", "")),
+    "startTask": lambda tx, task: tx.start_task(
+        hasty if task.get("name") == "hasty" else work, task["do"], key=task.get("key", "")
+    ),
     "cancelTask": lambda tx, key: tx.cancel_task("work", key=key),
     "grant": lambda tx, permissions: tx.state.permissions.update(permissions),
     "expel": lambda tx, user: tx.expel(user),

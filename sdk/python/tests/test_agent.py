@@ -58,7 +58,13 @@ def held(tmp_path):
 
 def test_streams_through_kills(cluster, chat, start_agent, tmp_path):
     def await_the_middle(attempt):
-        chat.follow(lambda: chat.outputs and chat.outputs[-1]["attempt"] >= attempt and join_outputs(chat.outputs).endswith("Echo|of|yes|"))
+        chat.follow(
+            lambda: (
+                chat.outputs
+                and chat.outputs[-1]["attempt"] >= attempt
+                and join_outputs(chat.outputs).endswith("Echo|of|yes|")
+            )
+        )
 
     chat.converse("ask twice")
     chat.converse("yes", resumes=True)
@@ -73,7 +79,12 @@ def test_streams_through_kills(cluster, chat, start_agent, tmp_path):
             stack.enter_context(cluster.killed(cluster.owner(chat.session.id)))
             await_the_middle(chat.outputs[-1]["attempt"] + 1)
         assert chat.follow() == "yes please" + streamed("yes please")
-    assert chat.session.query("show")["messages"] == ["ask twice", streamed("ask twice"), "yes please", streamed("yes please")]
+    assert chat.session.query("show")["messages"] == [
+        "ask twice",
+        streamed("ask twice"),
+        "yes please",
+        streamed("yes please"),
+    ]
     assert (tmp_path / "effects").read_text() == "ask twice\n"
 
 
@@ -130,7 +141,16 @@ def test_agent_through_a_kill_a_large_result_and_a_deletion(chat, cluster, start
         perform("start", {"messages": ["fetch"]})
         await_end()
         texts = [message["text"][:10] for message in session.query("read")]
-        assert texts == ["ask twice", "Echo|of|as", "yes please", "Echo|of|ye", "fetch", "Echo|of|fe", "y" * 10, "Echo|of|yy"]
+        assert texts == [
+            "ask twice",
+            "Echo|of|as",
+            "yes please",
+            "Echo|of|ye",
+            "fetch",
+            "Echo|of|fe",
+            "y" * 10,
+            "Echo|of|yy",
+        ]
         assert (tmp_path / "effects").read_text() == "ask twice\nfetch\n"
         perform("delete")
         await_end()

@@ -39,7 +39,12 @@ async def tag(tx, text: str):
 async def test_other_fields_are_left_alone():
     state = {"n": 2**70 + 1, "address": {"city": "Oslo", "street": "of a later version"}, "later": 1}
     async with connected(declare("call", tag)) as peer:
-        assert await peer.exchange("tag", input="a", state=state, next="v2") == {"type": "result", "id": 1, "reply": 2**70 + 1, "put": {"Tags": ["a"]}}
+        assert await peer.exchange("tag", input="a", state=state, next="v2") == {
+            "type": "result",
+            "id": 1,
+            "reply": 2**70 + 1,
+            "put": {"Tags": ["a"]},
+        }
         assert (await peer.exchange("tag", input="b", version="v2"))["put"] == {"Tags": ["a", "b"]}
         assert (await peer.exchange("tag", input="c"))["put"] == {"Tags": ["c"]}
 
@@ -123,7 +128,11 @@ async def test_isolated_runs_take_turns():
         assert await peer.receive() == {"type": "started", "id": 1}
         assert (await peer.exchange("tag", input=""))["id"] == 3
         release.set()
-        assert [list((await peer.receive()).values()) for _ in range(3)] == [["result", 1], ["started", 2], ["result", 2]]
+        assert [list((await peer.receive()).values()) for _ in range(3)] == [
+            ["result", 1],
+            ["started", 2],
+            ["result", 2],
+        ]
 
 
 async def test_isolated_task_runs_without_other_suspects():
@@ -131,9 +140,15 @@ async def test_isolated_task_runs_without_other_suspects():
         await asyncio.Future()
 
     async with connected(declare("task", wait)) as peer:
-        await peer.send(peer.task("wait", suspect=True), peer.task("wait", suspect=True), peer.task("wait", suspect=True, isolate=True))
+        await peer.send(
+            peer.task("wait", suspect=True),
+            peer.task("wait", suspect=True),
+            peer.task("wait", suspect=True, isolate=True),
+        )
         assert await peer.receive() == {"type": "busy", "id": 3}
-        await peer.send({"type": "cancel", "id": 1}, {"type": "cancel", "id": 2}, peer.task("wait", suspect=True, isolate=True))
+        await peer.send(
+            {"type": "cancel", "id": 1}, {"type": "cancel", "id": 2}, peer.task("wait", suspect=True, isolate=True)
+        )
         assert await peer.receive() == {"type": "started", "id": 4}
         await peer.send(peer.task("wait"), peer.task("wait", suspect=True))
         assert await peer.receive() == {"type": "busy", "id": 6}
@@ -148,7 +163,11 @@ async def test_requests_of_a_task_take_turns():
 
     async with connected(declare("task", hurry)) as peer:
         await peer.send(peer.task("hurry"))
-        for type, response in [("emit", {"type": "ack"}), ("call", {"type": "reply", "reply": 7}), ("emit", {"type": "ack"})]:
+        for type, response in [
+            ("emit", {"type": "ack"}),
+            ("call", {"type": "reply", "reply": 7}),
+            ("emit", {"type": "ack"}),
+        ]:
             assert (await peer.receive())["type"] == type
             assert (await peer.exchange("other"))["type"] == "miss"
             await peer.send({**response, "id": 1})
@@ -170,13 +189,17 @@ async def test_authorize_gets_the_state_only_if_it_reads_it():
         return {"ada": True, "bob": 60, "cy": "never", "dan": -1}.get(applicant.user, False)
 
     async with connected(s) as peer:
+
         async def ask(kind, user, **fields):
             result = await peer.exchange(kind, kind=kind, identity=user, opener="ada", **fields)
             return result.get("reply", "error" if "error" in result else result["type"])
 
         assert await ask("authorize", "ada") == {"permission": "close"}
         assert await ask("authorize", "bob") == "miss"
-        assert [await ask("authorize", user, state={"Tags": ["bob"]}) for user in ["bob", "eve"]] == [{"permission": "call"}, {}]
+        assert [await ask("authorize", user, state={"Tags": ["bob"]}) for user in ["bob", "eve"]] == [
+            {"permission": "call"},
+            {},
+        ]
         assert (await peer.exchange("tag", input=""))["type"] == "miss"
         answers = [await ask("authorize_open", user) for user in ["ada", "bob", "cy", "dan", "eve"]]
         assert answers == [{"ttl_ms": 3600_000}, {"ttl_ms": 60_000}, {"forever": True}, "error", {}]
@@ -201,7 +224,9 @@ async def test_reconnect_keeps_the_process_and_the_cache():
         again = await (await peer.node.accept()).greet()
         assert again.hello == peer.hello
         await (await again.socket.ping())
-        await again.socket.send(['[{"type":"run","id":1,"kind":"call","session":"s:1",', '"name":"tag","input":"","version":"v1"}]'])
+        await again.socket.send(
+            ['[{"type":"run","id":1,"kind":"call","session":"s:1",', '"name":"tag","input":"","version":"v1"}]']
+        )
         assert (await again.receive())["reply"] == 5
 
 
@@ -213,7 +238,12 @@ async def test_silent_node_is_left(monkeypatch):
 
 
 async def test_announced_nodes_get_one_connection_each():
-    async with listen() as first, listen() as alias, listen() as second, baton.serve(declare("call"), nodes=first.url, token="t", grace=0):
+    async with (
+        listen() as first,
+        listen() as alias,
+        listen() as second,
+        baton.serve(declare("call"), nodes=first.url, token="t", grace=0),
+    ):
         nodes = [{"name": "n1", "url": alias.url}, {"name": "n2", "url": second.url}]
         await (await first.accept()).greet("n1", nodes)
         await (await second.accept()).greet("n2", nodes)
@@ -226,7 +256,11 @@ async def await_log(caplog, text):
 
 
 async def test_only_the_restored_cluster_is_served(caplog):
-    async with listen() as former, listen() as restored, baton.serve(declare("call", tag), nodes=[former.url, restored.url], token="t", grace=0):
+    async with (
+        listen() as former,
+        listen() as restored,
+        baton.serve(declare("call", tag), nodes=[former.url, restored.url], token="t", grace=0),
+    ):
         first, peer = await former.accept(), await restored.accept()
         await first.greet("n1", cluster="aa", epoch="9")
         await first.exchange("tag", input="a", state={})
@@ -244,7 +278,11 @@ async def test_only_the_restored_cluster_is_served(caplog):
 
 
 async def test_restored_cluster_that_was_away_is_served_again():
-    async with listen() as former, listen() as restored, baton.serve(declare("call", tag), nodes=[former.url, restored.url], token="t", grace=0):
+    async with (
+        listen() as former,
+        listen() as restored,
+        baton.serve(declare("call", tag), nodes=[former.url, restored.url], token="t", grace=0),
+    ):
         before = await (await restored.accept()).greet("n1", cluster="bb", epoch="1800000000000000")
         await before.exchange("tag", input="a", state={})
         await before.socket.close()
@@ -257,21 +295,43 @@ async def test_restored_cluster_that_was_away_is_served_again():
 
 
 async def test_refusal_is_logged(caplog):
-    async with listen(process_request=lambda socket, _: socket.respond(401, '{"code":"token_unknown","message":"no such token"}')) as node:
+    async with listen(
+        process_request=lambda socket, _: socket.respond(401, '{"code":"token_unknown","message":"no such token"}')
+    ) as node:
         async with baton.serve(declare("call"), nodes=node.url, token="t"):
             await await_log(caplog, f"refused by {node.url}: token_unknown: no such token")
 
 
 async def test_token_stays_off_plain_http(caplog, tmp_path):
     pem = tmp_path / "node.pem"
-    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=node", "-addext", "subjectAltName=IP:127.0.0.1",
-                    "-keyout", pem, "-out", pem], check=True, capture_output=True)
+    subprocess.run(
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ed25519",
+            "-nodes",
+            "-subj",
+            "/CN=node",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-keyout",
+            pem,
+            "-out",
+            pem,
+        ],
+        check=True,
+        capture_output=True,
+    )
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(pem)
     async with listen(ssl=server) as secure, listen() as plain:
         async with baton.serve(declare("call"), nodes=secure.url, token="t"):
             await await_log(caplog, "CERTIFICATE_VERIFY_FAILED")
-        async with baton.serve(declare("call"), nodes=secure.url, token="t", grace=0, verify=ssl.create_default_context(cafile=pem)):
+        async with baton.serve(
+            declare("call"), nodes=secure.url, token="t", grace=0, verify=ssl.create_default_context(cafile=pem)
+        ):
             peer = await (await secure.accept()).greet("n1", [{"name": "n2", "url": plain.url}])
             await peer.exchange("any")
             assert f"not connecting to n2 at {plain.url}" in caplog.text and not plain.connections
@@ -300,7 +360,12 @@ def test_cache_is_bounded():
         cache.add(f"s:{i // 5}", f"v{i}", {"key": b"x" * 1000})
     cache.add("s:199", "huge", {"key": b"x" * 100_000})
     assert 90_000 < cache.bytes <= 100_000
-    assert [bool(cache.get("s:199", version)) for version in ["v996", "v997", "v999", "huge"]] == [False, True, True, False]
+    assert [bool(cache.get("s:199", version)) for version in ["v996", "v997", "v999", "huge"]] == [
+        False,
+        True,
+        True,
+        False,
+    ]
 
 
 def test_invalid_declarations():

@@ -28,12 +28,22 @@ def programs(tmp_path):
 
 
 def test_programs_have_strict_types_and_pass_their_tests(programs):
-    subprocess.run([sys.executable, "-m", "mypy", "--strict", "--cache-dir", ROOT / "bin" / "mypy-cache", "."], cwd=programs, check=True)
+    subprocess.run(
+        [sys.executable, "-m", "mypy", "--strict", "--cache-dir", ROOT / "bin" / "mypy-cache", "."],
+        cwd=programs,
+        check=True,
+    )
     subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=programs, check=True)
 
 
 def test_quick_start_is_reloaded(programs):
-    with running([BATON, "dev", "--port", "0", "--json", "--", sys.executable, "app.py"], cwd=programs, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as dev:
+    with running(
+        [BATON, "dev", "--port", "0", "--json", "--", sys.executable, "app.py"],
+        cwd=programs,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as dev:
         with baton.BackEnd(json.loads(dev.stdout.readline())["urls"], "dev", timeout=60) as client:
             counter, app = client.session("counter:1"), programs / "app.py"
             assert counter.call("add", 5, open=True) == 5
@@ -45,7 +55,14 @@ def test_quick_start_is_reloaded(programs):
 
 def test_agent_with_an_approval(cluster, programs):
     with cluster.running([sys.executable, "agent.py"], cwd=programs):
-        talk = subprocess.run([sys.executable, "talk.py"], cwd=programs, env=cluster.env, input="Hello\ny\n", capture_output=True, text=True)
+        talk = subprocess.run(
+            [sys.executable, "talk.py"],
+            cwd=programs,
+            env=cluster.env,
+            input="Hello\ny\n",
+            capture_output=True,
+            text=True,
+        )
         cluster.run("session", "close", "agent:ada")
     assert re.fullmatch(r"> Dear team: Hello\nSend this\? \[y/n\] Sent\.\n> ", talk.stdout), talk
 
@@ -55,9 +72,22 @@ def test_table_of_features_has_the_api_and_nothing_else():
         return {prefix + name for name in dir(cls) if not name.startswith("_")}
 
     required = public(baton.SessionType, "@") | public(baton.Tx, "tx.")
-    functions = {"SessionType": baton.SessionType.__init__, "call": baton.SessionType.call, "send": baton.Tx.send, "set_alarm": baton.Tx.set_alarm}
-    options = {f"{name}.{option}" for name, function in functions.items() for option in inspect.signature(function).parameters}
-    rows = [line.split("|") for line in (ROOT / "docs" / "reference" / "handlers.md").read_text(encoding="utf-8").splitlines() if line.startswith("| ")]
+    functions = {
+        "SessionType": baton.SessionType.__init__,
+        "call": baton.SessionType.call,
+        "send": baton.Tx.send,
+        "set_alarm": baton.Tx.set_alarm,
+    }
+    options = {
+        f"{name}.{option}" for name, function in functions.items() for option in inspect.signature(function).parameters
+    }
+    rows = [
+        line.split("|")
+        for line in (ROOT / "docs" / "reference" / "handlers.md").read_text(encoding="utf-8").splitlines()
+        if line.startswith("| ")
+    ]
     named = {name for row in rows for name in re.findall("`(.+?)`", row[rows[0].index(" Python ")])}
-    assert named - required - options - public(baton.Task, "t.") - public(baton, "baton.") == set(), "these do not exist"
+    assert named - required - options - public(baton.Task, "t.") - public(baton, "baton.") == set(), (
+        "these do not exist"
+    )
     assert required - named == set(), "add these to test/application/features_test.go"

@@ -13,8 +13,14 @@ EXAMPLE = Path(__file__).parents[3] / "examples" / "fastapi"
 def test_order_is_paid_although_the_server_stops(cluster):
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
-        cluster.running([sys.executable, "-m", "uvicorn", "main:app", "--fd", str(listener.fileno())], cwd=EXAMPLE, pass_fds=[listener.fileno()]) as server,
-        httpx.Client(base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", headers={"X-User": "ada"}, timeout=60) as backend,
+        cluster.running(
+            [sys.executable, "-m", "uvicorn", "main:app", "--fd", str(listener.fileno())],
+            cwd=EXAMPLE,
+            pass_fds=[listener.fileno()],
+        ) as server,
+        httpx.Client(
+            base_url=f"http://127.0.0.1:{listener.getsockname()[1]}", headers={"X-User": "ada"}, timeout=60
+        ) as backend,
     ):
         order = "/orders/" + backend.post("/orders").raise_for_status().json()["id"]
 
@@ -28,11 +34,15 @@ def test_order_is_paid_although_the_server_stops(cluster):
         assert (add("third").status_code, add("third").json()["code"]) == (409, "not_open")
 
         with httpx.stream("GET", page["pushes_url"], timeout=60) as stream:  # without credentials, like an EventSource
-            events = (json.loads(line.removeprefix("data:")) for line in stream.iter_lines() if line.startswith("data:"))
+            events = (
+                json.loads(line.removeprefix("data:")) for line in stream.iter_lines() if line.startswith("data:")
+            )
             pushes = (event for event in events if "topic" in event)
             assert next(pushes)["value"] == {"attempt": 1, "index": 0, "value": "charging 700 cents"}
             server.terminate()
             server.wait()
-            with cluster.running([sys.executable, "-c", "import baton, main; baton.serve(main.order).run()"], cwd=EXAMPLE):
+            with cluster.running(
+                [sys.executable, "-c", "import baton, main; baton.serve(main.order).run()"], cwd=EXAMPLE
+            ):
                 assert next(pushes) == {"topic": "status", "value": "paid"}  # and no second attempt
                 cluster.run("session", "close", "order:ada:" + order.removeprefix("/orders/"))  # it would lack its app

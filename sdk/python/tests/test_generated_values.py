@@ -22,7 +22,19 @@ import pytest
 from hypothesis import HealthCheck, Phase, event, given, seed, settings
 from hypothesis import strategies as st
 from places import PLACES, Refused, Version, pass_through, state_with
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PlainSerializer, PrivateAttr, RootModel, SecretStr, TypeAdapter, computed_field, create_model
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    ConfigDict,
+    Field,
+    PlainSerializer,
+    PrivateAttr,
+    RootModel,
+    SecretStr,
+    TypeAdapter,
+    computed_field,
+    create_model,
+)
 from pydantic_core import to_json
 from typing_extensions import TypedDict
 
@@ -34,8 +46,13 @@ SECRET = "hunter2"
 
 def generated(test):
     rounds = int(os.environ.get("BATON_ROUNDS", 200))
-    test = settings(max_examples=rounds, deadline=None, database=None, phases=[Phase.generate, Phase.shrink],
-                    suppress_health_check=list(HealthCheck))(given(st.data())(test))
+    test = settings(
+        max_examples=rounds,
+        deadline=None,
+        database=None,
+        phases=[Phase.generate, Phase.shrink],
+        suppress_health_check=list(HealthCheck),
+    )(given(st.data())(test))
     return seed(int(os.environ.get("BATON_SEED", 1)))(test)
 
 
@@ -90,11 +107,33 @@ texts = st.sampled_from(["", "1", "red", "NaN", "2030-01-02", "é😀", "\ud800"
 zones = st.sampled_from([None, timezone.utc, timezone(timedelta(hours=5, minutes=30)), ZoneInfo("Europe/Oslo")])
 moments = st.datetimes(datetime(1800, 1, 1), datetime(2100, 1, 1), timezones=zones)
 anything = st.recursive(
-    st.one_of(st.none(), st.booleans(), st.integers(), st.floats(), texts, st.binary(max_size=2), st.dates(), st.builds(Pet), st.just(SecretStr(SECRET))),
-    lambda inner: st.one_of(st.lists(inner, max_size=2), st.tuples(inner), st.sets(small), st.dictionaries(texts | small, inner, max_size=2)), max_leaves=3)
+    st.one_of(
+        st.none(),
+        st.booleans(),
+        st.integers(),
+        st.floats(),
+        texts,
+        st.binary(max_size=2),
+        st.dates(),
+        st.builds(Pet),
+        st.just(SecretStr(SECRET)),
+    ),
+    lambda inner: st.one_of(
+        st.lists(inner, max_size=2), st.tuples(inner), st.sets(small), st.dictionaries(texts | small, inner, max_size=2)
+    ),
+    max_leaves=3,
+)
 
-KEYS = [Kind(str, texts), Kind(int, st.integers()), Kind(bool, st.booleans()), Kind(date, st.dates()), Kind(uuid.UUID, st.uuids()),
-        Kind(Color, st.sampled_from(Color)), Kind(Union[int, str], small | texts), Kind(tuple[int, int], st.tuples(small, small))]
+KEYS = [
+    Kind(str, texts),
+    Kind(int, st.integers()),
+    Kind(bool, st.booleans()),
+    Kind(date, st.dates()),
+    Kind(uuid.UUID, st.uuids()),
+    Kind(Color, st.sampled_from(Color)),
+    Kind(Union[int, str], small | texts),
+    Kind(tuple[int, int], st.tuples(small, small)),
+]
 LEAVES = KEYS + [
     Kind(int, st.sampled_from([2**53 + 1, -(2**70)])),
     Kind(float, st.floats() | st.integers()),
@@ -112,19 +151,43 @@ LEAVES = KEYS + [
     Kind(Annotated[float, PlainSerializer(round)], st.sampled_from([1.0, 1.5])),
     Kind(Pet, st.builds(Pet) | st.builds(Dog, tricks=small)),
     Kind(Cached, st.builds(Cached.seen, st.builds(Cached, n=small), small)),
-    Kind(Tree, st.recursive(st.builds(Tree), lambda inner: st.builds(Tree, children=st.lists(inner, max_size=2)), max_leaves=3)),
+    Kind(
+        Tree,
+        st.recursive(
+            st.builds(Tree), lambda inner: st.builds(Tree, children=st.lists(inner, max_size=2)), max_leaves=3
+        ),
+    ),
     Kind(Any, anything),
     Kind(object, anything),
     Kind(dict, st.dictionaries(texts | small, anything, max_size=2)),
 ]
-OPTIONS = [{}, {}, {}, {"alias": "Other"}, {"serialization_alias": "Out"}, {"validation_alias": "In"}, {"exclude": True}]
-CONFIGS = [{}, {"strict": True}, {"frozen": True}, {"extra": "allow"}, {"extra": "forbid"}, {"ser_json_bytes": "base64", "val_json_bytes": "base64"}]
+OPTIONS = [
+    {},
+    {},
+    {},
+    {"alias": "Other"},
+    {"serialization_alias": "Out"},
+    {"validation_alias": "In"},
+    {"exclude": True},
+]
+CONFIGS = [
+    {},
+    {"strict": True},
+    {"frozen": True},
+    {"extra": "allow"},
+    {"extra": "forbid"},
+    {"ser_json_bytes": "base64", "val_json_bytes": "base64"},
+]
 
 
 def model(first, second, options, config):
-    cls = create_model("Model", __config__=ConfigDict(**config), a=(first.annotation, Field(**options)), b=(second.annotation, ...))
+    cls = create_model(
+        "Model", __config__=ConfigDict(**config), a=(first.annotation, Field(**options)), b=(second.annotation, ...)
+    )
     extras = st.dictionaries(st.just("extra"), anything) if config.get("extra") == "allow" else st.just({})
-    return Kind(cls, st.builds(lambda a, b, extra: cls.model_construct(a=a, b=b, **extra), first.values, second.values, extras))
+    return Kind(
+        cls, st.builds(lambda a, b, extra: cls.model_construct(a=a, b=b, **extra), first.values, second.values, extras)
+    )
 
 
 def record(first, second, flavour):
@@ -147,19 +210,31 @@ def container(kind, flavour):
         "deque": lambda: Kind(deque[annotation], lists.map(deque)),
         "optional": lambda: Kind(Union[annotation, None], st.none() | values),
         "root": lambda: Kind(RootModel[annotation], values.map(RootModel[annotation].model_construct)),
-        "generic": lambda: Kind(Box[annotation], values.map(lambda value: Box[annotation].model_construct(content=value))),
+        "generic": lambda: Kind(
+            Box[annotation], values.map(lambda value: Box[annotation].model_construct(content=value))
+        ),
     }[flavour]()
 
 
 keys = st.sampled_from(KEYS)
-kinds = st.recursive(st.sampled_from(LEAVES), lambda inner: st.one_of(
-    st.builds(model, inner, inner, st.sampled_from(OPTIONS), st.sampled_from(CONFIGS)),
-    st.builds(record, inner, inner, st.sampled_from(["dataclass", "slots", "typed", "named"])),
-    st.builds(container, inner, st.sampled_from(["list", "tuple", "deque", "optional", "root", "generic"])),
-    st.builds(lambda a, b: Kind(Union[a.annotation, b.annotation], a.values | b.values), inner, inner),
-    st.builds(lambda key, kind: Kind(dict[key.annotation, kind.annotation], st.dictionaries(key.values, kind.values, max_size=2)), keys, inner),
-    st.builds(lambda key: Kind(set[key.annotation], st.sets(key.values, max_size=3)), keys),
-), max_leaves=4)
+kinds = st.recursive(
+    st.sampled_from(LEAVES),
+    lambda inner: st.one_of(
+        st.builds(model, inner, inner, st.sampled_from(OPTIONS), st.sampled_from(CONFIGS)),
+        st.builds(record, inner, inner, st.sampled_from(["dataclass", "slots", "typed", "named"])),
+        st.builds(container, inner, st.sampled_from(["list", "tuple", "deque", "optional", "root", "generic"])),
+        st.builds(lambda a, b: Kind(Union[a.annotation, b.annotation], a.values | b.values), inner, inner),
+        st.builds(
+            lambda key, kind: Kind(
+                dict[key.annotation, kind.annotation], st.dictionaries(key.values, kind.values, max_size=2)
+            ),
+            keys,
+            inner,
+        ),
+        st.builds(lambda key: Kind(set[key.annotation], st.sets(key.values, max_size=3)), keys),
+    ),
+    max_leaves=4,
+)
 
 
 def written_by_0_2(annotation, value):
@@ -214,7 +289,11 @@ def test_callers_get_no_secret(data):
         return [hidden(value, SECRET)]
 
     async def observe():
-        requests = app.session.call("typed"), app.session.call("untyped"), app.call(lambda tx: tx.push("t", {"a": hidden(value, SECRET)}))
+        requests = (
+            app.session.call("typed"),
+            app.session.call("untyped"),
+            app.call(lambda tx: tx.push("t", {"a": hidden(value, SECRET)})),
+        )
         return [*[await asyncio.gather(request, return_exceptions=True) for request in requests], app.session.pushes]
 
     assert SECRET not in repr(asyncio.run(observe()))
@@ -235,15 +314,27 @@ def growing_record(inner, flavour):
             return TypedDict("Typed", dict(fields))
         if flavour in ("dataclass", "slots"):
             # Within a model that allows extra fields, Pydantic fails to put them into slots.
-            options = {"slots": True, "frozen": True, "namespace": {"__pydantic_config__": {"extra": "ignore"}}} if flavour == "slots" else {}
+            options = (
+                {"slots": True, "frozen": True, "namespace": {"__pydantic_config__": {"extra": "ignore"}}}
+                if flavour == "slots"
+                else {}
+            )
             return dataclasses.make_dataclass("Data", fields, **options)
-        config = {"forbid": {"extra": "forbid"}, "allow": {"extra": "allow"}, "frozen": {"frozen": True},
-                  "alias": {"alias_generator": str.upper, "validate_by_name": True}}.get(flavour, {})
+        config = {
+            "forbid": {"extra": "forbid"},
+            "allow": {"extra": "allow"},
+            "frozen": {"frozen": True},
+            "alias": {"alias_generator": str.upper, "validate_by_name": True},
+        }.get(flavour, {})
         return create_model("Model", __config__=ConfigDict(**config), **{name: (type, ...) for name, type in fields})
 
     new = declare(inner.new, [("added", list[int])])
-    values = st.builds(lambda name, inner, added: new(name=name, edits=0, inner=inner, added=added),
-                       st.sampled_from(["tea", "jam"]), inner.values, st.lists(st.integers(), max_size=2))
+    values = st.builds(
+        lambda name, inner, added: new(name=name, edits=0, inner=inner, added=added),
+        st.sampled_from(["tea", "jam"]),
+        inner.values,
+        st.lists(st.integers(), max_size=2),
+    )
     return Versions(declare(inner.old, []), new, values)
 
 
@@ -259,8 +350,14 @@ def growing_container(inner, flavour):
 
 
 flavours = st.sampled_from(["model", "forbid", "allow", "frozen", "alias", "dataclass", "slots", "typed"])
-versions = st.recursive(st.builds(growing_record, st.just(Versions(int, int, small)), flavours), lambda inner: st.one_of(
-    st.builds(growing_record, inner, flavours), st.builds(growing_container, inner, st.sampled_from(["list", "tuple", "dict", "optional"]))), max_leaves=4)
+versions = st.recursive(
+    st.builds(growing_record, st.just(Versions(int, int, small)), flavours),
+    lambda inner: st.one_of(
+        st.builds(growing_record, inner, flavours),
+        st.builds(growing_container, inner, st.sampled_from(["list", "tuple", "dict", "optional"])),
+    ),
+    max_leaves=4,
+)
 
 
 def edit(value, copies, drops):

@@ -165,7 +165,9 @@ async def test_second_run_on_a_thread_fails():
             await finished.wait()
 
         began, finished = asyncio.Event(), asyncio.Event()
-        slow = asyncio.create_task(one_node(overtake).compile(checkpointer=BatonSaver(t)).ainvoke({"log": ["slow"]}, CONFIG, durability="sync"))
+        slow = asyncio.create_task(
+            one_node(overtake).compile(checkpointer=BatonSaver(t)).ainvoke({"log": ["slow"]}, CONFIG, durability="sync")
+        )
         await began.wait()
         graph = one_node(lambda _: {}).compile(checkpointer=BatonSaver(t))
         await graph.ainvoke({"log": ["fast"]}, CONFIG)
@@ -179,8 +181,14 @@ async def test_second_run_on_a_thread_fails():
 
 async def test_history_equals_that_of_the_saver_in_memory():
     inner = one_node(lambda _: {"log": ["inner" * 500]}).compile()
-    outer = StateGraph(Log).add_node("each", lambda n: {"log": [str(n)]}).add_node("blocking", lambda _: inner.invoke({"log": []}))
-    outer.add_node("wait", lambda _: {"log": [interrupt("?")]}).add_edge("each", "blocking").add_edge("blocking", "wait")
+    outer = (
+        StateGraph(Log)
+        .add_node("each", lambda n: {"log": [str(n)]})
+        .add_node("blocking", lambda _: inner.invoke({"log": []}))
+    )
+    outer.add_node("wait", lambda _: {"log": [interrupt("?")]}).add_edge("each", "blocking").add_edge(
+        "blocking", "wait"
+    )
     outer.add_conditional_edges(START, lambda _: [Send("each", n) for n in range(3)])
 
     async def observe(saver):
@@ -193,7 +201,9 @@ async def test_history_equals_that_of_the_saver_in_memory():
         await saver.adelete_thread("7")
         histories = []
         for selection in [{}, {"limit": 2}, {"before": middle}, {"filter": {"source": "update"}}]:
-            histories.append([(s.values, s.next, s.metadata) async for s in graph.aget_state_history(CONFIG, **selection)])
+            histories.append(
+                [(s.values, s.next, s.metadata) async for s in graph.aget_state_history(CONFIG, **selection)]
+            )
         return histories, (await graph.aget_state(other)).values, len([saved async for saved in saver.alist(None)])
 
     async def work(t):
@@ -271,7 +281,9 @@ async def test_fork_and_long_chain_do_not_add_to_what_a_handler_reads(monkeypatc
     root = (await session.call(show))["checkpoint"]
     for turn in range(8):
         await converse(session, f"turn {turn}", fork=root if turn < 4 else None)
-    links = [(key.rpartition("/")[0], _blobs.split_piece(piece)[0]) for key, piece in session.items(_store.pieces).items()]
+    links = [
+        (key.rpartition("/")[0], _blobs.split_piece(piece)[0]) for key, piece in session.items(_store.pieces).items()
+    ]
     assert len(set(links)) == len(links)  # no chain branches
     assert max(Counter(chain for chain, _ in links).values()) == 4
 
@@ -284,14 +296,20 @@ async def test_pruning_beside_a_run_costs_the_run_one_attempt():
         with pytest.raises(baton.AppError, match="thread_pruned") as raised:
             await one_node(prune).compile(checkpointer=BatonSaver(t)).ainvoke({"log": ["a"]}, CONFIG, durability="sync")
         assert not raised.value.permanent
-        assert await one_node(lambda _: {"log": ["b"]}).compile(checkpointer=BatonSaver(t)).ainvoke(None, CONFIG) == {"log": ["a", "b"]}
+        assert await one_node(lambda _: {"log": ["b"]}).compile(checkpointer=BatonSaver(t)).ainvoke(None, CONFIG) == {
+            "log": ["a", "b"]
+        }
 
     await in_task(work)
 
 
 async def test_delta_channel_keeps_its_order_and_refuses_pruning():
-    channel = pytest.importorskip("langgraph.channels.delta").DeltaChannel(lambda log, writes: sum(writes, log), snapshot_frequency=7)
-    builder = StateGraph(TypedDict("Deltas", {"log": Annotated[list, channel]})).add_node("each", lambda n: {"log": [n]})
+    channel = pytest.importorskip("langgraph.channels.delta").DeltaChannel(
+        lambda log, writes: sum(writes, log), snapshot_frequency=7
+    )
+    builder = StateGraph(TypedDict("Deltas", {"log": Annotated[list, channel]})).add_node(
+        "each", lambda n: {"log": [n]}
+    )
     builder.add_conditional_edges(START, lambda _: [Send("each", n) for n in range(5)])
 
     async def work(t):
@@ -335,6 +353,10 @@ async def test_static_breakpoints_are_refused():
     async def work(t):
         saver = BatonSaver(t)
         with pytest.raises(baton.PermanentError):
-            await anext(saver.stream_messages(builder.compile(checkpointer=saver, interrupt_before=["act"]), {"messages": ["act"]}))
+            await anext(
+                saver.stream_messages(
+                    builder.compile(checkpointer=saver, interrupt_before=["act"]), {"messages": ["act"]}
+                )
+            )
 
     await in_task(work)

@@ -101,7 +101,9 @@ def test_pushes_go_on_with_a_new_token():
     reader = PushReader(Cluster("http://node", access, 1, 1), "/v1/sessions/s", after=None)
     access.authorize(reader.begin_connection())
     with pytest.raises(baton.AccessError) as end:
-        list(reader.feed(b'id: 7-a-b\ndata: {"value":1}\n\nevent: end\ndata: {"code":"token_expired","message":""}\n\n'))
+        list(
+            reader.feed(b'id: 7-a-b\ndata: {"value":1}\n\nevent: end\ndata: {"code":"token_expired","message":""}\n\n')
+        )
     assert reader.end_connection(end.value) == 0
     access.authorize(request := reader.begin_connection())
     assert (request.headers["Baton-Credentials"], request.headers["Last-Event-ID"]) == ("second", "7-a-b")

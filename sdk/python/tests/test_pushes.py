@@ -72,7 +72,11 @@ def test_connection_ends_at_any_byte():
         events = [event for i in range(cut) for event in reader.feed(stream[i : i + 1])]
         after = int(reader.begin_connection().headers["Last-Event-ID"])
         events += reader.feed(b"".join(blocks[after - 3 :]))
-        assert events == [baton.Push("5", None, "é\u2028"), baton.Push("6", None, b"plain"), baton.Push("7", None, b"\xff")]
+        assert events == [
+            baton.Push("5", None, "é\u2028"),
+            baton.Push("6", None, b"plain"),
+            baton.Push("7", None, b"\xff"),
+        ]
 
 
 def test_stream_gets_the_push_of_the_next_call(cluster, session_id):

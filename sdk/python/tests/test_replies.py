@@ -8,7 +8,17 @@ from typing import Annotated, Any
 
 import pytest
 from places import Version, pass_through
-from pydantic import BaseModel, Field, HttpUrl, SecretBytes, SecretStr, SerializeAsAny, computed_field, create_model, field_serializer
+from pydantic import (
+    BaseModel,
+    Field,
+    HttpUrl,
+    SecretBytes,
+    SecretStr,
+    SerializeAsAny,
+    computed_field,
+    create_model,
+    field_serializer,
+)
 
 import baton
 
@@ -76,14 +86,26 @@ async def send(annotation, make, is_push=False):
     return app.session.pushes[0].value if is_push else reply
 
 
-@pytest.mark.parametrize("make", [
-    lambda: reversed([User()]), lambda: {"a": filter(None, [User()])}, lambda: [(user for user in [User()])], Connected,
-    lambda: create_model("Box", content=(Any, ...))(content=iter([User()])), lambda: Holder(base=Sub(), count=1),
-    lambda: serialized(list), lambda: serialized(reversed), lambda: serialized(lambda users: {"first": users[0]}),
-    lambda: serialized(lambda users: [Connected(), 1]), lambda: serialized(lambda users: {"a": iter([Connected()])}),
-    lambda: computed(User), lambda: computed(User, functools.cached_property), lambda: computed(lambda: (User() for _ in "a")),
-    lambda: computed(Sub, annotation=Base),
-])
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: reversed([User()]),
+        lambda: {"a": filter(None, [User()])},
+        lambda: [(user for user in [User()])],
+        Connected,
+        lambda: create_model("Box", content=(Any, ...))(content=iter([User()])),
+        lambda: Holder(base=Sub(), count=1),
+        lambda: serialized(list),
+        lambda: serialized(reversed),
+        lambda: serialized(lambda users: {"first": users[0]}),
+        lambda: serialized(lambda users: [Connected(), 1]),
+        lambda: serialized(lambda users: {"a": iter([Connected()])}),
+        lambda: computed(User),
+        lambda: computed(User, functools.cached_property),
+        lambda: computed(lambda: (User() for _ in "a")),
+        lambda: computed(Sub, annotation=Base),
+    ],
+)
 async def test_excluded_field_reaches_no_caller(make):
     assert KEY not in repr([await send(Any, make), await send(Any, make, is_push=True)])
     value = make()
@@ -91,16 +113,23 @@ async def test_excluded_field_reaches_no_caller(make):
         assert KEY not in repr(await send(type(value), lambda: value))
 
 
-@pytest.mark.parametrize("annotation, make, expected", [
-    (Any, lambda: reversed([User()]), [{"name": "ada"}]),
-    (list[dict], lambda: reversed([{"a": 1}]), [{"a": 1}]),
-    (Any, lambda: computed(User, annotation=User), {"result": {"name": "ada"}}),
-    (dict[str, str], User, None),
-    (Sequence[int], lambda: (1, 2), [1, 2]),
-    (str | date, lambda: date(2030, 1, 2), "2030-01-02"),
-    (SerializeAsAny[Base], lambda: create_model("More", __base__=Sub, more=(int, 1))(), {"more": 1}),
-    (sloppy := create_model("Sloppy", note=(str, None), url=(HttpUrl, "https://a.example")), sloppy, {"note": None, "url": "https://a.example"}),
-])
+@pytest.mark.parametrize(
+    "annotation, make, expected",
+    [
+        (Any, lambda: reversed([User()]), [{"name": "ada"}]),
+        (list[dict], lambda: reversed([{"a": 1}]), [{"a": 1}]),
+        (Any, lambda: computed(User, annotation=User), {"result": {"name": "ada"}}),
+        (dict[str, str], User, None),
+        (Sequence[int], lambda: (1, 2), [1, 2]),
+        (str | date, lambda: date(2030, 1, 2), "2030-01-02"),
+        (SerializeAsAny[Base], lambda: create_model("More", __base__=Sub, more=(int, 1))(), {"more": 1}),
+        (
+            sloppy := create_model("Sloppy", note=(str, None), url=(HttpUrl, "https://a.example")),
+            sloppy,
+            {"note": None, "url": "https://a.example"},
+        ),
+    ],
+)
 async def test_reply_has_its_json_form(annotation, make, expected):
     reply = await send(annotation, make)
     assert reply == expected if expected else KEY not in repr(reply)

@@ -61,7 +61,12 @@ def test_typed_errors(connect, session, session_id):
     with pytest.raises(baton.ApplicationError) as raised:
         session.call("refuse")
     error = pickle.loads(pickle.dumps(raised.value))
-    assert (error.code, error.app_code, error.message, error.status) == ("application_error", "sold_out", "no tea is left", 409)
+    assert (error.code, error.app_code, error.message, error.status) == (
+        "application_error",
+        "sold_out",
+        "no tea is left",
+        409,
+    )
 
     with pytest.raises(baton.HandlerError, match="a bug"):
         session.call("fail")
@@ -72,12 +77,20 @@ def test_typed_errors(connect, session, session_id):
 
 
 def test_error_codes_exist():
-    documented = re.findall(r"`(\w+)`", (Path(__file__).parents[3] / "docs" / "reference" / "errors.md").read_text(encoding="utf-8"))
+    documented = re.findall(
+        r"`(\w+)`", (Path(__file__).parents[3] / "docs" / "reference" / "errors.md").read_text(encoding="utf-8")
+    )
     assert set(_CLASS_BY_CODE) <= set(documented)
 
 
 def test_invalid_arguments(session):
-    for arguments in [{"idempotency_key": ""}, {"idempotency_key": "a\nb"}, {"timeout": 0}, {"timeout": 601}, {"input": float("nan")}]:
+    for arguments in [
+        {"idempotency_key": ""},
+        {"idempotency_key": "a\nb"},
+        {"timeout": 0},
+        {"timeout": 601},
+        {"input": float("nan")},
+    ]:
         with pytest.raises(ValueError):
             session.call("add", **arguments)
     with pytest.raises(ValueError):
@@ -90,7 +103,14 @@ def test_settings(cluster, monkeypatch, session_id):
     monkeypatch.setenv("BATON_TOKEN", cluster.token + "\n")
     with baton.BackEnd() as client:
         assert client.session(session_id).incr("n", open=True) == 1
-    for settings in [{"nodes": []}, {"nodes": "127.0.0.1:7400"}, {"nodes": "http://host:port"}, {"token": ""}, {"token": None}, {"token": "a\nb"}]:
+    for settings in [
+        {"nodes": []},
+        {"nodes": "127.0.0.1:7400"},
+        {"nodes": "http://host:port"},
+        {"token": ""},
+        {"token": None},
+        {"token": "a\nb"},
+    ]:
         with pytest.raises(ValueError):
             baton.BackEnd(**settings)
 

@@ -26,8 +26,15 @@ POLICY = RetryPolicy(initial_interval=0, jitter=False, retry_on=ConnectionError)
 
 def calling(tools, **options):
     """Returns an agent that calls the tool `pay` once. Its model makes a new id each time."""
-    builder = StateGraph(MessagesState).add_node("tools", tools, **options).add_edge(START, "model").add_edge("model", "tools")
-    return builder.add_node("model", lambda _: {"messages": [AIMessage("", tool_calls=[{"name": "pay", "args": {}, "id": uuid4().hex}])]}).compile()
+    builder = (
+        StateGraph(MessagesState)
+        .add_node("tools", tools, **options)
+        .add_edge(START, "model")
+        .add_edge("model", "tools")
+    )
+    return builder.add_node(
+        "model", lambda _: {"messages": [AIMessage("", tool_calls=[{"name": "pay", "args": {}, "id": uuid4().hex}])]}
+    ).compile()
 
 
 async def twice(request, execute):
@@ -117,8 +124,12 @@ async def test_two_calls_keep_two_keys_through_a_retry(kind):
 
     subgraph = one_node(lambda state: effect())
     retrying = tool(effect, description="-").with_retry(stop_after_attempt=1)
-    call = {"subgraph": lambda: subgraph.ainvoke({"messages": []}), "blocking subgraph": lambda: asyncio.to_thread(subgraph.invoke, {"messages": []}),
-            "task": task(effect), "tool with_retry": lambda: retrying.ainvoke({})}[kind]
+    call = {
+        "subgraph": lambda: subgraph.ainvoke({"messages": []}),
+        "blocking subgraph": lambda: asyncio.to_thread(subgraph.invoke, {"messages": []}),
+        "task": task(effect),
+        "tool with_retry": lambda: retrying.ainvoke({}),
+    }[kind]
 
     async def node(state):
         await call()
@@ -191,7 +202,11 @@ async def test_tool_keeps_its_key_after_a_failure_that_it_does_not_raise(failure
     async def node(state):
         call = {"name": "pay", "args": {}, "id": "1", "type": "tool_call"}
         if failure == "later in a chain":
-            await (pay | RunnableLambda(lambda _: 1 / (len(keys) - 1))).with_retry(wait_exponential_jitter=False).ainvoke(call)
+            await (
+                (pay | RunnableLambda(lambda _: 1 / (len(keys) - 1)))
+                .with_retry(wait_exponential_jitter=False)
+                .ainvoke(call)
+            )
             return
         await asyncio.gather(pay.ainvoke(call), return_exceptions=True)
         await pay.ainvoke(call)
@@ -209,8 +224,18 @@ class Line:
     id: int
 
 
-@pytest.mark.parametrize("make", [lambda n: Order(id=n), Line, Decimal, lambda n: datetime.date(2020, 1, n), lambda n: {n, "x"}, lambda n: bytes([n]),
-                                  lambda n: {(n,): [Decimal(n)]}])
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda n: Order(id=n),
+        Line,
+        Decimal,
+        lambda n: datetime.date(2020, 1, n),
+        lambda n: {n, "x"},
+        lambda n: bytes([n]),
+        lambda n: {(n,): [Decimal(n)]},
+    ],
+)
 async def test_key_stands_for_the_values_of_the_arguments(make):
     keys = []
 
@@ -253,7 +278,11 @@ async def test_retry_removes_the_tokens_of_the_failed_run(nest):
             raise ConnectionError
         return {"messages": [message]}
 
-    builder = StateGraph(MessagesState).add_node("first", speak).add_node("second", speak, retry_policy=None if nest else POLICY)
+    builder = (
+        StateGraph(MessagesState)
+        .add_node("first", speak)
+        .add_node("second", speak, retry_policy=None if nest else POLICY)
+    )
     graph = builder.add_edge(START, "first").add_edge("first", "second").compile()
     app = App(one_node(graph, retry_policy=POLICY) if nest else graph)
     assert await app.say("go") is None
@@ -275,7 +304,9 @@ async def test_retry_does_not_renew_the_limit_of_steps():
                 raise ConnectionError
 
         loop = StateGraph(MessagesState).add_node(step).add_edge(START, "step").add_edge("step", "step").compile()
-        assert await App(one_node(loop, retry_policy=POLICY).with_config(recursion_limit=6)).say("go") == "recursion_limit"
+        assert (
+            await App(one_node(loop, retry_policy=POLICY).with_config(recursion_limit=6)).say("go") == "recursion_limit"
+        )
         return len(runs)
 
     assert await count_runs(4) == await count_runs(None) + 1
@@ -289,7 +320,12 @@ def make_callee(kind, function):
     async def step(state):
         return {"messages": [AIMessage(await function(state["messages"][-1].text))]}
 
-    graph = StateGraph(MessagesState).add_node(function.__name__, step).add_edge(START, function.__name__).compile(checkpointer=kind == "stateful" or None)
+    graph = (
+        StateGraph(MessagesState)
+        .add_node(function.__name__, step)
+        .add_edge(START, function.__name__)
+        .compile(checkpointer=kind == "stateful" or None)
+    )
     graph = one_node(graph) if kind == "nested" else graph
 
     async def call(text):
@@ -301,7 +337,11 @@ def make_callee(kind, function):
 def retrying(how, function):
     """Returns an app whose node answers with the result of a function, which is retried."""
     runnable = RunnableLambda(function)
-    runnable = runnable if how == "policy" else runnable.with_retry(retry_if_exception_type=(ConnectionError,), wait_exponential_jitter=False)
+    runnable = (
+        runnable
+        if how == "policy"
+        else runnable.with_retry(retry_if_exception_type=(ConnectionError,), wait_exponential_jitter=False)
+    )
 
     async def node(state):
         return {"messages": [AIMessage(await runnable.ainvoke(None))]}
@@ -494,12 +534,20 @@ async def test_items_of_a_batch_keep_their_keys_and_results(kind, how):
 
     graph = StateGraph(str).add_node(both).add_edge(START, "both").compile()
     job = task(both)
-    runnable = {"graph": graph, "subgraph": RunnableLambda(lambda order: graph.invoke(order)), "task": RunnableLambda(lambda order: job(order).result()),
-                "chain": tool(pay, description="-") | RunnableLambda(check)}[kind].with_retry(wait_exponential_jitter=False)
+    runnable = {
+        "graph": graph,
+        "subgraph": RunnableLambda(lambda order: graph.invoke(order)),
+        "task": RunnableLambda(lambda order: job(order).result()),
+        "chain": tool(pay, description="-") | RunnableLambda(check),
+    }[kind].with_retry(wait_exponential_jitter=False)
 
     async def node(state):
         orders = list(keys)
-        results = {"abatch": runnable.abatch, "map": runnable.map().ainvoke, "batch": lambda orders: asyncio.to_thread(runnable.batch, orders)}[how]
+        results = {
+            "abatch": runnable.abatch,
+            "map": runnable.map().ainvoke,
+            "batch": lambda orders: asyncio.to_thread(runnable.batch, orders),
+        }[how]
         return {"messages": await results(orders)}
 
     app = App(one_node(node))
@@ -508,7 +556,10 @@ async def test_items_of_a_batch_keep_their_keys_and_results(kind, how):
     assert len({key for some in keys.values() for key in some}) == 3
 
 
-@pytest.mark.parametrize("case, advice", [("stateful", "loop with an edge"), ("new callee", "create it once"), ("opaque", "arguments of its task")])
+@pytest.mark.parametrize(
+    "case, advice",
+    [("stateful", "loop with an edge"), ("new callee", "create it once"), ("opaque", "arguments of its task")],
+)
 async def test_call_that_cannot_be_matched_is_refused(case, advice, caplog):
     keys = []
 

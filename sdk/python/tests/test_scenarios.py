@@ -59,7 +59,10 @@ class OnKit:
             "log": self.session.state.log,
             "kept": self.kept,
             "exists": not self.session.closed,
-            "pushes": {user: [push.value for push in self.tabs.get(user, self.session).pushes] for user in expected.get("pushes", ())},
+            "pushes": {
+                user: [push.value for push in self.tabs.get(user, self.session).pushes]
+                for user in expected.get("pushes", ())
+            },
             "runs": {label: len(keys) for label, keys in runs.items()},
             "keys": {label: len(set(keys)) for label, keys in runs.items()},
         }

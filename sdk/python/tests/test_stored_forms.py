@@ -69,7 +69,10 @@ async def rewrite(annotation, stored, change):
         app.items.set(tx, "key", item)
 
     results = []
-    for write, read in [(lambda tx: change(tx.state.value), lambda view: app.stored["value"]), (change_item, lambda view: raw.get(view, "key"))]:
+    for write, read in [
+        (lambda tx: change(tx.state.value), lambda view: app.stored["value"]),
+        (change_item, lambda view: raw.get(view, "key")),
+    ]:
         try:
             await app.call(write)
             results.append(await app.query(read))
@@ -80,26 +83,60 @@ async def rewrite(annotation, stored, change):
     return results[0]
 
 
-@pytest.mark.parametrize("annotation, stored, change, expected", [
-    (Purse, {"coins": 5}, lambda purse: None, {"coins": 5}),
-    (Purse, {"coins": 5}, lambda purse: setattr(purse, "name", "a"), {"coins": 5, "name": "a"}),
-    (Purse, {"coins": 5}, lambda purse: setattr(purse, "gold", 0), {"coins": 5, "gold": 0}),
-    (create_model("Open", __base__=Purse, __cls_kwargs__={"extra": "allow"}), {"coins": 5}, lambda purse: None, {"coins": 5}),
-    (create_model("Outer", purse=(Purse, ...)), {"purse": {}, "coins": 5}, lambda outer: None, {"purse": {}, "coins": 5}),
-    (Cat | Purse, {"points": 70}, lambda purse: None, {"points": 70}),
-    (list[Status], ["refunded", "paid", "lost"], lambda all: all.append(Status.UNKNOWN), ["refunded", "paid", "lost", "unknown"]),
-    (list[Status], ["paid", "refunded"], lambda all: all.pop(0), ["refunded"]),
-    (list[Status], ["refunded", "lost"], lambda all: all.pop(0), None),
-    (list[list[Status]], [["refunded"]], lambda all: all[0].append(Status.PAID), None),
-    (set[Status], ["refunded", "lost"], lambda all: all.add(Status.PAID), None),
-    (dict[str, Status], {"a": "refunded", "b": "lost"}, lambda all: all.update(b=Status.PAID), {"a": "refunded", "b": "paid"}),
-    (dict[Status, int], {"refunded": 1}, lambda all: all.update({Status.PAID: 1}), None),
-    (list[OnErrorOmit[Cat]], [{"kind": "cat"}, {"kind": "dog"}], lambda all: None, [{"kind": "cat"}, {"kind": "dog"}]),
-    (list[OnErrorOmit[Cat]], [{"kind": "cat"}, {"kind": "dog"}], lambda all: all.pop(), None),
-    (dict[str, OnErrorOmit[int]], {"a": 1, "b": "x"}, lambda all: all.update(a=2), None),
-    (Annotated[list[int], AfterValidator(lambda all: all[-2:])], [1, 2, 3], lambda all: all.pop(), [2]),
-    (Annotated[list[Order], AfterValidator(lambda all: all)], [order("paid"), order("lost")], lambda all: count(all[0]), [order("paid", 2), order("lost")]),
-], ids=lambda case: type(case).__name__)
+@pytest.mark.parametrize(
+    "annotation, stored, change, expected",
+    [
+        (Purse, {"coins": 5}, lambda purse: None, {"coins": 5}),
+        (Purse, {"coins": 5}, lambda purse: setattr(purse, "name", "a"), {"coins": 5, "name": "a"}),
+        (Purse, {"coins": 5}, lambda purse: setattr(purse, "gold", 0), {"coins": 5, "gold": 0}),
+        (
+            create_model("Open", __base__=Purse, __cls_kwargs__={"extra": "allow"}),
+            {"coins": 5},
+            lambda purse: None,
+            {"coins": 5},
+        ),
+        (
+            create_model("Outer", purse=(Purse, ...)),
+            {"purse": {}, "coins": 5},
+            lambda outer: None,
+            {"purse": {}, "coins": 5},
+        ),
+        (Cat | Purse, {"points": 70}, lambda purse: None, {"points": 70}),
+        (
+            list[Status],
+            ["refunded", "paid", "lost"],
+            lambda all: all.append(Status.UNKNOWN),
+            ["refunded", "paid", "lost", "unknown"],
+        ),
+        (list[Status], ["paid", "refunded"], lambda all: all.pop(0), ["refunded"]),
+        (list[Status], ["refunded", "lost"], lambda all: all.pop(0), None),
+        (list[list[Status]], [["refunded"]], lambda all: all[0].append(Status.PAID), None),
+        (set[Status], ["refunded", "lost"], lambda all: all.add(Status.PAID), None),
+        (
+            dict[str, Status],
+            {"a": "refunded", "b": "lost"},
+            lambda all: all.update(b=Status.PAID),
+            {"a": "refunded", "b": "paid"},
+        ),
+        (dict[Status, int], {"refunded": 1}, lambda all: all.update({Status.PAID: 1}), None),
+        (
+            list[OnErrorOmit[Cat]],
+            [{"kind": "cat"}, {"kind": "dog"}],
+            lambda all: None,
+            [{"kind": "cat"}, {"kind": "dog"}],
+        ),
+        (list[OnErrorOmit[Cat]], [{"kind": "cat"}, {"kind": "dog"}], lambda all: all.pop(), None),
+        (dict[str, OnErrorOmit[int]], {"a": 1, "b": "x"}, lambda all: all.update(a=2), None),
+        (Annotated[list[int], AfterValidator(lambda all: all[-2:])], [1, 2, 3], lambda all: all.pop(), [2]),
+        (
+            Annotated[list[Order], AfterValidator(lambda all: all)],
+            [order("paid"), order("lost")],
+            lambda all: count(all[0]),
+            [order("paid", 2), order("lost")],
+        ),
+    ],
+    ids=lambda case: type(case).__name__,
+)
 async def test_unchanged_parts_keep_their_json(annotation, stored, change, expected):
     assert await rewrite(annotation, stored, change) == expected
 
@@ -130,7 +167,9 @@ async def test_state_gets_no_default_beside_unknown_fields():
 
 async def test_default_that_differs_is_refused_beside_unknown_fields():
     ticket = create_model("Ticket", id=(int, Field(default_factory=iter(range(1000)).__next__)))
-    assert await rewrite(create_model("Outer", ticket=(ticket, ...)), {"ticket": {"id": 1}, "z": 1}, lambda outer: None) == {"ticket": {"id": 1}, "z": 1}
+    assert await rewrite(
+        create_model("Outer", ticket=(ticket, ...)), {"ticket": {"id": 1}, "z": 1}, lambda outer: None
+    ) == {"ticket": {"id": 1}, "z": 1}
     app = Version(state_with(ticket))
     app.stored = {"value": {"number": 1}}
     with pytest.raises(baton.HandlerError, match="state.value.id: the stored value lacks this field and has"):
@@ -159,7 +198,11 @@ def test_shared_part_of_a_default_is_refused():
     class Hashable:
         count: int = 0
 
-    for default in [(dict, Field(default_factory=SETTINGS.copy)), (list[Purse], Field(default_factory=[Purse()].copy)), (tuple[Hashable], (Hashable(),))]:
+    for default in [
+        (dict, Field(default_factory=SETTINGS.copy)),
+        (list[Purse], Field(default_factory=[Purse()].copy)),
+        (tuple[Hashable], (Hashable(),)),
+    ]:
         model = create_model("Model", shared=default)
         app = baton.SessionType("s")
 
@@ -167,7 +210,12 @@ def test_shared_part_of_a_default_is_refused():
         async def take(tx, input: model):
             pass
 
-        for declare in [lambda: Version(model), lambda: Version(state_with(list[model])), lambda: baton.List("list", model), app._definition.describe]:
+        for declare in [
+            lambda: Version(model),
+            lambda: Version(state_with(list[model])),
+            lambda: baton.List("list", model),
+            app._definition.describe,
+        ]:
             with pytest.raises(TypeError, match="shared: all sessions would share"):
                 declare()
     Version(create_model("State", settings=(dict, SETTINGS)))
@@ -176,7 +224,9 @@ def test_shared_part_of_a_default_is_refused():
 @pytest.mark.parametrize("kind", ["alarm", "task", "result", "message"])
 async def test_waiting_value_survives_a_deploy(kind):
     def bill(cents, **more):
-        return create_model("Bill", __config__=ConfigDict(extra="forbid"), cents=(int, cents), note=(str | None, None), **more)
+        return create_model(
+            "Bill", __config__=ConfigDict(extra="forbid"), cents=(int, cents), note=(str | None, None), **more
+        )
 
     new = bill(900, language=(str, "en"))
     old = bill(500)
@@ -200,8 +250,14 @@ async def test_waiting_value_survives_a_deploy(kind):
     else:
         getattr(app.type, "call" if kind == "message" else kind)(take)
     handler = baton._handlers.handler_of(give if kind == "result" else take)
-    await app.call({"alarm": lambda tx: tx.set_alarm(take, new(), after=1), "task": lambda tx: tx.start_task(take, new()),
-                    "result": lambda tx: tx.start_task(give), "message": lambda tx: tx.send("s:test", take, new())}[kind])
+    await app.call(
+        {
+            "alarm": lambda tx: tx.set_alarm(take, new(), after=1),
+            "task": lambda tx: tx.start_task(take, new()),
+            "result": lambda tx: tx.start_task(give),
+            "message": lambda tx: tx.send("s:test", take, new()),
+        }[kind]
+    )
     handler.input = baton._codec.Codec(old, "input")
     await app.session.run_tasks()
     await app.session.advance(1)

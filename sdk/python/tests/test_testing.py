@@ -130,7 +130,10 @@ async def test_tasks(cancels):
     await running
     assert session.state.log == ([] if cancels else ["task count: tired"]) and not session.tasks
     if not cancels:
-        assert [push.value for push in session.pushes[2:4]] == [{"attempt": 2, "index": 1, "discard": True}, {"attempt": 2, "index": 1, "value": 1}]
+        assert [push.value for push in session.pushes[2:4]] == [
+            {"attempt": 2, "index": 1, "discard": True},
+            {"attempt": 2, "index": 1, "value": 1},
+        ]
 
 
 async def test_members_and_messages():

@@ -74,9 +74,13 @@ def one_node(node, **options):
 
 def with_tool(function, *orders):
     """Returns a graph that calls a tool for each order, all with one id."""
-    calls = [{"name": function.__name__, "args": {"order": order}, "id": "call_0", "type": "tool_call"} for order in orders]
+    calls = [
+        {"name": function.__name__, "args": {"order": order}, "id": "call_0", "type": "tool_call"} for order in orders
+    ]
     builder = StateGraph(MessagesState).add_node("model", lambda state: {"messages": [AIMessage("", tool_calls=calls)]})
-    builder.add_node("tools", ToolNode([tool(function, description="-")], handle_tool_errors=False)).add_edge(START, "model")
+    builder.add_node("tools", ToolNode([tool(function, description="-")], handle_tool_errors=False)).add_edge(
+        START, "model"
+    )
     return builder.add_conditional_edges("model", lambda _: [Send("tools", [call]) for call in calls]).compile()
 
 
@@ -84,11 +88,19 @@ def http_error(status):
     return httpx.HTTPStatusError("refused", request=None, response=httpx.Response(status))
 
 
-@pytest.mark.parametrize("error, policy, expected", [
-    (ValueError(), None, 1), (http_error(400), None, 1), (baton.PermanentError(), None, 1), (ExceptionGroup("", [KeyError()]), None, 1),
-    (http_error(429), None, 5), (http_error(503), None, 5), (TimeoutError(), None, 5),
-    (ConnectionError(), RetryPolicy(initial_interval=0, jitter=False, max_attempts=2), 2),
-])
+@pytest.mark.parametrize(
+    "error, policy, expected",
+    [
+        (ValueError(), None, 1),
+        (http_error(400), None, 1),
+        (baton.PermanentError(), None, 1),
+        (ExceptionGroup("", [KeyError()]), None, 1),
+        (http_error(429), None, 5),
+        (http_error(503), None, 5),
+        (TimeoutError(), None, 5),
+        (ConnectionError(), RetryPolicy(initial_interval=0, jitter=False, max_attempts=2), 2),
+    ],
+)
 @pytest.mark.parametrize("nest", [False, True])
 async def test_only_a_transient_failure_is_retried(error, policy, expected, nest):
     runs = []
@@ -104,10 +116,14 @@ async def test_only_a_transient_failure_is_retried(error, policy, expected, nest
     assert await app.status() == {"running": False, "questions": [], "error": "handler_error"}
 
 
-@pytest.mark.parametrize("result", [{"messages": [AIMessage("", artifact=object())]}, {"messages": [RemoveMessage("unknown")]}])
+@pytest.mark.parametrize(
+    "result", [{"messages": [AIMessage("", artifact=object())]}, {"messages": [RemoveMessage("unknown")]}]
+)
 async def test_thread_goes_on_after_a_result_that_cannot_be_saved(result):
     runs = []
-    app = App(one_node(lambda state: runs.append(None) or (result if len(runs) == 1 else {"messages": [AIMessage("fine")]})))
+    app = App(
+        one_node(lambda state: runs.append(None) or (result if len(runs) == 1 else {"messages": [AIMessage("fine")]}))
+    )
     assert await app.say("first") == "handler_error"
     assert await app.texts() == ["first"]
     assert await app.say("second") is None
@@ -159,7 +175,11 @@ async def test_stop_keeps_answers_and_results(goes_on):
     assert await app.status() == {"running": False, "questions": [], "error": "stopped"}
     await (app.retry() if goes_on == "retry" else app.start({"messages": ["next"]}))
     assert await app.run() is None
-    expected = ["B paid"] if goes_on == "retry" else ["This call was interrupted. It may or may not have taken effect.", "next"]
+    expected = (
+        ["B paid"]
+        if goes_on == "retry"
+        else ["This call was interrupted. It may or may not have taken effect.", "next"]
+    )
     assert (await app.texts())[: 3 + len(expected)] == ["go", "", "A paid", *expected]
 
 
@@ -171,12 +191,21 @@ async def test_edit_ends_an_unfinished_run_and_leaves_no_copy():
     await app.say("my secret")
     await app.edit({"messages": [RemoveMessage((await app.messages())[0]["id"])]})
     assert (await app.run(), await app.questions()) == (None, {})
-    inline = [base64.b64decode(entry["head"]) for entry in app.session.items(_store.entries).values() if isinstance(entry, dict) and "head" in entry]
+    inline = [
+        base64.b64decode(entry["head"])
+        for entry in app.session.items(_store.entries).values()
+        if isinstance(entry, dict) and "head" in entry
+    ]
     assert not any(b"my secret" in data for data in [*inline, *app.session.items(_store.pieces).values()])
     await app.retry()
     assert (await app.run(), await app.texts()) == (None, ["", "A paid"])
     await app.say("next")
-    assert (await app.texts())[:4] == ["", "A paid", "This call was interrupted. It may or may not have taken effect.", "next"]
+    assert (await app.texts())[:4] == [
+        "",
+        "A paid",
+        "This call was interrupted. It may or may not have taken effect.",
+        "next",
+    ]
 
 
 async def test_failed_edit_changes_nothing_and_its_error_goes():
@@ -199,8 +228,14 @@ async def test_edit_reaches_a_subgraph_with_a_state_of_its_own():
     first, second = await app.messages()
     await app.edit({"messages": [RemoveMessage(first["id"]), AIMessage("changed", id=second["id"])]})
     assert await app.run() is None
-    inline = [base64.b64decode(entry["head"]) for entry in app.session.items(_store.entries).values() if isinstance(entry, dict) and "head" in entry]
-    assert not any(b"my secret" in data or b"reply" in data for data in [*inline, *app.session.items(_store.pieces).values()])
+    inline = [
+        base64.b64decode(entry["head"])
+        for entry in app.session.items(_store.entries).values()
+        if isinstance(entry, dict) and "head" in entry
+    ]
+    assert not any(
+        b"my secret" in data or b"reply" in data for data in [*inline, *app.session.items(_store.pieces).values()]
+    )
     await app.say("next")
     assert await app.texts() == ["changed", "next", "reply"]
 
@@ -214,7 +249,9 @@ async def test_retry_has_an_input_that_no_checkpoint_has(end, earlier):
         if faults:
             raise faults.pop()
 
-    app = App(one_node(lambda state: interrupt("ok?") if state["messages"][-1].text == "ask" else None), context=context)
+    app = App(
+        one_node(lambda state: interrupt("ok?") if state["messages"][-1].text == "ask" else None), context=context
+    )
     for text in earlier:
         await app.say(text)
     await app.start({"messages": ["kept"]})
@@ -335,16 +372,26 @@ async def test_key_without_a_checkpoint_is_refused():
 
 async def test_large_thread_is_stored_once_stays_readable_and_can_shrink(monkeypatch):
     chance = random.Random(1)
-    app = App(one_node(lambda state: {"messages": [ToolMessage("x" * 2_000_000, artifact=chance.randbytes(3_000_000), tool_call_id="1")]}))
+    app = App(
+        one_node(
+            lambda state: {
+                "messages": [ToolMessage("x" * 2_000_000, artifact=chance.randbytes(3_000_000), tool_call_id="1")]
+            }
+        )
+    )
     assert [await app.say("draw") for _ in range(5)] == [None] * 4 + ["thread_too_large"]
     assert app.stored_bytes() < 14_100_000
 
     sizes = []
     read = _items.Items.read
-    monkeypatch.setattr(_items.Items, "read", lambda *args: sizes.append(len(json.dumps(page := read(*args))) * 3 // 4) or page)
+    monkeypatch.setattr(
+        _items.Items, "read", lambda *args: sizes.append(len(json.dumps(page := read(*args))) * 3 // 4) or page
+    )
 
     async def count_history(tx):
-        return len([state async for state in app.agent.graph(tx).aget_state_history({"configurable": {"thread_id": "main"}})])
+        return len(
+            [state async for state in app.agent.graph(tx).aget_state_history({"configurable": {"thread_id": "main"}})]
+        )
 
     assert await app.call(count_history) == 14
     assert sum(sizes) < 15_000_000
@@ -360,7 +407,9 @@ async def test_large_thread_is_stored_once_stays_readable_and_can_shrink(monkeyp
 
 async def test_history_bounds_a_trimmed_thread():
     def reply(state):
-        return {"messages": [*(RemoveMessage(message.id) for message in state["messages"][:-3]), AIMessage("y" * 10_000)]}
+        return {
+            "messages": [*(RemoveMessage(message.id) for message in state["messages"][:-3]), AIMessage("y" * 10_000)]
+        }
 
     app = App(one_node(reply), history=1)
     sizes = []
@@ -374,7 +423,11 @@ async def test_threads_context_and_hook():
     async def context(t):
         return {"thread": t.key}
 
-    app = App(one_node(lambda state, runtime: {"messages": [AIMessage(runtime.context["thread"])]}), context=context, show=lambda message: message.text)
+    app = App(
+        one_node(lambda state, runtime: {"messages": [AIMessage(runtime.context["thread"])]}),
+        context=context,
+        show=lambda message: message.text,
+    )
 
     @app.agent.on_end
     async def ended(tx, end):

@@ -68,7 +68,9 @@ async def rewrite(annotation, stored, change):
 
 @pytest.mark.parametrize("cls", [Item, Line, Slotted])
 async def test_new_object_inherits_nothing(cls):
-    assert await rewrite(list[cls], [row("tea", paid=True)], lambda old: [cls(sku="jam", count=old[0].count)]) == [row("jam")]
+    assert await rewrite(list[cls], [row("tea", paid=True)], lambda old: [cls(sku="jam", count=old[0].count)]) == [
+        row("jam")
+    ]
     assert await rewrite(cls, row("tea", paid=True), lambda old: cls(sku=old.sku, count=1)) == row("tea", 1)
 
 
@@ -76,7 +78,9 @@ async def test_new_object_inherits_nothing(cls):
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda line: line])
 async def test_copy_of_a_dataclass_is_traced(cls, duplicate):
     stored = [row("a", 0, z=7), row("b", 0, z=8), row("c", 0, z=9)]
-    changed = await rewrite(list[cls], stored, lambda old: [dataclasses.replace(duplicate(line), sku="x", count=1) for line in old[1:]])
+    changed = await rewrite(
+        list[cls], stored, lambda old: [dataclasses.replace(duplicate(line), sku="x", count=1) for line in old[1:]]
+    )
     assert changed == [row("x", 1, z=8), row("x", 1, z=9)]
     assert list(inspect.signature(cls).parameters) == ["sku", "count"]
 
@@ -86,7 +90,9 @@ async def test_copy_of_a_pydantic_dataclass_is_traced():
 
 
 async def test_typed_dict_that_may_be_a_copy_is_refused():
-    assert "state.value.0: this Row may be new" in await rewrite(list[Row], [row("a", z=1)], lambda old: [{**old[0], "count": 1}])
+    assert "state.value.0: this Row may be new" in await rewrite(
+        list[Row], [row("a", z=1)], lambda old: [{**old[0], "count": 1}]
+    )
     assert await rewrite(list[Row], [row("a")], lambda old: [{**old[0], "count": 1}]) == [row("a", 1)]
     assert await rewrite(list[Row], [row("a", z=1), row("b")], lambda old: old[1:]) == [row("b")]
 
@@ -117,15 +123,27 @@ async def test_validator_of_an_element_does_not_move_its_fields():
     assert await rewrite(list[Lower], [row("A", z=1), row("a", z=2)], lambda old: old[:1]) == [row("A", z=1)]
 
 
-BY_SKU = Annotated[list[Item], PlainSerializer(lambda items: {item.sku: item for item in items}), BeforeValidator(lambda table: list(table.values()))]
+BY_SKU = Annotated[
+    list[Item],
+    PlainSerializer(lambda items: {item.sku: item for item in items}),
+    BeforeValidator(lambda table: list(table.values())),
+]
 
 
-@pytest.mark.parametrize("annotation, store, change", [
-    (set[Item], lambda more: [row("a", **more), row("a")], lambda old: old | {Item(**row("b"))}),
-    (Annotated[list[Item], AfterValidator(lambda items: items[-2:])], lambda more: [row("a"), row("a", **more), row("a")], lambda old: old[:1]),
-    (Json[Item], lambda more: json.dumps(row("a", **more)), lambda old: old.model_copy(update={"count": 1})),
-    (BY_SKU, lambda more: {"a": row("a", **more), "b": row("b")}, lambda old: old[:1]),
-], ids=["set", "validator", "json", "serializer"])
+@pytest.mark.parametrize(
+    "annotation, store, change",
+    [
+        (set[Item], lambda more: [row("a", **more), row("a")], lambda old: old | {Item(**row("b"))}),
+        (
+            Annotated[list[Item], AfterValidator(lambda items: items[-2:])],
+            lambda more: [row("a"), row("a", **more), row("a")],
+            lambda old: old[:1],
+        ),
+        (Json[Item], lambda more: json.dumps(row("a", **more)), lambda old: old.model_copy(update={"count": 1})),
+        (BY_SKU, lambda more: {"a": row("a", **more), "b": row("b")}, lambda old: old[:1]),
+    ],
+    ids=["set", "validator", "json", "serializer"],
+)
 async def test_fields_without_a_certain_owner_refuse_a_change(annotation, store, change):
     assert "of another version of the app" in await rewrite(annotation, store({"z": 1}), change)
     assert "of another version of the app" not in await rewrite(annotation, store({}), change)
@@ -213,7 +231,10 @@ async def test_fields_may_swap_their_names_in_the_code():
         a: int = Field(0, alias="b")
         b: int = Field(0, alias="a")
 
-    assert await rewrite(Swapped, {"a": 1, "b": 2}, lambda old: old.model_copy(update={"a": old.a + 10})) == {"a": 1, "b": 12}
+    assert await rewrite(Swapped, {"a": 1, "b": 2}, lambda old: old.model_copy(update={"a": old.a + 10})) == {
+        "a": 1,
+        "b": 12,
+    }
 
 
 class Purses:
@@ -223,7 +244,10 @@ class Purses:
         self.place = place
         former = pydantic.create_model("Former", gold=(int, 0))
         self.classes = {"old": former, "new": cls}
-        self.apps = {age: Version(purse if place == "state" else state_with(purse), purse, state_version) for age, purse in self.classes.items()}
+        self.apps = {
+            age: Version(purse if place == "state" else state_with(purse), purse, state_version)
+            for age, purse in self.classes.items()
+        }
         self.last = self.apps["old"]
 
     async def run(self, age, n=0):
@@ -232,7 +256,13 @@ class Purses:
         [name] = self.classes[age].model_fields
 
         async def add(tx):
-            purse = await app.items.get(tx, "key") if self.place == "item" else tx.state.value if self.place == "nested" else tx.state
+            purse = (
+                await app.items.get(tx, "key")
+                if self.place == "item"
+                else tx.state.value
+                if self.place == "nested"
+                else tx.state
+            )
             purse = purse or self.classes[age]()
             if n:
                 setattr(purse, name, getattr(purse, name) + n)

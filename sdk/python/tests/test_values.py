@@ -26,7 +26,17 @@ from zoneinfo import ZoneInfo
 import pydantic
 import pytest
 from places import PLACES, Refused, Version, pass_through, state_with
-from pydantic import AfterValidator, BaseModel, Field, PrivateAttr, RootModel, Secret, SecretBytes, SecretStr, create_model
+from pydantic import (
+    AfterValidator,
+    BaseModel,
+    Field,
+    PrivateAttr,
+    RootModel,
+    Secret,
+    SecretBytes,
+    SecretStr,
+    create_model,
+)
 from typing_extensions import TypedDict
 
 import baton
@@ -105,14 +115,34 @@ def cycle():
     return value
 
 
-@pytest.mark.parametrize("annotation, value", [
-    (int, 2**70 + 1), (Decimal, Decimal("1.10")), (dict[int, set[date]], {1: {date(2030, 1, 2)}}), (Sequence[Item], [Item(sku="a")]),
-    (datetime, datetime(2030, 7, 1, tzinfo=ZoneInfo("Europe/Oslo"))), (Any, Size.BIG), (Any, {"a": [1.5, None]}), (float, 1), (Identified, Identified()),
-    (Path, Path("/a")), (pydantic.AnyUrl, pydantic.AnyUrl("https://a.example/")), (ipaddress.IPv4Address, ipaddress.IPv4Address("10.0.0.1")),
-    (re.Pattern, re.compile("a")), (complex, 1j), (defaultdict[str, list[int]], defaultdict(list, a=[1])), (OrderedDict[str, int], OrderedDict(b=1, a=2)),
-    (Noted | Item, Noted(sku="a", note="b")), (pydantic.Json[list[int]], [1]), (pydantic.Base64Bytes, b"\xff"), (Private, Private()),
-    (Derived, Derived(text="a b")), (Account, Account(name="ada")),
-], ids=lambda case: type(case).__name__)
+@pytest.mark.parametrize(
+    "annotation, value",
+    [
+        (int, 2**70 + 1),
+        (Decimal, Decimal("1.10")),
+        (dict[int, set[date]], {1: {date(2030, 1, 2)}}),
+        (Sequence[Item], [Item(sku="a")]),
+        (datetime, datetime(2030, 7, 1, tzinfo=ZoneInfo("Europe/Oslo"))),
+        (Any, Size.BIG),
+        (Any, {"a": [1.5, None]}),
+        (float, 1),
+        (Identified, Identified()),
+        (Path, Path("/a")),
+        (pydantic.AnyUrl, pydantic.AnyUrl("https://a.example/")),
+        (ipaddress.IPv4Address, ipaddress.IPv4Address("10.0.0.1")),
+        (re.Pattern, re.compile("a")),
+        (complex, 1j),
+        (defaultdict[str, list[int]], defaultdict(list, a=[1])),
+        (OrderedDict[str, int], OrderedDict(b=1, a=2)),
+        (Noted | Item, Noted(sku="a", note="b")),
+        (pydantic.Json[list[int]], [1]),
+        (pydantic.Base64Bytes, b"\xff"),
+        (Private, Private()),
+        (Derived, Derived(text="a b")),
+        (Account, Account(name="ada")),
+    ],
+    ids=lambda case: type(case).__name__,
+)
 async def test_what_came_back_in_release_0_2_is_accepted(annotation, value):
     for place in PLACES if annotation != pydantic.Json[list[int]] else PLACES[:-1]:
         assert await pass_through(place, annotation, value) == value, place
@@ -123,8 +153,11 @@ class Booking:
     seats: frozenset[int]
 
 
-Span = Annotated[set[int], pydantic.PlainSerializer(lambda days: [min(days), max(days)]),
-                 pydantic.BeforeValidator(lambda ends: list(range(ends[0], ends[1] + 1)))]
+Span = Annotated[
+    set[int],
+    pydantic.PlainSerializer(lambda days: [min(days), max(days)]),
+    pydantic.BeforeValidator(lambda ends: list(range(ends[0], ends[1] + 1))),
+]
 
 
 @dataclass
@@ -133,15 +166,19 @@ class Stay:
     days: Span
 
 
-@pytest.mark.parametrize("annotation, make", [
-    (set[int], set),
-    (RootModel[set[int]], lambda seats: RootModel[set[int]](set(seats))),
-    (dict[int, list[set[int]]], lambda seats: {1: [set(seats)]}),
-    (set[Booking], lambda seats: {Booking(frozenset(seats)), Booking(frozenset([4]))}),
-    (Annotated[set[int], pydantic.PlainValidator(set)], set),
-    (Annotated[set[int], pydantic.PlainSerializer(list)], set),
-    (Stay, lambda seats: Stay(set(seats), {9, 10, 11})),
-], ids=["set", "root", "in containers", "in a set", "plain validator", "serializer", "beside a serializer"])
+@pytest.mark.parametrize(
+    "annotation, make",
+    [
+        (set[int], set),
+        (RootModel[set[int]], lambda seats: RootModel[set[int]](set(seats))),
+        (dict[int, list[set[int]]], lambda seats: {1: [set(seats)]}),
+        (set[Booking], lambda seats: {Booking(frozenset(seats)), Booking(frozenset([4]))}),
+        (Annotated[set[int], pydantic.PlainValidator(set)], set),
+        (Annotated[set[int], pydantic.PlainSerializer(list)], set),
+        (Stay, lambda seats: Stay(set(seats), {9, 10, 11})),
+    ],
+    ids=["set", "root", "in containers", "in a set", "plain validator", "serializer", "beside a serializer"],
+)
 async def test_equal_sets_give_a_task_the_same_input(annotation, make):
     """After a restore, a task keeps its idempotency key only if its input has the same text."""
     assert list(set([0, 8])) != list(set([8, 0]))
@@ -150,11 +187,28 @@ async def test_equal_sets_give_a_task_the_same_input(annotation, make):
     assert await pass_through("task", annotation, make([8, 0])) == make([0, 8])
 
 
-@pytest.mark.parametrize("annotation, value", [
-    (Span, {9, 10, 11}),
-    (Annotated[list[Span], pydantic.PlainValidator(lambda spans: [set(range(first, last + 1)) for first, last in spans])], [{9, 10, 11}]),
-    (Annotated[set[int], pydantic.PlainSerializer(lambda days: [sorted(days), 1]), pydantic.BeforeValidator(lambda pair: list(pair[0]))], {9, 10}),
-], ids=["serializer", "serializer within a plain validator", "validator that raises"])
+@pytest.mark.parametrize(
+    "annotation, value",
+    [
+        (Span, {9, 10, 11}),
+        (
+            Annotated[
+                list[Span],
+                pydantic.PlainValidator(lambda spans: [set(range(first, last + 1)) for first, last in spans]),
+            ],
+            [{9, 10, 11}],
+        ),
+        (
+            Annotated[
+                set[int],
+                pydantic.PlainSerializer(lambda days: [sorted(days), 1]),
+                pydantic.BeforeValidator(lambda pair: list(pair[0])),
+            ],
+            {9, 10},
+        ),
+    ],
+    ids=["serializer", "serializer within a plain validator", "validator that raises"],
+)
 async def test_set_keeps_the_order_that_its_serializer_needs(annotation, value):
     assert await pass_through("task", annotation, value) == value
 
@@ -171,32 +225,76 @@ def by_id(contacts):
     return sorted(contacts, key=lambda contact: contact.id)
 
 
-@pytest.mark.parametrize("annotation, make", [
-    (Annotated[set[Contact], pydantic.PlainSerializer(lambda contacts: by_id(contacts)[::-1])], set),
-    (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: contacts[::-1]), AfterValidator(by_id)], list),
-    (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: {"all": contacts}), pydantic.BeforeValidator(lambda data: data["all"])], list),
-    (Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: [one.model_dump(exclude_unset=True) for one in contacts[::-1]]),
-               AfterValidator(by_id)], list),
-    (Annotated[set[Contact], pydantic.WrapSerializer(lambda contacts, write: sorted(write(contacts), key=lambda plain: -plain["id"]))], set),
-], ids=["sorted set", "reversed list", "wrapped list", "own exclude_unset", "sorted JSON"])
+@pytest.mark.parametrize(
+    "annotation, make",
+    [
+        (Annotated[set[Contact], pydantic.PlainSerializer(lambda contacts: by_id(contacts)[::-1])], set),
+        (
+            Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: contacts[::-1]), AfterValidator(by_id)],
+            list,
+        ),
+        (
+            Annotated[
+                list[Contact],
+                pydantic.PlainSerializer(lambda contacts: {"all": contacts}),
+                pydantic.BeforeValidator(lambda data: data["all"]),
+            ],
+            list,
+        ),
+        (
+            Annotated[
+                list[Contact],
+                pydantic.PlainSerializer(
+                    lambda contacts: [one.model_dump(exclude_unset=True) for one in contacts[::-1]]
+                ),
+                AfterValidator(by_id),
+            ],
+            list,
+        ),
+        (
+            Annotated[
+                set[Contact],
+                pydantic.WrapSerializer(
+                    lambda contacts, write: sorted(write(contacts), key=lambda plain: -plain["id"])
+                ),
+            ],
+            set,
+        ),
+    ],
+    ids=["sorted set", "reversed list", "wrapped list", "own exclude_unset", "sorted JSON"],
+)
 @pytest.mark.parametrize("email", [None, "bob@example.com"])
 async def test_unset_fields_stay_with_their_model_if_a_serializer_moves_it(annotation, make, email):
     for place in ["input", "task", "result", "alarm", "message"]:
         back = await pass_through(place, annotation, make([Contact(id=1), Contact(id=2, email=email)]))
-        assert [contact.model_dump(exclude_unset=True) for contact in by_id(back)] == [{"id": 1}, {"id": 2, "email": email}], place
+        assert [contact.model_dump(exclude_unset=True) for contact in by_id(back)] == [
+            {"id": 1},
+            {"id": 2, "email": email},
+        ], place
 
 
 async def test_models_that_differ_only_in_unset_fields_are_not_exchanged():
     twins = [Contact(id=1), Contact(id=1, email=None)]
     in_place = Annotated[list[Contact], pydantic.PlainSerializer(list)]
-    assert [contact.model_fields_set for contact in await pass_through("task", in_place, twins)] == [{"id"}, {"id", "email"}]
-    moved = Annotated[list[Contact], pydantic.PlainSerializer(lambda contacts: {"all": contacts}), pydantic.BeforeValidator(lambda data: data["all"])]
+    assert [contact.model_fields_set for contact in await pass_through("task", in_place, twins)] == [
+        {"id"},
+        {"id", "email"},
+    ]
+    moved = Annotated[
+        list[Contact],
+        pydantic.PlainSerializer(lambda contacts: {"all": contacts}),
+        pydantic.BeforeValidator(lambda data: data["all"]),
+    ]
     assert "a serializer moves models" in (await pass_through("task", moved, twins)).message
 
 
 async def test_models_that_a_serializer_moves_and_changes_are_not_exchanged():
-    tagged = pydantic.PlainSerializer(lambda contacts: [{"kind": "contact", **contact.model_dump()} for contact in contacts[::-1]])
-    back = await pass_through("task", Annotated[list[Contact], tagged, AfterValidator(by_id)], [Contact(id=1), Contact(id=2, email=None)])
+    tagged = pydantic.PlainSerializer(
+        lambda contacts: [{"kind": "contact", **contact.model_dump()} for contact in contacts[::-1]]
+    )
+    back = await pass_through(
+        "task", Annotated[list[Contact], tagged, AfterValidator(by_id)], [Contact(id=1), Contact(id=2, email=None)]
+    )
     assert "a serializer moves models" in back.message
 
 
@@ -217,28 +315,32 @@ async def test_time_in_a_repeated_hour_keeps_its_instant():
     assert (await pass_through("state", datetime, moment)).timestamp() == moment.timestamp()
 
 
-@pytest.mark.parametrize("annotation, value, expected", [
-    (list[Item], [Noted(sku="a")], ".0: Noted would come back as Item"),
-    (Item | Twin, Twin(sku="a"), ": Twin would come back as Item"),
-    (str | date, date(2030, 1, 2), ": date would come back as str"),
-    (dict[str, Any], {"a": (1, 2)}, ".a: tuple would come back as list"),
-    (dict[str, Any], {"a": {1: 2}}, ".a.1: the key would not come back"),
-    (dict[str, Any], {"a": float("nan")}, ".a: JSON has no NaN"),
-    (list[float], [1, float("inf")], ".1: JSON has no NaN"),
-    (list[bytes], [b"\xff"], ".0: the bytes are not UTF-8"),
-    (list[Any], [object()], ".0: this object has no JSON"),
-    (Any, cycle(), "contains itself"),
-    (int, 10**5000, ""),
-    (Any, [SecretStr(KEY)], ".0: SecretStr would come back as str"),
-    (Annotated[int, AfterValidator(lambda n: n + 1)], 1, ": the int would come back changed"),
-    (Private, changed_private(), "._seen: a private attribute"),
-    (ById, ById(id=1, data={1}), ".data: set would come back as list"),
-    (deque[int], deque([1], maxlen=2), ": the deque would come back with another maxlen"),
-    (defaultdict[str, int], defaultdict(lambda: 100), ": the defaultdict would come back with another factory"),
-    (time_of_day, time_of_day(9, tzinfo=ZoneInfo("Europe/Oslo")), ": the time would come back without its zone"),
-    (Uncompared, Uncompared(b"a"), ".data: bytes would come back as str"),
-    (set[HashedUncompared], {HashedUncompared(b"a")}, ".data: bytes would come back as str"),
-], ids=lambda case: type(case).__name__)
+@pytest.mark.parametrize(
+    "annotation, value, expected",
+    [
+        (list[Item], [Noted(sku="a")], ".0: Noted would come back as Item"),
+        (Item | Twin, Twin(sku="a"), ": Twin would come back as Item"),
+        (str | date, date(2030, 1, 2), ": date would come back as str"),
+        (dict[str, Any], {"a": (1, 2)}, ".a: tuple would come back as list"),
+        (dict[str, Any], {"a": {1: 2}}, ".a.1: the key would not come back"),
+        (dict[str, Any], {"a": float("nan")}, ".a: JSON has no NaN"),
+        (list[float], [1, float("inf")], ".1: JSON has no NaN"),
+        (list[bytes], [b"\xff"], ".0: the bytes are not UTF-8"),
+        (list[Any], [object()], ".0: this object has no JSON"),
+        (Any, cycle(), "contains itself"),
+        (int, 10**5000, ""),
+        (Any, [SecretStr(KEY)], ".0: SecretStr would come back as str"),
+        (Annotated[int, AfterValidator(lambda n: n + 1)], 1, ": the int would come back changed"),
+        (Private, changed_private(), "._seen: a private attribute"),
+        (ById, ById(id=1, data={1}), ".data: set would come back as list"),
+        (deque[int], deque([1], maxlen=2), ": the deque would come back with another maxlen"),
+        (defaultdict[str, int], defaultdict(lambda: 100), ": the defaultdict would come back with another factory"),
+        (time_of_day, time_of_day(9, tzinfo=ZoneInfo("Europe/Oslo")), ": the time would come back without its zone"),
+        (Uncompared, Uncompared(b"a"), ".data: bytes would come back as str"),
+        (set[HashedUncompared], {HashedUncompared(b"a")}, ".data: bytes would come back as str"),
+    ],
+    ids=lambda case: type(case).__name__,
+)
 async def test_refusal_names_the_field(annotation, value, expected):
     for place in PLACES[:-1]:
         back = await pass_through(place, annotation, value)
@@ -249,10 +351,23 @@ async def test_reply_is_checked_by_its_annotation():
     class Outward(BaseModel):
         user_name: str = Field("", serialization_alias="userName")
 
-    for annotation, value in [(Item, Noted(sku="a")), (Item | Twin, Twin(sku="a")), (int, "1"), (Account, Account(key=KEY)), (dict[str, Any], {"a": float("nan")}),
-                              (Any, {1: 1, "1": 2}), (Outward, Outward(user_name="ada")), (Annotated[int, AfterValidator(lambda n: n + 1)], 1)]:
+    for annotation, value in [
+        (Item, Noted(sku="a")),
+        (Item | Twin, Twin(sku="a")),
+        (int, "1"),
+        (Account, Account(key=KEY)),
+        (dict[str, Any], {"a": float("nan")}),
+        (Any, {1: 1, "1": 2}),
+        (Outward, Outward(user_name="ada")),
+        (Annotated[int, AfterValidator(lambda n: n + 1)], 1),
+    ]:
         assert isinstance(await pass_through("reply", annotation, value), Refused), annotation
-    assert await pass_through("reply", TypedDict("Pin", {"pin": Annotated[str, Field(exclude=True)]}, total=False), {"pin": KEY}) == {}
+    assert (
+        await pass_through(
+            "reply", TypedDict("Pin", {"pin": Annotated[str, Field(exclude=True)]}, total=False), {"pin": KEY}
+        )
+        == {}
+    )
     assert await pass_through("reply", dict[str, Any], {"a": (date(2030, 1, 2),)}) == {"a": ["2030-01-02"]}
 
 
@@ -261,10 +376,19 @@ class Locked:
     pin: Annotated[str, Field(exclude=True)]
 
 
-@pytest.mark.parametrize("annotation, value", [
-    (SecretStr, SecretStr(KEY)), (dict[str, list[SecretBytes]], {"a": [SecretBytes(KEY.encode())]}), (Secret[date], Secret[date](date(2030, 1, 2))),
-    (Account, Account(key=KEY)), (Account, Account(pin=KEY)), (Locked, Locked(KEY)), (RootModel[set[SecretStr]], RootModel[set[SecretStr]]({KEY, "b"})),
-], ids=lambda case: type(case).__name__)
+@pytest.mark.parametrize(
+    "annotation, value",
+    [
+        (SecretStr, SecretStr(KEY)),
+        (dict[str, list[SecretBytes]], {"a": [SecretBytes(KEY.encode())]}),
+        (Secret[date], Secret[date](date(2030, 1, 2))),
+        (Account, Account(key=KEY)),
+        (Account, Account(pin=KEY)),
+        (Locked, Locked(KEY)),
+        (RootModel[set[SecretStr]], RootModel[set[SecretStr]]({KEY, "b"})),
+    ],
+    ids=lambda case: type(case).__name__,
+)
 async def test_secrets_are_stored_or_refused(annotation, value):
     for place in ["state", "item", "input"]:
         assert await pass_through(place, annotation, value) == value, place
@@ -293,8 +417,14 @@ async def test_callers_and_the_log_get_no_secret(caplog):
 
     seen = [await app.session.call("log_in", Account(key=KEY, pin=KEY)), app.session.pushes]
     assert (app.session.state.key, app.session.state.pin) == (SecretStr(KEY), KEY)
-    for mistake in [lambda tx: setattr(tx.state, "checked", tx.state.key), lambda tx: tx.state.table.update({KEY: "1"}), lambda tx: tx.state.table.update({KEY: "x"}),
-                    lambda tx: Item(count=tx.state.pin), lambda tx: tx.send("s:2", "log_in", tx.state), lambda tx: tx.send("s:2", "log_in", [tx.state.key])]:
+    for mistake in [
+        lambda tx: setattr(tx.state, "checked", tx.state.key),
+        lambda tx: tx.state.table.update({KEY: "1"}),
+        lambda tx: tx.state.table.update({KEY: "x"}),
+        lambda tx: Item(count=tx.state.pin),
+        lambda tx: tx.send("s:2", "log_in", tx.state),
+        lambda tx: tx.send("s:2", "log_in", [tx.state.key]),
+    ]:
         with pytest.raises(baton.HandlerError) as raised:
             await app.call(mistake)
         seen.append(raised.value.message)
@@ -318,8 +448,12 @@ async def test_dict_in_place_of_a_model_shows_nothing_hidden():
         return (await asyncio.gather(app.session.call("give"), return_exceptions=True))[0]
 
     assert await reply(Account, fields) == {"name": "ada", "key": "**********"}
-    for annotation, value in [(Account, fields | {"name": 1}), (list[Account], [fields | {"name": 1}]), (tuple[Account, presented], (fields, 1)),
-                              (Any, Owner.model_construct(account=fields))]:
+    for annotation, value in [
+        (Account, fields | {"name": 1}),
+        (list[Account], [fields | {"name": 1}]),
+        (tuple[Account, presented], (fields, 1)),
+        (Any, Owner.model_construct(account=fields)),
+    ]:
         refusal = await reply(annotation, value)
         assert isinstance(refusal, baton.HandlerError) and KEY not in refusal.message, annotation
 
@@ -343,7 +477,9 @@ async def test_unset_fields_stay_unset_in_inputs():
     patch.tags.append("new")
     for place in ["input", "task", "result", "alarm", "message"]:
         [back] = await pass_through(place, list[Patch], [patch])
-        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"]} | ({} if place == "input" else {"c": 3}), place
+        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"]} | (
+            {} if place == "input" else {"c": 3}
+        ), place
     assert baton._codec.dump_input(patch, reveals=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}
 
 
@@ -369,13 +505,16 @@ async def test_what_release_0_2_did_not_store_is_made_again():
     assert app.session.state.value.count == 2
 
 
-@pytest.mark.parametrize("factory, change", [
-    (datetime.now, lambda value: setattr(value, "_made", datetime(2020, 1, 1))),
-    (uuid.uuid4, lambda value: delattr(value, "_made")),
-    (threading.Lock, lambda value: setattr(value, "_made", threading.Lock())),
-    (lambda: [uuid.uuid4()], lambda value: value._made.append(1)),
-    (lambda: {"lock": threading.Lock()}, lambda value: value._made.update(user="ada")),
-])
+@pytest.mark.parametrize(
+    "factory, change",
+    [
+        (datetime.now, lambda value: setattr(value, "_made", datetime(2020, 1, 1))),
+        (uuid.uuid4, lambda value: delattr(value, "_made")),
+        (threading.Lock, lambda value: setattr(value, "_made", threading.Lock())),
+        (lambda: [uuid.uuid4()], lambda value: value._made.append(1)),
+        (lambda: {"lock": threading.Lock()}, lambda value: value._made.update(user="ada")),
+    ],
+)
 async def test_changed_private_attribute_is_refused_though_its_default_differs(factory, change):
     class Stamped(BaseModel):
         count: int = 0
@@ -389,7 +528,9 @@ async def test_changed_private_attribute_is_refused_though_its_default_differs(f
     change(changed)
     for place in PLACES[:-1]:
         assert isinstance(await pass_through(place, Stamped, Stamped().model_copy()), Stamped), place
-        assert "._made: a private attribute" in (await pass_through(place, Stamped, changed.model_copy())).message, place
+        assert "._made: a private attribute" in (await pass_through(place, Stamped, changed.model_copy())).message, (
+            place
+        )
 
 
 async def test_default_from_an_initializer_has_one_value():
@@ -475,8 +616,12 @@ def test_client_refuses_before_it_sends():
 
     with baton.BackEnd("http://127.0.0.1:1", "token", timeout=0.01) as client:
         session = client.session("s:1")
-        for request in [lambda: session.call("add", Order(item=Noted(sku="a"))), lambda: session.call("add", {1: 1, "1": 2}),
-                        lambda: session.put("key", SecretStr(KEY)), lambda: session.cas("key", 1, (1, 2))]:
+        for request in [
+            lambda: session.call("add", Order(item=Noted(sku="a"))),
+            lambda: session.call("add", {1: 1, "1": 2}),
+            lambda: session.put("key", SecretStr(KEY)),
+            lambda: session.cas("key", 1, (1, 2)),
+        ]:
             with pytest.raises(ValueError, match="come back"):
                 request()
 
@@ -492,12 +637,22 @@ def test_field_with_two_names_is_refused_at_once():
 def documents(flavour, default):
     def declare(name, **fields):
         if flavour == "model":
-            return create_model(name, **{name: (type, Field(default_factory=make)) for name, (type, make) in fields.items()})
-        return dataclasses.make_dataclass(name, [(name, type, field(default_factory=make)) for name, (type, make) in fields.items()], slots=flavour == "slots")
+            return create_model(
+                name, **{name: (type, Field(default_factory=make)) for name, (type, make) in fields.items()}
+            )
+        return dataclasses.make_dataclass(
+            name,
+            [(name, type, field(default_factory=make)) for name, (type, make) in fields.items()],
+            slots=flavour == "slots",
+        )
 
     plain = (str, lambda: default)
     inner = declare("Inner", sharing=plain)
-    return Version(declare("Doc", sharing=plain, untouched=plain, inner=(inner, inner), table=(dict[str, str], lambda: {"a": default})))
+    return Version(
+        declare(
+            "Doc", sharing=plain, untouched=plain, inner=(inner, inner), table=(dict[str, str], lambda: {"a": default})
+        )
+    )
 
 
 @pytest.mark.parametrize("flavour", ["model", "dataclass", "slots"])
@@ -511,13 +666,29 @@ async def test_assigned_default_is_stored(flavour, stored):
     await old.call(choose)
     new = documents(flavour, "public").take_over(old)
     doc = new.session.state
-    assert [doc.sharing, doc.inner.sharing, doc.table["a"], doc.untouched] == ["private", "private", "private", "public"]
+    assert [doc.sharing, doc.inner.sharing, doc.table["a"], doc.untouched] == [
+        "private",
+        "private",
+        "private",
+        "public",
+    ]
     await new.call(lambda tx: delattr(tx.state, "sharing"))
     assert "sharing" not in new.stored
 
 
-@pytest.mark.parametrize("factory", [uuid.uuid4, datetime.now, date.today, lambda: int(time.time()), lambda: random.choice([1, 1, 1, 2]), Identified,
-                                     functools.partial(next, itertools.count()), lambda: [create_model("Day", day=(date, Field(default_factory=date.today)))()]])
+@pytest.mark.parametrize(
+    "factory",
+    [
+        uuid.uuid4,
+        datetime.now,
+        date.today,
+        lambda: int(time.time()),
+        lambda: random.choice([1, 1, 1, 2]),
+        Identified,
+        functools.partial(next, itertools.count()),
+        lambda: [create_model("Day", day=(date, Field(default_factory=date.today)))()],
+    ],
+)
 def test_default_that_differs_is_refused(factory):
     with pytest.raises(TypeError, match="state.id: the default differs"):
         Version(create_model("State", id=(Any, Field(default_factory=factory))))
@@ -540,7 +711,11 @@ def test_other_defaults_without_one_value_are_refused():
             self.id = self.id or uuid.uuid4().hex
 
     shared = []
-    for state in [Stamped, create_model("State", id=(datetime, datetime.now().replace(microsecond=1))), create_model("State", id=(list, Field(default_factory=lambda: shared)))]:
+    for state in [
+        Stamped,
+        create_model("State", id=(datetime, datetime.now().replace(microsecond=1))),
+        create_model("State", id=(list, Field(default_factory=lambda: shared))),
+    ]:
         with pytest.raises(TypeError, match="state.id: "):
             Version(state)
 
@@ -605,17 +780,42 @@ class Dog(BaseModel, extra="forbid"):
     kind: Literal["dog"]
 
 
-@pytest.mark.parametrize("annotation, stored, change, expected", [
-    (set[Frozen], [{"sku": sku, "count": 1, "note": sku} for sku in "abcd"], lambda items: {item for item in items if item.sku == "c"}, [{"sku": "c", "count": 1, "note": "c"}]),
-    (Annotated[list[Item], AfterValidator(lambda items: items[::-1] if items and items[0].sku == "b" else items)],
-     [{"sku": "b", "note": 2}, {"sku": "a", "note": 1}], lambda items: items[:1], [{"sku": "a", "note": 1}]),
-    (RootModel[list[Item]], [{"sku": "a", "note": 1}], lambda items: items, [{"sku": "a", "note": 1}]),
-    (list[Cat | Dog], [{"kind": "cat", "age": 1}, {"kind": "dog", "age": 2}], lambda pets: pets[1:], [{"kind": "dog", "age": 2}]),
-    (Item, {"sku": "a", "note": 1}, lambda item: item.model_copy(update={"sku": "b"}, deep=True), {"sku": "b", "note": 1}),
-    (Item, {"sku": "a", "note": 1}, lambda item: Item(sku="b"), {"sku": "b", "count": 1}),
-    (Line, {"sku": "a", "note": 1}, lambda line: dataclasses.replace(line, sku="b"), {"sku": "b", "note": 1}),
-    (dict[str, int], {"a": 1, "b": 2}, lambda table: {"a": 1}, {"a": 1}),
-], ids=lambda case: type(case).__name__)
+@pytest.mark.parametrize(
+    "annotation, stored, change, expected",
+    [
+        (
+            set[Frozen],
+            [{"sku": sku, "count": 1, "note": sku} for sku in "abcd"],
+            lambda items: {item for item in items if item.sku == "c"},
+            [{"sku": "c", "count": 1, "note": "c"}],
+        ),
+        (
+            Annotated[
+                list[Item], AfterValidator(lambda items: items[::-1] if items and items[0].sku == "b" else items)
+            ],
+            [{"sku": "b", "note": 2}, {"sku": "a", "note": 1}],
+            lambda items: items[:1],
+            [{"sku": "a", "note": 1}],
+        ),
+        (RootModel[list[Item]], [{"sku": "a", "note": 1}], lambda items: items, [{"sku": "a", "note": 1}]),
+        (
+            list[Cat | Dog],
+            [{"kind": "cat", "age": 1}, {"kind": "dog", "age": 2}],
+            lambda pets: pets[1:],
+            [{"kind": "dog", "age": 2}],
+        ),
+        (
+            Item,
+            {"sku": "a", "note": 1},
+            lambda item: item.model_copy(update={"sku": "b"}, deep=True),
+            {"sku": "b", "note": 1},
+        ),
+        (Item, {"sku": "a", "note": 1}, lambda item: Item(sku="b"), {"sku": "b", "count": 1}),
+        (Line, {"sku": "a", "note": 1}, lambda line: dataclasses.replace(line, sku="b"), {"sku": "b", "note": 1}),
+        (dict[str, int], {"a": 1, "b": 2}, lambda table: {"a": 1}, {"a": 1}),
+    ],
+    ids=lambda case: type(case).__name__,
+)
 async def test_unknown_fields_in_other_shapes(annotation, stored, change, expected):
     app = Version(state_with(annotation))
     app.stored = {"value": stored}

@@ -54,7 +54,12 @@ async def crash(tx):
 
 @counter.call
 async def who(tx):
-    return {"session": tx.session, "identity": tx.identity, "epoch": str(tx.fence.epoch), "request": tx.fence.idempotency_key}
+    return {
+        "session": tx.session,
+        "identity": tx.identity,
+        "epoch": str(tx.fence.epoch),
+        "request": tx.fence.idempotency_key,
+    }
 
 
 @counter.call
@@ -118,7 +123,10 @@ async def added_up(tx, outcome):
 @counter.on_failure
 @table.on_failure
 async def failed(tx, failure):
-    tx.push("failure", asdict(failure, dict_factory=lambda fields: {name: value for name, value in fields if value is not None}))
+    tx.push(
+        "failure",
+        asdict(failure, dict_factory=lambda fields: {name: value for name, value in fields if value is not None}),
+    )
 
 
 @table.call
@@ -161,7 +169,12 @@ async def expired(tx):
 @pytest.mark.parametrize("messages", [v["messages"] for v in VECTORS], ids=[v["name"] for v in VECTORS])
 async def test_vector(messages):
     greets = messages[0]["message"]["type"] == "hello"
-    async with listen() as node, baton.serve(counter, table, nodes=node.url, token="secret", name="vectors", version="1.0.0", grace=60 * greets) as app:
+    async with (
+        listen() as node,
+        baton.serve(
+            counter, table, nodes=node.url, token="secret", name="vectors", version="1.0.0", grace=60 * greets
+        ) as app,
+    ):
         peer = await node.accept()
         if not greets:
             await peer.greet()
@@ -174,7 +187,9 @@ async def test_vector(messages):
             elif sender == "app":
                 assert await peer.receive() == message
             else:
-                await peer.send({**message, "nodes": [{"name": "n1", "url": node.url}]} if message["type"] == "nodes" else message)
+                await peer.send(
+                    {**message, "nodes": [{"name": "n1", "url": node.url}]} if message["type"] == "nodes" else message
+                )
             if message["type"] in ("drained", "error"):
                 await peer.socket.wait_closed()
         if greets:

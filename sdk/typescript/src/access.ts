@@ -2,7 +2,10 @@
 import type { Channel } from './collections.js'
 
 /** The measures against a user up to some moment. Only a node compares them; see docs/reference/app-protocol.md. */
-export interface AccessMark { expulsions: string; revoked: string }
+export interface AccessMark {
+  expulsions: string
+  revoked: string
+}
 
 /** The key under which a transaction has its way to the node. */
 export const channelKey = Symbol('channel')

@@ -11,7 +11,18 @@ import { append, save } from './ai/session/writes.js'
 import { type AnswerTask, type Respond, writeAnswer } from './ai/task/answer.js'
 import { errorTextOf } from './ai/task/failures.js'
 import type { Handler } from './define.js'
-import { call, type Collection, defineSession, type FailedWork, type LoginHooks, type SessionType, shape, task, type Tx, type View } from './index.js'
+import {
+  call,
+  type Collection,
+  defineSession,
+  type FailedWork,
+  type LoginHooks,
+  type SessionType,
+  shape,
+  task,
+  type Tx,
+  type View,
+} from './index.js'
 
 export type { UserRequest } from './ai/session/requests.js'
 export type { Answer, ChatRequest, Turn } from './ai/task/answer.js'
@@ -91,10 +102,22 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
   respond: Respond<ChatState<NoInfer<S>>>,
   options: ChatOptions<S, C, Calls, Queries> = {},
 ): ChatSession<S, C, Calls, Queries> {
-  const { stopWhen, history = 50, tools, timeoutMs = 600_000, onRequest, onFailure, ...own } = options as ChatOptions<any, any, any, any>
-  if (!(Number.isInteger(history) && history >= 1 && history <= 1000)) throw new RangeError('history is a number of messages, from 1 to 1000')
-  if (!(timeoutMs > 0 && timeoutMs <= 86_400_000)) throw new RangeError('timeoutMs is a number of milliseconds, up to a day')
-  const unknown = Object.keys(own).find(key => !/^(authorize|authorizeOpen|state|stateVersion|migrate|collections|calls|queries)$/.test(key))
+  const {
+    stopWhen,
+    history = 50,
+    tools,
+    timeoutMs = 600_000,
+    onRequest,
+    onFailure,
+    ...own
+  } = options as ChatOptions<any, any, any, any>
+  if (!(Number.isInteger(history) && history >= 1 && history <= 1000))
+    throw new RangeError('history is a number of messages, from 1 to 1000')
+  if (!(timeoutMs > 0 && timeoutMs <= 86_400_000))
+    throw new RangeError('timeoutMs is a number of milliseconds, up to a day')
+  const unknown = Object.keys(own).find(
+    key => !/^(authorize|authorizeOpen|state|stateVersion|migrate|collections|calls|queries)$/.test(key),
+  )
   if (unknown) throw new TypeError(`a chat has no option "${unknown}"`)
   const calls = callsOf(new Requests(onRequest as any))
   const answerOptions = { respond, stopWhen: [stopWhen ?? []].flat(), history, tools, timeoutMs }
@@ -105,7 +128,9 @@ export function defineChat<S extends object = {}, C extends Record<string, Colle
     collections: merge('collection', collections, own.collections),
     calls: merge('call', calls, own.calls),
     queries: merge('query', queries, own.queries),
-    authorizeOpen: own.authorizeOpen ?? (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`) && { ttlSeconds: 'never' }),
+    authorizeOpen:
+      own.authorizeOpen ??
+      (({ id, user }) => id.slice(id.indexOf(':') + 1).startsWith(`${user}:`) && { ttlSeconds: 'never' }),
     authorize: own.authorize ?? (({ user, opener }) => user === opener && 'close'),
     inputs: { answer: shape<string>() },
     alarms: {

@@ -22,7 +22,12 @@ export interface TaskLink {
 const maxValueBytes = 1008 << 10
 
 /** Runs one attempt of a task, and returns its result as JSON text, after all of its reports have ended. */
-export async function runAttempt(type: SessionType | undefined, message: TaskMessage, cancellation: Cancellation, link: TaskLink): Promise<string | undefined> {
+export async function runAttempt(
+  type: SessionType | undefined,
+  message: TaskMessage,
+  cancellation: Cancellation,
+  link: TaskLink,
+): Promise<string | undefined> {
   const task = type?.tasks.get(message.name)
   if (!type || !task) throw unknownHandler(message)
 
@@ -43,7 +48,8 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
 
   function encodeValue(value: unknown, subject: string): string {
     const text = encode(value, subject) ?? 'null'
-    if (Buffer.byteLength(text) > maxValueBytes) throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
+    if (Buffer.byteLength(text) > maxValueBytes)
+      throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
     return text
   }
 
@@ -53,13 +59,16 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
   }
 
   function call(name: string, input: unknown): Promise<any> {
-    if (!type!.calls.has(name) && !type!.queries.has(name)) throw new TypeError(`no call "${name}": add its handler to calls`)
+    if (!type!.calls.has(name) && !type!.queries.has(name))
+      throw new TypeError(`no call "${name}": add its handler to calls`)
     const text = input === undefined ? undefined : encodeValue(input, 'the input')
     return inTurn('call', () => link.call(name, text))
   }
 
   const channel: Channel = {
-    edit() { throw new TypeError('a task cannot change the session: use call, or return a result and apply it in done') },
+    edit() {
+      throw new TypeError('a task cannot change the session: use call, or return a result and apply it in done')
+    },
     read: (selection, convert) => inTurn('a read', () => link.fetch(selection, []).then(convert)),
   }
 
@@ -76,7 +85,8 @@ export async function runAttempt(type: SessionType | undefined, message: TaskMes
     call,
     output: (name, options) => outputOf(channel, name, options),
     checkpoint: value => report('checkpoint', value),
-    state: () => channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
+    state: () =>
+      channel.read({ state: true }, page => ({ ...type.shape.createObject(new Draft(toState(page.state ?? {}))) })),
   }
   addCollections(context, type.collections, channel)
   let result: unknown

@@ -21,7 +21,11 @@ export function applyChanges(base: State, changes: Changes): State {
   return next
 }
 
-interface Entry { version: string; state: State; bytes: number }
+interface Entry {
+  version: string
+  state: State
+  bytes: number
+}
 
 // The node may drop a result, and then continues from an earlier version.
 const versionsPerSession = 3
@@ -38,7 +42,9 @@ export class StateCache {
   constructor(readonly maxBytes: number) {}
 
   /** An upper estimate of the memory in use: two bytes for each character, and no sharing between versions. */
-  get bytes(): number { return this.#bytes }
+  get bytes(): number {
+    return this.#bytes
+  }
 
   get(session: string, version: string): State | undefined {
     return this.#sessions.get(session)?.findLast(entry => entry.version === version)?.state

@@ -5,7 +5,9 @@ export class Cancellation {
   #controller: AbortController | undefined
   #reason: Error | undefined
 
-  get cancelled(): boolean { return this.#reason !== undefined }
+  get cancelled(): boolean {
+    return this.#reason !== undefined
+  }
 
   get signal(): AbortSignal {
     this.#controller ??= new AbortController()

@@ -10,7 +10,14 @@ export type { State } from './client/attachment.js'
 export { BatonError } from './client/errors.js'
 export type { Credentials } from './client/login.js'
 export type { Membership } from './client/page.js'
-export { type OpenOptions, type RequestOptions, type Revoked, type RevokeOptions, Session, type WriteOptions } from './client/session.js'
+export {
+  type OpenOptions,
+  type RequestOptions,
+  type Revoked,
+  type RevokeOptions,
+  Session,
+  type WriteOptions,
+} from './client/session.js'
 export type { Presence, Sender } from './client/signals.js'
 export type { Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals, TaskOutput } from './client/types.js'
 export { narrow, type PushEvent } from './client/values.js'
@@ -35,13 +42,16 @@ export interface ConnectOptions extends ClientOptions {
  * Returns the client of one user. It reads no environment variable, connects when it is used, and has nothing to close. It throws
  * a TypeError without nodes. A back end uses `backEnd` of baton-sdk/backend instead.
  */
-export function connect(options: ConnectOptions = {}): Client { return new Client(options) }
+export function connect(options: ConnectOptions = {}): Client {
+  return new Client(options)
+}
 
 /** The client of one user. Its handles share one WebSocket. */
 export class Client extends BaseClient {
   constructor(options: ConnectOptions) {
     if ('token' in options) throw new TypeError('connect takes no token: a back end uses backEnd of baton-sdk/backend')
-    const nodes = options.nodes ?? /^(https?:\/\/[^/]+)\/baton\.js/.exec(import.meta.url)?.[1] ?? globalThis.location?.origin ?? ''
+    const nodes =
+      options.nodes ?? /^(https?:\/\/[^/]+)\/baton\.js/.exec(import.meta.url)?.[1] ?? globalThis.location?.origin ?? ''
     super(nodes, { credentials: options.credentials }, options)
   }
 
@@ -49,7 +59,9 @@ export class Client extends BaseClient {
    * Ends all handles for good, at once: their requests and `pushes` fail with `logged_out`, and their listeners get nothing more.
    * So do the handles that you get before the next `logIn`. It resolves when the page has left its sessions, and never fails.
    */
-  logOut(): Promise<void> { return this.shared.login.end() }
+  logOut(): Promise<void> {
+    return this.shared.login.end()
+  }
 
   /** Changes the user. It logs the former user out, and gives these credentials to the handles that you get from now on. */
   logIn(credentials?: Credentials): void {
@@ -58,5 +70,7 @@ export class Client extends BaseClient {
   }
 
   /** Returns a handle that uses a ticket from `open`. It throws a TypeError for an invalid ticket. */
-  resume<T extends AnyType = AnyType>(ticket: string): Session<T> { return new Session(this.shared, readTicket(ticket).id, { ticket }) }
+  resume<T extends AnyType = AnyType>(ticket: string): Session<T> {
+    return new Session(this.shared, readTicket(ticket).id, { ticket })
+  }
 }

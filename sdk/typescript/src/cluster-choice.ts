@@ -22,5 +22,7 @@ export class ClusterChoice {
   }
 
   /** Reports whether the app has met a newer cluster than this one. That lasts until the app ends. */
-  isReplaced(id: string | undefined): boolean { return this.#replaced.has(id) }
+  isReplaced(id: string | undefined): boolean {
+    return this.#replaced.has(id)
+  }
 }

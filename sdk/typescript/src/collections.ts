@@ -5,16 +5,23 @@ import { checkName, type Page, type PageItem, type Selection } from './protocol.
 export class Collection<Kind extends 'list' | 'map' = 'list' | 'map', T = any> {
   /** Exists only for the compiler. */
   declare readonly item: T
-  constructor(readonly kind: Kind, readonly holdsBytes: boolean) {}
+  constructor(
+    readonly kind: Kind,
+    readonly holdsBytes: boolean,
+  ) {}
 }
 
 /** Declares a list of JSON values. Its items are numbered from 1; it grows at its end, and shrinks at its start. */
-export function list<T = any>(): Collection<'list', T> { return new Collection('list', false) }
+export function list<T = any>(): Collection<'list', T> {
+  return new Collection('list', false)
+}
 /** Declares a list of byte arrays. */
 list.ofBytes = (): Collection<'list', Uint8Array> => new Collection('list', true)
 
 /** Declares a map of JSON values. Its items are ordered by their keys, which have 1 to 1024 bytes of UTF-8. */
-export function map<T = any>(): Collection<'map', T> { return new Collection('map', false) }
+export function map<T = any>(): Collection<'map', T> {
+  return new Collection('map', false)
+}
 /** Declares a map of byte arrays. */
 map.ofBytes = (): Collection<'map', Uint8Array> => new Collection('map', true)
 
@@ -41,9 +48,15 @@ export interface Range {
 }
 
 /** If `more` is true, pass the number of the last item as `after` to get the next page, or as `before` in reverse. */
-export interface ListPage<T> { items: { number: number; value: T }[]; more: boolean }
+export interface ListPage<T> {
+  items: { number: number; value: T }[]
+  more: boolean
+}
 /** If `more` is true, pass the key of the last item as `after` to get the next page. */
-export interface MapPage<T> { items: { key: string; value: T }[]; more: boolean }
+export interface MapPage<T> {
+  items: { key: string; value: T }[]
+  more: boolean
+}
 
 export interface ListReader<T> {
   read(span?: Span): Promise<ListPage<T>>
@@ -81,8 +94,20 @@ export interface MapWriter<T> extends MapReader<T> {
   clear(): void
 }
 
-export type Readers<C> = { readonly [Name in keyof C & string]: C[Name] extends Collection<'list', infer T> ? ListReader<T> : C[Name] extends Collection<'map', infer T> ? MapReader<T> : never }
-export type Writers<C> = { readonly [Name in keyof C & string]: C[Name] extends Collection<'list', infer T> ? ListWriter<T> : C[Name] extends Collection<'map', infer T> ? MapWriter<T> : never }
+export type Readers<C> = {
+  readonly [Name in keyof C & string]: C[Name] extends Collection<'list', infer T>
+    ? ListReader<T>
+    : C[Name] extends Collection<'map', infer T>
+      ? MapReader<T>
+      : never
+}
+export type Writers<C> = {
+  readonly [Name in keyof C & string]: C[Name] extends Collection<'list', infer T>
+    ? ListWriter<T>
+    : C[Name] extends Collection<'map', infer T>
+      ? MapWriter<T>
+      : never
+}
 
 /** Connects the collections of one run, or of one attempt of a task, to their node. */
 export interface Channel {
@@ -93,10 +118,17 @@ export interface Channel {
 }
 
 /** Gives `context` a property for each collection. `lists` has the number of the last item of each list. */
-export function addCollections(context: object, collections: ReadonlyMap<string, Collection>, channel: Channel, lists: Record<string, number> = {}): void {
+export function addCollections(
+  context: object,
+  collections: ReadonlyMap<string, Collection>,
+  channel: Channel,
+  lists: Record<string, number> = {},
+): void {
   for (const [name, { kind, holdsBytes }] of collections) {
     const items = new Items({ [kind]: name }, holdsBytes, channel)
-    Object.defineProperty(context, name, { value: kind === 'map' ? new ItemMap(items) : new ItemList(items, Object.hasOwn(lists, name) ? lists[name]! : 0) })
+    Object.defineProperty(context, name, {
+      value: kind === 'map' ? new ItemMap(items) : new ItemList(items, Object.hasOwn(lists, name) ? lists[name]! : 0),
+    })
   }
 }
 
@@ -110,38 +142,60 @@ const maxPageItems = 1000
 
 /** The messages that lists and maps have in common. */
 class Items {
-  constructor(private readonly target: Pick<Selection, 'list' | 'map' | 'output'>, private readonly holdsBytes: boolean, private readonly channel: Channel) {}
+  constructor(
+    private readonly target: Pick<Selection, 'list' | 'map' | 'output'>,
+    private readonly holdsBytes: boolean,
+    private readonly channel: Channel,
+  ) {}
 
-  edit(op: string, fields?: object): void { this.channel.edit(JSON.stringify({ op, ...this.target, ...fields })) }
+  edit(op: string, fields?: object): void {
+    this.channel.edit(JSON.stringify({ op, ...this.target, ...fields }))
+  }
 
   store(op: string, fields: object, value: unknown): void {
     const subject = `the item of ${this.target.list ?? this.target.map}`
     if (this.holdsBytes) {
       if (!(value instanceof Uint8Array)) throw new TypeError(`${subject} is not a Uint8Array`)
-      return this.edit(op, { ...fields, bytes: Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64') })
+      return this.edit(op, {
+        ...fields,
+        bytes: Buffer.from(value.buffer, value.byteOffset, value.length).toString('base64'),
+      })
     }
-    if (value instanceof Uint8Array) throw new TypeError(`${subject} is not JSON: declare the collection with ofBytes()`)
-    this.channel.edit(`${JSON.stringify({ op, ...this.target, ...fields }).slice(0, -1)},"value":${encodeDefined(value, subject)}}`)
+    if (value instanceof Uint8Array)
+      throw new TypeError(`${subject} is not JSON: declare the collection with ofBytes()`)
+    this.channel.edit(
+      `${JSON.stringify({ op, ...this.target, ...fields }).slice(0, -1)},"value":${encodeDefined(value, subject)}}`,
+    )
   }
 
-  describe(field: 'count' | 'last'): Promise<number> { return this.channel.read(this.target, page => page[field] ?? 0) }
+  describe(field: 'count' | 'last'): Promise<number> {
+    return this.channel.read(this.target, page => page[field] ?? 0)
+  }
 
-  get(fields: Selection): Promise<any> { return this.#select(fields, ({ items }) => items?.[0] && this.#decode(items[0])) }
+  get(fields: Selection): Promise<any> {
+    return this.#select(fields, ({ items }) => items?.[0] && this.#decode(items[0]))
+  }
 
   read(fields: Selection, limit = maxPageItems): Promise<{ items: any[]; more: boolean }> {
     if (!(checkInteger('limit', limit) > 0)) throw new RangeError('limit must be positive')
     return this.#select({ ...fields, limit: Math.min(limit, maxPageItems) }, ({ items = [], more = false }) => ({
-      items: items.map(item => this.target.map ? { key: item.key, value: this.#decode(item) } : { number: item.number, value: this.#decode(item) }),
+      items: items.map(item =>
+        this.target.map
+          ? { key: item.key, value: this.#decode(item) }
+          : { number: item.number, value: this.#decode(item) },
+      ),
       more,
     }))
   }
 
   #select<T>(fields: Selection, convert: (page: Page) => T): Promise<T> {
-    return this.channel.read({ ...this.target, ...fields, ...this.holdsBytes && { bytes: true } }, convert)
+    return this.channel.read({ ...this.target, ...fields, ...(this.holdsBytes && { bytes: true }) }, convert)
   }
 
   // The copy leaves the pool that small Buffers share.
-  #decode(item: PageItem): unknown { return this.holdsBytes ? new Uint8Array(Buffer.from(item.bytes!, 'base64')) : item.value }
+  #decode(item: PageItem): unknown {
+    return this.holdsBytes ? new Uint8Array(Buffer.from(item.bytes!, 'base64')) : item.value
+  }
 }
 
 class ItemList implements ListWriter<unknown> {
@@ -154,21 +208,34 @@ class ItemList implements ListWriter<unknown> {
   }
 
   read({ after, before, limit, reverse }: Span = {}) {
-    const bound = (noun: string, n: number | undefined) => n == null ? undefined : checkInteger(noun, n)
-    return this.#items.read({ after: bound('after', after), before: bound('before', before), reverse: reverse ? true : undefined }, limit)
+    const bound = (noun: string, n: number | undefined) => (n == null ? undefined : checkInteger(noun, n))
+    return this.#items.read(
+      { after: bound('after', after), before: bound('before', before), reverse: reverse ? true : undefined },
+      limit,
+    )
   }
 
-  get(number: number) { return this.#items.get({ number: checkInteger('number', number) }) }
-  size() { return this.#items.describe('count') }
-  last() { return this.#items.describe('last') }
-  set(number: number, value: unknown) { this.#items.store('set', { number: checkInteger('number', number) }, value) }
+  get(number: number) {
+    return this.#items.get({ number: checkInteger('number', number) })
+  }
+  size() {
+    return this.#items.describe('count')
+  }
+  last() {
+    return this.#items.describe('last')
+  }
+  set(number: number, value: unknown) {
+    this.#items.store('set', { number: checkInteger('number', number) }, value)
+  }
 
   append(value: unknown): number {
     this.#items.store('append', {}, value)
     return ++this.#last
   }
 
-  trim(number: number): void { this.#items.edit('trim', { number: checkInteger('number', number) }) }
+  trim(number: number): void {
+    this.#items.edit('trim', { number: checkInteger('number', number) })
+  }
 
   clear(): void {
     this.#items.edit('clear')
@@ -179,17 +246,32 @@ class ItemList implements ListWriter<unknown> {
 class ItemMap implements MapWriter<unknown> {
   readonly #items: Items
 
-  constructor(items: Items) { this.#items = items }
-
-  read({ prefix, after, limit }: Range = {}) {
-    return this.#items.read({ prefix: prefix ? checkKey(prefix) : undefined, after: after ? checkKey(after) : undefined }, limit)
+  constructor(items: Items) {
+    this.#items = items
   }
 
-  get(key: string) { return this.#items.get({ key: checkKey(key) }) }
-  size() { return this.#items.describe('count') }
-  set(key: string, value: unknown) { this.#items.store('set', { key: checkKey(key) }, value) }
-  delete(key: string) { this.#items.edit('delete', { key: checkKey(key) }) }
-  clear() { this.#items.edit('clear') }
+  read({ prefix, after, limit }: Range = {}) {
+    return this.#items.read(
+      { prefix: prefix ? checkKey(prefix) : undefined, after: after ? checkKey(after) : undefined },
+      limit,
+    )
+  }
+
+  get(key: string) {
+    return this.#items.get({ key: checkKey(key) })
+  }
+  size() {
+    return this.#items.describe('count')
+  }
+  set(key: string, value: unknown) {
+    this.#items.store('set', { key: checkKey(key) }, value)
+  }
+  delete(key: string) {
+    this.#items.edit('delete', { key: checkKey(key) })
+  }
+  clear() {
+    this.#items.edit('clear')
+  }
 }
 
 /** Returns 0 for a negative number, which lies before all items. */

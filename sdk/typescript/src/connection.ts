@@ -27,13 +27,19 @@ export class Connection {
   #drained = false
 
   /** `url` is the node's http or https address, and `hello` the JSON text of the first message. */
-  constructor(url: string, token: string, hello: string, runtime: Runtime, private readonly onNodes: (message: NodesMessage) => void) {
-    const socket = this.#socket = new WebSocket(url.replace(/^http/, 'ws') + '/v1/apps', subprotocol, {
+  constructor(
+    url: string,
+    token: string,
+    hello: string,
+    runtime: Runtime,
+    private readonly onNodes: (message: NodesMessage) => void,
+  ) {
+    const socket = (this.#socket = new WebSocket(url.replace(/^http/, 'ws') + '/v1/apps', subprotocol, {
       headers: { authorization: `Bearer ${token}` },
       handshakeTimeout: handshakeTimeoutMs,
       maxPayload: maxMessageBytes,
       perMessageDeflate: false,
-    })
+    }))
     this.#outbox = new Outbox(socket)
     this.#dispatcher = new Dispatcher(runtime, this.#outbox, () => this.#closeIfDrained())
 
@@ -41,15 +47,21 @@ export class Connection {
       if (++this.#silentSeconds > maxSilentSeconds) this.terminate(`the node sent nothing for ${maxSilentSeconds} s`)
     }, 1000)
     socket.on('open', () => this.#outbox.send(hello))
-    socket.on('ping', () => { this.#silentSeconds = 0 })
+    socket.on('ping', () => {
+      this.#silentSeconds = 0
+    })
     socket.on('message', data => this.#receive(data.toString()))
     socket.on('unexpected-response', (_, response) => this.#readRefusal(response))
-    socket.on('error', (error: NodeJS.ErrnoException) => { this.#ending ??= { why: error.message || String(error.code), refused: false } })
-    this.ended = new Promise(resolve => socket.on('close', () => {
-      clearInterval(watchdog)
-      this.#dispatcher.cancelAll('the connection to the node has ended')
-      resolve(this.#ending ?? { why: 'the connection was closed', refused: false })
-    }))
+    socket.on('error', (error: NodeJS.ErrnoException) => {
+      this.#ending ??= { why: error.message || String(error.code), refused: false }
+    })
+    this.ended = new Promise(resolve =>
+      socket.on('close', () => {
+        clearInterval(watchdog)
+        this.#dispatcher.cancelAll('the connection to the node has ended')
+        resolve(this.#ending ?? { why: 'the connection was closed', refused: false })
+      }),
+    )
   }
 
   /** Requests no more runs, and closes the connection when all runs and tasks have ended. */
@@ -76,17 +88,31 @@ export class Connection {
 
   #handle(message: NodeMessage): void {
     switch (message.type) {
-      case 'run': return this.#dispatcher.startRun(message)
-      case 'task': return this.#dispatcher.startTask(message)
-      case 'room': return this.#dispatcher.startRoom(message)
-      case 'update': return this.#dispatcher.rooms.update(message)
-      case 'free': return this.#dispatcher.freeMemory(message)
-      case 'reply': return this.#dispatcher.deliverReply(message.id, message.reply, message.error)
-      case 'ack': return this.#dispatcher.acknowledge(message.id, message.error)
-      case 'page': return this.#dispatcher.deliverPage(message.id, message)
-      case 'cancel': return this.#dispatcher.cancel(message.id, 'the node no longer waits for the result')
-      case 'nodes': return this.onNodes(message)
-      case 'error': return this.terminate(`${message.code}: ${message.message}`, !['shutting_down', 'unavailable'].includes(message.code))
+      case 'run':
+        return this.#dispatcher.startRun(message)
+      case 'task':
+        return this.#dispatcher.startTask(message)
+      case 'room':
+        return this.#dispatcher.startRoom(message)
+      case 'update':
+        return this.#dispatcher.rooms.update(message)
+      case 'free':
+        return this.#dispatcher.freeMemory(message)
+      case 'reply':
+        return this.#dispatcher.deliverReply(message.id, message.reply, message.error)
+      case 'ack':
+        return this.#dispatcher.acknowledge(message.id, message.error)
+      case 'page':
+        return this.#dispatcher.deliverPage(message.id, message)
+      case 'cancel':
+        return this.#dispatcher.cancel(message.id, 'the node no longer waits for the result')
+      case 'nodes':
+        return this.onNodes(message)
+      case 'error':
+        return this.terminate(
+          `${message.code}: ${message.message}`,
+          !['shutting_down', 'unavailable'].includes(message.code),
+        )
       case 'drained':
         this.#drained = true
         return this.#closeIfDrained()
@@ -103,14 +129,18 @@ export class Connection {
     const status = response.statusCode ?? 0
     let body = ''
     response.setEncoding('utf8')
-    response.on('data', chunk => { if ((body += chunk).length > maxRefusalLength) response.destroy() })
+    response.on('data', chunk => {
+      if ((body += chunk).length > maxRefusalLength) response.destroy()
+    })
     response.on('error', () => {})
     response.on('close', () => {
       let why = `HTTP status ${status}`
       try {
         const { code, message } = JSON.parse(body)
         if (code) why = `${code}: ${message}`
-      } catch { /* The response is from a proxy. */ }
+      } catch {
+        /* The response is from a proxy. */
+      }
       this.terminate(why, status < 500)
     })
   }

@@ -29,19 +29,35 @@ export interface Member {
 }
 
 /** The member that makes a request, and the id of its tab. `tab` is empty for a request over HTTP that names no tab. */
-export interface Caller extends Member { readonly tab: string }
+export interface Caller extends Member {
+  readonly tab: string
+}
 
 /** All tabs of a member, one tab, or the id of either. A `Caller` stands for its member. */
 export type Recipient = Member | { readonly tab: string } | string
 
 /** The names that a session type declares, each with the type of the values that a handler passes. */
-export interface Declared { topics: object; alarms: object; tasks: object; signals: object; memory: unknown }
+export interface Declared {
+  topics: object
+  alarms: object
+  tasks: object
+  signals: object
+  memory: unknown
+}
 
 /** Accepts all names and values. It is the default, so that a function with a `Tx<State>` takes the `tx` of any type. */
-export interface Undeclared { topics: any; alarms: any; tasks: any; signals: any; memory: any }
+export interface Undeclared {
+  topics: any
+  alarms: any
+  tasks: any
+  signals: any
+  memory: any
+}
 
 type NameIn<Values> = keyof Values & string
-type Optional<Value, Rest extends unknown[] = []> = undefined extends Value ? [value?: Value, ...Rest] : [value: Value, ...Rest]
+type Optional<Value, Rest extends unknown[] = []> = undefined extends Value
+  ? [value?: Value, ...Rest]
+  : [value: Value, ...Rest]
 
 /** The session as a query sees it. It has a property for each of the collections in `C`. */
 export type View<S, C = {}, D extends Declared = Undeclared> = ViewMembers<S, D> & Readers<C>
@@ -77,9 +93,10 @@ export interface Keyed {
 }
 
 /** When an alarm runs: after `afterMs`, or `at` a date or Unix time in milliseconds; and then every `everyMs`. */
-export type AlarmOptions<Input = unknown> = Keyed & { everyMs?: number }
-  & ({ afterMs: number; at?: undefined } | { at: Date | number; afterMs?: undefined })
-  & (undefined extends Input ? { input?: Input } : { input: Input })
+export type AlarmOptions<Input = unknown> = Keyed & { everyMs?: number } & (
+    { afterMs: number; at?: undefined } | { at: Date | number; afterMs?: undefined }
+  ) &
+  (undefined extends Input ? { input?: Input } : { input: Input })
 
 export interface Pusher<Topics = any> {
   /** Sends a value with a topic, durably and in order. A topic has 1 to 64 letters, digits and any of `_.-`. */
@@ -123,14 +140,20 @@ export interface SendOptions {
 }
 
 /** Has a function for each call of another session, which sends it a message. */
-export type Messages<T extends AnyType> = 0 extends 1 & Calls<T> ? any
-  : { readonly [Name in keyof T['types']['calls']]: (...input: Input<Arguments<T['types']['calls'][Name], never>>) => void }
+export type Messages<T extends AnyType> = 0 extends 1 & Calls<T>
+  ? any
+  : {
+      readonly [Name in keyof T['types']['calls']]: (
+        ...input: Input<Arguments<T['types']['calls'][Name], never>>
+      ) => void
+    }
 type Input<A extends unknown[]> = A extends [unknown, ...unknown[]] ? [input: A[0]] : [input?: A[0]]
 
 /** A transaction. Its effects are committed together when the handler returns, and dropped if it throws. */
 export type Tx<S, C = {}, D extends Declared = Undeclared> = TxMembers<S, D> & Writers<C>
 
-export interface TxMembers<S, D extends Declared = Undeclared> extends ViewMembers<S, D>, Pusher<D['topics']>, Signaller<D['signals']> {
+export interface TxMembers<S, D extends Declared = Undeclared>
+  extends ViewMembers<S, D>, Pusher<D['topics']>, Signaller<D['signals']> {
   /** Change fields in place, or assign them. Assigning undefined deletes the key, so the default applies again. */
   readonly state: S
   /** The session's memory, for a change. If this run then throws or exceeds a limit, the memory is built again from the state. */
@@ -203,7 +226,11 @@ export interface TaskMembers<Checkpoint, S> {
 /** The result of a task, or the error of its last attempt. */
 export type TaskOutcome<Result> =
   | { readonly key: string; readonly result: Result; readonly error?: undefined }
-  | { readonly key: string; readonly result?: undefined; readonly error: { readonly code: string; readonly message: string } }
+  | {
+      readonly key: string
+      readonly result?: undefined
+      readonly error: { readonly code: string; readonly message: string }
+    }
 
 /** An alarm or a task's result whose handler has failed, and will not be retried; or a message that has had no effect. */
 export type FailedWork = {

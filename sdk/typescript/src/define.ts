@@ -23,19 +23,48 @@ export interface TaskOptions<Result, Done = Tx<any>> {
 
 // These are function types, and not interfaces. TypeScript then resolves `call(…)` after the `state` beside
 // it, and so infers the type of `tx.state`.
-export type Handler<Context, Input, Reply> = { (context: Context, input: Input): Reply; readonly internal?: boolean; readonly schema?: Schema<any, any> }
-export type Validated<Context, Input, Parsed, Reply> = { (context: Context, input: Parsed): Reply; readonly internal?: boolean; readonly schema: Schema<Input, Parsed> }
-export type Task<Context, Done, Input, Result> = { (task: Context, input: Input): Result | Promise<Result>; readonly options?: TaskOptions<Result, Done> }
+export type Handler<Context, Input, Reply> = {
+  (context: Context, input: Input): Reply
+  readonly internal?: boolean
+  readonly schema?: Schema<any, any>
+}
+export type Validated<Context, Input, Parsed, Reply> = {
+  (context: Context, input: Parsed): Reply
+  readonly internal?: boolean
+  readonly schema: Schema<Input, Parsed>
+}
+export type Task<Context, Done, Input, Result> = {
+  (task: Context, input: Input): Result | Promise<Result>
+  readonly options?: TaskOptions<Result, Done>
+}
 
 /** Declares a handler that may change the session. Input that the schema rejects fails with `bad_payload`. */
-export function call<Input, Parsed, Reply, Context = Tx<any>>(schema: Schema<Input, Parsed>, handler: (tx: Context, input: Parsed) => Reply, options?: CallOptions): Validated<Context, Input, Parsed, Reply>
-export function call<Input = void, Reply = void, Context = Tx<any>>(handler: (tx: Context, input: Input) => Reply, options?: CallOptions): Handler<Context, Input, Reply>
-export function call(...args: unknown[]): unknown { return declareHandler(args) }
+export function call<Input, Parsed, Reply, Context = Tx<any>>(
+  schema: Schema<Input, Parsed>,
+  handler: (tx: Context, input: Parsed) => Reply,
+  options?: CallOptions,
+): Validated<Context, Input, Parsed, Reply>
+export function call<Input = void, Reply = void, Context = Tx<any>>(
+  handler: (tx: Context, input: Input) => Reply,
+  options?: CallOptions,
+): Handler<Context, Input, Reply>
+export function call(...args: unknown[]): unknown {
+  return declareHandler(args)
+}
 
 /** Declares a handler that only reads. Input that the schema rejects fails with `bad_payload`. */
-export function query<Input, Parsed, Reply, Context = View<any>>(schema: Schema<Input, Parsed>, handler: (view: Context, input: Parsed) => Reply, options?: CallOptions): Validated<Context, Input, Parsed, Reply>
-export function query<Input = void, Reply = void, Context = View<any>>(handler: (view: Context, input: Input) => Reply, options?: CallOptions): Handler<Context, Input, Reply>
-export function query(...args: unknown[]): unknown { return declareHandler(args) }
+export function query<Input, Parsed, Reply, Context = View<any>>(
+  schema: Schema<Input, Parsed>,
+  handler: (view: Context, input: Parsed) => Reply,
+  options?: CallOptions,
+): Validated<Context, Input, Parsed, Reply>
+export function query<Input = void, Reply = void, Context = View<any>>(
+  handler: (view: Context, input: Input) => Reply,
+  options?: CallOptions,
+): Handler<Context, Input, Reply>
+export function query(...args: unknown[]): unknown {
+  return declareHandler(args)
+}
 
 function declareHandler(args: unknown[]): unknown {
   // Some schemas are functions, too.
@@ -48,7 +77,10 @@ function declareHandler(args: unknown[]): unknown {
 }
 
 /** Declares slow work that a handler starts with `tx.startTask`. It runs at least once. */
-export function task<Input, Result, Context = TaskContext<any, any>, Done = Tx<any>>(run: (task: Context, input: Input) => Result | Promise<Result>, options: TaskOptions<Result, Done> = {}): Task<Context, Done, Input, Result> {
+export function task<Input, Result, Context = TaskContext<any, any>, Done = Tx<any>>(
+  run: (task: Context, input: Input) => Result | Promise<Result>,
+  options: TaskOptions<Result, Done> = {},
+): Task<Context, Done, Input, Result> {
   return Object.assign(run.bind(undefined), { options })
 }
 
@@ -56,16 +88,27 @@ export function task<Input, Result, Context = TaskContext<any, any>, Done = Tx<a
 // are data, and from the names of the handlers. This is why the inputs of alarms and tasks are declared apart from their handlers.
 
 /** The input of an alarm or a task that `inputs` lacks. Add it there: `inputs: { remind: shape<string>() }`. */
-export interface NotDeclaredInInputs { readonly notDeclaredInInputs: never }
+export interface NotDeclaredInInputs {
+  readonly notDeclaredInInputs: never
+}
 
 /** While the compiler resolves a `call(…)`, a part that the definition lacks is `never`. */
 export type Or<Part, Default> = NoInfer<[Part] extends [never] ? Default : Part>
 
 type InputOf<Inputs, Name> = Name extends keyof Inputs ? Parsed<Inputs[Name]> : NotDeclaredInInputs
-type InputsOf<Inputs, Names extends string> = { [Name in Names]: Name extends keyof Inputs ? Accepted<Inputs[Name]> : undefined }
+type InputsOf<Inputs, Names extends string> = {
+  [Name in Names]: Name extends keyof Inputs ? Accepted<Inputs[Name]> : undefined
+}
 
 /** What the handlers of a definition may pass. Without `topics`, they may push anything. */
-export interface Declarations<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> extends Declared {
+export interface Declarations<
+  Topics,
+  Inputs,
+  Alarms extends string,
+  Tasks extends string,
+  Signals,
+  M,
+> extends Declared {
   signals: { [Name in keyof Signals]: Accepted<Signals[Name]> }
   memory: M
   topics: { [Name in keyof Topics]: Accepted<Topics[Name]> }
@@ -118,7 +161,8 @@ type Handlers<Context> = Record<string, Handler<Context, any, any>>
 type Alarm<Context, Input> = (tx: Context, input: Input, alarm: { readonly key: string }) => unknown
 
 /** The handlers of a definition. `S`, `C` and `D` are as in `Tx`. */
-export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries> extends Hooks<Tx<S, C, D>>, LoginHooks<S, C> {
+export interface Code<S, C, D extends Declared, Inputs, Alarms extends string, Tasks extends string, Calls, Queries>
+  extends Hooks<Tx<S, C, D>>, LoginHooks<S, C> {
   /**
    * Converts a session of the lower version `from`, once and in one commit, before any other handler gets it. `tx.state` has the
    * fields as they are stored, without defaults; `delete` removes one. If it throws, requests fail with `upgrade_failed`, and it is retried.
@@ -147,20 +191,58 @@ export interface LiveCode<S, C, D extends Declared, Signals> {
   freeMemory?: (memory: D['memory']) => unknown
 }
 
-export type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> =
-  Declarations<Or<Topics, Schemas>, Or<Inputs, {}>, Or<Alarms, never>, Or<Tasks, never>, Or<Signals, {}>, Or<M, any>>
+export type DeclaredBy<Topics, Inputs, Alarms extends string, Tasks extends string, Signals, M> = Declarations<
+  Or<Topics, Schemas>,
+  Or<Inputs, {}>,
+  Or<Alarms, never>,
+  Or<Tasks, never>,
+  Or<Signals, {}>,
+  Or<M, any>
+>
 
 /** The argument of `defineSession`. */
-export interface Definition<S, C, Topics, Inputs, Alarms extends string, Tasks extends string, Calls, Queries, Signals, Presence, M> extends
-  Data<S, C, Topics, Inputs, Signals, Presence, M>,
-  Code<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Inputs, {}>, Alarms, Tasks, Calls, Queries>,
-  LiveCode<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Signals, {}>> {}
+export interface Definition<
+  S,
+  C,
+  Topics,
+  Inputs,
+  Alarms extends string,
+  Tasks extends string,
+  Calls,
+  Queries,
+  Signals,
+  Presence,
+  M,
+>
+  extends
+    Data<S, C, Topics, Inputs, Signals, Presence, M>,
+    Code<
+      Or<S, {}>,
+      Or<C, {}>,
+      DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>,
+      Or<Inputs, {}>,
+      Alarms,
+      Tasks,
+      Calls,
+      Queries
+    >,
+    LiveCode<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, M>, Or<Signals, {}>> {}
 
 /** An adapter's definition may have a function under this key. It gets the `tx` of each call, alarm and hook before the handler does. */
 export const beforeHandler = Symbol('beforeHandler')
 
 /** The types of a session type, for its clients and tests. `topics` has the values that clients get, and `tasks` is a union of names. */
-export interface Types { state: any; collections: any; calls: any; queries: any; topics: any; tasks: any; signals: any; presence: any; memory: any }
+export interface Types {
+  state: any
+  collections: any
+  calls: any
+  queries: any
+  topics: any
+  tasks: any
+  signals: any
+  presence: any
+  memory: any
+}
 
 const hookNames = ['onJoin', 'onLeave', 'onExpiry', 'onFailure'] as const
 
@@ -201,7 +283,8 @@ export class SessionType<T extends Types = Types> {
     this.alarms = indexHandlers('alarm', definition.alarms)
     this.tasks = indexHandlers('task', definition.tasks)
     for (const name of hookNames) {
-      if (definition[name] !== undefined && typeof definition[name] !== 'function') throw new TypeError(`${name} is not a function`)
+      if (definition[name] !== undefined && typeof definition[name] !== 'function')
+        throw new TypeError(`${name} is not a function`)
       this.hooks[name] = definition[name]
     }
     this.signals = indexSchemas('signal', definition.signals)
@@ -219,16 +302,21 @@ export class SessionType<T extends Types = Types> {
 
   #checkVersion(): void {
     const { stateVersion, migrate } = this
-    if (stateVersion !== stateVersion >>> 0) throw new TypeError(`stateVersion must be an integer from 0 to 4294967295, not ${stateVersion}`)
-    if (migrate !== undefined && (typeof migrate !== 'function' || stateVersion === 0)) throw new TypeError('migrate must be a function, and needs a stateVersion of at least 1')
+    if (stateVersion !== stateVersion >>> 0)
+      throw new TypeError(`stateVersion must be an integer from 0 to 4294967295, not ${stateVersion}`)
+    if (migrate !== undefined && (typeof migrate !== 'function' || stateVersion === 0))
+      throw new TypeError('migrate must be a function, and needs a stateVersion of at least 1')
   }
 
   #checkLiveCode(): void {
     const { memory, saveMemory, freeMemory, tick } = this
     if (memory !== undefined && typeof memory !== 'function') throw new TypeError('memory is not a function')
-    if (saveMemory !== undefined && (typeof saveMemory !== 'function' || !memory)) throw new TypeError('saveMemory must be a function, and needs memory')
-    if (freeMemory !== undefined && (typeof freeMemory !== 'function' || !memory)) throw new TypeError('freeMemory must be a function, and needs memory')
-    if (tick !== undefined && !(tick.hz > 0 && tick.hz <= 120 && typeof tick.run === 'function')) throw new TypeError('tick needs a function run, and hz of up to 120')
+    if (saveMemory !== undefined && (typeof saveMemory !== 'function' || !memory))
+      throw new TypeError('saveMemory must be a function, and needs memory')
+    if (freeMemory !== undefined && (typeof freeMemory !== 'function' || !memory))
+      throw new TypeError('freeMemory must be a function, and needs memory')
+    if (tick !== undefined && !(tick.hz > 0 && tick.hz <= 120 && typeof tick.run === 'function'))
+      throw new TypeError('tick needs a function run, and hz of up to 120')
     for (const name of this.signalHandlers.keys()) {
       const schema = this.signals.get(name)
       if (!schema) throw new TypeError(`onSignal has "${name}": add it to signals`)
@@ -238,27 +326,35 @@ export class SessionType<T extends Types = Types> {
 
   #checkNames(): void {
     for (const name of [...this.calls.keys(), ...this.queries.keys()]) {
-      if (/^(kv|baton)\./.test(name)) throw new TypeError(`rename "${name}": methods that begin with kv. or baton. are Baton's own`)
+      if (/^(kv|baton)\./.test(name))
+        throw new TypeError(`rename "${name}": methods that begin with kv. or baton. are Baton's own`)
     }
     for (const name of this.queries.keys()) {
       if (this.calls.has(name)) throw new TypeError(`"${name}" is both a call and a query: rename one of them`)
     }
     for (const name of this.inputs.keys()) {
-      if (!this.alarms.has(name) && !this.tasks.has(name)) throw new TypeError(`inputs has "${name}", which is neither an alarm nor a task`)
+      if (!this.alarms.has(name) && !this.tasks.has(name))
+        throw new TypeError(`inputs has "${name}", which is neither an alarm nor a task`)
     }
   }
 }
 
 // The members of Tx and TaskContext.
-const reservedNames = new Set(('state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
-  'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call').split(' '))
+const reservedNames = new Set(
+  (
+    'state session identity member sender traceparent signal task fence push to send setAlarm cancelAlarm ' +
+    'memory peekMemory sendSignal members startTask cancelTask expel close key attempt idempotencyKey resume emit checkpoint output call'
+  ).split(' '),
+)
 
 function indexCollections(collections: Record<string, Collection> = {}): Map<string, Collection> {
   for (const [name, collection] of Object.entries(collections)) {
     checkName('collection', name)
     if (name.length > 60) throw new TypeError(`the name of the collection "${name}" exceeds 60 characters`)
-    if (reservedNames.has(name)) throw new TypeError(`"${name}" is a member of tx or of a task's context: rename the collection`)
-    if (!(collection instanceof Collection)) throw new TypeError(`the collection "${name}" is not a result of list() or map()`)
+    if (reservedNames.has(name))
+      throw new TypeError(`"${name}" is a member of tx or of a task's context: rename the collection`)
+    if (!(collection instanceof Collection))
+      throw new TypeError(`the collection "${name}" is not a result of list() or map()`)
   }
   return new Map(Object.entries(collections))
 }
@@ -274,18 +370,37 @@ function indexHandlers<H>(noun: string, handlers: Record<string, H> = {}): Map<s
 function indexSchemas(noun: string, schemas: Schemas = {}): Map<string, Schema> {
   for (const [name, schema] of Object.entries(schemas)) {
     checkName(noun, name)
-    if (!isSchema(schema)) throw new TypeError(`the ${noun} "${name}" is neither a Standard Schema nor a result of shape()`)
+    if (!isSchema(schema))
+      throw new TypeError(`the ${noun} "${name}" is neither a Standard Schema nor a result of shape()`)
   }
   return new Map(Object.entries(schemas))
 }
 
 /** Declares a type of session. It throws a TypeError for an invalid name, or a default that is not JSON. */
 export function defineSession<
-  S extends object = {}, C extends Record<string, Collection> = {}, Topics extends Schemas = Schemas, Inputs extends Schemas = {},
-  Alarms extends string = never, Tasks extends string = never, Calls = {}, Queries = {}, Signals extends Schemas = {}, Presence = Schema<any>, M = undefined,
->(definition: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Presence, M>): SessionType<{
-  state: S; collections: C; calls: Calls; queries: Queries; topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }; tasks: Tasks
-  signals: Signals; presence: Accepted<Presence>; memory: M
+  S extends object = {},
+  C extends Record<string, Collection> = {},
+  Topics extends Schemas = Schemas,
+  Inputs extends Schemas = {},
+  Alarms extends string = never,
+  Tasks extends string = never,
+  Calls = {},
+  Queries = {},
+  Signals extends Schemas = {},
+  Presence = Schema<any>,
+  M = undefined,
+>(
+  definition: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Presence, M>,
+): SessionType<{
+  state: S
+  collections: C
+  calls: Calls
+  queries: Queries
+  topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }
+  tasks: Tasks
+  signals: Signals
+  presence: Accepted<Presence>
+  memory: M
 }> {
   return new SessionType(definition)
 }

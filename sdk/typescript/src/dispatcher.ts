@@ -9,7 +9,15 @@ import { isLogin, runLogin } from './login.js'
 import type { Lease, Memories } from './memories.js'
 import type { Memory } from './memory.js'
 import type { Outbox } from './outbox.js'
-import { type Failure, type FreeMessage, maxMessageBytes, type Page, type RoomMessage, type RunMessage, type TaskMessage } from './protocol.js'
+import {
+  type Failure,
+  type FreeMessage,
+  maxMessageBytes,
+  type Page,
+  type RoomMessage,
+  type RunMessage,
+  type TaskMessage,
+} from './protocol.js'
 import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
 import type { Logger } from './serve.js'
@@ -41,12 +49,18 @@ export class Dispatcher {
   readonly #pending = new Map<number, (error?: Error, page?: Page) => void>()
 
   /** `onIdle` is called whenever the last active run or task ends. */
-  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly onIdle: () => void) {
+  constructor(
+    private readonly runtime: Runtime,
+    private readonly outbox: Outbox,
+    private readonly onIdle: () => void,
+  ) {
     this.#usage = new Usage(outbox)
     this.rooms = new Rooms(runtime, outbox, this.#usage)
   }
 
-  get idle(): boolean { return this.#active.size === 0 }
+  get idle(): boolean {
+    return this.#active.size === 0
+  }
 
   startRun(run: RunMessage): void {
     const { cache } = this.runtime
@@ -58,15 +72,18 @@ export class Dispatcher {
     if (!state) return this.outbox.send(`{"type":"miss","id":${run.id}}`)
     const cancellation = new Cancellation()
     this.#active.set(run.id, cancellation)
-    if (run.isolate) this.runtime.isolated = this.runtime.isolated.then(() => this.#executeIsolated(run, state, cancellation))
+    if (run.isolate)
+      this.runtime.isolated = this.runtime.isolated.then(() => this.#executeIsolated(run, state, cancellation))
     else if (run.account) this.#usage.measure(run.account, end => this.#execute(run, state, cancellation, end))
     else this.#execute(run, state, cancellation)
   }
 
   startTask(message: TaskMessage): void {
-    const { id } = message, { suspects } = this.runtime
+    const { id } = message,
+      { suspects } = this.runtime
     const [other] = suspects
-    if (message.suspect && other && (message.isolate || other.isolate)) return this.outbox.send(`{"type":"busy","id":${id}}`)
+    if (message.suspect && other && (message.isolate || other.isolate))
+      return this.outbox.send(`{"type":"busy","id":${id}}`)
     const cancellation = new Cancellation()
     this.#active.set(id, cancellation)
     if (!message.suspect) return void this.#attempt(message, cancellation)
@@ -76,9 +93,13 @@ export class Dispatcher {
     void this.#attempt(message, cancellation).then(release)
   }
 
-  startRoom(message: RoomMessage): void { this.rooms.start(message, this.#typeOf(message)) }
+  startRoom(message: RoomMessage): void {
+    this.rooms.start(message, this.#typeOf(message))
+  }
 
-  freeMemory(message: FreeMessage): void { this.runtime.memories.free(message) }
+  freeMemory(message: FreeMessage): void {
+    this.runtime.memories.free(message)
+  }
 
   acknowledge(id: number, failure: Failure | undefined): void {
     this.#settle(id, failure && new AppError(failure.code, failure.message))
@@ -89,7 +110,9 @@ export class Dispatcher {
     this.#settle(id, failure && new AppError(failure.code, failure.message), reply as Page)
   }
 
-  deliverPage(id: number, page: Page): void { this.#settle(id, undefined, page) }
+  deliverPage(id: number, page: Page): void {
+    this.#settle(id, undefined, page)
+  }
 
   cancel(id: number, why: string): void {
     this.rooms.end(id)
@@ -108,15 +131,16 @@ export class Dispatcher {
 
   async #attempt(message: TaskMessage, cancellation: Cancellation): Promise<void> {
     const { id } = message
-    if (message.isolate && !await this.#announceStart(id, cancellation)) return
+    if (message.isolate && !(await this.#announceStart(id, cancellation))) return
     const link: TaskLink = {
-      report: async (type, value) => void await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`),
+      report: async (type, value) => void (await this.#ask(id, `{"type":"${type}","id":${id},"value":${value}}`)),
       call: (name, input) => this.#ask(id, withMember({ type: 'call', id, name }, 'value', input)),
       fetch: this.#fetchFor(id, cancellation),
     }
     await runAttempt(this.#typeOf(message), message, cancellation, link).then(
       reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply ?? null}}`),
-      thrown => this.#fail(message, thrown))
+      thrown => this.#fail(message, thrown),
+    )
   }
 
   // Tells the node that isolated work begins, and returns false if the work is cancelled.
@@ -134,17 +158,32 @@ export class Dispatcher {
       return onEnd?.()
     }
     if ((run.state_version ?? 0) !== type.stateVersion) {
-      this.#fail(run, new Error('this node does not know state versions: upgrade all nodes before you set stateVersion'))
+      this.#fail(
+        run,
+        new Error('this node does not know state versions: upgrade all nodes before you set stateVersion'),
+      )
       return onEnd?.()
     }
     if (isLogin(run)) return void this.#executeLogin(type, run, cancellation).then(onEnd)
-    runHandler(type, run, state, cancellation, this.#fetchFor(run.id, cancellation), outcome => {
-      if (!outcome.ok) this.#fail(run, outcome.thrown)
-      else if (this.#succeed(run, encodeResult(run.id, outcome)) && (outcome.changes.size > 0 || outcome.effects.advance) && run.next) {
-        this.runtime.cache.set(run.session, run.next, applyChanges(state, outcome.changes))
-      }
-      onEnd?.()
-    }, type.memory && run.kind !== 'query' ? this.#leaseMemory(type, run) : undefined)
+    runHandler(
+      type,
+      run,
+      state,
+      cancellation,
+      this.#fetchFor(run.id, cancellation),
+      outcome => {
+        if (!outcome.ok) this.#fail(run, outcome.thrown)
+        else if (
+          this.#succeed(run, encodeResult(run.id, outcome)) &&
+          (outcome.changes.size > 0 || outcome.effects.advance) &&
+          run.next
+        ) {
+          this.runtime.cache.set(run.session, run.next, applyChanges(state, outcome.changes))
+        }
+        onEnd?.()
+      },
+      type.memory && run.kind !== 'query' ? this.#leaseMemory(type, run) : undefined,
+    )
   }
 
   #leaseMemory(type: SessionType, run: RunMessage): Memory {
@@ -157,13 +196,14 @@ export class Dispatcher {
     const { id } = run
     return runLogin(type, run, cancellation, this.#fetchFor(id, cancellation)).then(
       reply => this.#succeed(run, JSON.stringify(reply ? { type: 'result', id, reply } : { type: 'miss', id })),
-      thrown => this.#fail(run, thrown))
+      thrown => this.#fail(run, thrown),
+    )
   }
 
   // If the process dies, the node blames the run that has started and has no result. So both messages are
   // written before the next isolated run begins.
   async #executeIsolated(run: RunMessage, state: State, cancellation: Cancellation): Promise<void> {
-    if (!await this.#announceStart(run.id, cancellation)) return
+    if (!(await this.#announceStart(run.id, cancellation))) return
     await new Promise<void>(resolve => {
       cancellation.signal.addEventListener('abort', () => resolve())
       this.#execute(run, state, cancellation, resolve)
@@ -208,14 +248,17 @@ export class Dispatcher {
   #fetchFor(id: number, cancellation: Cancellation): Fetch {
     return (selection, edits, isLoad) => {
       if (cancellation.cancelled) throw cancellation.signal.reason
-      return this.#ask(id, `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${isLoad ? ',"load":true' : ''}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`)
+      return this.#ask(
+        id,
+        `{"type":"read","id":${id},"select":${JSON.stringify(selection)}${isLoad ? ',"load":true' : ''}${edits.length > 0 ? `,"edits":[${edits}]` : ''}}`,
+      )
     }
   }
 
   // Sends a message, and waits for the node's ack or page.
   #ask(id: number, message: string): Promise<Page> {
     return new Promise((resolve, reject) => {
-      this.#pending.set(id, (error, page = {}) => error ? reject(error) : resolve(page))
+      this.#pending.set(id, (error, page = {}) => (error ? reject(error) : resolve(page)))
       this.outbox.send(message)
     })
   }

@@ -17,7 +17,9 @@ export class Edits {
   #pendingReads = 0
   #ended = false
 
-  constructor(fetch: Fetch) { this.#fetch = fetch }
+  constructor(fetch: Fetch) {
+    this.#fetch = fetch
+  }
 
   add(text: string): void {
     if ((this.#bytes += Buffer.byteLength(text)) > maxEditBytes) throw new RangeError('a handler writes at most 3 MiB')
@@ -28,19 +30,24 @@ export class Edits {
   read<T>(selection: Selection, convert: (page: Page) => T): Promise<T> {
     const seen = this.#sent + this.#unsent.length
     this.#pendingReads++
-    const result = Promise.resolve(this.#lastRead).then(() => {
-      if (this.#ended) throw runHasEnded(new Error('a collection was read after its handler had returned: await the read'))
-      const edits = this.#unsent.splice(0, seen - this.#sent)
-      this.#sent = seen
-      return this.#fetch(selection, edits)
-    }).finally(() => this.#pendingReads--).then(convert)
+    const result = Promise.resolve(this.#lastRead)
+      .then(() => {
+        if (this.#ended)
+          throw runHasEnded(new Error('a collection was read after its handler had returned: await the read'))
+        const edits = this.#unsent.splice(0, seen - this.#sent)
+        this.#sent = seen
+        return this.#fetch(selection, edits)
+      })
+      .finally(() => this.#pendingReads--)
+      .then(convert)
     this.#lastRead = result.catch(() => {}) // also keeps a read that nobody awaits from ending the process
     return result
   }
 
   /** Throws if a read is under way. The handler's changes may then rest on a promise in place of a value. */
   checkAwaited(): void {
-    if (this.#pendingReads > 0) throw new Error('the handler has returned before a read of a collection had ended: await the read')
+    if (this.#pendingReads > 0)
+      throw new Error('the handler has returned before a read of a collection had ended: await the read')
   }
 
   /** Ends the run, and returns the edits for its result. */

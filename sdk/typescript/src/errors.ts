@@ -9,7 +9,11 @@ export class AppError extends Error {
   override name = 'AppError'
   readonly permanent: boolean
 
-  constructor(readonly code: string, message = '', options?: { permanent?: boolean; cause?: unknown }) {
+  constructor(
+    readonly code: string,
+    message = '',
+    options?: { permanent?: boolean; cause?: unknown },
+  ) {
     super(message, options)
     checkName('error code', code)
     this.permanent = options?.permanent ?? false
@@ -26,7 +30,8 @@ const maxMessageLength = 1000
 /** Converts a thrown value for the node. The stack, the cause and other properties stay in the app. */
 export function toFailure(thrown: unknown): Failure {
   const text = thrown instanceof Error ? thrown.message : thrown
-  const message = typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
+  const message =
+    typeof text === 'string' ? text.slice(0, maxMessageLength) : 'the handler threw a value that is not an Error'
   const failure: Failure = { code: thrown instanceof AppError ? thrown.code : 'handler_error', message }
   if (thrown instanceof PermanentError || (thrown instanceof AppError && thrown.permanent)) failure.permanent = true
   return failure

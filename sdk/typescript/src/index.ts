@@ -1,6 +1,31 @@
 export { list, map } from './collections.js'
-export type { Collection, ListPage, ListReader, ListWriter, MapPage, MapReader, MapWriter, Range, Readers, Span } from './collections.js'
-export type { AlarmOptions, Caller, FailedWork, Fence, Live, Member, NewSession, Recipient, TaskContext, TaskOutcome, TaskProgress, Tx, View } from './context.js'
+export type {
+  Collection,
+  ListPage,
+  ListReader,
+  ListWriter,
+  MapPage,
+  MapReader,
+  MapWriter,
+  Range,
+  Readers,
+  Span,
+} from './collections.js'
+export type {
+  AlarmOptions,
+  Caller,
+  FailedWork,
+  Fence,
+  Live,
+  Member,
+  NewSession,
+  Recipient,
+  TaskContext,
+  TaskOutcome,
+  TaskProgress,
+  Tx,
+  View,
+} from './context.js'
 export { call, defineSession, query, task } from './define.js'
 export type { SessionType } from './define.js'
 export { AppError, PermanentError } from './errors.js'

@@ -6,16 +6,23 @@ const maxDepth = 1000
  * would come back as it is. That holds for null, booleans, strings, finite numbers, and arrays and plain objects of those, up
  * to 1,000 levels deep. A property that is undefined is left out.
  */
-export function encode(value: unknown, subject: string): string | undefined { return encodeChecked(value, subject, true) }
+export function encode(value: unknown, subject: string): string | undefined {
+  return encodeChecked(value, subject, true)
+}
 
 /** Is `encode` for a value that only goes out to clients. It also takes objects without a prototype. */
-export function encodeForClients(value: unknown, subject: string): string | undefined { return encodeChecked(value, subject, false) }
+export function encodeForClients(value: unknown, subject: string): string | undefined {
+  return encodeChecked(value, subject, false)
+}
 
 function encodeChecked(value: unknown, subject: string, isStored: boolean): string | undefined {
   if (value === undefined) return undefined
   hasNegativeZero = false
   const loss = findLoss(value, 0, isStored)
-  if (loss) throw new TypeError(`${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`)
+  if (loss)
+    throw new TypeError(
+      `${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`,
+    )
   return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
 }
 
@@ -48,14 +55,19 @@ const bareObject = 'an object without a prototype; use a collection of the kind 
 const tooDeep = `it is circular, or nested more than ${maxDepth} levels deep`
 
 /** A part of a value that JSON would change. `what` is empty if the value is too deep. */
-interface Loss { what: string; path: string }
+interface Loss {
+  what: string
+  path: string
+}
 
 function findLoss(value: unknown, depth: number, isStored: boolean): Loss | undefined {
   if (value === 0 && 1 / value < 0) hasNegativeZero = true
-  if (typeof value === 'string' || typeof value === 'boolean' || value === null || Number.isFinite(value)) return undefined
+  if (typeof value === 'string' || typeof value === 'boolean' || value === null || Number.isFinite(value))
+    return undefined
   if (typeof value !== 'object' || !isPlain(value)) return { what: describe(value), path: '' }
   if (depth === maxDepth) return { what: '', path: '' }
-  if (typeof (value as { toJSON?: unknown }).toJSON === 'function') return { what: 'a method toJSON; use its result', path: '' }
+  if (typeof (value as { toJSON?: unknown }).toJSON === 'function')
+    return { what: 'a method toJSON; use its result', path: '' }
   if (isStored && Object.getPrototypeOf(value) === null) return { what: bareObject, path: '' }
   if (hasSymbolKey(value)) return { what: 'a property whose key is a symbol; use a string', path: '' }
   if (Array.isArray(value)) {
@@ -63,10 +75,13 @@ function findLoss(value: unknown, depth: number, isStored: boolean): Loss | unde
       const loss = findLoss(value[i], depth + 1, isStored)
       if (loss) return { ...loss, path: `[${i}]${loss.path}` }
     }
-    return Object.values(value).length > value.length ? { what: 'an array with named properties; copy it with [...array]', path: '' } : undefined
+    return Object.values(value).length > value.length
+      ? { what: 'an array with named properties; copy it with [...array]', path: '' }
+      : undefined
   }
   for (const key in value) {
-    const property = (value as Record<string, unknown>)[key], loss = property === undefined ? undefined : findLoss(property, depth + 1, isStored)
+    const property = (value as Record<string, unknown>)[key],
+      loss = property === undefined ? undefined : findLoss(property, depth + 1, isStored)
     if (loss) return { ...loss, path: `.${key}${loss.path}` }
   }
 }
@@ -75,7 +90,11 @@ function findLoss(value: unknown, depth: number, isStored: boolean): Loss | unde
 function isPlain(value: object): boolean {
   const prototype = Object.getPrototypeOf(value)
   if (Array.isArray(value)) return Array.isArray(prototype)
-  return prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'hasOwnProperty')
+  return (
+    prototype === Object.prototype ||
+    prototype === null ||
+    (Object.getPrototypeOf(prototype) === null && Object.hasOwn(prototype, 'hasOwnProperty'))
+  )
 }
 
 function hasSymbolKey(value: object): boolean {
@@ -87,9 +106,14 @@ function describe(value: unknown): string {
   if (typeof value === 'number' || value === undefined) return String(value)
   if (typeof value !== 'object') return typeof value === 'bigint' ? 'a BigInt' : `a ${typeof value}`
   const name = value!.constructor?.name || 'class'
-  const advice = value instanceof Date ? 'its getTime() or toISOString()'
-    : ArrayBuffer.isView(value) || value instanceof ArrayBuffer ? 'base64, or a collection of bytes: see list.ofBytes()'
-    : value instanceof Promise ? 'await' : 'a plain object or an array'
+  const advice =
+    value instanceof Date
+      ? 'its getTime() or toISOString()'
+      : ArrayBuffer.isView(value) || value instanceof ArrayBuffer
+        ? 'base64, or a collection of bytes: see list.ofBytes()'
+        : value instanceof Promise
+          ? 'await'
+          : 'a plain object or an array'
   return `${/^[AEIO]/.test(name) ? 'an' : 'a'} ${name}; use ${advice}`
 }
 

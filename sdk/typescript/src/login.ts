@@ -53,39 +53,60 @@ export interface LoginHooks<S, C> {
 }
 
 /** Returns the hooks of a definition. It throws a TypeError if they are invalid. */
-export function loginHooksOf({ authorize, authorizeOpen, collections = {} }: Record<string, any>): LoginHooks<any, any> {
+export function loginHooksOf({
+  authorize,
+  authorizeOpen,
+  collections = {},
+}: Record<string, any>): LoginHooks<any, any> {
   for (const [name, hook] of Object.entries({ authorize, authorizeOpen })) {
     if (hook !== undefined && typeof hook !== 'function') throw new TypeError(`${name} is not a function`)
   }
-  if (authorizeOpen && !authorize) throw new TypeError('authorizeOpen needs authorize, which admits the user to the new session')
+  if (authorizeOpen && !authorize)
+    throw new TypeError('authorizeOpen needs authorize, which admits the user to the new session')
   const taken = authorize && ['id', 'user', 'opener'].find(name => name in collections)
   if (taken) throw new TypeError(`"${taken}" is a member of the argument of authorize: rename the collection`)
   return { authorize, authorizeOpen }
 }
 
-export function isLogin(run: RunMessage): boolean { return run.kind === 'authorize' || run.kind === 'authorize_open' }
+export function isLogin(run: RunMessage): boolean {
+  return run.kind === 'authorize' || run.kind === 'authorize_open'
+}
 
 /**
  * Runs `authorize` or `authorizeOpen`, and resolves to the reply. The node sends the state only to a hook that reads it:
  * runLogin resolves to undefined if the hook has tried that, and `run` has none.
  */
-export async function runLogin(type: SessionType, run: RunMessage, cancellation: Cancellation, fetch: Fetch): Promise<object | undefined> {
-  const applicant = { id: run.session, user: run.identity!, claims: parseExactly(run.claims ?? '{}'), signal: cancellation.signal }
+export async function runLogin(
+  type: SessionType,
+  run: RunMessage,
+  cancellation: Cancellation,
+  fetch: Fetch,
+): Promise<object | undefined> {
+  const applicant = {
+    id: run.session,
+    user: run.identity!,
+    claims: parseExactly(run.claims ?? '{}'),
+    signal: cancellation.signal,
+  }
   if (run.kind === 'authorize_open') return openReply(await type.logins.authorizeOpen?.(applicant))
 
-  let state: object | undefined, lacksState = false
-  const reads = new Edits(fetch), login = {
-    ...applicant,
-    opener: run.opener ?? '',
-    get state() {
-      if (lacksState ||= !run.state) throw new Error('authorize runs again with the state')
-      return state ??= type.shape.createObject(new Draft(toState(run.state!)))
-    },
-  }
+  let state: object | undefined,
+    lacksState = false
+  const reads = new Edits(fetch),
+    login = {
+      ...applicant,
+      opener: run.opener ?? '',
+      get state() {
+        if ((lacksState ||= !run.state)) throw new Error('authorize runs again with the state')
+        return (state ??= type.shape.createObject(new Draft(toState(run.state!))))
+      },
+    }
   // A collection with the name claims takes the place of the token's claims.
   if ('claims' in type.collections) delete (login as { claims?: Claims }).claims
   addCollections(login, type.collections, {
-    edit() { throw new TypeError('authorize cannot change the session') },
+    edit() {
+      throw new TypeError('authorize cannot change the session')
+    },
     read: (selection, convert) => reads.read(selection, convert),
   })
   try {
@@ -109,5 +130,7 @@ function openReply(answer: unknown): object {
   const ttl = answer === true ? 3600 : (answer as { ttlSeconds?: unknown }).ttlSeconds
   if (ttl === 'never') return { forever: true }
   if (typeof ttl === 'number' && ttl >= 1 && ttl <= 90 * 86400) return { ttl_ms: ttl * 1000 }
-  throw new TypeError(`authorizeOpen must return true, false, or { ttlSeconds } with 1 to 90 days or 'never', not ${JSON.stringify(answer)}`)
+  throw new TypeError(
+    `authorizeOpen must return true, false, or { ttlSeconds } with 1 to 90 days or 'never', not ${JSON.stringify(answer)}`,
+  )
 }

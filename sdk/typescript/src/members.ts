@@ -9,7 +9,13 @@ export function memberOf(id: string): Member {
 
 /** Returns the id of a recipient's member or tab. It throws a TypeError for anything else, which must never reach all members. */
 export function recipientId(recipient: Recipient): string {
-  const id = typeof recipient === 'string' ? recipient : 'id' in Object(recipient) ? (recipient as Member).id : (recipient as { tab: string } | undefined)?.tab
-  if (typeof id !== 'string' || id === '') throw new TypeError(`invalid recipient ${JSON.stringify(recipient)}: pass a member, { tab }, or the id of either`)
+  const id =
+    typeof recipient === 'string'
+      ? recipient
+      : 'id' in Object(recipient)
+        ? (recipient as Member).id
+        : (recipient as { tab: string } | undefined)?.tab
+  if (typeof id !== 'string' || id === '')
+    throw new TypeError(`invalid recipient ${JSON.stringify(recipient)}: pass a member, { tab }, or the id of either`)
   return id
 }

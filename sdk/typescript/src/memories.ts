@@ -10,7 +10,10 @@ const maxUnreportedLosses = 256
 
 const lossReasons = { ended: undefined, released: 'owner_lost', replaced: 'replaced' } as const
 
-interface Work { session: string; epoch?: string }
+interface Work {
+  session: string
+  epoch?: string
+}
 
 interface Entry {
   readonly key: string
@@ -25,7 +28,10 @@ interface Entry {
 }
 
 /** A memory that stays until `release` is called. */
-export interface Lease { readonly memory: Memory; release(): void }
+export interface Lease {
+  readonly memory: Memory
+  release(): void
+}
 
 /** Holds the memories of all sessions within a number of bytes. It drops those without a user, least recently used first. */
 export class Memories {
@@ -35,7 +41,10 @@ export class Memories {
   readonly #losses: { session: string; reason: LossReason }[] = []
   #bytes = 0
 
-  constructor(readonly maxBytes: number, private readonly log: Logger) {}
+  constructor(
+    readonly maxBytes: number,
+    private readonly log: Logger,
+  ) {}
 
   /** Returns the memory for a run. Each owner of a session has its own, so that a former owner cannot disturb the present one. */
   lease(type: SessionType, work: Work, link: object): Lease {
@@ -92,7 +101,8 @@ export class Memories {
   }
 
   #use(type: SessionType, work: Work, link: object): Entry {
-    const key = keyOf(work), orphan = this.#orphans.get(work.session)
+    const key = keyOf(work),
+      orphan = this.#orphans.get(work.session)
     if (orphan && orphan.key !== key) this.#drop(orphan, 'owner_lost')
     this.#orphans.delete(work.session)
     const entry = this.#all.get(key) ?? this.#newEntry(type, key, work.session, link)
@@ -113,8 +123,10 @@ export class Memories {
         this.#bytes += bytes
         const half = this.maxBytes / 2
         if (memory.bytes <= half || memory.bytes - bytes > half) return
-        this.log.error(`baton: warning: the memory of ${name} has more than half of the ${this.maxBytes} bytes that memoryBytes allows. ` +
-          'Beyond that limit it cannot be built again: raise memoryBytes, or keep less in the memory')
+        this.log.error(
+          `baton: warning: the memory of ${name} has more than half of the ${this.maxBytes} bytes that memoryBytes allows. ` +
+            'Beyond that limit it cannot be built again: raise memoryBytes, or keep less in the memory',
+        )
       },
       lost: reason => this.#recordLoss(session, reason),
       free: value => callFreeMemory(type, value, logFailure),
@@ -123,7 +135,9 @@ export class Memories {
   }
 
   #recordLoss(session: string, reason: LossReason): void {
-    this.log.error(`baton: the memory of ${JSON.stringify(session)} has lost the changes since its last save (${reason})`)
+    this.log.error(
+      `baton: the memory of ${JSON.stringify(session)} has lost the changes since its last save (${reason})`,
+    )
     // A node that replaces an app counts that loss itself.
     if (reason !== 'replaced' && this.#losses.length < maxUnreportedLosses) this.#losses.push({ session, reason })
   }
@@ -150,7 +164,9 @@ export class Memories {
   }
 }
 
-function keyOf({ session, epoch }: Work): string { return `${epoch} ${session}` }
+function keyOf({ session, epoch }: Work): string {
+  return `${epoch} ${session}`
+}
 
 /** Calls the hook `freeMemory` of a type, if it has one. */
 export function callFreeMemory(type: SessionType, value: unknown, onError: (thrown: unknown) => void): void {

@@ -37,9 +37,14 @@ export class MemoryRun {
   #lastRead: Promise<unknown> = Promise.resolve()
 
   constructor(
-    private readonly type: SessionType, private readonly run: RunMessage, private readonly base: State,
-    private readonly cancellation: Cancellation, private readonly fetch: Fetch, private readonly memory: Memory,
-    private readonly attempt: Attempt, private readonly finish: (outcome: Outcome) => void,
+    private readonly type: SessionType,
+    private readonly run: RunMessage,
+    private readonly base: State,
+    private readonly cancellation: Cancellation,
+    private readonly fetch: Fetch,
+    private readonly memory: Memory,
+    private readonly attempt: Attempt,
+    private readonly finish: (outcome: Outcome) => void,
   ) {}
 
   start(): void {
@@ -52,13 +57,19 @@ export class MemoryRun {
     else this.#attemptAfterBuild(this.fetch)
   }
 
-  get #handlerName(): string { return `${this.run.kind} ${this.run.name}` }
+  get #handlerName(): string {
+    return `${this.run.kind} ${this.run.name}`
+  }
 
   // A build that has failed fails only a handler that uses the memory.
   #attemptAfterBuild(fetch: Fetch): void {
     if (this.cancellation.cancelled) return this.finish({ ok: false, thrown: this.cancellation.signal.reason })
     if (this.#failure && this.run.kind === 'load') return this.finish({ ok: false, thrown: this.#failure.thrown })
-    this.attempt(fetch, outcome => this.#end(outcome), this.#accessBy(() => this.#builtValue()))
+    this.attempt(
+      fetch,
+      outcome => this.#end(outcome),
+      this.#accessBy(() => this.#builtValue()),
+    )
   }
 
   #attemptWithoutMemory(): void {
@@ -80,16 +91,26 @@ export class MemoryRun {
       if (mustRepeat) throw repeatError()
       return this.#fetchInTurn(selection, edits)
     }
-    const end = (outcome: Outcome) => mustRepeat ? this.#attemptAfterBuild(this.fetch) : this.#end(outcome)
-    this.attempt((selection, edits) => lastRead = read(selection, edits), outcome => {
-      if (this.#building || lastRead) void Promise.allSettled([this.#building, lastRead]).then(() => end(outcome))
-      else end(outcome)
-    }, this.#accessBy(peek))
+    const end = (outcome: Outcome) => (mustRepeat ? this.#attemptAfterBuild(this.fetch) : this.#end(outcome))
+    this.attempt(
+      (selection, edits) => (lastRead = read(selection, edits)),
+      outcome => {
+        if (this.#building || lastRead) void Promise.allSettled([this.#building, lastRead]).then(() => end(outcome))
+        else end(outcome)
+      },
+      this.#accessBy(peek),
+    )
   }
 
   #accessBy(peek: () => unknown): MemoryAccess {
     const needsSave = () => this.#loan?.isChanged === true && !this.memory.hasRoom
-    return { peek, change: () => this.#loan!.change(), get needsSave() { return needsSave() } }
+    return {
+      peek,
+      change: () => this.#loan!.change(),
+      get needsSave() {
+        return needsSave()
+      },
+    }
   }
 
   #builtValue(): unknown {
@@ -113,13 +134,16 @@ export class MemoryRun {
   /** Begins the build, unless it has begun before. It ends by setting `#loan` or `#failure`. */
   #build(): void {
     if (this.#loan || this.#failure || this.#building) return
-    const { type, run, base, cancellation, memory } = this, { keeper } = memory
+    const { type, run, base, cancellation, memory } = this,
+      { keeper } = memory
     let length = lengthOf(base.values())
     const reads = new Edits(async selection => {
       const page = await this.#fetchInTurn(selection, [], true)
       length += JSON.stringify(page).length
       if (estimateBytes(length) <= keeper.maxBytes) return page
-      throw new RangeError(`the memory cannot be built within the ${keeper.maxBytes} bytes of memoryBytes: raise that limit, or delete items in a handler that does not use the memory`)
+      throw new RangeError(
+        `the memory cannot be built within the ${keeper.maxBytes} bytes of memoryBytes: raise that limit, or delete items in a handler that does not use the memory`,
+      )
     })
     const fail = (thrown: unknown) => {
       reads.end()
@@ -127,7 +151,8 @@ export class MemoryRun {
     }
     const keep = (value: unknown) => {
       reads.end()
-      if (cancellation.cancelled) { // another run may have begun
+      if (cancellation.cancelled) {
+        // another run may have begun
         keeper.free(value)
         return fail(cancellation.signal.reason)
       }
@@ -135,8 +160,11 @@ export class MemoryRun {
       this.#loan = memory.lend(run)
     }
     try {
-      const value = type.memory!(new Transaction(type, { ...run, kind: 'query', member: undefined }, new Draft(base), {}, cancellation, reads))
-      if (typeof (value as PromiseLike<unknown> | undefined)?.then === 'function') this.#building = Promise.resolve(value).then(keep, fail)
+      const value = type.memory!(
+        new Transaction(type, { ...run, kind: 'query', member: undefined }, new Draft(base), {}, cancellation, reads),
+      )
+      if (typeof (value as PromiseLike<unknown> | undefined)?.then === 'function')
+        this.#building = Promise.resolve(value).then(keep, fail)
       else keep(value)
     } catch (thrown) {
       fail(thrown)
@@ -151,7 +179,9 @@ export class MemoryRun {
   }
 }
 
-function repeatError(): Error { return runHasEnded(new Error('the memory is being built; the handler runs again afterwards')) }
+function repeatError(): Error {
+  return runHasEnded(new Error('the memory is being built; the handler runs again afterwards'))
+}
 
 function lengthOf(texts: Iterable<string | undefined>): number {
   let length = 0
@@ -161,5 +191,7 @@ function lengthOf(texts: Iterable<string | undefined>): number {
 
 /** Returns the length of the JSON that a result adds to the state and the collections. */
 function growthOf(base: State, { changes, effects }: Success): number {
-  return lengthOf(effects.edits ?? []) + lengthOf(changes.values()) - lengthOf([...changes.keys()].map(key => base.get(key)))
+  return (
+    lengthOf(effects.edits ?? []) + lengthOf(changes.values()) - lengthOf([...changes.keys()].map(key => base.get(key)))
+  )
 }

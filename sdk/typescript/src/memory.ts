@@ -8,7 +8,9 @@ const bytesPerCharacter = 4
 export const minBytes = 64 << 10
 
 /** Estimates the size of a memory from the length of the JSON from which it is built. */
-export function estimateBytes(sourceLength: number): number { return minBytes + bytesPerCharacter * sourceLength }
+export function estimateBytes(sourceLength: number): number {
+  return minBytes + bytesPerCharacter * sourceLength
+}
 
 /** Why a memory was dropped before its changes were saved; see docs/reference/rooms.md. */
 export type LossReason = 'handler_failed' | 'not_committed' | 'state_changed' | 'owner_lost' | 'replaced'
@@ -54,15 +56,23 @@ export class Memory {
   constructor(readonly keeper: Keeper) {}
 
   /** Reports whether there is a value. It may include changes whose commit is pending. */
-  get isBuilt(): boolean { return this.#isBuilt }
+  get isBuilt(): boolean {
+    return this.#isBuilt
+  }
 
   /** Reports whether a room runs on the value, and will save it when it stops. */
-  get hasRoom(): boolean { return this.#room !== undefined && !this.#isRoomStopping }
+  get hasRoom(): boolean {
+    return this.#room !== undefined && !this.#isRoomStopping
+  }
 
   /** Reports whether the room may run its ticks and signal handlers. */
-  get isReadyForRoom(): boolean { return this.#isBuilt && this.#isExclusive }
+  get isReadyForRoom(): boolean {
+    return this.#isBuilt && this.#isExclusive
+  }
 
-  isValidFor(version: string): boolean { return this.#versions.includes(version) }
+  isValidFor(version: string): boolean {
+    return this.#versions.includes(version)
+  }
 
   attachRoom(room: object): void {
     this.#room = room
@@ -88,7 +98,8 @@ export class Memory {
     if (!this.#isBuilt) return
     if (run.request !== undefined && run.request === this.#presumed) return this.discard('not_committed')
     if (!this.isValidFor(run.version)) {
-      if (this.#versions.length === 0 || this.#formerVersions.includes(run.version)) return this.discard('not_committed')
+      if (this.#versions.length === 0 || this.#formerVersions.includes(run.version))
+        return this.discard('not_committed')
       if (!leadsState || !this.#isExclusive) return this.discard('state_changed')
       if (run.request !== undefined && run.request === this.#unconfirmed) return this.discard('not_committed')
       this.#presumed = this.#unconfirmed ?? this.#presumed
@@ -132,7 +143,8 @@ export class Memory {
 
   /** Lends the value to a run for whose version it is valid. */
   lend(run: RunMessage): Loan {
-    const generation = this.#generation, value = this.use()
+    const generation = this.#generation,
+      value = this.use()
     const loan: Loan = {
       value,
       isChanged: false,
@@ -144,11 +156,16 @@ export class Memory {
         }
         loan.isChanged = true
       },
-      fail: reason => { if (generation === this.#generation && loan.isChanged) this.discard(reason) },
+      fail: reason => {
+        if (generation === this.#generation && loan.isChanged) this.discard(reason)
+      },
       succeed: writtenLength => {
-        if (generation !== this.#generation || !loan.isChanged && !this.isValidFor(run.version)) return
+        if (generation !== this.#generation || (!loan.isChanged && !this.isValidFor(run.version))) return
         // The node takes the next version only from a run that has changed something.
-        this.#versions = [...this.#versions.filter((version, i, all) => version === run.version || i > all.length - maxVersions), run.next ?? run.version]
+        this.#versions = [
+          ...this.#versions.filter((version, i, all) => version === run.version || i > all.length - maxVersions),
+          run.next ?? run.version,
+        ]
         if (loan.isChanged) this.#grow(bytesPerCharacter * writtenLength)
       },
     }

@@ -6,15 +6,26 @@ import { encode, withMember } from './json.js'
  * Returns the result of `tx.send`. Its functions pass each message to `add`, as the JSON text that `result` carries. If the
  * receiver's type is known, they throw a TypeError for a call that it lacks.
  */
-export function messagesTo(type: SessionType | undefined, to: string, options: SendOptions | undefined, add: (text: string) => void): object {
+export function messagesTo(
+  type: SessionType | undefined,
+  to: string,
+  options: SendOptions | undefined,
+  add: (text: string) => void,
+): object {
   if (typeof to !== 'string' || to === '') throw new TypeError("send needs the receiver's id, such as lobby:main")
   const open = options?.open ? encodeOpen(options.open === true ? {} : options.open) : undefined
-  return new Proxy({}, {
-    get: (_, name) => typeof name === 'symbol' || name === 'then' || name === 'toJSON' ? undefined : (input?: unknown) => {
-      if (type && !type.calls.has(name)) throw new TypeError(`the type of ${to} has no call "${name}"`)
-      add(withMember({ to, name, open }, 'input', encode(input, "the message's input")))
+  return new Proxy(
+    {},
+    {
+      get: (_, name) =>
+        typeof name === 'symbol' || name === 'then' || name === 'toJSON'
+          ? undefined
+          : (input?: unknown) => {
+              if (type && !type.calls.has(name)) throw new TypeError(`the type of ${to} has no call "${name}"`)
+              add(withMember({ to, name, open }, 'input', encode(input, "the message's input")))
+            },
     },
-  })
+  )
 }
 
 function encodeOpen({ ttlSeconds, identity, shared }: NewSession): object {

@@ -27,7 +27,9 @@ export class Outbox {
     else callback?.()
   }
 
-  written(): Promise<void> { return new Promise(resolve => this.flush(() => resolve())) }
+  written(): Promise<void> {
+    return new Promise(resolve => this.flush(() => resolve()))
+  }
 
   readonly #flushScheduled = () => {
     this.#scheduled = false

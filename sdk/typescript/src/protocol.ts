@@ -4,9 +4,19 @@ import type { AccessMark } from './access.js'
 export const subprotocol = 'baton-app.1'
 export const maxMessageBytes = 8 << 20
 
-export interface Failure { code: string; message: string; permanent?: boolean }
+export interface Failure {
+  code: string
+  message: string
+  permanent?: boolean
+}
 
-export interface TaskEntry { name: string; key?: string; attempts?: number; outputs?: number; checkpoint?: unknown }
+export interface TaskEntry {
+  name: string
+  key?: string
+  attempts?: number
+  outputs?: number
+  checkpoint?: unknown
+}
 
 interface Work {
   id: number
@@ -23,11 +33,26 @@ interface Work {
 }
 
 /** Returns undefined for an empty input, so that default parameters apply. A message has null for it. */
-export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown { return work.input ?? (work.null_input ? null : undefined) }
+export function inputOf(work: Pick<Work, 'input' | 'null_input'>): unknown {
+  return work.input ?? (work.null_input ? null : undefined)
+}
 
 export interface RunMessage extends Work {
   type: 'run'
-  kind: 'call' | 'query' | 'alarm' | 'task_result' | 'failure' | 'join' | 'leave' | 'expiry' | 'migrate' | 'load' | 'save' | 'authorize' | 'authorize_open'
+  kind:
+    | 'call'
+    | 'query'
+    | 'alarm'
+    | 'task_result'
+    | 'failure'
+    | 'join'
+    | 'leave'
+    | 'expiry'
+    | 'migrate'
+    | 'load'
+    | 'save'
+    | 'authorize'
+    | 'authorize_open'
   opener?: string
   /** The text of a JSON object. */
   claims?: string
@@ -48,17 +73,56 @@ export interface RunMessage extends Work {
   isolate?: boolean
 }
 
-export interface TaskMessage extends Work { type: 'task'; attempt: number; checkpoint?: unknown; suspect?: boolean; isolate?: boolean }
+export interface TaskMessage extends Work {
+  type: 'task'
+  attempt: number
+  checkpoint?: unknown
+  suspect?: boolean
+  isolate?: boolean
+}
 
-export interface RoomMessage { type: 'room'; id: number; session: string; epoch: string }
+export interface RoomMessage {
+  type: 'room'
+  id: number
+  session: string
+  epoch: string
+}
 
-export interface FreeMessage { type: 'free'; session: string; epoch: string; reason: 'ended' | 'released' | 'replaced' }
+export interface FreeMessage {
+  type: 'free'
+  session: string
+  epoch: string
+  reason: 'ended' | 'released' | 'replaced'
+}
 
-interface RoomMember { id: string; identity: string; tab: string }
-export interface RoomSignal { name: string; value: unknown; from: RoomMember; account?: number }
-export interface RoomUpdate { type: 'update'; id: number; members?: RoomMember[]; version?: string; signals?: RoomSignal[]; mark?: number; stop?: boolean }
+interface RoomMember {
+  id: string
+  identity: string
+  tab: string
+}
+export interface RoomSignal {
+  name: string
+  value: unknown
+  from: RoomMember
+  account?: number
+}
+export interface RoomUpdate {
+  type: 'update'
+  id: number
+  members?: RoomMember[]
+  version?: string
+  signals?: RoomSignal[]
+  mark?: number
+  stop?: boolean
+}
 
-export interface NodesMessage { type: 'nodes'; self: string; cluster?: string; epoch?: string; nodes?: { name: string; url: string }[] }
+export interface NodesMessage {
+  type: 'nodes'
+  self: string
+  cluster?: string
+  epoch?: string
+  nodes?: { name: string; url: string }[]
+}
 
 /** What a message `read` of the app selects. */
 export interface Selection {
@@ -77,8 +141,21 @@ export interface Selection {
   limit?: number
 }
 
-export interface PageItem { number?: number; key?: string; value?: unknown; bytes?: string }
-export interface Page { items?: PageItem[]; more?: boolean; count?: number; last?: number; state?: Record<string, unknown>; access?: AccessMark; ended?: boolean }
+export interface PageItem {
+  number?: number
+  key?: string
+  value?: unknown
+  bytes?: string
+}
+export interface Page {
+  items?: PageItem[]
+  more?: boolean
+  count?: number
+  last?: number
+  state?: Record<string, unknown>
+  access?: AccessMark
+  ended?: boolean
+}
 
 export type NodeMessage =
   | RunMessage
@@ -90,7 +167,7 @@ export type NodeMessage =
   | { type: 'reply'; id: number; reply?: unknown; error?: Failure }
   | { type: 'cancel'; id: number }
   | { type: 'ack'; id: number; error?: Failure }
-  | { type: 'page'; id: number } & Page
+  | ({ type: 'page'; id: number } & Page)
   | { type: 'drained' }
   | { type: 'error'; code: string; message: string }
 

@@ -26,9 +26,14 @@ export interface QueryResult<Data> {
  * outside the component or with useMemo. Without a session, nothing runs.
  */
 export function useQuery<T extends AnyType, Name extends keyof Queries<T> & string>(
-  session: Session<T> | undefined, name: Name, ...[input, { pollMs } = {}]: Arguments<Queries<T>[Name], QueryOptions>
+  session: Session<T> | undefined,
+  name: Name,
+  ...[input, { pollMs } = {}]: Arguments<Queries<T>[Name], QueryOptions>
 ): QueryResult<Reply<Queries<T>[Name]>> {
-  const query = useMemo(() => new FollowedQuery(session as Session | undefined, name, input, pollMs), [session, name, JSON.stringify(input), pollMs])
+  const query = useMemo(
+    () => new FollowedQuery(session as Session | undefined, name, input, pollMs),
+    [session, name, JSON.stringify(input), pollMs],
+  )
   return useSyncExternalStore(query.subscribe, query.read, query.read)
 }
 
@@ -77,25 +82,33 @@ export function useMembership<T extends AnyType>(session: Session<T> | undefined
 }
 
 /** The pause before a query that has failed runs again. It doubles with each failure. */
-const retryMsMin = 1000, retryMsMax = 15_000
+const retryMsMin = 1000,
+  retryMsMax = 15_000
 
 /** The store of one `useQuery`. */
 class FollowedQuery {
   #run: QueryRun | undefined
   #result: QueryResult<any> = { data: undefined, error: undefined, refresh: () => this.#run?.revive() }
 
-  constructor(readonly session: Session | undefined, readonly name: string, readonly input: unknown, readonly pollMs: number | undefined) {}
+  constructor(
+    readonly session: Session | undefined,
+    readonly name: string,
+    readonly input: unknown,
+    readonly pollMs: number | undefined,
+  ) {}
 
   read = () => this.#result
 
   subscribe = (notify: () => void) => {
-    const run = this.#run = this.session && new QueryRun(this.session, this, (value, error) => this.#update(value, error) && notify())
+    const run = (this.#run =
+      this.session && new QueryRun(this.session, this, (value, error) => this.#update(value, error) && notify()))
     return () => run?.stop()
   }
 
   /** Reports whether the result has changed. `value` is undefined if there is no new reply. */
   #update(value: unknown, error: any): boolean {
-    const last = this.#result, isSame = value === undefined || fingerprint(value) === fingerprint(last.data)
+    const last = this.#result,
+      isSame = value === undefined || fingerprint(value) === fingerprint(last.data)
     const data = error?.code === 'logged_out' ? undefined : isSame ? last.data : value
     if (data === last.data && error === last.error) return false
     this.#result = { ...last, data, error }
@@ -143,7 +156,9 @@ class QueryRun {
   }
 
   /** The next query would ask for a new token, and so might undo the revocation. */
-  get #isRevoked(): boolean { return this.#lost?.error?.code === 'revoked' }
+  get #isRevoked(): boolean {
+    return this.#lost?.error?.code === 'revoked'
+  }
 
   #refresh(): void {
     this.#isStale = true
@@ -151,29 +166,37 @@ class QueryRun {
   }
 
   async #run(): Promise<void> {
-    const { signal } = this.#stopped, { name, input, pollMs = Infinity } = this.query
+    const { signal } = this.#stopped,
+      { name, input, pollMs = Infinity } = this.query
     for (let failures = 0; !signal.aborted;) {
       this.#isStale = false
       if (this.#isRevoked) {
         await this.#pause(Infinity)
         continue
       }
-      const { value, lastPush, error }: { value?: unknown; lastPush?: string; error?: any } = await this.session.snapshot(name, input, { signal }).catch(error => ({ error }))
+      const { value, lastPush, error }: { value?: unknown; lastPush?: string; error?: any } = await this.session
+        .snapshot(name, input, { signal })
+        .catch(error => ({ error }))
       if (signal.aborted) return
-      const lost = this.#lost, isAppError = error?.code === 'application_error'
+      const lost = this.#lost,
+        isAppError = error?.code === 'application_error'
       this.show(value, error ?? (lost?.error?.retryable || this.#isRevoked ? lost?.error : undefined))
       if (error?.code === 'revoked') this.#lost = { error }
-      else if (!this.#isFollowing && !this.#isRevoked && (!lost || !error || this.session.state.is === 'live')) void this.#follow(lastPush, isAppError)
+      else if (!this.#isFollowing && !this.#isRevoked && (!lost || !error || this.session.state.is === 'live'))
+        void this.#follow(lastPush, isAppError)
       // After an AppError only a push is a reason to run the query again. After a refusal, the pushes end too.
-      const isTransient = error?.retryable || error && this.#isFollowing && !isAppError
+      const isTransient = error?.retryable || (error && this.#isFollowing && !isAppError)
       failures = isTransient ? failures + 1 : 0
-      await this.#pause(Math.min(pollMs, isTransient ? Math.min(retryMsMin * 2 ** (failures - 1), retryMsMax) : Infinity))
+      await this.#pause(
+        Math.min(pollMs, isTransient ? Math.min(retryMsMin * 2 ** (failures - 1), retryMsMax) : Infinity),
+      )
     }
   }
 
   /** A query that has failed gives no position. With `queriesAgain` it then runs again, because the session may change before the pushes begin. */
   async #follow(after: string | undefined, queriesAgain: boolean): Promise<void> {
-    const { signal } = this.#stopped, lost = this.#lost
+    const { signal } = this.#stopped,
+      lost = this.#lost
     this.#isFollowing = true
     if (performance.now() < this.#followedAt + retryMsMin) await new Promise(resolve => setTimeout(resolve, retryMsMin))
     this.#followedAt = performance.now()

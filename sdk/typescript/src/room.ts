@@ -40,7 +40,12 @@ export class Room {
   #isStopped = false
   #isCutOff = false
 
-  constructor(readonly type: SessionType, readonly session: string, private readonly memory: Memory, private readonly link: RoomLink) {
+  constructor(
+    readonly type: SessionType,
+    readonly session: string,
+    private readonly memory: Memory,
+    private readonly link: RoomLink,
+  ) {
     const room = this
     memory.attachRoom(this)
     this.#live = {
@@ -49,7 +54,9 @@ export class Room {
         if (!room.#isStopped && memory.isBuilt) memory.isUnsaved = true
         return memory.use()
       },
-      get members() { return room.#members },
+      get members() {
+        return room.#members
+      },
       sendSignal: (name: string, value?: unknown) => this.#sendSignal(undefined, name, value),
       to: (recipient: Recipient) => {
         const id = recipientId(recipient)
@@ -99,7 +106,7 @@ export class Room {
 
   /** Reports whether handlers may run. If so, it first passes on the signals that have waited. */
   #isReady(): boolean {
-    if (this.#isStopped || this.type.memory && !this.memory.isReadyForRoom) return false
+    if (this.#isStopped || (this.type.memory && !this.memory.isReadyForRoom)) return false
     for (const signal of this.#waiting.values()) this.#handle(signal)
     this.#waiting.clear()
     return true
@@ -115,12 +122,18 @@ export class Room {
   }
 
   #runHandler({ name, value, from }: RoomSignal): void {
-    this.#guard(`the signal ${name}`, () => this.type.signalHandlers.get(name)?.(this.#live, parse(this.type.signals.get(name), value ?? undefined, name), from))
+    this.#guard(`the signal ${name}`, () =>
+      this.type.signalHandlers.get(name)?.(
+        this.#live,
+        parse(this.type.signals.get(name), value ?? undefined, name),
+        from,
+      ),
+    )
   }
 
   // The memory is built by a run, because only a run sees the state with no commit in between.
   #loadIfNeeded(delayMs: number): void {
-    const isValid = () => !this.type.memory || this.memory.isReadyForRoom && this.memory.isValidFor(this.#version!)
+    const isValid = () => !this.type.memory || (this.memory.isReadyForRoom && this.memory.isValidFor(this.#version!))
     if (this.#loadTimer || this.#isStopped || isValid()) return
     this.#loadTimer = setTimeout(async () => {
       try {
@@ -150,9 +163,13 @@ export class Room {
   #callHandler(name: string, input: unknown): Promise<any> {
     if (!this.type.calls.has(name)) throw new TypeError(`no call "${name}": add its handler to calls`)
     const text = encode(input, 'the input') ?? 'null'
-    const reply = this.#isStopped ? Promise.reject(new AppError('cancelled', 'this app no longer runs the session; nothing was changed'))
-      : this.#calls.size >= maxCalls - 2 ? Promise.reject(new AppError('too_many', `${this.#calls.size} calls wait for their commit; nothing was changed`))
-      : this.link.call('call', name, text)
+    const reply = this.#isStopped
+      ? Promise.reject(new AppError('cancelled', 'this app no longer runs the session; nothing was changed'))
+      : this.#calls.size >= maxCalls - 2
+        ? Promise.reject(
+            new AppError('too_many', `${this.#calls.size} calls wait for their commit; nothing was changed`),
+          )
+        : this.link.call('call', name, text)
     this.#calls.add(reply)
     // This also keeps a reply that nobody awaits from ending the process.
     void reply.catch(error => this.#log(`live.call("${name}")`, error)).then(() => this.#calls.delete(reply))

@@ -20,21 +20,28 @@ interface Hosted {
 export class Rooms {
   readonly #hosted = new Map<number, Hosted>()
 
-  constructor(private readonly runtime: Runtime, private readonly outbox: Outbox, private readonly usage: Usage) {}
+  constructor(
+    private readonly runtime: Runtime,
+    private readonly outbox: Outbox,
+    private readonly usage: Usage,
+  ) {}
 
   start(message: RoomMessage, type: SessionType | undefined): void {
-    const { id, session } = message, { memories, ticker, log } = this.runtime, held = type && memories.leaseForRoom(type, message, this.outbox)
+    const { id, session } = message,
+      { memories, ticker, log } = this.runtime,
+      held = type && memories.leaseForRoom(type, message, this.outbox)
     if (!held) return this.outbox.send(`{"type":"busy","id":${id}}`)
     const calls: Hosted['calls'] = []
     let loggedAt = -Infinity
     const room = new Room(type, session, held.memory, {
       usage: this.usage,
       sendSignals: signals => this.outbox.send(`{"type":"signals","id":${id},"signals":[${signals}]}`),
-      call: (kind, name, input) => new Promise((resolve, reject) => {
-        if (!this.#hosted.has(id)) return reject(lostError())
-        calls.push({ resolve, reject })
-        this.outbox.send(`{"type":"call","id":${id},"kind":"${kind}","name":"${name}","value":${input}}`)
-      }),
+      call: (kind, name, input) =>
+        new Promise((resolve, reject) => {
+          if (!this.#hosted.has(id)) return reject(lostError())
+          calls.push({ resolve, reject })
+          this.outbox.send(`{"type":"call","id":${id},"kind":"${kind}","name":"${name}","value":${input}}`)
+        }),
       logError: (text, thrown) => {
         if (performance.now() - loggedAt < logEveryMs) return
         loggedAt = performance.now()
@@ -42,15 +49,27 @@ export class Rooms {
       },
     })
     const stopTicks = type.tick && ticker.add(type.tick.hz, () => room.tick())
-    this.#hosted.set(id, { room, calls, release() { stopTicks?.(); held.release() } })
+    this.#hosted.set(id, {
+      room,
+      calls,
+      release() {
+        stopTicks?.()
+        held.release()
+      },
+    })
   }
 
   update(update: RoomUpdate): void {
-    const { id } = update, room = this.#hosted.get(id)?.room
+    const { id } = update,
+      room = this.#hosted.get(id)?.room
     if (!room) return
     room.update(update)
     if (update.mark) this.outbox.send(`{"type":"mark","id":${id},"mark":${update.mark}}`)
-    if (update.stop) void room.stop().then(() => this.#finish(id), thrown => this.#finish(id, toFailure(thrown)))
+    if (update.stop)
+      void room.stop().then(
+        () => this.#finish(id),
+        thrown => this.#finish(id, toFailure(thrown)),
+      )
   }
 
   reply(id: number, reply: unknown, error: Failure | undefined): void {
@@ -78,4 +97,6 @@ export class Rooms {
   }
 }
 
-function lostError(): AppError { return new AppError('client_gone', 'this app no longer runs the session; the call has taken effect once or never') }
+function lostError(): AppError {
+  return new AppError('client_gone', 'this app no longer runs the session; the call has taken effect once or never')
+}

@@ -14,7 +14,12 @@ import { Draft, MigrationDraft } from './state.js'
 import { type Effects, Transaction } from './transaction.js'
 
 /** The outcome of a handler that has returned. `reply` is a JSON text. */
-export interface Success { ok: true; reply: string | undefined; changes: Changes; effects: Effects }
+export interface Success {
+  ok: true
+  reply: string | undefined
+  changes: Changes
+  effects: Effects
+}
 
 export type Outcome = Success | { ok: false; thrown: unknown }
 
@@ -25,13 +30,29 @@ const noChanges: Changes = new Map()
  * are synchronous, that happens before runHandler returns, and no promise is created.
  * `memory` is that of the session, if its type has one and the run is no query.
  */
-export function runHandler(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, memory?: Memory): void {
+export function runHandler(
+  type: SessionType,
+  run: RunMessage,
+  base: State,
+  cancellation: Cancellation,
+  fetch: Fetch,
+  finish: (outcome: Outcome) => void,
+  memory?: Memory,
+): void {
   if (!memory || run.kind === 'migrate') return runOnState(type, run, base, cancellation, fetch, finish)
   const attempt: Attempt = (read, end, access) => runOnState(type, run, base, cancellation, read, end, access)
   new MemoryRun(type, run, base, cancellation, fetch, memory, attempt, finish).start()
 }
 
-function runOnState(type: SessionType, run: RunMessage, base: State, cancellation: Cancellation, fetch: Fetch, finish: (outcome: Outcome) => void, memory?: MemoryAccess): void {
+function runOnState(
+  type: SessionType,
+  run: RunMessage,
+  base: State,
+  cancellation: Cancellation,
+  fetch: Fetch,
+  finish: (outcome: Outcome) => void,
+  memory?: MemoryAccess,
+): void {
   const draft = run.kind === 'migrate' ? new MigrationDraft(base) : new Draft(base, run.kind !== 'query')
   const effects: Effects = {}
   const edits = type.collections.size + type.tasks.size > 0 ? new Edits(fetch) : undefined
@@ -44,7 +65,12 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
     let outcome: Success
     try {
       edits?.checkAwaited()
-      outcome = { ok: true, reply: encodeForClients(value, 'the reply'), changes: run.kind === 'query' ? noChanges : draft.collectChanges(), effects }
+      outcome = {
+        ok: true,
+        reply: encodeForClients(value, 'the reply'),
+        changes: run.kind === 'query' ? noChanges : draft.collectChanges(),
+        effects,
+      }
     } catch (thrown) {
       return fail(thrown)
     }
@@ -57,7 +83,10 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
   try {
     const tx = new Transaction(type, run, draft, effects, cancellation, edits, memory)
     value = invoke(type, run, tx)
-    if (memory && type.saveMemory) value = andThen(value, reply => memory.needsSave && !effects.close ? andThen(type.saveMemory!(tx), () => reply) : reply)
+    if (memory && type.saveMemory)
+      value = andThen(value, reply =>
+        memory.needsSave && !effects.close ? andThen(type.saveMemory!(tx), () => reply) : reply,
+      )
   } catch (thrown) {
     return fail(thrown)
   }
@@ -66,31 +95,46 @@ function runOnState(type: SessionType, run: RunMessage, base: State, cancellatio
 }
 
 function invoke(type: SessionType, run: RunMessage, tx: Tx<object>): unknown {
-  const { kind, name, key = '' } = run, { hooks } = type, input = inputOf(run)
+  const { kind, name, key = '' } = run,
+    { hooks } = type,
+    input = inputOf(run)
   const found = <H>(handler: H | undefined): H => {
     if (!handler) throw unknownHandler(run)
     return handler
   }
   if (kind !== 'query' && kind !== 'load' && kind !== 'migrate') type.beforeHandler?.(tx)
   switch (kind) {
-    case 'call': return validateAndCall(found(type.calls.get(name)), tx, input)
-    case 'query': return validateAndCall(found(type.queries.get(name)), tx, input)
-    case 'alarm': return dropReply(found(type.alarms.get(name))(tx, input, { key }))
-    case 'task_result': return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, run.input, run.error)))
-    case 'failure': return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error))))
-    case 'join': return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
-    case 'leave': return dropReply(found(hooks.onLeave)(tx, memberOf(run.member!)))
-    case 'expiry': return dropReply(found(hooks.onExpiry)(tx))
-    case 'migrate': return andThen(type.migrate?.(tx, input as number), result => checkMigrated(tx.state, result))
-    case 'load': return undefined
-    case 'save': return dropReply(type.saveMemory?.(tx))
-    default: throw unknownHandler(run)
+    case 'call':
+      return validateAndCall(found(type.calls.get(name)), tx, input)
+    case 'query':
+      return validateAndCall(found(type.queries.get(name)), tx, input)
+    case 'alarm':
+      return dropReply(found(type.alarms.get(name))(tx, input, { key }))
+    case 'task_result':
+      return dropReply(found(type.tasks.get(name)).options?.done?.(tx, taskOutcome(key, run.input, run.error)))
+    case 'failure':
+      return dropReply(found(hooks.onFailure)(tx, failedWork(run, found(run.error))))
+    case 'join':
+      return dropReply(found(hooks.onJoin)(tx, memberOf(run.member!)))
+    case 'leave':
+      return dropReply(found(hooks.onLeave)(tx, memberOf(run.member!)))
+    case 'expiry':
+      return dropReply(found(hooks.onExpiry)(tx))
+    case 'migrate':
+      return andThen(type.migrate?.(tx, input as number), result => checkMigrated(tx.state, result))
+    case 'load':
+      return undefined
+    case 'save':
+      return dropReply(type.saveMemory?.(tx))
+    default:
+      throw unknownHandler(run)
   }
 }
 
 // Other libraries take the result of a migration as the new state. Ignoring it would raise the version of unconverted data.
 function checkMigrated(state: object, result: unknown): void {
-  const isNewObject = typeof result === 'object' && result !== null && result !== state && !Object.values(state).includes(result)
+  const isNewObject =
+    typeof result === 'object' && result !== null && result !== state && !Object.values(state).includes(result)
   if (isNewObject) throw new TypeError('migrate has returned an object: change tx.state instead, and return nothing')
 }
 
@@ -98,7 +142,9 @@ function failedWork(run: RunMessage, error: Failure): FailedWork {
   const { name, key = '', task, to } = run
   const work = { name, key, input: inputOf(run), error }
   if (to !== undefined) return { kind: 'message', ...work, to }
-  return task ? { kind: 'task', ...work, outcome: taskOutcome(key, task.result, task.error) } : { kind: 'alarm', ...work }
+  return task
+    ? { kind: 'task', ...work, outcome: taskOutcome(key, task.result, task.error) }
+    : { kind: 'alarm', ...work }
 }
 
 function taskOutcome(key = '', result: unknown, error: Failure | undefined): TaskOutcome<unknown> {
@@ -127,7 +173,9 @@ export function unknownHandler(work: { session: string; name: string }): Error {
   return new Error(`this app has no handler "${work.name}" for the session ${work.session}`)
 }
 
-function dropReply(value: unknown): unknown { return andThen(value, () => undefined) }
+function dropReply(value: unknown): unknown {
+  return andThen(value, () => undefined)
+}
 
 function andThen<T>(value: T | PromiseLike<T>, next: (value: T) => unknown): unknown {
   return isThenable(value) ? Promise.resolve(value).then(next) : next(value)
@@ -141,7 +189,8 @@ function isThenable<T>(value: T | PromiseLike<T>): value is PromiseLike<T> {
 export function encodeResult(id: number, { reply, changes, effects }: Success): string {
   let text = `{"type":"result","id":${id}`
   if (reply !== undefined) text += `,"reply":${reply}`
-  let put = '', deleted = ''
+  let put = '',
+    deleted = ''
   for (const [key, value] of changes) {
     if (value === undefined) deleted += `${deleted && ','}${JSON.stringify(key)}`
     else put += `${put && ','}${JSON.stringify(key)}:${value}`

@@ -24,14 +24,23 @@ export type Parsed<S> = S extends Schema<any, infer Output> ? Output : never
 const unchecked: Schema<any> = { '~standard': { version: 1, validate: value => ({ value }) } }
 
 /** Declares a type for the compiler, where a Standard Schema would do too. Nothing checks the values at run time. */
-export function shape<T = void>(): Schema<NoInfer<T>> { return unchecked }
+export function shape<T = void>(): Schema<NoInfer<T>> {
+  return unchecked
+}
 
-export function isSchema(value: unknown): value is Schema { return '~standard' in Object(value) }
+export function isSchema(value: unknown): value is Schema {
+  return '~standard' in Object(value)
+}
 
 /** Describes the first issues of the value `subject`. */
 export function describeIssues(subject: string, issues: readonly Issue[]): string {
-  return issues.slice(0, 5).map(({ path = [], message }) =>
-    `${[subject, ...path.map(step => String(typeof step === 'object' ? step.key : step))].join('.')}: ${message}`).join('; ')
+  return issues
+    .slice(0, 5)
+    .map(
+      ({ path = [], message }) =>
+        `${[subject, ...path.map(step => String(typeof step === 'object' ? step.key : step))].join('.')}: ${message}`,
+    )
+    .join('; ')
 }
 
 /** Returns what a schema, if there is one, makes of a value of the application. It throws a TypeError if the schema rejects it. */

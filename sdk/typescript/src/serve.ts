@@ -58,10 +58,15 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
   const nodes = options.nodes ?? process.env.BATON_NODES ?? ''
   const seeds = (typeof nodes === 'string' ? nodes.split(',') : nodes).map(normalizeURL).filter(Boolean)
   const token = ('token' in options ? options.token : process.env.BATON_APP_TOKEN)?.trim()
-  if (seeds.length === 0) throw new TypeError('no nodes: set BATON_NODES, or run the app with `baton dev -- node app.js`')
-  if (!token) throw new TypeError(`no token: set ${'token' in options ? 'token' : 'BATON_APP_TOKEN'} to a token from \`baton token create NAME --role app\``)
+  if (seeds.length === 0)
+    throw new TypeError('no nodes: set BATON_NODES, or run the app with `baton dev -- node app.js`')
+  if (!token)
+    throw new TypeError(
+      `no token: set ${'token' in options ? 'token' : 'BATON_APP_TOKEN'} to a token from \`baton token create NAME --role app\``,
+    )
   for (const url of seeds) {
-    if (!isNodeURL(url)) throw new TypeError(`invalid node URL "${url}": expected http://HOST:PORT or https://HOST:PORT`)
+    if (!isNodeURL(url))
+      throw new TypeError(`invalid node URL "${url}": expected http://HOST:PORT or https://HOST:PORT`)
   }
 
   const runtime: Runtime = {
@@ -96,14 +101,18 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
   return { close }
 }
 
-function normalizeURL(url: string): string { return url.trim().replace(/\/+$/, '') }
+function normalizeURL(url: string): string {
+  return url.trim().replace(/\/+$/, '')
+}
 
-function isNodeURL(url: string): boolean { return /^https?:\/\/[^#?]+$/.test(url) && URL.canParse(url) }
+function isNodeURL(url: string): boolean {
+  return /^https?:\/\/[^#?]+$/.test(url) && URL.canParse(url)
+}
 
 function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOptions): string {
   const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
     Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
-  const access = (handler: { internal?: boolean }) => handler.internal ? { internal: true } : {}
+  const access = (handler: { internal?: boolean }) => (handler.internal ? { internal: true } : {})
   return JSON.stringify({
     type: 'hello',
     name: options.name ?? basename(process.cwd()),
@@ -111,22 +120,27 @@ function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOpti
     process: randomUUID(),
     types: describe(types, (type, name) => {
       checkName('session type', name)
-      if (!(type instanceof SessionType)) throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)
+      if (!(type instanceof SessionType))
+        throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)
       return {
         calls: describe(type.calls, access),
         queries: describe(type.queries, access),
         alarms: describe(type.alarms, () => ({})),
-        tasks: describe(type.tasks, ({ options }) => ({ attempts: options?.attempts, timeout_ms: options?.timeoutMs, backoff_ms: options?.backoffMs })),
-        ...type.stateVersion > 0 && { state_version: type.stateVersion },
-        ...type.signals.size > 0 && { signals: describeSignals(type) },
-        ...(type.memory || type.tick || type.signalHandlers.size > 0) && { room: true },
-        ...type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' },
-        ...type.logins.authorize && { authorize: true },
-        ...type.logins.authorizeOpen && { authorize_open: true },
-        ...type.hooks.onJoin && { on_join: true },
-        ...type.hooks.onLeave && { on_leave: true },
-        ...type.hooks.onExpiry && { on_expiry: true },
-        ...type.hooks.onFailure && { on_failure: true },
+        tasks: describe(type.tasks, ({ options }) => ({
+          attempts: options?.attempts,
+          timeout_ms: options?.timeoutMs,
+          backoff_ms: options?.backoffMs,
+        })),
+        ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
+        ...(type.signals.size > 0 && { signals: describeSignals(type) }),
+        ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),
+        ...(type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' }),
+        ...(type.logins.authorize && { authorize: true }),
+        ...(type.logins.authorizeOpen && { authorize_open: true }),
+        ...(type.hooks.onJoin && { on_join: true }),
+        ...(type.hooks.onLeave && { on_leave: true }),
+        ...(type.hooks.onExpiry && { on_expiry: true }),
+        ...(type.hooks.onFailure && { on_failure: true }),
       }
     }),
   })
@@ -154,7 +168,8 @@ interface Link {
   cluster?: string
 }
 
-const formerCluster = 'its cluster was replaced by a restore or a recovery. Stop its nodes; or, to go back to it, stop the newer cluster and restart the app'
+const formerCluster =
+  'its cluster was replaced by a restore or a recovery. Stop its nodes; or, to go back to it, stop the newer cluster and restart the app'
 
 /** Keeps one connection to each node. Several addresses may lead to one node; only one of them is used. */
 class Pool {
@@ -166,7 +181,11 @@ class Pool {
   #onAccepted = () => {}
   #closed: Promise<void> | undefined
 
-  constructor(private readonly runtime: Runtime, private readonly token: string, private readonly hello: string) {}
+  constructor(
+    private readonly runtime: Runtime,
+    private readonly token: string,
+    private readonly hello: string,
+  ) {}
 
   start(seeds: readonly string[]): Promise<void> {
     this.#seeds = seeds
@@ -177,7 +196,9 @@ class Pool {
     })
   }
 
-  close(graceMs: number): Promise<void> { return this.#closed ??= this.#leaveAll(graceMs) }
+  close(graceMs: number): Promise<void> {
+    return (this.#closed ??= this.#leaveAll(graceMs))
+  }
 
   async #leaveAll(graceMs: number): Promise<void> {
     const connections = [...this.#links.values()].flatMap(link => link.connection ?? [])
@@ -200,7 +221,9 @@ class Pool {
     while (!this.#closed && (this.#seeds.includes(url) || this.#announced.includes(url))) {
       let limitMs = maxDelayMs
       if (!this.#isServed(link)) {
-        link.connection = new Connection(url, this.token, this.hello, this.runtime, message => this.#handleNodes(link, message))
+        link.connection = new Connection(url, this.token, this.hello, this.runtime, message =>
+          this.#handleNodes(link, message),
+        )
         const { why, refused } = await link.connection.ended
         const lost = link.serving
         link.connection = undefined
@@ -209,7 +232,9 @@ class Pool {
         if (lost) delayMs = 10
         if (refused) limitMs = maxRefusedDelayMs
         if (lost || (why !== logged && !this.#isServed(link))) {
-          this.runtime.log.error(`baton: ${refused ? 'refused by' : lost ? 'disconnected from' : 'cannot connect to'} ${url}: ${why}; retrying`)
+          this.runtime.log.error(
+            `baton: ${refused ? 'refused by' : lost ? 'disconnected from' : 'cannot connect to'} ${url}: ${why}; retrying`,
+          )
           logged = why
         }
       }
@@ -227,15 +252,22 @@ class Pool {
     if (!link.serving && this.#isServed(link)) link.connection?.leave()
     else if (!link.serving) {
       link.serving = true
-      this.runtime.log.info(`baton: connected to ${link.node} at ${link.url}, serving ${[...this.runtime.types.keys()].join(', ')}`)
+      this.runtime.log.info(
+        `baton: connected to ${link.node} at ${link.url}, serving ${[...this.runtime.types.keys()].join(', ')}`,
+      )
       this.#onAccepted()
     }
-    const nodes = (message.nodes ?? []).map(({ name, url }) => ({ name, url: normalizeURL(url ?? '') })).filter(({ url }) => isNodeURL(url))
-    const insecure = nodes.filter(({ url }) => this.#isDowngrade(url)), usable = nodes.filter(node => !insecure.includes(node))
+    const nodes = (message.nodes ?? [])
+      .map(({ name, url }) => ({ name, url: normalizeURL(url ?? '') }))
+      .filter(({ url }) => isNodeURL(url))
+    const insecure = nodes.filter(({ url }) => this.#isDowngrade(url)),
+      usable = nodes.filter(node => !insecure.includes(node))
     for (const { url, name } of insecure) {
       if (this.#insecure.has(url) || this.#isServed({ node: name, cluster: link.cluster })) continue
-      this.runtime.log.error(`baton: not connecting to ${name} at ${url}, because the app was given an https URL. ` +
-        `Start ${name} with --advertise-web-url https://…, or add an https URL of ${name} to BATON_NODES`)
+      this.runtime.log.error(
+        `baton: not connecting to ${name} at ${url}, because the app was given an https URL. ` +
+          `Start ${name} with --advertise-web-url https://…, or add an https URL of ${name} to BATON_NODES`,
+      )
     }
     this.#insecure = new Set(insecure.map(({ url }) => url))
     this.#announced = usable.map(({ url }) => url)
@@ -258,6 +290,8 @@ class Pool {
 
   // A restored cluster has nodes with the names of its original. A node that has sent no cluster counts for any.
   #isServed({ node, cluster }: Pick<Link, 'node' | 'cluster'>): boolean {
-    return [...this.#links.values()].some(link => link.serving && link.node === node && (link.cluster ?? cluster) === (cluster ?? link.cluster))
+    return [...this.#links.values()].some(
+      link => link.serving && link.node === node && (link.cluster ?? cluster) === (cluster ?? link.cluster),
+    )
   }
 }

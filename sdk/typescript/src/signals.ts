@@ -7,15 +7,20 @@ const maxBytes = 32 << 10
 export const maxSignals = 128
 
 /** The declaration of a signal that the node relays. */
-export interface Relayed<T> extends Schema<T> { readonly relayed: true }
+export interface Relayed<T> extends Schema<T> {
+  readonly relayed: true
+}
 
 /** Declares a signal that goes from one member to all other clients. It does not pass through the app, so nothing checks its values. */
-export function relay<T = void>(): Relayed<NoInfer<T>> { return { ...shape<T>(), relayed: true } }
+export function relay<T = void>(): Relayed<NoInfer<T>> {
+  return { ...shape<T>(), relayed: true }
+}
 
 /** Returns a handler's signal as the app protocol carries it. `to` is the id of a member or tab, or undefined for all. */
 export function encodeSignal(type: SessionType, to: string | undefined, name: string, value: unknown): string {
   if (!type.signals.has(name)) throw new TypeError(`no signal "${name}": add it to signals`)
   const text = encodeForClients(parse(type.signals.get(name), value, name), 'the signal') ?? 'null'
-  if (text.length > maxBytes / 3 && Buffer.byteLength(text) > maxBytes) throw new RangeError(`the signal "${name}" exceeds ${maxBytes} bytes`)
+  if (text.length > maxBytes / 3 && Buffer.byteLength(text) > maxBytes)
+    throw new RangeError(`the signal "${name}" exceeds ${maxBytes} bytes`)
   return `{"name":"${name}","value":${text}${to === undefined ? '' : `,"to":${JSON.stringify(to)}`}}`
 }

@@ -3,10 +3,16 @@ import { decode, encode } from './json.js'
 import { runHasEnded } from './strays.js'
 
 /** A declared field of a session type's state. */
-interface Field { key: string; subject: string; defaultText: string | undefined }
+interface Field {
+  key: string
+  subject: string
+  defaultText: string | undefined
+}
 
 const draftKey = Symbol('draft')
-interface StateObject { [draftKey]: Draft }
+interface StateObject {
+  [draftKey]: Draft
+}
 
 /** Creates the `state` objects of one session type. Each field is an accessor, so it is parsed on first use. */
 export class StateShape {
@@ -16,11 +22,18 @@ export class StateShape {
     this.#accessors = Object.entries(defaults).map(([key, value]) => {
       const subject = `state.${key}`
       const field: Field = { key, subject, defaultText: encode(value, subject) }
-      return [key, {
-        enumerable: true,
-        get(this: StateObject) { return this[draftKey].read(field) },
-        set(this: StateObject, value: unknown) { this[draftKey].write(field, value) },
-      }]
+      return [
+        key,
+        {
+          enumerable: true,
+          get(this: StateObject) {
+            return this[draftKey].read(field)
+          },
+          set(this: StateObject, value: unknown) {
+            this[draftKey].write(field, value)
+          },
+        },
+      ]
     })
   }
 
@@ -33,7 +46,10 @@ export class StateShape {
 }
 
 /** The value of a field in a run. */
-interface Copy { value: unknown; assigned: boolean }
+interface Copy {
+  value: unknown
+  assigned: boolean
+}
 
 /** One run's own copy of the fields that its handler has used. */
 export class Draft {
@@ -41,10 +57,15 @@ export class Draft {
   #ended = false
 
   /** A draft that is `writable` also notices assignments within a default. */
-  constructor(readonly base: State, private readonly writable = false) {}
+  constructor(
+    readonly base: State,
+    private readonly writable = false,
+  ) {}
 
   /** Returns the `state` of the run's handler. */
-  createState(shape: StateShape): object { return shape.createObject(this) }
+  createState(shape: StateShape): object {
+    return shape.createObject(this)
+  }
 
   read(field: Field): unknown {
     let copy = this.#used.get(field)
@@ -63,10 +84,13 @@ export class Draft {
   }
 
   checkOpen(): void {
-    if (this.#ended) throw runHasEnded(new Error('tx was used after its handler had returned: await the work, or move it to a task'))
+    if (this.#ended)
+      throw runHasEnded(new Error('tx was used after its handler had returned: await the work, or move it to a task'))
   }
 
-  end(): void { this.#ended = true }
+  end(): void {
+    this.#ended = true
+  }
 
   /** Returns the fields that differ from the base. A default that was only read is not a change. */
   collectChanges(): Changes {
@@ -98,14 +122,20 @@ function watchAssignments(value: unknown, copy: Copy): void {
     })
   }
   // Otherwise console.log shows [Getter/Setter].
-  Object.defineProperty(value, Symbol.for('nodejs.util.inspect.custom'), { value: () => Array.isArray(value) ? [...value] : { ...value } })
+  Object.defineProperty(value, Symbol.for('nodejs.util.inspect.custom'), {
+    value: () => (Array.isArray(value) ? [...value] : { ...value }),
+  })
 }
 
 /** The draft of `migrate`. Its state is a plain object with the fields that are stored, whether or not the type declares them. */
 export class MigrationDraft extends Draft {
-  readonly #fields: Record<string, unknown> = Object.fromEntries([...this.base].map(([key, text]) => [key, decode(text)]))
+  readonly #fields: Record<string, unknown> = Object.fromEntries(
+    [...this.base].map(([key, text]) => [key, decode(text)]),
+  )
 
-  override createState(): object { return this.#fields }
+  override createState(): object {
+    return this.#fields
+  }
 
   override collectChanges(): Changes {
     const changes = new Map<string, string | undefined>()

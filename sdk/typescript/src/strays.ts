@@ -13,7 +13,8 @@ export function runHasEnded<E extends object>(error: E): E {
 const logs: Logger[] = [] // of the apps in this process
 
 function onRejection(reason: unknown): void {
-  if (errorsOfEndedRuns.has(reason as object)) logs[0]?.error('baton: a handler has left work behind that it did not await:', reason)
+  if (errorsOfEndedRuns.has(reason as object))
+    logs[0]?.error('baton: a handler has left work behind that it did not await:', reason)
   else if (process.listenerCount('unhandledRejection') === 1) throw reason // as without this listener
 }
 

@@ -15,7 +15,8 @@ export class Ticker {
 
   // A late tick does not delay the next. Ticks that are a whole period late are left out.
   #start(hz: number) {
-    const periodMs = 1000 / hz, rate: { ticks: Set<() => void>; timer?: ReturnType<typeof setTimeout> } = { ticks: new Set() }
+    const periodMs = 1000 / hz,
+      rate: { ticks: Set<() => void>; timer?: ReturnType<typeof setTimeout> } = { ticks: new Set() }
     let dueAt = performance.now()
     const schedule = () => {
       const now = performance.now()

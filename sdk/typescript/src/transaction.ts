@@ -1,7 +1,19 @@
 import { channelKey } from './access.js'
 import type { Cancellation } from './cancellation.js'
 import { addCollections, type Channel, type ListReader, outputOf } from './collections.js'
-import type { AlarmOptions, Caller, Fence, Keyed, Member, Pusher, Recipient, SendOptions, Signaller, TaskProgress, TxMembers } from './context.js'
+import type {
+  AlarmOptions,
+  Caller,
+  Fence,
+  Keyed,
+  Member,
+  Pusher,
+  Recipient,
+  SendOptions,
+  Signaller,
+  TaskProgress,
+  TxMembers,
+} from './context.js'
 import type { SessionType } from './define.js'
 import type { Edits } from './edits.js'
 import { encode, encodeForClients, withMember } from './json.js'
@@ -14,7 +26,17 @@ import { encodeSignal, maxSignals } from './signals.js'
 import type { Draft } from './state.js'
 
 /** The effects of a run other than changes of state. The lists hold JSON texts, as `result` carries them. */
-export interface Effects { edits?: readonly string[]; pushes?: string[]; alarms?: string[]; tasks?: string[]; messages?: string[]; signals?: string[]; expel?: string[]; close?: true; advance?: true }
+export interface Effects {
+  edits?: readonly string[]
+  pushes?: string[]
+  alarms?: string[]
+  tasks?: string[]
+  messages?: string[]
+  signals?: string[]
+  expel?: string[]
+  close?: true
+  advance?: true
+}
 
 /** The `tx` of a handler. It encodes values at once, so later changes to them have no effect. */
 export class Transaction implements TxMembers<object> {
@@ -29,7 +51,15 @@ export class Transaction implements TxMembers<object> {
   #members: readonly Member[] | undefined
   #tasks: readonly TaskEntry[] | undefined // includes this run's starts and cancellations
 
-  constructor(type: SessionType, run: RunMessage, draft: Draft, effects: Effects, cancellation: Cancellation, edits: Edits | undefined, memory?: MemoryAccess) {
+  constructor(
+    type: SessionType,
+    run: RunMessage,
+    draft: Draft,
+    effects: Effects,
+    cancellation: Cancellation,
+    edits: Edits | undefined,
+    memory?: MemoryAccess,
+  ) {
     this.#memory = memory
     this.#type = type
     this.#run = run
@@ -46,30 +76,56 @@ export class Transaction implements TxMembers<object> {
     addCollections(this, type.collections, this.#channel, run.lists)
   }
 
-  get [channelKey](): Channel | undefined { return this.#channel }
-  get state(): object { return this.#state ??= this.#draft.createState(this.#type.shape) }
-  get session(): string { return this.#run.session }
-  get identity(): string { return this.#run.identity ?? '' }
-  get signal(): AbortSignal { return this.#cancellation.signal }
-  get traceparent(): string | undefined { return this.#run.traceparent }
-  get fence(): Fence { return { epoch: BigInt(this.#run.epoch ?? 0), idempotencyKey: this.#run.request ?? '' } }
+  get [channelKey](): Channel | undefined {
+    return this.#channel
+  }
+  get state(): object {
+    return (this.#state ??= this.#draft.createState(this.#type.shape))
+  }
+  get session(): string {
+    return this.#run.session
+  }
+  get identity(): string {
+    return this.#run.identity ?? ''
+  }
+  get signal(): AbortSignal {
+    return this.#cancellation.signal
+  }
+  get traceparent(): string | undefined {
+    return this.#run.traceparent
+  }
+  get fence(): Fence {
+    return { epoch: BigInt(this.#run.epoch ?? 0), idempotencyKey: this.#run.request ?? '' }
+  }
 
-  get sender(): string | undefined { return this.#run.sender }
-  get members(): readonly Member[] { return this.#members ??= (this.#run.members ?? []).map(memberOf) }
+  get sender(): string | undefined {
+    return this.#run.sender
+  }
+  get members(): readonly Member[] {
+    return (this.#members ??= (this.#run.members ?? []).map(memberOf))
+  }
 
   get member(): Caller | undefined {
     const { kind, member, tab = '' } = this.#run
     return member && (kind === 'call' || kind === 'query') ? { ...memberOf(member), tab } : undefined
   }
 
-  push(topic: string, value?: unknown): void { this.#push('', topic, value) }
-
-  to(recipient: Recipient): Pusher & Signaller {
-    const id = recipientId(recipient), to = `,"to":${JSON.stringify(id)}`
-    return { push: (topic: string, value?: unknown) => this.#push(to, topic, value), sendSignal: (name: string, value?: unknown) => this.#sendSignal(id, name, value) }
+  push(topic: string, value?: unknown): void {
+    this.#push('', topic, value)
   }
 
-  sendSignal(name: string, value?: unknown): void { this.#sendSignal(undefined, name, value) }
+  to(recipient: Recipient): Pusher & Signaller {
+    const id = recipientId(recipient),
+      to = `,"to":${JSON.stringify(id)}`
+    return {
+      push: (topic: string, value?: unknown) => this.#push(to, topic, value),
+      sendSignal: (name: string, value?: unknown) => this.#sendSignal(id, name, value),
+    }
+  }
+
+  sendSignal(name: string, value?: unknown): void {
+    this.#sendSignal(undefined, name, value)
+  }
 
   get memory(): unknown {
     const value = this.peekMemory()
@@ -78,25 +134,43 @@ export class Transaction implements TxMembers<object> {
   }
 
   peekMemory(): unknown {
-    if (!this.#memory) throw new TypeError(this.#type.memory ? 'a query has no memory: read the state, or declare the handler in calls' : 'the session type has no memory')
+    if (!this.#memory)
+      throw new TypeError(
+        this.#type.memory
+          ? 'a query has no memory: read the state, or declare the handler in calls'
+          : 'the session type has no memory',
+      )
     this.#draft.checkOpen()
     if (this.#cancellation.cancelled) throw this.signal.reason
     return this.#memory.peek()
   }
 
   send(...args: unknown[]): any {
-    const type = typeof args[0] === 'string' ? undefined : args.shift() as SessionType
+    const type = typeof args[0] === 'string' ? undefined : (args.shift() as SessionType)
     return messagesTo(type, args[0] as string, args[1] as SendOptions | undefined, text => this.#add('messages', text))
   }
 
   setAlarm(name: string, options: AlarmOptions): void {
-    const { afterMs, at, everyMs } = options, ms = at instanceof Date ? at.getTime() : at ?? afterMs
+    const { afterMs, at, everyMs } = options,
+      ms = at instanceof Date ? at.getTime() : (at ?? afterMs)
     if (!this.#type.alarms.has(name)) throw new TypeError(`no alarm "${name}": add its handler to alarms`)
     if (at !== undefined && afterMs !== undefined) throw new TypeError('an alarm has either afterMs or at')
-    if (!Number.isFinite(ms)) throw new TypeError(at === undefined ? `afterMs must be a number of milliseconds, not ${afterMs}` : `at must be a Date or a Unix time in milliseconds, not ${at}`)
-    if (everyMs !== undefined && !(Number.isFinite(everyMs) && everyMs > 0)) throw new TypeError(`everyMs must be positive, not ${everyMs}`)
-    const when = { [at === undefined ? 'after_ms' : 'at_ms']: Math.max(0, Math.ceil(ms!)), every_ms: everyMs && Math.ceil(everyMs) }
-    this.#add('alarms', this.#withInput({ name, key: keyOf(options) || undefined, ...when }, options.input, "the alarm's input"))
+    if (!Number.isFinite(ms))
+      throw new TypeError(
+        at === undefined
+          ? `afterMs must be a number of milliseconds, not ${afterMs}`
+          : `at must be a Date or a Unix time in milliseconds, not ${at}`,
+      )
+    if (everyMs !== undefined && !(Number.isFinite(everyMs) && everyMs > 0))
+      throw new TypeError(`everyMs must be positive, not ${everyMs}`)
+    const when = {
+      [at === undefined ? 'after_ms' : 'at_ms']: Math.max(0, Math.ceil(ms!)),
+      every_ms: everyMs && Math.ceil(everyMs),
+    }
+    this.#add(
+      'alarms',
+      this.#withInput({ name, key: keyOf(options) || undefined, ...when }, options.input, "the alarm's input"),
+    )
   }
 
   cancelAlarm(name: string, options?: Keyed): void {
@@ -106,7 +180,13 @@ export class Transaction implements TxMembers<object> {
 
   task<Checkpoint>(name: string, options?: Keyed): TaskProgress<Checkpoint> | undefined {
     const entry = this.#findTask(name, keyOf(options))
-    return entry && { attempts: entry.attempts ?? 0, outputs: Number(entry.outputs ?? 0), checkpoint: entry.checkpoint as Checkpoint }
+    return (
+      entry && {
+        attempts: entry.attempts ?? 0,
+        outputs: Number(entry.outputs ?? 0),
+        checkpoint: entry.checkpoint as Checkpoint,
+      }
+    )
   }
 
   output(name: string, options?: Keyed): ListReader<any> {
@@ -118,7 +198,7 @@ export class Transaction implements TxMembers<object> {
     if (!this.#type.tasks.has(name)) throw new TypeError(`no task "${name}": add it to tasks`)
     const key = keyOf(options)
     this.#add('tasks', this.#withInput({ name, key }, input, "the task's input"))
-    this.#tasks = [...this.#tasks ?? [], { name, key }]
+    this.#tasks = [...(this.#tasks ?? []), { name, key }]
   }
 
   cancelTask(name: string, options?: Keyed): boolean {
@@ -145,11 +225,15 @@ export class Transaction implements TxMembers<object> {
     const { topics } = this.#type
     checkName('topic', topic)
     if (topics && !topics.has(topic)) throw new TypeError(`no topic "${topic}": add it to topics`)
-    this.#add('pushes', `{"topic":"${topic}","value":${encodeForClients(parse(topics?.get(topic), value, topic), 'the push') ?? null}${to}}`)
+    this.#add(
+      'pushes',
+      `{"topic":"${topic}","value":${encodeForClients(parse(topics?.get(topic), value, topic), 'the push') ?? null}${to}}`,
+    )
   }
 
   #sendSignal(to: string | undefined, name: string, value: unknown): void {
-    if (this.#effects.signals?.length === maxSignals) throw new RangeError(`a handler sends at most ${maxSignals} signals`)
+    if (this.#effects.signals?.length === maxSignals)
+      throw new RangeError(`a handler sends at most ${maxSignals} signals`)
     this.#add('signals', encodeSignal(this.#type, to, name, value))
   }
 
@@ -163,18 +247,20 @@ export class Transaction implements TxMembers<object> {
   }
 
   #add(list: 'pushes' | 'alarms' | 'tasks' | 'messages' | 'signals' | 'expel', text: string): void {
-    this.#checkWritable();
-    (this.#effects[list] ??= []).push(text)
+    this.#checkWritable()
+    ;(this.#effects[list] ??= []).push(text)
   }
 
   #checkWritable(): void {
-    if (this.#run.kind === 'query') throw new TypeError('a query cannot change the session: declare the handler in calls')
+    if (this.#run.kind === 'query')
+      throw new TypeError('a query cannot change the session: declare the handler in calls')
     this.#draft.checkOpen()
   }
 }
 
 function keyOf(options: Keyed | undefined): string {
   const key = String(options?.key ?? '')
-  if (/\p{Surrogate}/u.test(key)) throw new TypeError('a key must be valid Unicode, but this one has half of a surrogate pair')
+  if (/\p{Surrogate}/u.test(key))
+    throw new TypeError('a key must be valid Unicode, but this one has half of a surrogate pair')
   return key
 }

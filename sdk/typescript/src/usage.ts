@@ -31,11 +31,19 @@ function followPromises(): void {
   followsPromises = true
   try {
     v8.promiseHooks.createHook({
-      init(promise: Metered) { if (current) promise[meterKey] = current },
-      before(promise: Metered) { switchTo(promise[meterKey]) },
-      after() { switchTo(undefined) },
+      init(promise: Metered) {
+        if (current) promise[meterKey] = current
+      },
+      before(promise: Metered) {
+        switchTo(promise[meterKey])
+      },
+      after() {
+        switchTo(undefined)
+      },
     })
-  } catch { /* Other runtimes than Node.js lack these hooks. A run then counts up to its first await. */ }
+  } catch {
+    /* Other runtimes than Node.js lack these hooks. A run then counts up to its first await. */
+  }
 }
 
 /** Sums up the time of the runs of one connection by account, and reports it to the node. */
@@ -49,7 +57,9 @@ export class Usage {
   measure(account: number, run: (end: () => void) => void): void {
     if (!followsPromises) followPromises()
     let isEnded = false // work that a handler has left behind, such as the loop of a library, may serve other users
-    const meter: Meter = ms => { if (!isEnded) this.#add(account, ms) }
+    const meter: Meter = ms => {
+      if (!isEnded) this.#add(account, ms)
+    }
     const outer = current
     switchTo(meter)
     try {

@@ -17,7 +17,9 @@ import { collections, type DocTx, type DocView, readStored, state, sweep } from 
 import { abandon, Writes } from './yjs/writes.js'
 
 /** The memory of a document's session. Read it as `tx.peekMemory().doc`, and change it only through `editYDoc`. */
-export interface YMemory { readonly doc: Y.Doc }
+export interface YMemory {
+  readonly doc: Y.Doc
+}
 
 /** `Context` is the type of the session's transactions. */
 export interface YDocOptions<Context = Tx<any>> {
@@ -44,24 +46,48 @@ export interface YDocOptions<Context = Tx<any>> {
  * TypeError for a name that it needs itself, and a TypeError or RangeError for an invalid option.
  */
 export function defineYDoc<
-  S extends object = {}, C extends Record<string, Collection> = {}, Topics extends Schemas = Schemas, Inputs extends Schemas = {},
-  Alarms extends string = never, Tasks extends string = never, Calls = {}, Queries = {}, Signals extends Schemas = {},
->(options?: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Schema<any>, YMemory>
-  & YDocOptions<Tx<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, YMemory>>>): SessionType<{
-  state: S; collections: C; calls: Calls; queries: Queries; topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }; tasks: Tasks
-  signals: Signals; presence: unknown; memory: YMemory
+  S extends object = {},
+  C extends Record<string, Collection> = {},
+  Topics extends Schemas = Schemas,
+  Inputs extends Schemas = {},
+  Alarms extends string = never,
+  Tasks extends string = never,
+  Calls = {},
+  Queries = {},
+  Signals extends Schemas = {},
+>(
+  options?: Definition<S, C, Topics, Inputs, Alarms, Tasks, Calls, Queries, Signals, Schema<any>, YMemory> &
+    YDocOptions<Tx<Or<S, {}>, Or<C, {}>, DeclaredBy<Topics, Inputs, Alarms, Tasks, Signals, YMemory>>>,
+): SessionType<{
+  state: S
+  collections: C
+  calls: Calls
+  queries: Queries
+  topics: { [Name in keyof Topics]: Parsed<Topics[Name]> }
+  tasks: Tasks
+  signals: Signals
+  presence: unknown
+  memory: YMemory
 }>
-export function defineYDoc({ maxBytes = documentBytesMax, gc, minSchemaVersion = 0, onChange, ...definition }: Record<string, any> = {}): SessionType {
+export function defineYDoc({
+  maxBytes = documentBytesMax,
+  gc,
+  minSchemaVersion = 0,
+  onChange,
+  ...definition
+}: Record<string, any> = {}): SessionType {
   if (!(maxBytes > 0 && maxBytes <= documentBytesMax)) throw new RangeError(`maxBytes is 1 to ${documentBytesMax}`)
-  if (!Number.isSafeInteger(minSchemaVersion) || minSchemaVersion < 0) throw new RangeError('minSchemaVersion is a whole number')
+  if (!Number.isSafeInteger(minSchemaVersion) || minSchemaVersion < 0)
+    throw new RangeError('minSchemaVersion is a whole number')
   if (gc !== undefined && typeof gc !== 'boolean') throw new TypeError('gc is true or false')
   if (onChange !== undefined && typeof onChange !== 'function') throw new TypeError('onChange is not a function')
   if (definition.memory) throw new TypeError('the memory of a Yjs session is its document: remove memory')
-  const rules: Rules = { maxBytes, gc, minSchemaVersion, onChange }, writes = new Writes(rules)
+  const rules: Rules = { maxBytes, gc, minSchemaVersion, onChange },
+    writes = new Writes(rules)
   const own = {
     state: { ...state, yKeepsDeleted: gc === false },
     collections,
-    ...definition.topics && { topics: { [topic]: shape() } },
+    ...(definition.topics && { topics: { [topic]: shape() } }),
     calls: {
       'yjs.write': (tx: DocTx, write: Write) => writes.write(tx, write),
       'yjs.upload': (tx: DocTx, piece: UploadPiece) => writes.upload(tx, piece),
@@ -88,7 +114,8 @@ export function defineYDoc({ maxBytes = documentBytesMax, gc, minSchemaVersion =
  * has the document at no cost, as `tx.peekMemory().doc`.
  */
 export async function readYDoc(context: { readonly session: string; readonly state: unknown }): Promise<Y.Doc> {
-  const { blobs, tail, keepsDeleted } = await readStored(context), doc = buildDoc(blobs, tail, keepsDeleted)
+  const { blobs, tail, keepsDeleted } = await readStored(context),
+    doc = buildDoc(blobs, tail, keepsDeleted)
   closeGaps(doc)
   return doc
 }

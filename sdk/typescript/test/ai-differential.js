@@ -41,7 +41,11 @@ async function compare(sdk, actions, baton) {
 
 function checkEffects(effects, plainEffects) {
   assert.deepEqual([...effects.keys()].sort(), [...plainEffects.keys()].sort())
-  assert.deepEqual([...effects].filter(([, keys]) => keys.size !== 1), [], 'an effect has happened under several keys')
+  assert.deepEqual(
+    [...effects].filter(([, keys]) => keys.size !== 1),
+    [],
+    'an effect has happened under several keys',
+  )
   assert.equal(new Set([...effects.values()].flatMap(keys => [...keys])).size, effects.size, 'two effects have one key')
 }
 
@@ -51,7 +55,11 @@ async function checkRemoval(baton) {
   const entries = await session.query('entries', { limit: 100 })
   for (let number = 1; number <= 2 * baton.player.actions.length; number++) {
     const { items } = await session.query('content', { number, from: 0 })
-    assert.equal(items.length > 0, entries.some(entry => entry.number === number), `message ${number}`)
+    assert.equal(
+      items.length > 0,
+      entries.some(entry => entry.number === number),
+      `message ${number}`,
+    )
     assert.doesNotMatch(JSON.stringify(items), /transient secret/)
   }
   await chat.removeMessages(entries.map(entry => entry.id))
@@ -66,18 +74,29 @@ async function checkRemoval(baton) {
 async function runAll(sdk, seeds, { length, patienceMs, endsEarly }) {
   let faultCount = 0
   let endAll
-  const ended = new Promise(resolve => { endAll = () => resolve([]) })
-  const reports = await Promise.all(seeds.map(async seed => {
-    const actions = drawActions(seed, length)
-    const baton = new BatonSide(actions, { sdk, world, seed, name: `chat${++types}`, patienceMs })
-    const describe = () => `${actions.slice(0, baton.player.action + 1).map(action => action.type).join(' ')}; ${baton.faults.join(', ')}; ${baton.chat?.status} ${baton.chat?.error?.message ?? ''}`
-    const compared = compare(sdk, actions, baton).then(() => [], error => `BATON_SEED=${seed}: ${error.message}\nafter ${describe()}`)
-    const report = await Promise.race([compared, ended])
-    if (endsEarly && report.length > 0 && !report.includes('timed out')) endAll()
-    await baton.stop()
-    faultCount += baton.faults.length
-    return report
-  }))
+  const ended = new Promise(resolve => {
+    endAll = () => resolve([])
+  })
+  const reports = await Promise.all(
+    seeds.map(async seed => {
+      const actions = drawActions(seed, length)
+      const baton = new BatonSide(actions, { sdk, world, seed, name: `chat${++types}`, patienceMs })
+      const describe = () =>
+        `${actions
+          .slice(0, baton.player.action + 1)
+          .map(action => action.type)
+          .join(' ')}; ${baton.faults.join(', ')}; ${baton.chat?.status} ${baton.chat?.error?.message ?? ''}`
+      const compared = compare(sdk, actions, baton).then(
+        () => [],
+        error => `BATON_SEED=${seed}: ${error.message}\nafter ${describe()}`,
+      )
+      const report = await Promise.race([compared, ended])
+      if (endsEarly && report.length > 0 && !report.includes('timed out')) endAll()
+      await baton.stop()
+      faultCount += baton.faults.length
+      return report
+    }),
+  )
   return { reports: reports.flat(), faultCount }
 }
 
@@ -85,7 +104,10 @@ test('a chat has the messages that it has without Baton', { skip: Boolean(BATON_
   const firstSeed = BATON_LONG ? Math.floor(Math.random() * 1e9) : 1
   for (let round = 0; round < (BATON_LONG && !BATON_SEED ? Number(BATON_LONG) : 1); round++) {
     const seeds = BATON_SEED ? [Number(BATON_SEED)] : seedsFrom(firstSeed + 8 * round, BATON_LONG ? 8 : 4)
-    const { reports, faultCount } = await runAll(await loadSDK(), seeds, { length: BATON_LONG ? 10 : 3, patienceMs: 120_000 })
+    const { reports, faultCount } = await runAll(await loadSDK(), seeds, {
+      length: BATON_LONG ? 10 : 3,
+      patienceMs: 120_000,
+    })
     assert.ok(reports.length === 0, reports.join('\n\n'))
     t.diagnostic(`seeds from ${seeds[0]}: ${faultCount} faults`)
   }

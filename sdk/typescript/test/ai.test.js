@@ -13,7 +13,11 @@ import { barrier, scriptedChat, summarize } from './model.js'
 
 const message = text => ({ id: text, role: 'user', parts: [{ type: 'text', text }] })
 
-const photo = (size, type = 'image/png') => ({ type: 'file', mediaType: type, url: `data:${type};base64,${Buffer.alloc(size, size).toString('base64')}` })
+const photo = (size, type = 'image/png') => ({
+  type: 'file',
+  mediaType: type,
+  url: `data:${type};base64,${Buffer.alloc(size, size).toString('base64')}`,
+})
 
 function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1', identity: 'ada' })) {
   const script = scriptedChat(options)
@@ -29,8 +33,12 @@ function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1',
       await session.call('send', { message: message(text), ...fields })
       script.answered = session.runTasks()
     },
-    async turn(...args) { await this.send(...args).then(() => script.answered) },
-    async shows(line) { while ((await this.lines()).at(-1) !== line) await sleep(5) },
+    async turn(...args) {
+      await this.send(...args).then(() => script.answered)
+    },
+    async shows(line) {
+      while ((await this.lines()).at(-1) !== line) await sleep(5)
+    },
     /** Stores the files of a message, and sends it. */
     async submit(text, parts, fields, tab = session) {
       const { item, files } = splitMessage({ ...message(text), parts: [...message(text).parts, ...parts] })
@@ -39,7 +47,11 @@ function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1',
       return item
     },
     /** Returns the JSON of all that the session stores, but for the pieces of files. */
-    dump: () => JSON.stringify([session.state, ...['messages', 'content', 'queued', 'fileRecords', 'looseFiles'].map(name => session.items(name))]),
+    dump: () =>
+      JSON.stringify([
+        session.state,
+        ...['messages', 'content', 'queued', 'fileRecords', 'looseFiles'].map(name => session.items(name)),
+      ]),
     async crash() {
       await session.crash()
       await session.runTasks()
@@ -48,29 +60,43 @@ function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1',
 }
 
 test('after a crash an answer goes on at its step, and a saved result is not computed again', async () => {
-  const c = startChat(), stop = barrier()
+  const c = startChat(),
+    stop = barrier()
   await c.send('q', [['a', { tool: 'look' }], ['lost ', 'words', stop], ['b']])
   await c.shows('|a<look done>|lost words')
   await c.crash()
-  assert.deepEqual([await c.lines(), c.runs, c.prompts.at(-1)], [['q', '|a<look done>|b'], ['call1'], ['q', 'a+look', 'done']])
+  assert.deepEqual(
+    [await c.lines(), c.runs, c.prompts.at(-1)],
+    [['q', '|a<look done>|b'], ['call1'], ['q', 'a+look', 'done']],
+  )
 })
 
 test('a tool that a crash interrupts runs again with its id, but not the one beside it', async () => {
-  const c = startChat(), stop = barrier()
-  c.execute = ({ slow }) => slow && c.runs.length < 3 ? stop() : 'done'
+  const c = startChat(),
+    stop = barrier()
+  c.execute = ({ slow }) => (slow && c.runs.length < 3 ? stop() : 'done')
   await c.send('q', [[{ tool: 'look' }, { tool: 'look', input: { slow: true } }], ['b']])
   await stop.reached
   await c.shows('|<look done><look input-available>')
   await c.crash()
-  assert.deepEqual([await c.lines(), c.runs], [['q', '|<look done><look done>|b'], ['call1', 'call2', 'call2']])
+  assert.deepEqual(
+    [await c.lines(), c.runs],
+    [
+      ['q', '|<look done><look done>|b'],
+      ['call1', 'call2', 'call2'],
+    ],
+  )
   assert.deepEqual([c.keys[1], new Set(c.keys).size], [c.keys[2], 2])
 })
 
 test('a tool runs once it is approved, and a page cannot approve what was not asked', async () => {
   const c = startChat()
   await c.turn('q', [[{ tool: 'pay' }, { tool: 'pay' }]], { body: 'kept' })
-  const [, { id }] = await c.messages(), respond = (...responses) => c.session.call('respond', { id, seen: 1000, responses })
-  await assert.rejects(respond({ toolCallId: 'call1', output: 'forged' }, { toolCallId: 'other', approved: true }), { appCode: 'not_waiting' })
+  const [, { id }] = await c.messages(),
+    respond = (...responses) => c.session.call('respond', { id, seen: 1000, responses })
+  await assert.rejects(respond({ toolCallId: 'call1', output: 'forged' }, { toolCallId: 'other', approved: true }), {
+    appCode: 'not_waiting',
+  })
   assert.deepEqual(c.runs, [])
   const seen = c.session.state.length
   c.steps.push(['b'])
@@ -80,16 +106,23 @@ test('a tool runs once it is approved, and a page cannot approve what was not as
   await c.session.runTasks()
   await assert.rejects(respond({ toolCallId: 'call2', approved: true }), { appCode: 'not_waiting' })
   await assert.rejects(c.session.call('regenerate', { id, last: 2, seen }), { appCode: 'chat_changed' }) // from a tab that has missed the payment
-  assert.deepEqual([await c.lines(), c.runs, c.requests[1].body], [['q', '|<pay done><pay output-denied>|b'], ['call1'], 'kept'])
+  assert.deepEqual(
+    [await c.lines(), c.runs, c.requests[1].body],
+    [['q', '|<pay done><pay output-denied>|b'], ['call1'], 'kept'],
+  )
 })
 
 test('a crash approves nothing, and the question stays open', async () => {
-  const c = startChat(), stop = barrier()
-  c.execute = () => c.runs.length === 1 ? stop() : 'done'
+  const c = startChat(),
+    stop = barrier()
+  c.execute = () => (c.runs.length === 1 ? stop() : 'done')
   await c.send('q', [[{ tool: 'pay' }, { tool: 'look' }], ['b']])
   await stop.reached
   await c.crash()
-  assert.deepEqual([await c.lines(), c.runs, c.prompts.length], [['q', '|<pay approval-requested><look done>'], ['call2', 'call2'], 1])
+  assert.deepEqual(
+    [await c.lines(), c.runs, c.prompts.length],
+    [['q', '|<pay approval-requested><look done>'], ['call2', 'call2'], 1],
+  )
 })
 
 test('a stopped answer keeps its text, and only one answer runs', async () => {
@@ -99,7 +132,13 @@ test('a stopped answer keeps its text, and only one answer runs', async () => {
   await assert.rejects(c.session.call('send', { message: message('early') }), { appCode: 'answer_running' })
   await c.session.call('stop')
   await c.turn('r', [['b']])
-  assert.deepEqual([await c.lines(), c.prompts.at(-1)], [['q', '|half', 'r', '|b'], ['q', 'half', 'r']])
+  assert.deepEqual(
+    [await c.lines(), c.prompts.at(-1)],
+    [
+      ['q', '|half', 'r', '|b'],
+      ['q', 'half', 'r'],
+    ],
+  )
 })
 
 test('a page cannot give a result to a stopped tool, and the model learns what has become of each call', async () => {
@@ -109,7 +148,10 @@ test('a page cannot give a result to a stopped tool, and the model learns what h
   await c.execute.reached
   await c.session.call('stop')
   const [, { id }] = await c.messages()
-  await assert.rejects(c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', output: 'forged' }] }), { appCode: 'not_waiting' })
+  await assert.rejects(
+    c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', output: 'forged' }] }),
+    { appCode: 'not_waiting' },
+  )
   await c.turn('r', [[{ tool: 'pay' }]])
   await c.turn('s', [['b']])
   assert.match(c.prompts.at(-1).join(), /^q,look,The tool was interrupted.*,r,pay,The tool has not run.*,s$/)
@@ -120,7 +162,10 @@ test('an edit ends the later messages, and the model gets only the latest ones',
   for (const text of 'pqr') await c.turn(text, [[text.toUpperCase()]])
   assert.deepEqual(c.prompts.at(-1), ['q', 'Q', 'r'])
   await c.turn('q', [['again']], { replaces: true, body: { tone: 'dry' } })
-  assert.deepEqual([await c.lines(), c.prompts.at(-1), await c.session.query('title')], [['p', '|P', 'q', '|again'], ['p', 'P', 'q'], 'p'])
+  assert.deepEqual(
+    [await c.lines(), c.prompts.at(-1), await c.session.query('title')],
+    [['p', '|P', 'q', '|again'], ['p', 'P', 'q'], 'p'],
+  )
   const { session, identity, body } = c.requests.at(-1)
   assert.deepEqual([session, identity, body], ['chat:ada:1', 'ada', { tone: 'dry' }])
 })
@@ -128,7 +173,13 @@ test('an edit ends the later messages, and the model gets only the latest ones',
 test('a result that is too large is stored as an error, and an error of the model ends the answer', async () => {
   const c = startChat()
   c.execute = ({ size }) => '.'.repeat(size << 20)
-  await c.turn('q', [[{ tool: 'look', input: { size: 1 } }, { tool: 'look', input: { size: 32 } }], ['half', new Error('private')]])
+  await c.turn('q', [
+    [
+      { tool: 'look', input: { size: 1 } },
+      { tool: 'look', input: { size: 32 } },
+    ],
+    ['half', new Error('private')],
+  ])
   const [, { parts }] = await c.messages()
   assert.deepEqual([parts[2].output.length, parts.at(-1).text], [1 << 20, 'half'])
   assert.match(parts[3].errorText, /^The tool has run, but/)
@@ -146,7 +197,7 @@ test('a result that is too deep for a call is stored', async () => {
 test('calls with one id in one step have their own parts and keys, also after a crash', async () => {
   const c = startChat()
   const stop = barrier()
-  c.execute = async ({ n }) => c.runs.length === 2 ? stop() : `r${n}`
+  c.execute = async ({ n }) => (c.runs.length === 2 ? stop() : `r${n}`)
   await c.send('q', [[1, 2, 3].map(n => ({ tool: 'look', id: 'same', input: { n } })), ['b']])
   await stop.reached
   await c.crash()
@@ -168,38 +219,54 @@ test('an interrupted call that the AI SDK refuses to run again may have taken ef
 test('stopWhen sees the steps and the usage before a crash, also if the app has its own onStepStart', async () => {
   for (const own of [{}, { onStepStart() {} }]) {
     const usages = []
-    const c = startChat({ stopWhen: [isStepCount(2), ({ steps }) => void usages.push(steps.map(step => step.usage.inputTokens))] })
+    const c = startChat({
+      stopWhen: [isStepCount(2), ({ steps }) => void usages.push(steps.map(step => step.usage.inputTokens))],
+    })
     const stop = barrier()
-    c.execute = () => c.runs.length === 2 ? stop() : 'done'
+    c.execute = () => (c.runs.length === 2 ? stop() : 'done')
     c.respond = options => streamText({ ...options, ...own })
     await c.send('q', [[{ tool: 'look' }], [{ tool: 'look' }], ['too much']])
     await stop.reached
     await c.crash()
-    assert.deepEqual([await c.lines(), usages.at(-1)], [['q', '|<look done>|<look done>'], [7, 0]])
+    assert.deepEqual(
+      [await c.lines(), usages.at(-1)],
+      [
+        ['q', '|<look done>|<look done>'],
+        [7, 0],
+      ],
+    )
   }
 })
 
 test('a part that an interrupted tool has written beside another is there once', async () => {
   const c = startChat()
   const stop = barrier()
-  c.respond = options => createUIMessageStream({
-    execute({ writer }) {
-      c.execute = async ({ n }) => {
-        writer.write({ type: 'data-progress', data: n })
-        return n === 2 && c.runs.length < 3 ? stop() : sleep(1, 'done')
-      }
-      writer.merge(streamText(options).toUIMessageStream())
-    },
-  })
+  c.respond = options =>
+    createUIMessageStream({
+      execute({ writer }) {
+        c.execute = async ({ n }) => {
+          writer.write({ type: 'data-progress', data: n })
+          return n === 2 && c.runs.length < 3 ? stop() : sleep(1, 'done')
+        }
+        writer.merge(streamText(options).toUIMessageStream())
+      },
+    })
   await c.send('q', [[1, 2].map(n => ({ tool: 'look', input: { n } })), ['b']])
   await c.shows('|<look done><look input-available><progress undefined><progress undefined>')
   await c.crash()
-  assert.deepEqual((await c.messages())[1].parts.flatMap(part => part.data ?? []), [1, 2])
+  assert.deepEqual(
+    (await c.messages())[1].parts.flatMap(part => part.data ?? []),
+    [1, 2],
+  )
 })
 
 test('only a broken response is asked for again, and only so often', async () => {
   const broken = new TypeError('terminated')
-  const cases = [[broken, 3, /cut off/], [new Error('private'), 1, /^The answer has failed.$/], [new AppError('no_model', 'Choose a model.'), 1, /^Choose a model.$/]]
+  const cases = [
+    [broken, 3, /cut off/],
+    [new Error('private'), 1, /^The answer has failed.$/],
+    [new AppError('no_model', 'Choose a model.'), 1, /^Choose a model.$/],
+  ]
   for (const [error, requests, text] of cases) {
     const c = startChat()
     await c.turn('q', Array(5).fill(['half', () => sleep(1), () => Promise.reject(error)]))
@@ -227,7 +294,11 @@ test('messages wait in a bounded queue, which an open question holds and an expu
   hold.release()
   await c.answered
   assert.equal((await c.session.query('status', { limit: 1 })).queue.length, 10)
-  await c.session.call('respond', { id: (await c.messages())[1].id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] })
+  await c.session.call('respond', {
+    id: (await c.messages())[1].id,
+    seen: 1000,
+    responses: [{ toolCallId: 'call1', approved: true }],
+  })
   await c.session.runTasks()
   await c.session.advance(1)
   assert.deepEqual([await c.lines(), c.requests.at(-1).identity], [['p', '|<pay done>|P', 'r', '|R', 's', '|S'], 'bob'])
@@ -240,25 +311,43 @@ test('what is edited out or removed is gone at once, and its bytes follow', asyn
   const secret = await c.submit('secret', [photo(9 << 20), photo(40_000)], { body: 'secret body' })
   const [large, small] = secret.batonFiles
   await c.session.runTasks()
-  assert.deepEqual(c.prompts[0], [`secret+${(9 << 20) / 3 * 4} characters+53336 characters`])
+  assert.deepEqual(c.prompts[0], [`secret+${((9 << 20) / 3) * 4} characters+53336 characters`])
   await assert.rejects(c.session.call('submit', { message: secret, last: 1 }), { appCode: 'chat_changed' })
-  await c.session.call('submit', { message: { ...secret, parts: [...message('q').parts, secret.parts[2]], batonFiles: [small] }, last: 2 })
+  await c.session.call('submit', {
+    message: { ...secret, parts: [...message('q').parts, secret.parts[2]], batonFiles: [small] },
+    last: 2,
+  })
   assert.equal(await c.session.query('file', { id: large.id, index: 0 }), null)
   await c.session.runTasks()
   await c.session.advance(1)
-  assert.deepEqual([c.dump().replaceAll('"id":"secret"', '').includes('secret'), c.session.items('filePieces').length, c.session.state.title], [false, 1, 'q'])
+  assert.deepEqual(
+    [
+      c.dump().replaceAll('"id":"secret"', '').includes('secret'),
+      c.session.items('filePieces').length,
+      c.session.state.title,
+    ],
+    [false, 1, 'q'],
+  )
   await c.turn('r', [])
   await c.session.call('remove', { ids: ['secret', 'unknown'] })
   await c.session.call('regenerate', { id: 'r', last: c.session.state.last })
   await c.session.runTasks()
-  assert.deepEqual([await c.lines(), c.prompts.at(-1), c.session.items('filePieces')], [['|Q', 'r', '|again'], ['Q', 'r'], []])
+  assert.deepEqual(
+    [await c.lines(), c.prompts.at(-1), c.session.items('filePieces')],
+    [['|Q', 'r', '|again'], ['Q', 'r'], []],
+  )
   await c.session.call('clear')
-  assert.deepEqual([await c.lines(), c.session.items('content'), c.session.items('messages'), c.session.state.title], [[], [], [], ''])
+  assert.deepEqual(
+    [await c.lines(), c.session.items('content'), c.session.items('messages'), c.session.state.title],
+    [[], [], [], ''],
+  )
 })
 
 test('a file without a message is not served, and is deleted after an hour', async t => {
   const { session } = startChat()
-  const { files: [file] } = splitMessage({ parts: [photo(500_000)] })
+  const {
+    files: [file],
+  } = splitMessage({ parts: [photo(500_000)] })
   await upload(file, piece => session.call('upload', piece))
   assert.equal(await session.query('file', { id: file.ref.id, index: 0 }), null)
   const now = Date.now()
@@ -268,20 +357,48 @@ test('a file without a message is not served, and is deleted after an hour', asy
 })
 
 test('no file is active content', () => {
-  const urls = ['data:text/html,a', 'DATA:image/svg+xml;charset=utf-8;base64,YQ==', 'javascript:void 0', 'data:image/png;base64,YQ==', 'https://example.com/a.html']
-  assert.deepEqual(urls.map(toPassiveURL), ['data:application/octet-stream,a', 'data:application/octet-stream;base64,YQ==', 'about:blank', urls[3], urls[4]])
+  const urls = [
+    'data:text/html,a',
+    'DATA:image/svg+xml;charset=utf-8;base64,YQ==',
+    'javascript:void 0',
+    'data:image/png;base64,YQ==',
+    'https://example.com/a.html',
+  ]
+  assert.deepEqual(urls.map(toPassiveURL), [
+    'data:application/octet-stream,a',
+    'data:application/octet-stream;base64,YQ==',
+    'about:blank',
+    urls[3],
+    urls[4],
+  ])
 })
 
 test('an app has its own handlers, and a refusal of its hook changes nothing', async () => {
   const c = startChat({
     state: { credit: 1 },
-    calls: { rename(tx, title) { tx.state.title = title }, charge: call((tx, n) => { tx.state.credit += n }, { internal: true }) },
-    onRequest(tx, { type }) { if (type !== 'clear' && --tx.state.credit < 0) throw new AppError('no_credit') },
+    calls: {
+      rename(tx, title) {
+        tx.state.title = title
+      },
+      charge: call(
+        (tx, n) => {
+          tx.state.credit += n
+        },
+        { internal: true },
+      ),
+    },
+    onRequest(tx, { type }) {
+      if (type !== 'clear' && --tx.state.credit < 0) throw new AppError('no_credit')
+    },
   })
   await c.session.call('rename', 'mine')
   await c.turn('p', [['P']])
   const before = c.dump()
-  for (const [name, input] of [['submit', { message: message('q') }], ['regenerate', { id: 'p', last: 2 }], ['remove', { ids: ['p'] }]]) {
+  for (const [name, input] of [
+    ['submit', { message: message('q') }],
+    ['regenerate', { id: 'p', last: 2 }],
+    ['remove', { ids: ['p'] }],
+  ]) {
     await assert.rejects(c.session.call(name, input), { appCode: 'no_credit' })
   }
   assert.equal(c.dump(), before)
@@ -295,14 +412,34 @@ test('an app has its own handlers, and a refusal of its hook changes nothing', a
 
 test('an import is exported as it was, can be repeated, and its open question can be answered', async () => {
   const c = startChat()
-  const rows = Array(3).fill({ type: 'tool-look', toolCallId: 'a', state: 'output-available', input: {}, output: Array(9000).fill('.'.repeat(150)) })
+  const rows = Array(3).fill({
+    type: 'tool-look',
+    toolCallId: 'a',
+    state: 'output-available',
+    input: {},
+    output: Array(9000).fill('.'.repeat(150)),
+  })
   const history = [
     { id: 'hello', role: 'assistant', parts: [{ type: 'text', text: 'Hello' }] },
     { id: 'q', role: 'user', metadata: { at: 1 }, parts: [{ type: 'text', text: 'q' }, photo(2 << 20)] },
-    { id: 'a', role: 'assistant', metadata: { at: 2 }, parts: [...rows, photo(1 << 20), { type: 'step-start' }, { type: 'tool-pay', toolCallId: 'b', state: 'approval-requested', input: {}, approval: { id: 'x' } }] },
+    {
+      id: 'a',
+      role: 'assistant',
+      metadata: { at: 2 },
+      parts: [
+        ...rows,
+        photo(1 << 20),
+        { type: 'step-start' },
+        { type: 'tool-pay', toolCallId: 'b', state: 'approval-requested', input: {}, approval: { id: 'x' } },
+      ],
+    },
   ]
   let calls = 0
-  const failing = { query: (...args) => c.session.query(...args), call: (name, input) => name === 'append' && ++calls === 5 ? Promise.reject(new Error('lost')) : c.session.call(name, input) }
+  const failing = {
+    query: (...args) => c.session.query(...args),
+    call: (name, input) =>
+      name === 'append' && ++calls === 5 ? Promise.reject(new Error('lost')) : c.session.call(name, input),
+  }
   await assert.rejects(importChat(failing, history), /lost/)
   await importChat(c.session, history)
   await importChat(c.session, history)
@@ -320,7 +457,9 @@ test('a chat of 0.2 goes on, and loses what was edited out', async () => {
     for (const { value } of stored.messages) tx.messages.append(value)
     for (const { key, value } of stored.content) tx.content.set(key, value)
   }
-  const cluster = testCluster({ chat: defineSession({ collections: { messages: list(), content: map() }, calls: { load } }) })
+  const cluster = testCluster({
+    chat: defineSession({ collections: { messages: list(), content: map() }, calls: { load } }),
+  })
   const session = cluster.open('chat:ada:1', { identity: 'ada', state: stored.state })
   await session.call('load')
   const c = startChat({}, () => session)
@@ -328,11 +467,18 @@ test('a chat of 0.2 goes on, and loses what was edited out', async () => {
   assert.deepEqual(await c.lines(), ['p', '|P', 'q', '|a<look done>|<pay approval-responded><pay approval-requested>'])
   assert.deepEqual((await session.query('content', { number: 3, from: 0 })).items, [])
   c.steps.push(['Q'])
-  await session.call('respond', { id: (await c.messages())[3].id, seen: 1000, responses: [{ toolCallId: 'call3', approved: true }] })
+  await session.call('respond', {
+    id: (await c.messages())[3].id,
+    seen: 1000,
+    responses: [{ toolCallId: 'call3', approved: true }],
+  })
   await session.runTasks()
   await c.turn('r', [['R']])
   await session.advance(1)
-  assert.deepEqual([(await c.lines()).slice(3), new Set(c.keys).size], [['|a<look done>|<pay done><pay done>|Q', 'r', '|R'], 2])
+  assert.deepEqual(
+    [(await c.lines()).slice(3), new Set(c.keys).size],
+    [['|a<look done>|<pay done><pay done>|Q', 'r', '|R'], 2],
+  )
   assert.doesNotMatch(JSON.stringify(session.items('content')), /secret/)
 })
 
@@ -342,22 +488,36 @@ test('a tool that an app of 0.2 has begun does not run again under another key',
   c.respond = stop
   await c.send('q', [['b']])
   await stop.reached
-  await c.session.call('save', { at: 1, chunks: [{ type: 'start-step' }, { type: 'tool-input-available', toolCallId: 'a', toolName: 'look', input: {} }], started: 'a' })
+  await c.session.call('save', {
+    at: 1,
+    chunks: [{ type: 'start-step' }, { type: 'tool-input-available', toolCallId: 'a', toolName: 'look', input: {} }],
+    started: 'a',
+  })
   c.respond = streamText
   await c.crash()
   assert.deepEqual([c.runs, c.prompts], [[], [['q', 'look', 'The tool was interrupted. It may have taken effect.']]])
 })
 
 test('only its user may use a chat, and only with messages of a user', async () => {
-  const { session } = startChat(), ada = await session.login('ada'), file = { type: 'file', mediaType: 'image/png', url: '/cat.png' }
+  const { session } = startChat(),
+    ada = await session.login('ada'),
+    file = { type: 'file', mediaType: 'image/png', url: '/cat.png' }
   const id = '0'.repeat(32)
   const hidden = { ...message(`baton-file:${id}`), id: 'q', batonFiles: [{ id, size: 3, prefix: 'data:;base64,' }] }
   await assert.rejects(session.login('eve'), { code: 'permission_denied' })
   await assert.rejects(ada.call('save', { at: 0, chunks: [] }), { code: 'permission_denied' })
-  for (const bad of [null, { ...message('q'), role: 'system' }, { ...message('q'), parts: 7 }, { ...message('q'), parts: [file] }, hidden]) {
+  for (const bad of [
+    null,
+    { ...message('q'), role: 'system' },
+    { ...message('q'), parts: 7 },
+    { ...message('q'), parts: [file] },
+    hidden,
+  ]) {
     await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
   }
-  await assert.rejects(ada.call('append', { id: 'a', role: 'system', from: 0, items: [] }), { code: 'permission_denied' })
+  await assert.rejects(ada.call('append', { id: 'a', role: 'system', from: 0, items: [] }), {
+    code: 'permission_denied',
+  })
 })
 
 test('what a page says about a chat never makes a stopped tool run again', async () => {
@@ -367,7 +527,8 @@ test('what a page says about a chat never makes a stopped tool run again', async
   await c.execute.reached
   await c.session.call('stop', { isFull: true })
   c.execute = () => 'done'
-  const [, { id }] = await c.messages(), seen = c.session.state.length
+  const [, { id }] = await c.messages(),
+    seen = c.session.state.length
   await assert.rejects(c.session.call('continue', { id, seen: String(seen) }), { code: 'bad_payload' })
   await c.session.call('continue', { id, seen })
   await c.session.runTasks()
@@ -381,12 +542,18 @@ test('an answer that was stopped without its end takes no approval', async () =>
   await c.execute.reached
   await c.session.call('stop', { isFull: true })
   const [, { id }] = await c.messages()
-  await assert.rejects(c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] }), { appCode: 'not_waiting' })
+  await assert.rejects(
+    c.session.call('respond', { id, seen: 1000, responses: [{ toolCallId: 'call1', approved: true }] }),
+    { appCode: 'not_waiting' },
+  )
 })
 
 test('users take turns at a pool, and none holds more than half of it', async () => {
-  const pool = new FairPool(100), leases = new Map(), stopped = new AbortController()
-  const ask = (name, bytes, signal = new AbortController().signal) => pool.acquire(name[0], bytes, signal).then(lease => leases.set(name, lease))
+  const pool = new FairPool(100),
+    leases = new Map(),
+    stopped = new AbortController()
+  const ask = (name, bytes, signal = new AbortController().signal) =>
+    pool.acquire(name[0], bytes, signal).then(lease => leases.set(name, lease))
   const holders = () => sleep(0).then(() => [...leases.keys()].join(' '))
   const release = name => {
     leases.get(name).release()
@@ -408,7 +575,9 @@ test('users take turns at a pool, and none holds more than half of it', async ()
 })
 
 test("a large prompt waits for its user's share, and holds up no other user", async t => {
-  const [ada, bob] = ['ada', 'bob'].map(identity => startChat({}, chat => testSession(chat, { id: `chat:${identity}:2`, identity })))
+  const [ada, bob] = ['ada', 'bob'].map(identity =>
+    startChat({}, chat => testSession(chat, { id: `chat:${identity}:2`, identity })),
+  )
   const share = await promptBudget.acquire('user ada', promptBudget.promptBytesMax, new AbortController().signal)
   t.after(() => share.release())
   const acquire = t.mock.method(promptBudget, 'acquire')

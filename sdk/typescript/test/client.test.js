@@ -10,7 +10,8 @@ import { BatonError, connect } from 'baton-sdk/client'
 
 /** Starts three servers. The nth request, at whichever server, gets the nth response; the last is repeated. */
 async function script(t, responses, options) {
-  const requests = [], nodes = []
+  const requests = [],
+    nodes = []
   for (const node of [0, 1, 2]) {
     const server = createServer(async (request, response) => {
       requests.push({ node, url: request.url, headers: request.headers, body: await text(request), response })
@@ -20,7 +21,11 @@ async function script(t, responses, options) {
     t.after(() => server.close().closeAllConnections())
     nodes.push(`http://127.0.0.1:${server.address().port}`)
   }
-  return { requests, nodes, session: backEnd({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options }).session('cart:a/b') }
+  return {
+    requests,
+    nodes,
+    session: backEnd({ nodes, token: 'token', attemptTimeoutMs: 60_000, ...options }).session('cart:a/b'),
+  }
 }
 
 const json = (status, body) => response => response.writeHead(status).end(JSON.stringify(body))
@@ -29,11 +34,20 @@ const reset = response => response.destroy()
 const silence = () => {}
 
 test('a call is retried at other nodes with the same key', async t => {
-  const { session, requests } = await script(t, [reset, json(503, { code: 'unavailable', retryable: true }), json(502, 'proxy'), json(500, 'proxy'), json(200, 5)])
+  const { session, requests } = await script(t, [
+    reset,
+    json(503, { code: 'unavailable', retryable: true }),
+    json(502, 'proxy'),
+    json(500, 'proxy'),
+    json(200, 5),
+  ])
   assert.equal(await session.call('add', { n: 1 }, { open: true }), 5)
   assert.equal(new Set(requests.slice(0, 3).map(r => r.node)).size, 3)
   assert.equal(new Set(requests.map(r => r.headers['idempotency-key'])).size, 1)
-  assert.deepEqual([requests[3].url, requests[3].body, requests[3].headers.authorization], ['/v1/sessions/cart%3Aa%2Fb/calls/add?open', '{"n":1}', 'Bearer token'])
+  assert.deepEqual(
+    [requests[3].url, requests[3].body, requests[3].headers.authorization],
+    ['/v1/sessions/cart%3Aa%2Fb/calls/add?open', '{"n":1}', 'Bearer token'],
+  )
   await session.call('add')
   assert.notEqual(requests[5].headers['idempotency-key'], requests[0].headers['idempotency-key'])
 })
@@ -47,13 +61,24 @@ test("a proxy's 404 is retried once a node has responded", async t => {
 test('a silent node is left, and a slow node may still respond', async t => {
   const silent = await script(t, [silence, json(200, 'second')], { attemptTimeoutMs: 20 })
   assert.equal(await silent.session.call('add'), 'second')
-  const slow = await script(t, [silence, (_, requests) => json(200, 'first')(requests[0].response), silence], { attemptTimeoutMs: 20 })
+  const slow = await script(t, [silence, (_, requests) => json(200, 'first')(requests[0].response), silence], {
+    attemptTimeoutMs: 20,
+  })
   assert.equal(await slow.session.call('add'), 'first')
 })
 
 test('a refusal is typed, and is not retried', async t => {
-  const { session, requests } = await script(t, [json(409, { code: 'application_error', message: 'none left', app_code: 'sold_out' })])
-  await assert.rejects(session.call('add', 1, { idempotencyKey: 'k' }), { name: 'BatonError', code: 'application_error', appCode: 'sold_out', status: 409, retryable: false, idempotencyKey: 'k' })
+  const { session, requests } = await script(t, [
+    json(409, { code: 'application_error', message: 'none left', app_code: 'sold_out' }),
+  ])
+  await assert.rejects(session.call('add', 1, { idempotencyKey: 'k' }), {
+    name: 'BatonError',
+    code: 'application_error',
+    appCode: 'sold_out',
+    status: 409,
+    retryable: false,
+    idempotencyKey: 'k',
+  })
   await assert.rejects(session.delete('..'), TypeError)
   await assert.rejects(session.call('add', NaN), TypeError)
   assert.equal(requests.length, 1)
@@ -78,7 +103,10 @@ test('the retries of an open or a close have its key', async t => {
   await session.close()
   const [open, , close] = requests.map(r => r.headers['idempotency-key'])
   assert.ok(open && close && open !== close)
-  assert.deepEqual(requests.map(r => r.headers['idempotency-key']), [open, open, close, close])
+  assert.deepEqual(
+    requests.map(r => r.headers['idempotency-key']),
+    [open, open, close, close],
+  )
 })
 
 test('pushes resume after the last whole event, and report gaps', async t => {
@@ -91,8 +119,14 @@ test('pushes resume after the last whole event, and report gaps', async t => {
   ])
   const received = []
   for await (const event of session.pushes()) received.push(event)
-  assert.deepEqual(received, [{ type: 'push', id: '5-a-f', topic: 'a', value: ' é ' }, { type: 'gap', id: '8-a-f', missed: 3 }])
-  assert.deepEqual(requests.map(r => r.url.split('?')[1]), [undefined, 'after=4-a-f', 'after=4-a-f', 'after=5-a-f'])
+  assert.deepEqual(received, [
+    { type: 'push', id: '5-a-f', topic: 'a', value: ' é ' },
+    { type: 'gap', id: '8-a-f', missed: 3 },
+  ])
+  assert.deepEqual(
+    requests.map(r => r.url.split('?')[1]),
+    [undefined, 'after=4-a-f', 'after=4-a-f', 'after=5-a-f'],
+  )
   await assert.rejects(session.pushes().next(), { code: 'revoked' })
 })
 
@@ -101,7 +135,9 @@ test('the client is one file without imports', () => {
 })
 
 test('a missing value never gives more rights', async t => {
-  const { requests, nodes, session } = await script(t, [response => response.writeHead(401).end('{"code":"not_authorised"}')])
+  const { requests, nodes, session } = await script(t, [
+    response => response.writeHead(401).end('{"code":"not_authorised"}'),
+  ])
   Object.assign(process.env, { BATON_TOKEN: 'of the environment', BATON_NODES: nodes.join() })
   t.after(() => ['BATON_TOKEN', 'BATON_NODES'].forEach(name => delete process.env[name]))
   for (const missing of [undefined, null, '']) {
@@ -115,5 +151,8 @@ test('a missing value never gives more rights', async t => {
   }
   assert.throws(() => connect(), /set nodes/)
   await assert.rejects(backEnd().session('s').query('q'), BatonError)
-  assert.deepEqual(requests.map(({ headers }) => headers.authorization), [undefined, undefined, undefined, 'Bearer of the environment'])
+  assert.deepEqual(
+    requests.map(({ headers }) => headers.authorization),
+    [undefined, undefined, undefined, 'Bearer of the environment'],
+  )
 })

@@ -2,7 +2,10 @@
 import { AppError, call, defineSession, list, map, PermanentError, query, task } from 'baton-sdk'
 
 const integer = {
-  '~standard': { version: 1, validate: value => Number.isInteger(value) ? { value } : { issues: [{ message: 'expected an integer' }] } },
+  '~standard': {
+    version: 1,
+    validate: value => (Number.isInteger(value) ? { value } : { issues: [{ message: 'expected an integer' }] }),
+  },
 }
 
 function add(tx, n) {
@@ -17,12 +20,22 @@ export const counter = defineSession({
   collections: { notes: list(), files: map.ofBytes() },
   calls: {
     add: call(integer, add),
-    reset: call(tx => { tx.state.count = undefined }, { internal: true }),
+    reset: call(
+      tx => {
+        tx.state.count = undefined
+      },
+      { internal: true },
+    ),
     crash(tx) {
       tx.state.count++
       throw new Error('broken')
     },
-    who: tx => ({ session: tx.session, identity: tx.identity, epoch: String(tx.fence.epoch), request: tx.fence.idempotencyKey }),
+    who: tx => ({
+      session: tx.session,
+      identity: tx.identity,
+      epoch: String(tx.fence.epoch),
+      request: tx.fence.idempotencyKey,
+    }),
     start(tx, n) {
       tx.setAlarm('tick', { afterMs: 1000, everyMs: 5000, input: n })
       tx.startTask('sum', n, { key: 'a' })
@@ -40,10 +53,7 @@ export const counter = defineSession({
       return items.map(item => item.value)
     },
   },
-  queries: {
-    get: query(view => view.state.count),
-    progress: query(view => view.task('sum', { key: 'a' })),
-  },
+  queries: { get: query(view => view.state.count), progress: query(view => view.task('sum', { key: 'a' })) },
   alarms: {
     tick(tx, n) {
       if (n === 0) throw new PermanentError('nothing to add')
@@ -51,17 +61,22 @@ export const counter = defineSession({
     },
   },
   tasks: {
-    sum: task(async (t, n) => {
-      if (n < 0) throw new AppError('negative', 'cannot count down', { permanent: true })
-      for (let i = (t.resume ?? 0) + 1; i <= n; i++) {
-        await t.emit(i)
-        await t.checkpoint(i)
-      }
-      return n * (n + 1) / 2
-    }, {
-      attempts: 3, timeoutMs: 60_000, backoffMs: 100,
-      done: (tx, { result, error }) => error ? tx.push('failed', error.code) : add(tx, result),
-    }),
+    sum: task(
+      async (t, n) => {
+        if (n < 0) throw new AppError('negative', 'cannot count down', { permanent: true })
+        for (let i = (t.resume ?? 0) + 1; i <= n; i++) {
+          await t.emit(i)
+          await t.checkpoint(i)
+        }
+        return (n * (n + 1)) / 2
+      },
+      {
+        attempts: 3,
+        timeoutMs: 60_000,
+        backoffMs: 100,
+        done: (tx, { result, error }) => (error ? tx.push('failed', error.code) : add(tx, result)),
+      },
+    ),
   },
   onFailure: (tx, failure) => tx.push('failure', failure),
 })
@@ -72,7 +87,9 @@ export const table = defineSession({
       tx.to(tx.member).push('hand', tx.members)
       tx.to({ tab: tx.member.tab }).push('dealt')
     },
-    invite(tx, id) { tx.send(id, { open: { ttlSeconds: 60, shared: true } }).seat(tx.sender) },
+    invite(tx, id) {
+      tx.send(id, { open: { ttlSeconds: 60, shared: true } }).seat(tx.sender)
+    },
     plan(tx, at) {
       tx.setAlarm('turn', { key: 'ada', at })
       tx.cancelAlarm('turn', { key: 'bob' })

@@ -13,22 +13,30 @@ import { barrier, scriptedChat, summarize } from './model.js'
 setMaxListeners(50) // a tab loads a page of messages at once, with one signal
 
 async function until(condition) {
-  for (const deadline = Date.now() + 30_000; !condition(); await sleep(5)) assert.ok(Date.now() < deadline, `timed out: ${condition}`)
+  for (const deadline = Date.now() + 30_000; !condition(); await sleep(5))
+    assert.ok(Date.now() < deadline, `timed out: ${condition}`)
 }
 
 /** Waits until all tabs have a status and these messages. */
 async function show(tabs, status, ...lines) {
-  const read = () => tabs.map(tab => [tab.status, ...summarize(tab.messages)]), want = tabs.map(() => [status, ...lines])
+  const read = () => tabs.map(tab => [tab.status, ...summarize(tab.messages)]),
+    want = tabs.map(() => [status, ...lines])
   for (const deadline = Date.now() + 30_000; !isDeepStrictEqual(read(), want) && Date.now() < deadline;) await sleep(5)
   assert.deepEqual(read(), want)
 }
 
 /** `baton` runs a command against the cluster, and `logBytes` resolves to the size of all entries of its log. */
 export async function checkChats(t, nodes, baton, logBytes) {
-  const script = scriptedChat({ authorize: ({ user }) => ({ ada: 'call', bob: 'listen', cy: 'call', di: 'call' })[user], calls: { ban: (tx, user) => tx.expel(user) } })
+  const script = scriptedChat({
+    authorize: ({ user }) => ({ ada: 'call', bob: 'listen', cy: 'call', di: 'call' })[user],
+    calls: { ban: (tx, user) => tx.expel(user) },
+  })
   const backEnd = connectBackEnd({ nodes, token: 'dev' })
   const token = baton('token', 'create', 'chats', '--role', 'app', '--prefix', 'chat:')
-  const app = await serve({ chat: script.chat }, { nodes, token, handleSignals: false, graceMs: 0, log: { info() {}, error() {} } })
+  const app = await serve(
+    { chat: script.chat },
+    { nodes, token, handleSignals: false, graceMs: 0, log: { info() {}, error() {} } },
+  )
   t.after(() => app.close())
   function openTab(t, id, user = 'ada', options = {}) {
     const client = connect({ nodes, credentials: user })
@@ -43,7 +51,8 @@ export async function checkChats(t, nodes, baton, logBytes) {
   }
 
   await t.test('one tab stops, regenerates and edits what another has asked', async t => {
-    const tabs = [openTab(t, 1), openTab(t, 1)], [a, b] = tabs
+    const tabs = [openTab(t, 1), openTab(t, 1)],
+      [a, b] = tabs
     void ask(a, 'p', ['half', barrier()])
     await show(tabs, 'streaming', 'p', '|half')
     await b.stop()
@@ -62,7 +71,8 @@ export async function checkChats(t, nodes, baton, logBytes) {
     const tabs = [openTab(t, 2), openTab(t, 2)]
     await ask(tabs[0], 'p', [{ tool: 'pay' }], [{ tool: 'locate' }], ['P'])
     await show(tabs, 'ready', 'p', '|<pay approval-requested>')
-    for (const tab of tabs) void tab.addToolApprovalResponse({ id: tab.messages[1].parts.at(-1).approval.id, approved: true })
+    for (const tab of tabs)
+      void tab.addToolApprovalResponse({ id: tab.messages[1].parts.at(-1).approval.id, approved: true })
     await show(tabs, 'ready', 'p', '|<pay done>|<locate input-available>')
     const late = openTab(t, 2)
     await show([late], 'ready', 'p', '|<pay done>|<locate input-available>')
@@ -71,30 +81,43 @@ export async function checkChats(t, nodes, baton, logBytes) {
     assert.equal(script.runs.length, 1)
   })
 
-  await t.test('responses of several tabs add up, that of a viewer is taken back, and a stop ends the tools', async t => {
-    const tabs = [openTab(t, 5), openTab(t, 5)], [a, b] = tabs
-    const approve = (tab, n) => tab.addToolApprovalResponse({ id: tab.messages[1].parts.at(n).approval.id, approved: true })
-    script.execute = barrier()
-    await ask(a, 'p', [{ tool: 'pay' }, { tool: 'pay' }, { tool: 'pay' }])
-    const viewer = openTab(t, 5, 'bob'), asked = `|${'<pay approval-requested>'.repeat(3)}`
-    await show([a, b, viewer], 'ready', 'p', asked)
-    void approve(viewer, -1)
-    await show([viewer], 'error', 'p', asked)
-    void approve(a, -1)
-    void approve(b, -2)
-    void approve(b, -3)
-    await script.execute.reached
-    // A tab stops only an answer that it knows to be running.
-    await show(tabs, 'submitted', 'p', `|${'<pay approval-responded>'.repeat(3)}`)
-    await a.stop()
-    await show(tabs, 'ready', 'p', `|${'<pay output-error>'.repeat(3)}`)
-  })
+  await t.test(
+    'responses of several tabs add up, that of a viewer is taken back, and a stop ends the tools',
+    async t => {
+      const tabs = [openTab(t, 5), openTab(t, 5)],
+        [a, b] = tabs
+      const approve = (tab, n) =>
+        tab.addToolApprovalResponse({ id: tab.messages[1].parts.at(n).approval.id, approved: true })
+      script.execute = barrier()
+      await ask(a, 'p', [{ tool: 'pay' }, { tool: 'pay' }, { tool: 'pay' }])
+      const viewer = openTab(t, 5, 'bob'),
+        asked = `|${'<pay approval-requested>'.repeat(3)}`
+      await show([a, b, viewer], 'ready', 'p', asked)
+      void approve(viewer, -1)
+      await show([viewer], 'error', 'p', asked)
+      void approve(a, -1)
+      void approve(b, -2)
+      void approve(b, -3)
+      await script.execute.reached
+      // A tab stops only an answer that it knows to be running.
+      await show(tabs, 'submitted', 'p', `|${'<pay approval-responded>'.repeat(3)}`)
+      await a.stop()
+      await show(tabs, 'ready', 'p', `|${'<pay output-error>'.repeat(3)}`)
+    },
+  )
 
   await t.test('an answer has results that fill several replies', async t => {
-    const sizes = [999 << 10, 512_000, 512_000, 30_000, 1_000_000], tab = openTab(t, 'large')
+    const sizes = [999 << 10, 512_000, 512_000, 30_000, 1_000_000],
+      tab = openTab(t, 'large')
     script.execute = ({ size }) => '<'.repeat(size)
-    await ask(tab, 'p', sizes.map(size => ({ tool: 'look', input: { size } })), ['P'])
-    const late = openTab(t, 'large'), sizesIn = tab => tab.messages[1].parts.flatMap(part => part.output?.length ?? [])
+    await ask(
+      tab,
+      'p',
+      sizes.map(size => ({ tool: 'look', input: { size } })),
+      ['P'],
+    )
+    const late = openTab(t, 'large'),
+      sizesIn = tab => tab.messages[1].parts.flatMap(part => part.output?.length ?? [])
     while (late.messages.length === 0 && !late.error) await sleep(5)
     assert.deepEqual([tab.error, late.error, sizesIn(tab), sizesIn(late)], [undefined, undefined, sizes, sizes])
   })
@@ -118,14 +141,24 @@ export async function checkChats(t, nodes, baton, logBytes) {
     const session = backEnd.session(tabs[0].id)
     void ask(tabs[0], 'p', ['P', hold], ['S'], ['R'])
     await show(tabs, 'streaming', 'p', '|P')
-    for (const [tab, text] of [[openTab(t, 'queue', 'cy'), 'c'], [openTab(t, 'queue', 'di'), 'd'], [tabs[1], 'q'], [tabs[0], 'r'], [tabs[0], 's']]) await tab.sendMessage({ text })
+    for (const [tab, text] of [
+      [openTab(t, 'queue', 'cy'), 'c'],
+      [openTab(t, 'queue', 'di'), 'd'],
+      [tabs[1], 'q'],
+      [tabs[0], 'r'],
+      [tabs[0], 's'],
+    ])
+      await tab.sendMessage({ text })
     await until(() => tabs.every(tab => summarize(tab.experimental_queuedMessages).join('') === 'cdqrs'))
     await tabs[0].removeMessages([tabs[0].queue[2].id])
     await session.call('ban', 'cy')
     await session.revoke('di')
     await tabs[1].experimental_sendQueuedMessageNow(tabs[1].queue.at(-1).id)
     await show(tabs, 'ready', 'p', '|P', 's', '|S', 'r', '|R')
-    assert.deepEqual(tabs.map(tab => tab.queue), [[], []])
+    assert.deepEqual(
+      tabs.map(tab => tab.queue),
+      [[], []],
+    )
   })
 
   await t.test("a page's tool runs once in each tab of its user, and its result goes to its own call", async t => {
@@ -141,7 +174,11 @@ export async function checkChats(t, nodes, baton, logBytes) {
       return tab
     }
     const second = barrier()
-    const tabs = [openWith('ada', 'fast', ({ n }) => n === 1 ? slow.reached : (second(), new Promise(() => {}))), openWith('ada', 'slow', ({ n }) => n === 1 && (slow(), second.reached)), openWith('cy', 'other', () => {})]
+    const tabs = [
+      openWith('ada', 'fast', ({ n }) => (n === 1 ? slow.reached : (second(), new Promise(() => {})))),
+      openWith('ada', 'slow', ({ n }) => n === 1 && (slow(), second.reached)),
+      openWith('cy', 'other', () => {}),
+    ]
     void ask(tabs[0], 'p', ...[1, 2].map(n => [{ tool: 'locate', id: 'same', input: { n } }]), ['P'])
     await show(tabs.slice(1), 'ready', 'p', '|<locate fast1>|<locate slow2>|P')
     assert.deepEqual([got.slow, new Set(got.fast).size, got.other], [got.fast, 2, []])
@@ -149,7 +186,8 @@ export async function checkChats(t, nodes, baton, logBytes) {
 
   await t.test("a message waits for the page's tool that is running", async t => {
     const working = barrier()
-    const onToolCall = async ({ toolCall: { toolCallId } }) => tab.addToolOutput({ tool: 'locate', toolCallId, output: await working() })
+    const onToolCall = async ({ toolCall: { toolCallId } }) =>
+      tab.addToolOutput({ tool: 'locate', toolCallId, output: await working() })
     const tab = openTab(t, 'working', 'ada', { onToolCall })
     void ask(tab, 'p', [{ tool: 'locate' }], ['P'])
     await working.reached
@@ -166,7 +204,10 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await show([stale], 'ready', 'p', '|P')
     leave()
     await ask(tab, 'q', ['Q'])
-    for (const messages of [[], tab.messages.slice(1), tab.messages.map(message => ({ ...message, metadata: 1 }))]) assert.throws(() => { tab.messages = messages }, /removeMessages/)
+    for (const messages of [[], tab.messages.slice(1), tab.messages.map(message => ({ ...message, metadata: 1 }))])
+      assert.throws(() => {
+        tab.messages = messages
+      }, /removeMessages/)
     await assert.rejects(stale.clear(), { appCode: 'chat_changed' })
     await stale.regenerate()
     assert.equal(stale.error.appCode, 'chat_changed')
@@ -189,25 +230,32 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await show([tab], 'ready', 'p', '|P')
   })
 
-  await t.test('a full chat can be stopped, keeps nothing of a refused file, and has room again after a removal', async t => {
-    const tab = openTab(t, 'full')
-    const send = (text, size) => tab.sendMessage({ text, files: [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${'A'.repeat(size)}` }] })
-    t.after(() => baton('limits', 'set', 'session-items', '1GiB'))
-    baton('limits', 'set', 'session-items', '2MiB')
-    await send('too large', 4 << 20)
-    assert.equal(tab.error.code, 'collections_full')
-    await tab.removeMessages([tab.lastMessage.id])
-    script.steps.push([{ tool: 'look' }])
-    script.execute = barrier()
-    void send('p', 2 << 20)
-    await script.execute.reached
-    baton('limits', 'set', 'session-items', '1MiB')
-    await tab.stop()
-    assert.equal(tab.error.message, 'The answer was cut off.')
-    await tab.removeMessages([tab.messages[0].id])
-    await ask(tab, 'q', ['Q'])
-    await show([tab], 'ready', '|<look output-error>', 'q', '|Q')
-  })
+  await t.test(
+    'a full chat can be stopped, keeps nothing of a refused file, and has room again after a removal',
+    async t => {
+      const tab = openTab(t, 'full')
+      const send = (text, size) =>
+        tab.sendMessage({
+          text,
+          files: [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${'A'.repeat(size)}` }],
+        })
+      t.after(() => baton('limits', 'set', 'session-items', '1GiB'))
+      baton('limits', 'set', 'session-items', '2MiB')
+      await send('too large', 4 << 20)
+      assert.equal(tab.error.code, 'collections_full')
+      await tab.removeMessages([tab.lastMessage.id])
+      script.steps.push([{ tool: 'look' }])
+      script.execute = barrier()
+      void send('p', 2 << 20)
+      await script.execute.reached
+      baton('limits', 'set', 'session-items', '1MiB')
+      await tab.stop()
+      assert.equal(tab.error.message, 'The answer was cut off.')
+      await tab.removeMessages([tab.messages[0].id])
+      await ask(tab, 'q', ['Q'])
+      await show([tab], 'ready', '|<look output-error>', 'q', '|Q')
+    },
+  )
 
   await t.test('a file is in the log once, is loaded on request, and is not active', async t => {
     const tab = openTab(t, 'files')
@@ -215,10 +263,13 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await ask(tab, 'p', ['P'])
     const before = await logBytes()
     script.steps.push(['Q'], ['R'], ['S'])
-    await tab.sendMessage({ text: 'q', files: [{ type: 'file', mediaType: 'text/html', url: `data:text/html;base64,${base64}` }] })
+    await tab.sendMessage({
+      text: 'q',
+      files: [{ type: 'file', mediaType: 'text/html', url: `data:text/html;base64,${base64}` }],
+    })
     await tab.regenerate()
     await tab.sendMessage({ text: 'r', files: [tab.messages[2].parts[0]], messageId: tab.messages[2].id })
-    const ratio = (await logBytes() - before) / (3 << 20)
+    const ratio = ((await logBytes()) - before) / (3 << 20)
     t.diagnostic(`a file has written ${ratio.toFixed(3)} times its size`)
     assert.ok(ratio > 1 && ratio < 1.1, `${ratio}`)
     assert.equal(script.prompts.at(-1).at(-1), `${base64.length} characters+r`)
@@ -226,28 +277,43 @@ export async function checkChats(t, nodes, baton, logBytes) {
     await until(() => lazy.messages.length === 4)
     assert.match(lazy.messages[2].parts[0].url, /^baton-file:\w+$/)
     const url = await lazy.loadFile(lazy.messages[2].parts[0].url)
-    assert.ok([url, lazy.messages[2].parts[0].url, tab.messages[2].parts[0].url].every(url => url === `data:application/octet-stream;base64,${base64}`))
+    assert.ok(
+      [url, lazy.messages[2].parts[0].url, tab.messages[2].parts[0].url].every(
+        url => url === `data:application/octet-stream;base64,${base64}`,
+      ),
+    )
   })
 
-  await t.test('a refused message or result is not lost silently, and a chat follows the login of its page', async t => {
-    const client = connect({ nodes, credentials: 'ada' })
-    const tab = new BatonChat(client, 'chat:ada:refusals')
-    t.after(tab.follow())
-    t.after(() => client.logOut())
-    await ask(tab, 'p', [{ tool: 'locate' }], ['P'])
-    await tab.addToolOutput({ tool: 'locate', toolCallId: tab.lastMessage.parts.at(-1).toolCallId, output: 'A'.repeat(44 << 20) })
-    await show([tab], 'ready', 'p', '|<locate output-error>|P')
-    assert.match(script.prompts.at(-1).at(-1), /^The tool has run, but/)
-    const { id } = tab.messages[0]
-    await tab.sendMessage({ text: 'q', files: [{ type: 'file', mediaType: 'image/png', url: `baton-file:${'0'.repeat(32)}` }], messageId: id })
-    assert.match(tab.error.message, /not in this chat/)
-    await tab.removeMessages([id])
-    await show([tab], 'ready', 'p', '|<locate output-error>|P')
-    await client.logOut()
-    await show([tab], 'error')
-    client.logIn('bob')
-    await show([tab], 'ready', 'p', '|<locate output-error>|P')
-  })
+  await t.test(
+    'a refused message or result is not lost silently, and a chat follows the login of its page',
+    async t => {
+      const client = connect({ nodes, credentials: 'ada' })
+      const tab = new BatonChat(client, 'chat:ada:refusals')
+      t.after(tab.follow())
+      t.after(() => client.logOut())
+      await ask(tab, 'p', [{ tool: 'locate' }], ['P'])
+      await tab.addToolOutput({
+        tool: 'locate',
+        toolCallId: tab.lastMessage.parts.at(-1).toolCallId,
+        output: 'A'.repeat(44 << 20),
+      })
+      await show([tab], 'ready', 'p', '|<locate output-error>|P')
+      assert.match(script.prompts.at(-1).at(-1), /^The tool has run, but/)
+      const { id } = tab.messages[0]
+      await tab.sendMessage({
+        text: 'q',
+        files: [{ type: 'file', mediaType: 'image/png', url: `baton-file:${'0'.repeat(32)}` }],
+        messageId: id,
+      })
+      assert.match(tab.error.message, /not in this chat/)
+      await tab.removeMessages([id])
+      await show([tab], 'ready', 'p', '|<locate output-error>|P')
+      await client.logOut()
+      await show([tab], 'error')
+      client.logIn('bob')
+      await show([tab], 'ready', 'p', '|<locate output-error>|P')
+    },
+  )
 
   await t.test('errors reach the page', async t => {
     const tab = openTab(t, 3)
@@ -262,13 +328,20 @@ export async function checkChats(t, nodes, baton, logBytes) {
   })
 
   await t.test('a late turn writes as little log as an early one', async t => {
-    const tab = openTab(t, 4), turns = Number(process.env.CHAT_TURNS ?? 8), ratios = []
+    const tab = openTab(t, 4),
+      turns = Number(process.env.CHAT_TURNS ?? 8),
+      ratios = []
     for (let turn = 1; turn <= turns; turn++) {
       const before = turn === 2 || turn === turns ? await logBytes() : undefined
       await ask(tab, 'why? '.repeat(2000), ['word '.repeat(4000)])
-      if (before !== undefined) ratios.push((await logBytes() - before) / 30_000)
+      if (before !== undefined) ratios.push(((await logBytes()) - before) / 30_000)
     }
-    t.diagnostic(`turns 2 and ${turns} of 30 KB have written ${ratios.map(ratio => ratio.toFixed(2)).join(' and ')} times their text`)
-    assert.ok(ratios.every(ratio => ratio > 1 && ratio < 3), `${ratios}`)
+    t.diagnostic(
+      `turns 2 and ${turns} of 30 KB have written ${ratios.map(ratio => ratio.toFixed(2)).join(' and ')} times their text`,
+    )
+    assert.ok(
+      ratios.every(ratio => ratio > 1 && ratio < 3),
+      `${ratios}`,
+    )
   })
 }

@@ -13,14 +13,17 @@ const job = defineSession({
   },
   tasks: {
     // The first attempt emits its pid, and ends on SIGUSR2. A later attempt returns the checkpoint.
-    wait: task(async t => {
-      if (t.resume) return t.resume
-      const signalled = new Promise(resolve => process.once('SIGUSR2', resolve))
-      await t.checkpoint('resumed')
-      await t.emit(process.pid)
-      await signalled
-      return 'finished'
-    }, { backoffMs: 10, done: (tx, { result, error }) => tx.push('done', error ?? result) }),
+    wait: task(
+      async t => {
+        if (t.resume) return t.resume
+        const signalled = new Promise(resolve => process.once('SIGUSR2', resolve))
+        await t.checkpoint('resumed')
+        await t.emit(process.pid)
+        await signalled
+        return 'finished'
+      },
+      { backoffMs: 10, done: (tx, { result, error }) => tx.push('done', error ?? result) },
+    ),
   },
 })
 
@@ -32,8 +35,13 @@ function apply(tx, value) {
 const order = {
   state: { fixed: false },
   calls: {
-    pay(tx) { tx.startTask('charge', 9); tx.setAlarm('renew', { afterMs: 0, input: 'r' }) },
-    fix(tx) { tx.state.fixed = true },
+    pay(tx) {
+      tx.startTask('charge', 9)
+      tx.setAlarm('renew', { afterMs: 0, input: 'r' })
+    },
+    fix(tx) {
+      tx.state.fixed = true
+    },
   },
   alarms: { renew: apply },
   tasks: { charge: task(() => 'receipt', { done: (tx, { result }) => apply(tx, result) }) },

@@ -9,18 +9,28 @@ import { useMembership, usePresence, useQuery } from 'baton-sdk/react'
 import { createElement, StrictMode } from 'react'
 import { create } from 'react-test-renderer'
 
-let titleRuns = 0, titleFailures = 0
+let titleRuns = 0,
+  titleFailures = 0
 
 const doc = defineSession({
   state: { title: '', readers: [], editors: [] },
   collections: { notes: list() },
   authorizeOpen: ({ id, user }) => id.startsWith(`doc:${user}-`),
-  authorize: ({ user, opener, state }) => user === opener ? 'close' : state.editors.includes(user) ? 'call' : state.readers.includes(user) && 'listen',
+  authorize: ({ user, opener, state }) =>
+    user === opener ? 'close' : state.editors.includes(user) ? 'call' : state.readers.includes(user) && 'listen',
   calls: {
-    rename(tx, title) { tx.push('title', tx.state.title = title) },
-    renameQuietly(tx, title) { tx.state.title = title },
-    note(tx, text) { tx.notes.append(text) },
-    share(tx, user) { tx.state.readers.push(user) },
+    rename(tx, title) {
+      tx.push('title', (tx.state.title = title))
+    },
+    renameQuietly(tx, title) {
+      tx.state.title = title
+    },
+    note(tx, text) {
+      tx.notes.append(text)
+    },
+    share(tx, user) {
+      tx.state.readers.push(user)
+    },
     promote(tx, user) {
       tx.state.editors.push(user)
       tx.expel(user)
@@ -41,7 +51,8 @@ const doc = defineSession({
 })
 
 async function untilEqual(read, want) {
-  for (const deadline = Date.now() + 30_000; !isDeepStrictEqual(await read(), want) && Date.now() < deadline;) await sleep(10)
+  for (const deadline = Date.now() + 30_000; !isDeepStrictEqual(await read(), want) && Date.now() < deadline;)
+    await sleep(10)
   assert.deepEqual(await read(), want)
 }
 
@@ -64,10 +75,12 @@ function renderHook(t, useHook, props) {
 
 /** `cluster` is the output of `baton dev --json`, and `baton` runs a command against it. */
 export async function checkLogins(t, cluster, baton) {
-  const nodes = cluster.urls, token = baton('token', 'create', 'docs', '--role', 'app', '--prefix', 'doc:')
+  const nodes = cluster.urls,
+    token = baton('token', 'create', 'docs', '--role', 'app', '--prefix', 'doc:')
   const app = await serve({ doc }, { nodes, token, handleSignals: false, log: { info() {}, error() {} } })
   t.after(() => app.close())
-  const as = user => connect({ nodes, credentials: user }), backEnd = connectBackEnd({ nodes, token: 'dev' })
+  const as = user => connect({ nodes, credentials: user }),
+    backEnd = connectBackEnd({ nodes, token: 'dev' })
   const handle = (t, user, id) => {
     const session = as(user).session(id)
     t.after(() => session.detach())
@@ -75,7 +88,8 @@ export async function checkLogins(t, cluster, baton) {
   }
 
   await t.test('a user opens, shares, expels and lists', async t => {
-    const ada = handle(t, 'ada', 'doc:ada-1'), bob = handle(t, 'bob', 'doc:ada-1')
+    const ada = handle(t, 'ada', 'doc:ada-1'),
+      bob = handle(t, 'bob', 'doc:ada-1')
     await assert.rejects(bob.query('title'), { code: 'unknown_session' })
     await Promise.all([ada.call('rename', 'plan'), handle(t, 'ada', 'doc:ada-1').call('note', 'from the phone')])
     await assert.rejects(bob.query('title'), { code: 'permission_denied' })
@@ -94,7 +108,8 @@ export async function checkLogins(t, cluster, baton) {
   })
 
   await t.test('a viewer who is promoted can show a presence at once', async t => {
-    const ada = handle(t, 'ada', 'doc:ada-3'), bob = handle(t, 'bob', 'doc:ada-3')
+    const ada = handle(t, 'ada', 'doc:ada-3'),
+      bob = handle(t, 'bob', 'doc:ada-3')
     await ada.call('share', 'bob')
     bob.onerror = () => {}
     bob.setPresence('early')
@@ -113,7 +128,8 @@ export async function checkLogins(t, cluster, baton) {
   })
 
   await t.test('useQuery follows pushes, inputs and errors', async t => {
-    const session = handle(t, 'ada', 'doc:ada-2'), other = handle(t, 'ada', 'doc:ada-2')
+    const session = handle(t, 'ada', 'doc:ada-2'),
+      other = handle(t, 'ada', 'doc:ada-2')
     const hook = renderHook(t, ({ text }) => useQuery(session, 'title', { text }), { text: '!' })
     const want = (data, code) => untilEqual(() => [hook.last?.data, hook.last?.error?.code], [data, code])
     await want('!')
@@ -152,10 +168,21 @@ export async function checkLogins(t, cluster, baton) {
   })
 
   await t.test('the hooks outlast a refusal, stop at a revocation, and forget at a logout', async t => {
-    const ada = handle(t, 'ada', 'doc:ada-6'), client = as(() => 'kim'), session = client.session('doc:ada-6')
+    const ada = handle(t, 'ada', 'doc:ada-6'),
+      client = as(() => 'kim'),
+      session = client.session('doc:ada-6')
     await ada.call('rename', 'plan')
     const hook = renderHook(t, () => ({ ...useQuery(session, 'title'), membership: useMembership(session) }))
-    const want = (...values) => untilEqual(() => [hook.last?.data, hook.last?.error?.code, hook.last?.membership.isMember, hook.last?.membership.error?.code], values)
+    const want = (...values) =>
+      untilEqual(
+        () => [
+          hook.last?.data,
+          hook.last?.error?.code,
+          hook.last?.membership.isMember,
+          hook.last?.membership.error?.code,
+        ],
+        values,
+      )
     await want(undefined, 'permission_denied', false, 'permission_denied')
     await ada.call('promote', 'kim')
     await session.attach()
@@ -169,7 +196,8 @@ export async function checkLogins(t, cluster, baton) {
   })
 
   await t.test('usePresence shows the other tabs, also to a later component', async t => {
-    const session = handle(t, 'ada', 'doc:ada-4'), other = handle(t, 'ada', 'doc:ada-4')
+    const session = handle(t, 'ada', 'doc:ada-4'),
+      other = handle(t, 'ada', 'doc:ada-4')
     const want = (hook, values) => untilEqual(() => hook.last?.map(p => [p.identity, p.value]), values)
     const first = renderHook(t, () => usePresence(session))
     await want(first, [])

@@ -8,19 +8,32 @@ import { AppError, defineSession, serve } from 'baton-sdk'
 import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 
-const note = (tx, ...line) => { tx.state.journal.push(line) }
+const note = (tx, ...line) => {
+  tx.state.journal.push(line)
+}
 const ids = view => view.members.map(member => member.id)
 
 const plain = {
   state: { journal: [] },
   calls: {
-    note(tx, text) { note(tx, text, tx.sender ?? tx.member?.id ?? null) },
-    whisper(tx, [to, text]) { tx.to(to).push('said', text) },
-    say(tx, times) { for (let i = 0; i < times; i++) tx.push('said', 'all') },
-    send(tx, [to, name, input, options]) { tx.send(to, options)[name](input) },
-    refuse() { throw new AppError('no', 'never') },
+    note(tx, text) {
+      note(tx, text, tx.sender ?? tx.member?.id ?? null)
+    },
+    whisper(tx, [to, text]) {
+      tx.to(to).push('said', text)
+    },
+    say(tx, times) {
+      for (let i = 0; i < times; i++) tx.push('said', 'all')
+    },
+    send(tx, [to, name, input, options]) {
+      tx.send(to, options)[name](input)
+    },
+    refuse() {
+      throw new AppError('no', 'never')
+    },
     remind(tx) {
-      for (const key of ['a/ü', 'b', 'c']) tx.setAlarm('remind', { key, at: new Date(Date.now() + (key === 'b' ? 3600_000 : 0)), input: key.length })
+      for (const key of ['a/ü', 'b', 'c'])
+        tx.setAlarm('remind', { key, at: new Date(Date.now() + (key === 'b' ? 3600_000 : 0)), input: key.length })
       tx.cancelAlarm('remind', { key: 'c' })
     },
   },
@@ -35,30 +48,53 @@ const hooks = {
   },
   onLeave: (tx, member) => note(tx, '-', member.id, tx.members.length),
   onFailure: (tx, { kind, to, name, input, error }) => note(tx, kind, to, name, input, error.code),
-  onExpiry(tx) { tx.send('room:archive', { open: true }).note(tx.state.journal.length) },
+  onExpiry(tx) {
+    tx.send('room:archive', { open: true }).note(tx.state.journal.length)
+  },
 }
 
 async function untilEqual(read, want) {
-  for (const deadline = Date.now() + 30_000; !isDeepStrictEqual(await read().catch(String), want) && Date.now() < deadline;) await sleep(20)
+  for (
+    const deadline = Date.now() + 30_000;
+    !isDeepStrictEqual(await read().catch(String), want) && Date.now() < deadline;
+  )
+    await sleep(20)
   assert.deepEqual(await read(), want)
 }
 
 async function readUpTo(pushes, last) {
   const values = []
-  while (values.at(-1) !== last) values.push(await pushes.next().then(({ value }) => value.type === 'gap' ? 'gap' : value.value))
+  while (values.at(-1) !== last)
+    values.push(await pushes.next().then(({ value }) => (value.type === 'gap' ? 'gap' : value.value)))
   return values
 }
 
 /** `baton` runs a command against the cluster, which has the API token `dev`. */
 export async function checkMembers(t, nodes, baton) {
   const token = baton('token', 'create', 'rooms', '--role', 'app', '--prefix', 'room:', '--sessions', '2')
-  const backEnd = connectBackEnd({ nodes, token: 'dev' }), stop = new AbortController()
+  const backEnd = connectBackEnd({ nodes, token: 'dev' }),
+    stop = new AbortController()
   let app
   /** Starts an app, and ends the former when the new one has reached all nodes. */
   async function deploy(definition) {
     const former = app
     let connected = 0
-    app = definition && await serve({ room: defineSession(definition) }, { nodes, token, handleSignals: false, log: { info() { connected++ }, error() {} } })
+    app =
+      definition &&
+      (await serve(
+        { room: defineSession(definition) },
+        {
+          nodes,
+          token,
+          handleSignals: false,
+          log: {
+            info() {
+              connected++
+            },
+            error() {},
+          },
+        },
+      ))
     await untilEqual(async () => !app || connected >= nodes.length, true)
     await former?.close()
   }
@@ -67,7 +103,8 @@ export async function checkMembers(t, nodes, baton) {
     return deploy()
   })
   async function openRoom(id, options) {
-    const room = backEnd.session(id), ticket = await room.open(options)
+    const room = backEnd.session(id),
+      ticket = await room.open(options)
     const wantJournal = (...want) => untilEqual(() => room.query('journal'), want)
     return { room, ticket, wantJournal, page: () => connect({ nodes }).resume(ticket) }
   }
@@ -75,7 +112,8 @@ export async function checkMembers(t, nodes, baton) {
 
   await t.test('a deploy adds and drops the hooks, and they wait for an app that is away', async () => {
     await deploy(plain)
-    const { room, page, wantJournal } = await openRoom('room:deploys'), [a, b] = [page(), page()]
+    const { room, page, wantJournal } = await openRoom('room:deploys'),
+      [a, b] = [page(), page()]
     await a.attach()
     const { id, members } = await a.query('who')
     assert.deepEqual(members, [id])
@@ -86,7 +124,13 @@ export async function checkMembers(t, nodes, baton) {
     const called = b.call('note', 'first')
     await deploy({ ...plain, ...hooks })
     await called
-    const other = (await b.query('who')).id, journal = [['+', id, 1], ['-', id, 0], ['+', other, 1], ['first', other]]
+    const other = (await b.query('who')).id,
+      journal = [
+        ['+', id, 1],
+        ['-', id, 0],
+        ['+', other, 1],
+        ['first', other],
+      ]
     await wantJournal(...journal)
     await deploy(plain)
     await b.detach()
@@ -96,12 +140,16 @@ export async function checkMembers(t, nodes, baton) {
 
   await deploy({ ...plain, ...hooks })
   await t.test('only its tab reads a private push', async () => {
-    const { room, page } = await openRoom('room:private'), [a, b] = [page(), page()]
+    const { room, page } = await openRoom('room:private'),
+      [a, b] = [page(), page()]
     const { url } = await a.listenToken()
     await Promise.all([a.attach(), b.attach()])
     const { tab } = await a.query('who')
     await a.call('note', 'over HTTP', { idempotencyKey: 'k' })
-    assert.deepEqual((await room.query('journal')).find(line => line[0] === 'over HTTP'), ['over HTTP', tab])
+    assert.deepEqual(
+      (await room.query('journal')).find(line => line[0] === 'over HTTP'),
+      ['over HTTP', tab],
+    )
     await b.call('whisper', [{ tab }, 'secret'])
     await assert.rejects(b.call('whisper', [{}, 'secret']), { message: /invalid recipient/ })
     await assert.rejects(b.call('say', 300), { code: 'value_too_large', message: /a handler makes at most 256 pushes/ })
@@ -110,7 +158,8 @@ export async function checkMembers(t, nodes, baton) {
     assert.deepEqual(await readUpTo(follow(b), 'all'), ['welcome', 'all'])
     for (const reader of [room, page()]) assert.deepEqual(await readUpTo(follow(reader), 'all'), ['all'])
     let events = ''
-    for await (const chunk of (await fetch(`${url}&after=0`)).body) if ((events += Buffer.from(chunk)).includes('"all"')) break
+    for await (const chunk of (await fetch(`${url}&after=0`)).body)
+      if ((events += Buffer.from(chunk)).includes('"all"')) break
     assert.doesNotMatch(events, /secret|welcome|gap/)
     await Promise.all([a.detach(), b.detach()])
   })
@@ -135,13 +184,18 @@ export async function checkMembers(t, nodes, baton) {
   })
 
   await t.test("messages stay within the app's token, and return to onFailure", async () => {
-    const { room, wantJournal } = await openRoom('room:sender'), open = { ttlSeconds: 60 }
+    const { room, wantJournal } = await openRoom('room:sender'),
+      open = { ttlSeconds: 60 }
     await assert.rejects(room.call('send', ['counter:1', 'reset']), { code: 'permission_denied' })
     await room.call('send', ['room:new', 'note', 'early'])
     await room.call('send', ['room:new', 'note', 'hello', { open }])
     await room.call('send', ['room:third', 'note', 'hello', { open }])
     await room.call('send', ['room:new', 'refuse', 1])
-    await wantJournal(['message', 'room:new', 'note', 'early', 'unknown_session'], ['message', 'room:third', 'note', 'hello', 'quota_exceeded'], ['message', 'room:new', 'refuse', 1, 'no'])
+    await wantJournal(
+      ['message', 'room:new', 'note', 'early', 'unknown_session'],
+      ['message', 'room:third', 'note', 'hello', 'quota_exceeded'],
+      ['message', 'room:new', 'refuse', 1, 'no'],
+    )
     assert.deepEqual(await backEnd.session('room:new').query('journal'), [['hello', 'room:sender']])
   })
 

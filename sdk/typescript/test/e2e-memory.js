@@ -21,15 +21,16 @@ const timeoutMs = 60_000
 /** Returns a function that draws integers below a bound (mulberry32). */
 function newRandom(state) {
   return bound => {
-    state = state + 0x6d2b79f5 | 0
-    let bits = Math.imul(state ^ state >>> 15, state | 1)
-    bits ^= bits + Math.imul(bits ^ bits >>> 7, bits | 61)
-    return ((bits ^ bits >>> 14) >>> 0) % bound
+    state = (state + 0x6d2b79f5) | 0
+    let bits = Math.imul(state ^ (state >>> 15), state | 1)
+    bits ^= bits + Math.imul(bits ^ (bits >>> 7), bits | 61)
+    return ((bits ^ (bits >>> 14)) >>> 0) % bound
   }
 }
 
 async function until(what, condition) {
-  for (const deadline = Date.now() + timeoutMs; !await condition(); await sleep(20)) assert.ok(Date.now() < deadline, `timed out: ${what}`)
+  for (const deadline = Date.now() + timeoutMs; !(await condition()); await sleep(20))
+    assert.ok(Date.now() < deadline, `timed out: ${what}`)
 }
 
 /** Three nodes, an app of each of two versions, and the games. */
@@ -42,7 +43,10 @@ class Cluster {
 
   async start() {
     const dev = this.#track(spawn(bin, ['dev', '--json', '--port', '0'], { stdio: ['ignore', 'pipe', 'ignore'] }))
-    const [line] = await Promise.race([once(createInterface(dev.stdout), 'line'), dev.exited.then(() => assert.fail('baton dev has exited'))])
+    const [line] = await Promise.race([
+      once(createInterface(dev.stdout), 'line'),
+      dev.exited.then(() => assert.fail('baton dev has exited')),
+    ])
     this.dev = JSON.parse(line)
     this.token = await this.baton('token', 'create', 'games', '--role', 'app')
     this.apps = await Promise.all([0, 1].map(version => this.startApp(version)))
@@ -57,7 +61,9 @@ class Cluster {
   }
 
   async baton(...args) {
-    return (await promisify(execFile)(bin, [...args, '--addr', this.dev.nodes[0].mgmt_addr, '--pki', this.dev.pki])).stdout.trim()
+    return (
+      await promisify(execFile)(bin, [...args, '--addr', this.dev.nodes[0].mgmt_addr, '--pki', this.dev.pki])
+    ).stdout.trim()
   }
 
   async startApp(version) {
@@ -105,7 +111,9 @@ class Game {
     return page
   }
 
-  async join() { this.pages.add(await this.newPage()) }
+  async join() {
+    this.pages.add(await this.newPage())
+  }
 
   async leaveAll() {
     const pages = [...this.pages]
@@ -170,30 +178,41 @@ const steps = {
   },
   join: game => game.pages.size < 3 && game.join(),
   // A move may be refused, as to the owner or to a drained node.
-  move: (game, random, cluster) => cluster.baton('migrate', game.id, '--to', `n${1 + random(3)}`).then(() => cluster.moves++, ignore),
+  move: (game, random, cluster) =>
+    cluster.baton('migrate', game.id, '--to', `n${1 + random(3)}`).then(() => cluster.moves++, ignore),
   async drain(game, _, cluster) {
     const [, owner] = /"owner": *"(\w+)"/.exec(await cluster.baton('session', 'show', game.id, '--json'))
     await cluster.baton('drain', owner).then(() => cluster.moves++, ignore)
     await cluster.baton('undrain', owner)
   },
-  deploy: (_, random, cluster) => Promise.all([[0], [1], [0, 1]][random(3)].map(version => cluster.replaceApp(version, 'SIGTERM'))),
+  deploy: (_, random, cluster) =>
+    Promise.all([[0], [1], [0, 1]][random(3)].map(version => cluster.replaceApp(version, 'SIGTERM'))),
 }
 
 /** The exceptions. Each returns the games that may lose their unsaved changes, and a function that causes the loss. */
 const faults = {
-  failingHandler: (game, _, cluster) => [[game], async () => {
-    const before = cluster.log.length
-    await assert.rejects(game.backEnd.call('spoil'), { appCode: 'spoiled' })
-    await until('the loss is logged', () => cluster.log.slice(before).some(line => line.includes(game.id) && line.includes('handler_failed')))
-    cluster.log.splice(before)
-  }],
+  failingHandler: (game, _, cluster) => [
+    [game],
+    async () => {
+      const before = cluster.log.length
+      await assert.rejects(game.backEnd.call('spoil'), { appCode: 'spoiled' })
+      await until('the loss is logged', () =>
+        cluster.log.slice(before).some(line => line.includes(game.id) && line.includes('handler_failed')),
+      )
+      cluster.log.splice(before)
+    },
+  ],
   killedApp: (_, random, cluster) => [cluster.games, () => cluster.replaceApp(random(2), 'SIGKILL')],
 }
 
 /** Deals all steps in a random order, two to four to a round. */
 function dealRounds(random) {
-  const deck = Object.keys(steps), rounds = []
-  while (deck.length > 0) rounds.push(Array.from({ length: Math.min(2 + random(3), deck.length) }, () => deck.splice(random(deck.length), 1)[0]))
+  const deck = Object.keys(steps),
+    rounds = []
+  while (deck.length > 0)
+    rounds.push(
+      Array.from({ length: Math.min(2 + random(3), deck.length) }, () => deck.splice(random(deck.length), 1)[0]),
+    )
   return rounds
 }
 
@@ -207,7 +226,8 @@ async function check(cluster) {
 }
 
 async function injectFault(name, game, random, cluster) {
-  const [games, cause] = faults[name](game, random, cluster), ends = games.map(({ model }) => model.excuseLoss())
+  const [games, cause] = faults[name](game, random, cluster),
+    ends = games.map(({ model }) => model.excuseLoss())
   await cause()
   for (const [i, game] of games.entries()) {
     await game.backEnd.call('look')
@@ -240,12 +260,17 @@ async function finish(game) {
   game.model.checkMarks(saved.marks)
   await game.backEnd.call('end')
   await until('each world is freed', () => game.model.isFreed)
-  assert.deepEqual([saved.time, saved.timeAtLeave], [game.model.time, game.model.time], 'the last onLeave has seen all ticks')
+  assert.deepEqual(
+    [saved.time, saved.timeAtLeave],
+    [game.model.time, game.model.time],
+    'the last onLeave has seen all ticks',
+  )
   game.model.checkTicks()
 }
 
 test(`games keep their memory through the history of seed ${seed}`, { timeout: 120_000 + decks * 60_000 }, async t => {
-  const cluster = new Cluster(), random = newRandom(seed)
+  const cluster = new Cluster(),
+    random = newRandom(seed)
   t.after(() => cluster.stop())
   await cluster.start()
   cluster.games = ['game:1', 'game:2'].map(id => new Game(id, cluster.dev.urls))

@@ -16,23 +16,33 @@ const bin = process.env.BATON_BIN ?? fileURLToPath(new URL('../../../bin/baton',
 
 /** Starts `baton dev` and the app. They end with the test. */
 async function startCluster(t) {
-  const dev = spawn(bin, ['dev', '--json', '--port', '0'], { stdio: ['ignore', 'pipe', 'ignore'] }), exited = once(dev, 'close')
+  const dev = spawn(bin, ['dev', '--json', '--port', '0'], { stdio: ['ignore', 'pipe', 'ignore'] }),
+    exited = once(dev, 'close')
   let app
   t.after(async () => {
     await app?.close()
     dev.kill()
     await exited
   })
-  const [line] = await Promise.race([once(createInterface(dev.stdout), 'line'), exited.then(() => { throw new Error('baton dev has exited') })])
+  const [line] = await Promise.race([
+    once(createInterface(dev.stdout), 'line'),
+    exited.then(() => {
+      throw new Error('baton dev has exited')
+    }),
+  ])
   const { urls, page, pki, nodes } = JSON.parse(line)
-  const baton = async (...args) => (await promisify(execFile)(bin, [...args, '--addr', nodes[0].mgmt_addr, '--pki', pki])).stdout.trim()
+  const baton = async (...args) =>
+    (await promisify(execFile)(bin, [...args, '--addr', nodes[0].mgmt_addr, '--pki', pki])).stdout.trim()
   const token = await baton('token', 'create', 'scenarios', '--role', 'app')
   app = await serve(types, { nodes: urls, token, handleSignals: false, log: { info() {}, error() {} } })
   return { urls, page, baton }
 }
 
 async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSeconds, slow, steps }) {
-  const backEnd = connectBackEnd({ nodes, token: 'dev' }).session(id), tabs = {}, pushes = {}, stop = new AbortController()
+  const backEnd = connectBackEnd({ nodes, token: 'dev' }).session(id),
+    tabs = {},
+    pushes = {},
+    stop = new AbortController()
   t.after(() => {
     stop.abort()
     return Promise.all(Object.values(tabs).map(tab => tab.detach()))
@@ -66,12 +76,19 @@ async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSe
     leave: user => tabs[user].detach(),
     advance() {},
     expire() {},
-    retry: () => baton('session', 'retry', id).catch(error => {
-      if (error.code !== 1) throw error // 1: a failure is still kept
-    }),
+    retry: () =>
+      baton('session', 'retry', id).catch(error => {
+        if (error.code !== 1) throw error // 1: a failure is still kept
+      }),
     async until(check) {
       for (const deadline = Date.now() + (slow ? 60_000 : 20_000); Date.now() < deadline; await sleep(100)) {
-        if (await check().then(() => true, () => false)) return
+        if (
+          await check().then(
+            () => true,
+            () => false,
+          )
+        )
+          return
       }
       await check()
     },
@@ -84,8 +101,10 @@ async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSe
 
 test('the scenarios of the test kits on three nodes', { timeout: 180_000, concurrency: 12 }, async t => {
   const cluster = await startCluster(t)
-  await Promise.all(scenarios.map(scenario => {
-    const skip = scenario.slow && !process.env.BATON_SLOW && 'takes long: set BATON_SLOW=1'
-    return t.test(scenario.name, { skip }, async t => runSteps(await onNodes(t, cluster, scenario), scenario))
-  }))
+  await Promise.all(
+    scenarios.map(scenario => {
+      const skip = scenario.slow && !process.env.BATON_SLOW && 'takes long: set BATON_SLOW=1'
+      return t.test(scenario.name, { skip }, async t => runSteps(await onNodes(t, cluster, scenario), scenario))
+    }),
+  )
 })

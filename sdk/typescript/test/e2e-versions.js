@@ -7,14 +7,19 @@ import { backEnd as connectBackEnd } from 'baton-sdk/backend'
 import { connect } from 'baton-sdk/client'
 
 async function until(what, condition) {
-  for (const deadline = Date.now() + 30_000; !await condition(); await sleep(20)) assert.ok(Date.now() < deadline, `never: ${what}`)
+  for (const deadline = Date.now() + 30_000; !(await condition()); await sleep(20))
+    assert.ok(Date.now() < deadline, `never: ${what}`)
 }
 
 /** `baton` runs a command against the cluster, which has the API token `dev`. */
 export async function checkVersions(t, nodes, baton) {
   const token = baton('token', 'create', 'prices', '--role', 'app', '--prefix', 'price:')
-  const backEnd = connectBackEnd({ nodes, token: 'dev' }), page = connect({ nodes, credentials: 'ada' }), apps = [], migrated = []
-  const attached = page.session('price:page'), late = page.session('price:login')
+  const backEnd = connectBackEnd({ nodes, token: 'dev' }),
+    page = connect({ nodes, credentials: 'ada' }),
+    apps = [],
+    migrated = []
+  const attached = page.session('price:page'),
+    late = page.session('price:login')
   t.after(() => Promise.all([attached.detach(), late.detach(), ...apps.map(app => app.close())]))
   function faults() {
     try {
@@ -26,29 +31,50 @@ export async function checkVersions(t, nodes, baton) {
 
   async function start(definition) {
     let connected = 0
-    const app = await serve({ price: defineSession(definition) }, { nodes, token, handleSignals: false, log: { info() { connected++ }, error() {} } })
+    const app = await serve(
+      { price: defineSession(definition) },
+      {
+        nodes,
+        token,
+        handleSignals: false,
+        log: {
+          info() {
+            connected++
+          },
+          error() {},
+        },
+      },
+    )
     apps.push(app)
     await until('the app has reached all nodes', () => connected >= nodes.length)
     return app
   }
 
-  let hasTaskBegun = false, letTaskRead
-  const taskMayRead = new Promise(resolve => { letTaskRead = resolve })
+  let hasTaskBegun = false,
+    letTaskRead
+  const taskMayRead = new Promise(resolve => {
+    letTaskRead = resolve
+  })
   const euros = {
     state: { euros: 0, readers: [] },
     collections: { log: list() },
     authorize: () => 'call',
     calls: {
-      set(tx, euros) { Object.assign(tx.state, { euros, readers: ['ada'] }) },
+      set(tx, euros) {
+        Object.assign(tx.state, { euros, readers: ['ada'] })
+      },
       begin: tx => tx.startTask('report'),
     },
     queries: { show: view => `${view.state.euros} euros` },
     tasks: {
-      report: task(async context => {
-        hasTaskBegun = true
-        await taskMayRead
-        return `${(await context.state()).euros} euros`
-      }, { attempts: 1 }),
+      report: task(
+        async context => {
+          hasTaskBegun = true
+          await taskMayRead
+          return `${(await context.state()).euros} euros`
+        },
+        { attempts: 1 },
+      ),
     },
   }
   const cents = {
@@ -63,12 +89,23 @@ export async function checkVersions(t, nodes, baton) {
       Object.assign(state, { cents: state.euros * 100, stamp: randomUUID(), invited: state.readers, euros: undefined })
     },
     authorize: ({ user, state }) => state.invited.includes(user) && 'call',
-    calls: { add: (tx, cents) => tx.state.cents += cents },
-    queries: { show: view => `${view.state.cents} cents`, all: async view => ({ ...view.state, log: await view.log.size() }) },
-    tasks: { report: task(async context => `${(await context.state()).cents} cents`, { attempts: 1, done(tx, { result, error }) { tx.state.report = result ?? error.code } }) },
+    calls: { add: (tx, cents) => (tx.state.cents += cents) },
+    queries: {
+      show: view => `${view.state.cents} cents`,
+      all: async view => ({ ...view.state, log: await view.log.size() }),
+    },
+    tasks: {
+      report: task(async context => `${(await context.state()).cents} cents`, {
+        attempts: 1,
+        done(tx, { result, error }) {
+          tx.state.report = result ?? error.code
+        },
+      }),
+    },
   }
 
-  const old = await start(euros), price = name => backEnd.session(`price:${name}`)
+  const old = await start(euros),
+    price = name => backEnd.session(`price:${name}`)
   const names = ['call', 'query', 'login', 'page', 'task']
   for (const name of [...names, 'broken']) await price(name).call('set', name === 'broken' ? -1 : 2, { open: true })
   assert.equal(await attached.query('show'), '2 euros')
@@ -111,7 +148,11 @@ export async function checkVersions(t, nodes, baton) {
     assert.equal(await price('broken').query('show'), '-1 euros')
     assert.equal(await price('call').query('show'), '203 cents')
     await current.close()
-    for (const name of ['call', 'new']) await assert.rejects(price(name).query('show', undefined, { timeoutMs: 500 }), { code: 'no_app', message: /state version 1/ })
+    for (const name of ['call', 'new'])
+      await assert.rejects(price(name).query('show', undefined, { timeoutMs: 500 }), {
+        code: 'no_app',
+        message: /state version 1/,
+      })
     assert.match(faults(), /price:call.*\(state_too_new\)/)
     await start(cents)
     assert.doesNotMatch(faults(), /state_too_new/)

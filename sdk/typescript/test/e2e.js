@@ -24,10 +24,14 @@ function start(command, args, options) {
   const child = spawn(command, args, options)
   child.output = ''
   child.exited = once(child, 'close')
-  for (const stream of [child.stdout, child.stderr]) stream.on('data', data => child.emit('output', child.output += data))
+  for (const stream of [child.stdout, child.stderr])
+    stream.on('data', data => child.emit('output', (child.output += data)))
   child.until = async pattern => {
     while (!pattern.test(child.output)) {
-      await Promise.race([once(child, 'output'), child.exited.then(() => assert.fail(`${command} has exited:\n${child.output}`))])
+      await Promise.race([
+        once(child, 'output'),
+        child.exited.then(() => assert.fail(`${command} has exited:\n${child.output}`)),
+      ])
     }
     return pattern.exec(child.output)
   }
@@ -58,7 +62,8 @@ test('the reference shows the quick start, which has fewer than 30 lines', () =>
 })
 
 test('the package against three nodes', { timeout: 180_000 }, async t => {
-  const dir = mkdtempSync(join(tmpdir(), 'baton-sdk-')), folder = join(dir, 'app')
+  const dir = mkdtempSync(join(tmpdir(), 'baton-sdk-')),
+    folder = join(dir, 'app')
   const children = []
   t.after(async () => {
     for (const child of children.reverse()) {
@@ -70,19 +75,23 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   const archive = run(repo('sdk/typescript'), 'npm', 'pack', '--silent', '--pack-destination', dir)
   cpSync(repo('examples/quickstart'), folder, { recursive: true })
-  for (const name of ['counter.js', 'library.js', 'e2e-app.js']) cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
+  for (const name of ['counter.js', 'library.js', 'e2e-app.js'])
+    cpSync(repo(`sdk/typescript/test/${name}`), join(folder, name))
   run(folder, 'npm', 'install', '--prefer-offline', '--no-audit', '--no-fund', join(dir, archive))
   const { connect } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/client.js')))
   const { backEnd } = await import(pathToFileURL(join(folder, 'node_modules/baton-sdk/dist/backend.js')))
 
   const metrics = await freeAddress()
-  const dev = start(bin, ['dev', '--json', '--http', metrics, '--dir', join(dir, 'data'), '--', 'node', 'app.js'], { cwd: folder })
+  const dev = start(bin, ['dev', '--json', '--http', metrics, '--dir', join(dir, 'data'), '--', 'node', 'app.js'], {
+    cwd: folder,
+  })
   children.push(dev)
   const cluster = JSON.parse((await dev.until(/^\{.*\}$|^\{$[^]*?^\}$/m))[0])
   const nodes = cluster.urls
   const client = backEnd({ nodes, token: 'dev' })
   const baton = (...args) => run(dir, bin, ...args, '--addr', cluster.nodes[0].mgmt_addr, '--pki', cluster.pki)
-  const curl = (path, ...args) => run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
+  const curl = (path, ...args) =>
+    run(dir, 'curl', '-sS', '--noproxy', '*', '-H', 'Authorization: Bearer dev', ...args, nodes[0] + path)
 
   async function logBytes() {
     baton('limits') // returns when the node has all committed entries
@@ -91,7 +100,10 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   const appToken = baton('token', 'create', 'e2e', '--role', 'app')
   function startApp() {
-    const app = start('node', ['e2e-app.js'], { cwd: folder, env: { ...process.env, BATON_NODES: nodes[0], BATON_APP_TOKEN: appToken } })
+    const app = start('node', ['e2e-app.js'], {
+      cwd: folder,
+      env: { ...process.env, BATON_NODES: nodes[0], BATON_APP_TOKEN: appToken },
+    })
     children.push(app)
     return app
   }
@@ -108,12 +120,21 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   /** Calls `add` from several callers until `disturb` has ended, and checks that each call took effect once. */
   async function addDuring(id, disturb) {
-    const session = client.session(id), replies = [await session.call('add', 1, { open: true })]
+    const session = client.session(id),
+      replies = [await session.call('add', 1, { open: true })]
     let disturbed = false
-    await Promise.all([disturb().finally(() => { disturbed = true }), ...Array.from({ length: 4 }, async () => {
-      while (!disturbed) replies.push(await session.call('add', 1))
-    })])
-    assert.deepEqual(replies.sort((a, b) => a - b), replies.map((_, i) => i + 1))
+    await Promise.all([
+      disturb().finally(() => {
+        disturbed = true
+      }),
+      ...Array.from({ length: 4 }, async () => {
+        while (!disturbed) replies.push(await session.call('add', 1))
+      }),
+    ])
+    assert.deepEqual(
+      replies.sort((a, b) => a - b),
+      replies.map((_, i) => i + 1),
+    )
     assert.equal(await session.query('get'), replies.length)
   }
 
@@ -134,7 +155,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   })
 
   await t.test('baton dev restarts an app that exits, and again when its syntax error is fixed', async () => {
-    const file = join(folder, 'app.js'), source = readFileSync(file, 'utf8')
+    const file = join(folder, 'app.js'),
+      source = readFileSync(file, 'utf8')
     writeFileSync(file, source + '(')
     await dev.until(/SyntaxError[^]*restarting it[^]*it starts again when a file changes/)
     writeFileSync(file, source)
@@ -149,11 +171,18 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     await press('app/kill')
     await dev.until(/killed.*restarting it/)
     assert.equal(curl('/v1/sessions/counter:1/calls/plus', '-d', '0'), '7')
-    assert.ok((await (await fetch(`${cluster.page}/errors`)).json()).some(({ source, text }) => source === 'app' && text.includes('SyntaxError')))
+    assert.ok(
+      (await (await fetch(`${cluster.page}/errors`)).json()).some(
+        ({ source, text }) => source === 'app' && text.includes('SyntaxError'),
+      ),
+    )
   })
 
   await t.test('a call waits for an app until its deadline', async () => {
-    await assert.rejects(client.session('tally:0').call('add', 1, { open: true, timeoutMs: 1000 }), { retryable: true, code: /^(no_app|deadline_exceeded)$/ })
+    await assert.rejects(client.session('tally:0').call('add', 1, { open: true, timeoutMs: 1000 }), {
+      retryable: true,
+      code: /^(no_app|deadline_exceeded)$/,
+    })
   })
 
   let app = startApp()
@@ -167,11 +196,16 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     })
     assert.match(baton('session', 'show', 'library:1'), /^list "app:notes", items 11, /m)
     assert.equal(baton('session', 'items', 'library:1', 'notes', '--limit', '1'), '1\t"again"')
-    assert.deepEqual(JSON.parse(baton('session', 'items', 'library:1', 'files', '--prefix', 'a/😀', '--json')), { key: 'a/😀', value: '', value_base64: '/wA=' })
+    assert.deepEqual(JSON.parse(baton('session', 'items', 'library:1', 'files', '--prefix', 'a/😀', '--json')), {
+      key: 'a/😀',
+      value: '',
+      value_base64: '/wA=',
+    })
 
-    const before = await logBytes(), appends = 100
+    const before = await logBytes(),
+      appends = 100
     for (let i = 0; i < appends; i++) await session.call('add', ['x'.repeat(98)])
-    const each = (await logBytes() - before) / appends
+    const each = ((await logBytes()) - before) / appends
     t.diagnostic(`adding 100 bytes to a list of 900 KB writes ${each} bytes of log`)
     assert.ok(each < 917)
   })
@@ -181,7 +215,11 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     for (let i = 0; i < 2; i++) assert.equal(await session.call('add', 2, { idempotencyKey: 'k' }), 2)
     await assert.rejects(session.call('add', 3, { idempotencyKey: 'k' }), { code: 'idempotency_key_reused' })
     await assert.rejects(session.call('crash'), { code: 'handler_error', message: 'broken' })
-    await assert.rejects(session.call('add', -3), { code: 'application_error', appCode: 'negative', message: 'the count cannot be negative' })
+    await assert.rejects(session.call('add', -3), {
+      code: 'application_error',
+      appCode: 'negative',
+      message: 'the count cannot be negative',
+    })
     await assert.rejects(session.call('add', 'two'), { code: 'bad_payload' })
     await assert.rejects(session.call('nothing'), { code: 'unknown_method' })
     await assert.rejects(session.query('add', 1), { code: 'not_read_only' })
@@ -207,28 +245,53 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   await t.test('keys and listen tokens', async t => {
     const { session } = await follow(t, 'plain')
-    assert.deepEqual([await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)], [undefined, true, false])
-    assert.deepEqual([await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')], [[1], 2, true, false])
+    assert.deepEqual(
+      [await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)],
+      [undefined, true, false],
+    )
+    assert.deepEqual(
+      [await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')],
+      [[1], 2, true, false],
+    )
     const response = await fetch((await session.listenToken({ ttlSeconds: 60 })).url)
     assert.equal(response.headers.get('content-type'), 'text/event-stream')
     await response.body.cancel()
   })
 
   await t.test('a page has the API of a back end', async t => {
-    const stop = new AbortController(), page = await connect({ nodes }).open()
-    t.after(() => { stop.abort(); return page.close() })
+    const stop = new AbortController(),
+      page = await connect({ nodes }).open()
+    t.after(() => {
+      stop.abort()
+      return page.close()
+    })
     for (const session of [page, client.session(page.id)]) {
-      assert.deepEqual([await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)], [undefined, true, false])
-      assert.deepEqual([await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')], [[1], 2, true, false])
+      assert.deepEqual(
+        [await session.get('a/b'), await session.cas('a/b', undefined, [1]), await session.cas('a/b', [2], 3)],
+        [undefined, true, false],
+      )
+      assert.deepEqual(
+        [await session.get('a/b'), await session.incr('n', 2), await session.delete('n'), await session.delete('n')],
+        [[1], 2, true, false],
+      )
       await session.put('a/b', null)
       assert.deepEqual([await session.get('a/b'), await session.delete('a/b')], [null, true])
       const large = new Uint8Array(600_000).fill(255)
-      assert.deepEqual([await session.query('echo', large), await session.query('echo', new Uint8Array()), await session.query('echo')], [large, new Uint8Array(), null])
+      assert.deepEqual(
+        [
+          await session.query('echo', large),
+          await session.query('echo', new Uint8Array()),
+          await session.query('echo'),
+        ],
+        [large, new Uint8Array(), null],
+      )
     }
-    const inputs = [{ a: 1 }, ...['t\n[1]', 'text'].map(text => Buffer.from(text)), Uint8Array.of(255)], seen = []
+    const inputs = [{ a: 1 }, ...['t\n[1]', 'text'].map(text => Buffer.from(text)), Uint8Array.of(255)],
+      seen = []
     for (const input of inputs) await page.call('kv.push', input)
     for (const session of [page, client.session(page.id)]) {
-      const pushes = session.pushes({ after: 0, signal: stop.signal }), events = []
+      const pushes = session.pushes({ after: 0, signal: stop.signal }),
+        events = []
       for (const _ of inputs) events.push((await pushes.next()).value)
       seen.push([events, (await session.snapshot('echo')).lastPush])
     }
@@ -237,11 +300,14 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   })
 
   await t.test('two tabs with one ticket call for ever', async t => {
-    const { ticket } = await follow(t, 'job:tabs'), tabs = [1, 2].map(() => connect({ nodes }).resume(ticket))
-    await Promise.all(tabs.map(async tab => {
-      for (let i = 0; i < 20; i++) assert.equal((await tab.call('large', 60_000)).length, 60_000) // more than idempotency records hold
-      await tab.detach()
-    }))
+    const { ticket } = await follow(t, 'job:tabs'),
+      tabs = [1, 2].map(() => connect({ nodes }).resume(ticket))
+    await Promise.all(
+      tabs.map(async tab => {
+        for (let i = 0; i < 20; i++) assert.equal((await tab.call('large', 60_000)).length, 60_000) // more than idempotency records hold
+        await tab.detach()
+      }),
+    )
   })
 
   await t.test('an alarm and a task', async t => {
@@ -252,7 +318,10 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
       const { topic, value } = (await pushes.next()).value
       values[topic].push(value)
     }
-    assert.deepEqual(values.sum, [0, 1].map(index => ({ key: 'a', attempt: 1, index, value: index + 1 })))
+    assert.deepEqual(
+      values.sum,
+      [0, 1].map(index => ({ key: 'a', attempt: 1, index, value: index + 1 })),
+    )
     assert.equal(values.count.at(-1), 5)
     assert.equal(await session.call('stop'), false)
   })
@@ -263,11 +332,17 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   await t.test('chats', t => checkChats(t, nodes, baton, logBytes))
 
   await t.test('failed work goes to onFailure', async t => {
-    const { session, pushes } = await follow(t, 'hooked:1'), error = { code: 'handler_error', message: 'a bug' }
+    const { session, pushes } = await follow(t, 'hooked:1'),
+      error = { code: 'handler_error', message: 'a bug' }
     await session.call('pay')
     const failures = [await nextValue(pushes, 'failure'), await nextValue(pushes, 'failure')]
-    assert.deepEqual(failures.sort((a, b) => a.kind.localeCompare(b.kind)), [
-      { kind: 'alarm', name: 'renew', key: '', input: 'r', error }, { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 'receipt' } }])
+    assert.deepEqual(
+      failures.sort((a, b) => a.kind.localeCompare(b.kind)),
+      [
+        { kind: 'alarm', name: 'renew', key: '', input: 'r', error },
+        { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 'receipt' } },
+      ],
+    )
   })
 
   await t.test('without onFailure it is kept, and an operator retries or discards it', async t => {
@@ -275,7 +350,10 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
     const kept = () => JSON.parse(baton('session', 'show', 'order:1', '--json')).contents.failures
     await session.call('pay')
     while (kept().length < 2) await sleep(20)
-    assert.match(baton('session', 'show', 'order:1'), /kept failure \w{16}, result of task "order:charge", key "", since .*: handler_error "a bug"/)
+    assert.match(
+      baton('session', 'show', 'order:1'),
+      /kept failure \w{16}, result of task "order:charge", key "", since .*: handler_error "a bug"/,
+    )
     assert.equal(JSON.parse(baton('session', 'list', '--failures', '--json')).kept_failures, 2)
     assert.throws(() => baton('session', 'retry', 'order:1'), /2 of 2 failures are still kept/)
 
@@ -298,7 +376,8 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
   })
 
   await t.test('a deploy loses no call, and lets a task finish', async t => {
-    const { session, pushes } = await follow(t, 'job:1'), old = app
+    const { session, pushes } = await follow(t, 'job:1'),
+      old = app
     await session.call('start')
     assert.equal((await nextValue(pushes, 'wait')).value, old.pid)
     await addDuring('tally:2', async () => {
@@ -324,7 +403,9 @@ test('the package against three nodes', { timeout: 180_000 }, async t => {
 
   await t.test('a call that kills its app fails after four attempts', async () => {
     await addDuring('tally:4', async () => {
-      const refused = assert.rejects(client.session('job:2').call('die', null, { timeoutMs: 60_000 }), { code: 'app_crashed' })
+      const refused = assert.rejects(client.session('job:2').call('die', null, { timeoutMs: 60_000 }), {
+        code: 'app_crashed',
+      })
       for (let deaths = 0; deaths < 4; deaths++) {
         await Promise.race([app.exited, refused])
         app = startApp()

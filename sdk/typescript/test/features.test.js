@@ -9,25 +9,52 @@ const pathOf = name => fileURLToPath(new URL(name, import.meta.url))
 
 // The types whose properties a cell may name, with the prefix of these names. The page must have all properties of the first two.
 const prefixes = {
-  Definition: '', TxMembers: 'tx.', Live: 'live.', TaskMembers: 'task.', CallOptions: 'call.', SendOptions: 'send.', AlarmOptions: 'setAlarm.',
+  Definition: '',
+  TxMembers: 'tx.',
+  Live: 'live.',
+  TaskMembers: 'task.',
+  CallOptions: 'call.',
+  SendOptions: 'send.',
+  AlarmOptions: 'setAlarm.',
 }
 
 function readAPI() {
   const files = ['../dist/define.d.ts', '../dist/context.d.ts'].map(pathOf)
-  const program = ts.createProgram(files, { module: ts.ModuleKind.NodeNext, lib: ['lib.es5.d.ts'], types: [] }), checker = program.getTypeChecker()
-  const exported = files.flatMap(file => checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file))))
+  const program = ts.createProgram(files, { module: ts.ModuleKind.NodeNext, lib: ['lib.es5.d.ts'], types: [] }),
+    checker = program.getTypeChecker()
+  const exported = files.flatMap(file =>
+    checker.getExportsOfModule(checker.getSymbolAtLocation(program.getSourceFile(file))),
+  )
   return Object.entries(prefixes).map(([type, prefix]) =>
-    checker.getPropertiesOfType(checker.getDeclaredTypeOfSymbol(exported.find(({ name }) => name === type))).map(({ name }) => prefix + name))
+    checker
+      .getPropertiesOfType(checker.getDeclaredTypeOfSymbol(exported.find(({ name }) => name === type)))
+      .map(({ name }) => prefix + name),
+  )
 }
 
 function readColumn(title) {
-  const rows = readFileSync(pathOf('../../../docs/reference/handlers.md'), 'utf8').split('\n').filter(line => line.startsWith('| ')).map(line => line.split('|'))
+  const rows = readFileSync(pathOf('../../../docs/reference/handlers.md'), 'utf8')
+    .split('\n')
+    .filter(line => line.startsWith('| '))
+    .map(line => line.split('|'))
   const column = rows[0].indexOf(` ${title} `)
   return rows.flatMap(row => [...row[column].matchAll(/`(.+?)`/g)].map(match => match[1]))
 }
 
 test('the table of what handlers can do has the API, and nothing else', () => {
-  const api = readAPI(), named = readColumn('TypeScript')
-  assert.deepEqual(named.filter(name => !api.flat().includes(name)), [], 'these do not exist')
-  assert.deepEqual(api.slice(0, 2).flat().filter(name => !named.includes(name)), [], 'add these to test/application/features_test.go')
+  const api = readAPI(),
+    named = readColumn('TypeScript')
+  assert.deepEqual(
+    named.filter(name => !api.flat().includes(name)),
+    [],
+    'these do not exist',
+  )
+  assert.deepEqual(
+    api
+      .slice(0, 2)
+      .flat()
+      .filter(name => !named.includes(name)),
+    [],
+    'add these to test/application/features_test.go',
+  )
 })

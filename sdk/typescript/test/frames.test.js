@@ -7,18 +7,30 @@ import { errorOf } from '../dist/client/errors.js'
 import { decodeFrame, encodeFrame } from '../dist/client/frames.js'
 
 const read = path => readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8')
-const vectors = JSON.parse(read('docs/protocol.json')), proto = read('internal/wire/client.proto')
+const vectors = JSON.parse(read('docs/protocol.json')),
+  proto = read('internal/wire/client.proto')
 const camel = name => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())
 const bytes = hex => new Uint8Array(Buffer.from(hex, 'hex'))
 
 /** Gives the fields of a vector the names that they have in a message of client.proto. */
 function named(message, fields) {
   const body = new RegExp(`^message ${message} \\{(?:\\}|[^]*?^\\})`, 'm').exec(proto)[0]
-  return Object.fromEntries(Object.entries(fields).map(([number, value]) => {
-    const [, type, name] = new RegExp(`(\\w+) (\\w+) = ${number};`).exec(body)
-    const convert = v => typeof v === 'object' ? named(type, v) : type === 'bool' ? Boolean(v) : type !== 'bytes' ? v : v.startsWith('0x') ? bytes(v.slice(2)) : new TextEncoder().encode(v)
-    return [camel(name), Array.isArray(value) ? value.map(convert) : convert(value)]
-  }))
+  return Object.fromEntries(
+    Object.entries(fields).map(([number, value]) => {
+      const [, type, name] = new RegExp(`(\\w+) (\\w+) = ${number};`).exec(body)
+      const convert = v =>
+        typeof v === 'object'
+          ? named(type, v)
+          : type === 'bool'
+            ? Boolean(v)
+            : type !== 'bytes'
+              ? v
+              : v.startsWith('0x')
+                ? bytes(v.slice(2))
+                : new TextEncoder().encode(v)
+      return [camel(name), Array.isArray(value) ? value.map(convert) : convert(value)]
+    }),
+  )
 }
 
 // The client uses only some frames and fields.
@@ -42,7 +54,11 @@ test('the frames of clients are encoded', () => {
   let encoded = 0
   for (const vector of vectors.frames.filter(v => v.from === 'client')) {
     const [[kind, fields]] = Object.entries(named('ClientFrame', vector.fields))
-    if (kind.startsWith('stream') || [kind, ...Object.keys(fields).flatMap(name => [name, `${kind}.${name}`])].some(name => unused.includes(name))) continue
+    if (
+      kind.startsWith('stream') ||
+      [kind, ...Object.keys(fields).flatMap(name => [name, `${kind}.${name}`])].some(name => unused.includes(name))
+    )
+      continue
     assert.equal(Buffer.from(encodeFrame(kind, fields)).toString('hex'), vector.hex, vector.about)
     encoded++
   }
@@ -51,11 +67,16 @@ test('the frames of clients are encoded', () => {
 
 test('frames travel in any number of parts', () => {
   const splitter = new Splitter()
-  assert.deepEqual(vectors.stream.messages.flatMap(hex => splitter.add(bytes(hex))), vectors.stream.frames.map(bytes))
+  assert.deepEqual(
+    vectors.stream.messages.flatMap(hex => splitter.add(bytes(hex))),
+    vectors.stream.frames.map(bytes),
+  )
 })
 
 test('codes have the names of the file', () => {
-  const known = Object.entries(vectors.codes).map(([name, code]) => [name, errorOf({ code, message: '' }).code]).filter(([, got]) => !got.startsWith('code_'))
+  const known = Object.entries(vectors.codes)
+    .map(([name, code]) => [name, errorOf({ code, message: '' }).code])
+    .filter(([, got]) => !got.startsWith('code_'))
   for (const [name, got] of known) assert.equal(got, name)
   assert.ok(known.length > 55)
 })

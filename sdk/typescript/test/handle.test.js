@@ -5,7 +5,8 @@ import { readFileSync } from 'node:fs'
 import { connect } from 'baton-sdk/client'
 import { accept, ATTACH, DETACH, net, OPEN, pass, REQUEST, settled, until } from './fake-nodes.js'
 
-const SIGNAL = 14, SIGNALS_WANTED = 15
+const SIGNAL = 14,
+  SIGNALS_WANTED = 15
 const { codes } = JSON.parse(readFileSync(new URL('../../../docs/protocol.json', import.meta.url)))
 const attached = { 2: { 2: 5, 4: { 1: 'a' }, 30: '0-2a-7' } }
 const bye = code => ({ 11: { 1: codes[code], 2: code } })
@@ -40,8 +41,18 @@ async function admitReceiver() {
 }
 
 test('a function for credentials that does not deliver is called again', async () => {
-  const failures = [() => { throw new Error('offline') }, () => Promise.reject(), () => null, () => '', () => ({}), () => new Promise(() => {})]
-  const session = logIn(() => (failures.shift() ?? (() => 'ada'))()), call = session.call('m', 1, { timeoutMs: 60_000 })
+  const failures = [
+    () => {
+      throw new Error('offline')
+    },
+    () => Promise.reject(),
+    () => null,
+    () => '',
+    () => ({}),
+    () => new Promise(() => {}),
+  ]
+  const session = logIn(() => (failures.shift() ?? (() => 'ada'))()),
+    call = session.call('m', 1, { timeoutMs: 60_000 })
   await until(() => session.state.error?.code === 'no_credentials')
   const guest = await admit()
   guest.send(reply((await guest.receive(REQUEST))[1], '7'))
@@ -55,10 +66,15 @@ test('a slow token is used when it comes', async () => {
 })
 
 test('expired tokens are renewed for ever, at a bounded rate, but a string is not', async () => {
-  let asked = 0, isDone = false
+  let asked = 0,
+    isDone = false
   const session = logIn(() => `token ${++asked}`)
   session.join()
-  const call = assert.rejects(session.call('m', 1, { timeoutMs: 60_000 }), { code: 'token_expired', retryable: true }).finally(() => { isDone = true })
+  const call = assert
+    .rejects(session.call('m', 1, { timeoutMs: 60_000 }), { code: 'token_expired', retryable: true })
+    .finally(() => {
+      isDone = true
+    })
   while (!isDone) (await accept(ATTACH)).end(bye('token_expired'))
   await call
   assert.ok(asked > 5 && asked < 40, `${asked} tokens`)
@@ -72,14 +88,30 @@ test('expired tokens are renewed for ever, at a bounded rate, but a string is no
 })
 
 test('requests and event streams over HTTP renew their token too', async t => {
-  const tokens = [() => { throw new Error('offline') }, () => 'old', () => 'new'], session = logIn(() => tokens.length > 1 ? tokens.shift()() : 'new')
-  const events = () => new Response('id: 1-2a-7\ndata: {"value":9007199254740993}\n\n', { headers: { 'content-type': 'text/event-stream' } })
+  const tokens = [
+      () => {
+        throw new Error('offline')
+      },
+      () => 'old',
+      () => 'new',
+    ],
+    session = logIn(() => (tokens.length > 1 ? tokens.shift()() : 'new'))
+  const events = () =>
+    new Response('id: 1-2a-7\ndata: {"value":9007199254740993}\n\n', {
+      headers: { 'content-type': 'text/event-stream' },
+    })
   t.mock.method(globalThis, 'fetch', async (url, { headers }) =>
-    headers.get('baton-credentials') === 'old' ? refusal('token_expired') : url.includes('/pushes') ? events() : new Response('7'))
+    headers.get('baton-credentials') === 'old'
+      ? refusal('token_expired')
+      : url.includes('/pushes')
+        ? events()
+        : new Response('7'),
+  )
   assert.equal(await settled(session.call('m', 1, { idempotencyKey: 'k' })), 7)
   await pass(5)
   tokens.unshift(() => 'old')
-  const pushes = session.pushes(), first = pushes.next()
+  const pushes = session.pushes(),
+    first = pushes.next()
   ;(await accept(ATTACH)).end(bye('connection_full'))
   assert.equal((await settled(first)).value.value, 9007199254740993n)
   await pushes.return()
@@ -87,8 +119,10 @@ test('requests and event streams over HTTP renew their token too', async t => {
 
 test('a page asks for one token, and a later use asks again', async () => {
   let asked = 0
-  const session = logIn(() => `token ${++asked}`), leave = [session.join(), client.session('other').join()]
-  const guests = [await admit(), await admit()], stop = session.onPresence(() => {})
+  const session = logIn(() => `token ${++asked}`),
+    leave = [session.join(), client.session('other').join()]
+  const guests = [await admit(), await admit()],
+    stop = session.onPresence(() => {})
   assert.deepEqual([...guests, await admitReceiver()].map(tokenOf), ['token 1', 'token 1', 'token 1'])
   for (const undo of [...leave, stop]) undo()
   await pass(3000)
@@ -109,9 +143,11 @@ test('calls, queries, signals and joins wait for the listeners that have begun',
   for (const listen of [session => ignore(session.pushes().next()), session => session.onSignal('pong', () => {})]) {
     const session = logIn()
     session.join()
-    const guest = await admit(), fetches = fetch.mock.callCount()
+    const guest = await admit(),
+      fetches = fetch.mock.callCount()
     listen(session)
-    for (const request of [session.call('m'), session.query('q'), session.call('m', 1, { idempotencyKey: 'k' })]) ignore(request)
+    for (const request of [session.call('m'), session.query('q'), session.call('m', 1, { idempotencyKey: 'k' })])
+      ignore(request)
     session.sendSignal('ping')
     client.session('s').join()
     const listener = await accept(ATTACH)
@@ -120,7 +156,10 @@ test('calls, queries, signals and joins wait for the listeners that have begun',
     listener.send(attached, signals())
     await admit()
     await pass(50)
-    assert.deepEqual([guest.frames.map(frame => frame.kind), fetch.mock.callCount()], [[REQUEST, REQUEST, SIGNAL], fetches + 1])
+    assert.deepEqual(
+      [guest.frames.map(frame => frame.kind), fetch.mock.callCount()],
+      [[REQUEST, REQUEST, SIGNAL], fetches + 1],
+    )
     await settled(client.logOut())
   }
 })
@@ -138,28 +177,39 @@ test('a page that leaves and returns at once sends only its new presence', async
   session.setPresence(1)
   const guest = await admit()
   await guest.receive(SIGNAL)
-  const left = session.detach(), back = session.attach()
+  const left = session.detach(),
+    back = session.attach()
   session.setPresence(undefined)
   session.onPresence(() => {})
   session.setPresence(2)
   await admitReceiver()
   await settled(Promise.all([left, back]))
   await pass(30_000)
-  assert.deepEqual(guest.frames.map(frame => [frame.kind, String(frame[2])]), [[SIGNAL, '2']])
+  assert.deepEqual(
+    guest.frames.map(frame => [frame.kind, String(frame[2])]),
+    [[SIGNAL, '2']],
+  )
 })
 
 test('each reason to be a member is undone by itself', async () => {
-  const session = logIn(), first = session.join(), second = session.join(), guest = await admit()
+  const session = logIn(),
+    first = session.join(),
+    second = session.join(),
+    guest = await admit()
   session.setPresence(1)
   first()
   first()
   await settled(session.detach())
   await pass(30_000)
-  assert.deepEqual(guest.frames.splice(0).map(frame => frame.kind), [SIGNAL, SIGNAL])
+  assert.deepEqual(
+    guest.frames.splice(0).map(frame => frame.kind),
+    [SIGNAL, SIGNAL],
+  )
   session.sendSignal('wave')
   second()
   await guest.receive(SIGNAL)
-  for (let seq = 1; guest.frames[0]?.kind !== DETACH; seq++) { // queries do not keep it a member
+  for (let seq = 1; guest.frames[0]?.kind !== DETACH; seq++) {
+    // queries do not keep it a member
     assert.ok(seq < 20)
     ignore(session.query('q'))
     await pass(1000)
@@ -169,7 +219,8 @@ test('each reason to be a member is undone by itself', async () => {
 
 test('a viewer keeps its listeners, throws nothing, and joins when it is admitted again', async () => {
   let asked = 0
-  const session = logIn(() => `token ${++asked}`), errors = []
+  const session = logIn(() => `token ${++asked}`),
+    errors = []
   session.onerror = error => errors.push(error.code)
   session.onPresence(() => {})
   session.setPresence(1)
@@ -179,7 +230,10 @@ test('a viewer keeps its listeners, throws nothing, and joins when it is admitte
   session.sendSignal('wave')
   ;(await accept(ATTACH)).end(bye('permission_denied'))
   await pass(30_000)
-  assert.deepEqual([session.state.is, errors, asked, net.waiting], ['live', ['permission_denied', 'permission_denied'], 1, []])
+  assert.deepEqual(
+    [session.state.is, errors, asked, net.waiting],
+    ['live', ['permission_denied', 'permission_denied'], 1, []],
+  )
   receiver.end(bye('retry'))
   await admitReceiver()
   assert.equal(String((await (await admit()).receive(SIGNAL))[2]), '1')
@@ -199,7 +253,8 @@ test('a revocation ends all attachments, and only attach revives them', async ()
   const session = logIn(() => 'ada')
   session.onPresence(() => {})
   session.setPresence(1)
-  const receiver = await admitReceiver(), guest = await admit()
+  const receiver = await admitReceiver(),
+    guest = await admit()
   guest.end(bye('revoked'))
   await until(() => receiver.isEnded || net.open.length === 0)
   session.setPresence(2)
@@ -211,7 +266,8 @@ test('a revocation ends all attachments, and only attach revives them', async ()
 })
 
 test('listeners from before an open hear the session', async () => {
-  const session = logIn(), got = []
+  const session = logIn(),
+    got = []
   session.onSignal('wave', value => got.push(value))
   ;(await accept(ATTACH)).end(bye('unknown_session'))
   const opening = session.open()
@@ -222,16 +278,26 @@ test('listeners from before an open hear the session', async () => {
 })
 
 test('after a logout nothing arrives, not even what was received', async () => {
-  const session = logIn(), got = [], pushes = session.pushes(), first = pushes.next(), follower = await admit()
+  const session = logIn(),
+    got = [],
+    pushes = session.pushes(),
+    first = pushes.next(),
+    follower = await admit()
   session.onSignal('wave', value => got.push(value))
-  const receiver = await admitReceiver(), call = session.call('m'), guest = await admit()
+  const receiver = await admitReceiver(),
+    call = session.call('m'),
+    guest = await admit()
   await guest.receive(REQUEST)
   follower.send(push(1, '1'), push(2, '2'))
   await first
   receiver.send(signals(['wave', '1']))
   client.logIn('bob')
   guest.send(reply(1, '1'))
-  await Promise.all([call, pushes.next(), session.query('q'), session.attach()].map(request => assert.rejects(request, { code: 'logged_out' })))
+  await Promise.all(
+    [call, pushes.next(), session.query('q'), session.attach()].map(request =>
+      assert.rejects(request, { code: 'logged_out' }),
+    ),
+  )
   session.setPresence(1)
   await guest.receive(DETACH)
   await settled(session.detach())
@@ -247,7 +313,10 @@ test('an integer that a number would round is a bigint', async () => {
   for (const [text, want] of [
     ['9007199254740993', 9007199254740993n],
     ['{"a":[-9007199254740993,9007199254740992,1152921504606847000]}', { a: [-9007199254740993n, 2 ** 53, 2 ** 60] }],
-    ['["\\" 9007199254740993",0.12345678901234567891,1e400,12345678901234567890.5]', ['" 9007199254740993', 0.12345678901234568, Infinity, 12345678901234567000]],
+    [
+      '["\\" 9007199254740993",0.12345678901234567891,1e400,12345678901234567890.5]',
+      ['" 9007199254740993', 0.12345678901234568, Infinity, 12345678901234567000],
+    ],
   ]) {
     const call = session.call('m')
     guest.send(reply((await guest.receive(REQUEST))[1], text))
@@ -257,7 +326,8 @@ test('an integer that a number would round is a bigint', async () => {
 })
 
 test('a client ends if its first two attaches are admitted as different users', async () => {
-  const first = logIn(id => id === 's' ? 'ada' : 'bob'), calls = [first.call('m'), client.session('t').call('m')]
+  const first = logIn(id => (id === 's' ? 'ada' : 'bob')),
+    calls = [first.call('m'), client.session('t').call('m')]
   const channels = [await accept(ATTACH), await accept(ATTACH)]
   channels.forEach(channel => channel.send({ 2: { ...attached[2], 43: `tag of ${tokenOf(channel)}` } }))
   await Promise.all(calls.map(call => assert.rejects(call, { code: 'logged_out' })))

@@ -7,12 +7,20 @@ export const library = defineSession({
   collections: { notes: list(), files: map.ofBytes() },
   calls: {
     add: (tx, values) => values.map(value => tx.notes.append(value)),
-    addLarge(tx, count) { for (let i = 0; i < count; i++) tx.notes.append('x'.repeat(100_000)) },
+    addLarge(tx, count) {
+      for (let i = 0; i < count; i++) tx.notes.append('x'.repeat(100_000))
+    },
     async edit(tx) {
       const before = tx.notes.get(2)
       tx.notes.set(2, 'B')
       tx.notes.trim(1)
-      return Promise.all([before, tx.notes.get(2), tx.notes.get(1).then(note => note ?? null), tx.notes.size(), tx.notes.last()])
+      return Promise.all([
+        before,
+        tx.notes.get(2),
+        tx.notes.get(1).then(note => note ?? null),
+        tx.notes.size(),
+        tx.notes.last(),
+      ])
     },
     async regret(tx) {
       tx.notes.clear()
@@ -26,7 +34,10 @@ export const library = defineSession({
       tx.notes.clear()
       return tx.notes.append('again')
     },
-    store(tx, files) { for (const [key, bytes] of Object.entries(files)) bytes ? tx.files.set(key, Uint8Array.from(bytes)) : tx.files.delete(key) },
+    store(tx, files) {
+      for (const [key, bytes] of Object.entries(files))
+        bytes ? tx.files.set(key, Uint8Array.from(bytes)) : tx.files.delete(key)
+    },
     summarize(tx, title) {
       tx.state.title = title
       tx.startTask('summary')
@@ -58,20 +69,31 @@ export async function checkLibrary(session, runTasks) {
   await assert.rejects(session.call('setMissing'), { code: 'bad_key' })
   await assert.rejects(session.query('write'), { code: 'handler_error' })
   await assert.rejects(session.query('notes', { limit: 0 }), { code: 'handler_error' })
-  assert.deepEqual(await session.query('notes', { after: 2 }), { items: [{ number: 3, value: { c: 1 } }, { number: 4, value: null }], more: false })
+  assert.deepEqual(await session.query('notes', { after: 2 }), {
+    items: [
+      { number: 3, value: { c: 1 } },
+      { number: 4, value: null },
+    ],
+    more: false,
+  })
   assert.deepEqual(await session.query('numbers', { limit: 2, reverse: true }), [[4, 3], true])
   assert.deepEqual(await session.query('numbers', { before: 3, reverse: true }), [[2], false])
   assert.deepEqual(await session.query('numbers', { before: 0 }), [[], false])
 
   await session.call('store', { b: [1], 'a/😀': [255, 0], 'a/\uffff': [], 'a/c': [2] })
   await session.call('store', { 'a/c': null, missing: null })
-  assert.deepEqual(await session.query('files', { prefix: 'a/' }), [['a/\uffff', []], ['a/😀', [255, 0]]])
+  assert.deepEqual(await session.query('files', { prefix: 'a/' }), [
+    ['a/\uffff', []],
+    ['a/😀', [255, 0]],
+  ])
   assert.deepEqual(await session.query('files', { after: 'a/😀' }), [['b', [1]]])
 
   assert.equal(await session.call('restart'), 1)
   await session.call('summarize', 'mine')
   await runTasks()
-  assert.deepEqual((await session.query('notes', { after: 1 })).items, [{ number: 2, value: [{ title: 'mine' }, 'again', 3] }])
+  assert.deepEqual((await session.query('notes', { after: 1 })).items, [
+    { number: 2, value: [{ title: 'mine' }, 'again', 3] },
+  ])
 
   await session.call('addLarge', 9)
   assert.deepEqual(await session.query('numbers', { reverse: true }), [[11, 10, 9, 8, 7], true])

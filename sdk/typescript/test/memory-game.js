@@ -3,7 +3,8 @@ import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { AppError, defineSession, serve } from 'baton-sdk'
 
-const report = (event, { session, build, time }) => process.send({ event, session, build, time, at: Number(process.hrtime.bigint()) })
+const report = (event, { session, build, time }) =>
+  process.send({ event, session, build, time, at: Number(process.hrtime.bigint()) })
 
 async function mark(tx, { id, ms }) {
   tx.memory.marks.push(id)
@@ -30,7 +31,9 @@ const game = defineSession({
       report('tick', memory)
     },
   },
-  onLeave(tx) { tx.state.timeAtLeave = tx.state.time },
+  onLeave(tx) {
+    tx.state.timeAtLeave = tx.state.time
+  },
   calls: {
     mark,
     [`mark${process.env.VERSION}`]: mark,
@@ -39,12 +42,17 @@ const game = defineSession({
       tx.memory.marks.push('spoiled')
       throw new AppError('spoiled')
     },
-    end(tx) { tx.close() },
+    end(tx) {
+      tx.close()
+    },
   },
   queries: { saved: view => ({ ...view.state, members: view.members.length }) },
 })
 
-const log = { info: text => process.send({ event: 'log', text }), error: (text, thrown) => process.send({ event: 'log', text: `${text} ${thrown ?? ''}` }) }
+const log = {
+  info: text => process.send({ event: 'log', text }),
+  error: (text, thrown) => process.send({ event: 'log', text: `${text} ${thrown ?? ''}` }),
+}
 const app = await serve({ game }, { log, handleSignals: false })
 process.on('disconnect', () => process.exit())
 process.on('SIGTERM', async () => {

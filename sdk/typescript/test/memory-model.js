@@ -18,7 +18,9 @@ export class GameModel {
     return this.#lastMark
   }
 
-  acknowledge(mark) { this.#acknowledged.add(mark) }
+  acknowledge(mark) {
+    this.#acknowledged.add(mark)
+  }
 
   /** Takes an event of the app with the given process. */
   observe({ event, build, time, at }, app) {
@@ -27,9 +29,13 @@ export class GameModel {
     else this.#builds.get(build).releases++
   }
 
-  get time() { return this.#buildsInOrder().at(-1)?.to ?? 0 }
+  get time() {
+    return this.#buildsInOrder().at(-1)?.to ?? 0
+  }
 
-  get isFreed() { return [...this.#builds.values()].every(({ app, releases }) => releases === 1 || app.signalCode === 'SIGKILL') }
+  get isFreed() {
+    return [...this.#builds.values()].every(({ app, releases }) => releases === 1 || app.signalCode === 'SIGKILL')
+  }
 
   /** Returns a function that ends a period of permitted loss. It takes the marks that are left. */
   excuseLoss() {
@@ -44,8 +50,16 @@ export class GameModel {
   /** Each acknowledged call has taken effect once, and each other call once or never. */
   checkMarks(marks) {
     assert.equal(new Set(marks).size, marks.length, `a call has taken effect twice: ${marks}`)
-    assert.deepEqual(marks.filter(mark => !this.#uncertain.has(mark)), [], 'the world has the change of a call that has failed')
-    assert.deepEqual([...this.#acknowledged].filter(mark => !marks.includes(mark)), [], 'acknowledged calls are lost')
+    assert.deepEqual(
+      marks.filter(mark => !this.#uncertain.has(mark)),
+      [],
+      'the world has the change of a call that has failed',
+    )
+    assert.deepEqual(
+      [...this.#acknowledged].filter(mark => !marks.includes(mark)),
+      [],
+      'acknowledged calls are lost',
+    )
     this.#acknowledged = new Set(marks)
   }
 
@@ -53,10 +67,13 @@ export class GameModel {
   checkTicks() {
     let time = 0
     for (const { at, from, to } of this.#buildsInOrder()) {
-      if (!this.#excuses.some(period => period.from <= at && at <= period.to)) assert.ok(from >= time, `the world went back from tick ${time} to ${from}`)
+      if (!this.#excuses.some(period => period.from <= at && at <= period.to))
+        assert.ok(from >= time, `the world went back from tick ${time} to ${from}`)
       time = to
     }
   }
 
-  #buildsInOrder() { return [...this.#builds.values()].sort((a, b) => a.at - b.at) }
+  #buildsInOrder() {
+    return [...this.#builds.values()].sort((a, b) => a.at - b.at)
+  }
 }

@@ -6,19 +6,39 @@ import { readFileSync } from 'node:fs'
 import { afterEach, beforeEach, test } from 'node:test'
 import { runInNewContext } from 'node:vm'
 import { connect, narrow } from 'baton-sdk/client'
-import { accept, ATTACH, CANCEL, clock, CONFIRM, DETACH, jump, net, OPEN, pass, REQUEST, settled, until } from './fake-nodes.js'
+import {
+  accept,
+  ATTACH,
+  CANCEL,
+  clock,
+  CONFIRM,
+  DETACH,
+  jump,
+  net,
+  OPEN,
+  pass,
+  REQUEST,
+  settled,
+  until,
+} from './fake-nodes.js'
 
-const { codes, again, ended, secrets } = JSON.parse(readFileSync(new URL('../../../docs/protocol.json', import.meta.url)))
-const nodes = ['http://a:7400', 'http://b:7400'], life = '-2a-7'
+const { codes, again, ended, secrets } = JSON.parse(
+  readFileSync(new URL('../../../docs/protocol.json', import.meta.url)),
+)
+const nodes = ['http://a:7400', 'http://b:7400'],
+  life = '-2a-7'
 const node = name => ({ 1: `id-${name}`, 2: name, 3: name, 4: 7400 })
 const attached = (name, epoch, more) => ({ 2: { 2: epoch, 4: node(name), 22: 'pass', 24: 7, 30: `0${life}`, ...more } })
 const reply = (seq, epoch, payload, more) => ({ 4: { 1: seq, 3: epoch, 6: payload, 7: true, ...more } })
 const refusal = (seq, code, message) => ({ 4: { 1: seq, 3: 5, 4: codes[code], 5: message } })
 const bye = (code, more) => ({ 11: { 1: codes[code], 2: code, ...more } })
 const push = (seq, payload = String(seq)) => ({ 5: { 1: seq, 2: 5, 3: payload } })
-const pivot = { 6: { 1: 77, 2: node('b'), 3: 'token' } }, frozen = { 8: {} }, heartbeat = { 30: {} }
+const pivot = { 6: { 1: 77, 2: node('b'), 3: 'token' } },
+  frozen = { 8: {} },
+  heartbeat = { 30: {} }
 const ticketOf = (id, secret = Buffer.alloc(32)) => btoa(JSON.stringify({ id, secret: secret.toString('base64') }))
-const pick = (frame, ...fields) => fields.map(field => frame[field] instanceof Uint8Array ? String(frame[field]) : frame[field])
+const pick = (frame, ...fields) =>
+  fields.map(field => (frame[field] instanceof Uint8Array ? String(frame[field]) : frame[field]))
 const ignore = promise => promise.catch(() => {})
 
 beforeEach(() => net.reset())
@@ -37,7 +57,9 @@ afterEach(async () => {
 })
 
 async function opened(options, client = connect({ nodes, ...options })) {
-  const session = client.session('s'), opening = session.open(), a = await accept(OPEN)
+  const session = client.session('s'),
+    opening = session.open(),
+    a = await accept(OPEN)
   a.send(attached('a', 5))
   await opening
   return { client, session, a }
@@ -45,7 +67,10 @@ async function opened(options, client = connect({ nodes, ...options })) {
 
 /** Starts to read pushes, and returns the events so far. */
 async function following(session, options, frames = [attached('a', 5)]) {
-  const events = [], done = (async () => { for await (const event of session.pushes(options)) events.push(event) })()
+  const events = [],
+    done = (async () => {
+      for await (const event of session.pushes(options)) events.push(event)
+    })()
   ignore(done)
   const channel = await accept(ATTACH)
   channel.send(...frames)
@@ -53,13 +78,17 @@ async function following(session, options, frames = [attached('a', 5)]) {
 }
 
 test('a lost reply is asked for again under the same number, and the next call acknowledges it', async () => {
-  const { session, a } = await opened(), call = session.call('vote', 'ada')
+  const { session, a } = await opened(),
+    call = session.call('vote', 'ada')
   assert.deepEqual([a.first[4].length, a.first[5].length, a.first[6].length, a.first[526]], [32, 16, 16, 1])
   assert.deepEqual(pick(await a.receive(REQUEST), 1, 2, 4, 7, 8), [1, 1, 1, 'vote', '"ada"'])
   a.socket.drop()
   const b = await accept(ATTACH)
   assert.notEqual(b.host, a.host)
-  assert.deepEqual([b.first[5], b.first[4], ...pick(b.first, 8, 9, 11, 16, 62, 136)], [a.first[4], a.first[6], undefined, 5, 1, 7, 'pass', 1])
+  assert.deepEqual(
+    [b.first[5], b.first[4], ...pick(b.first, 8, 9, 11, 16, 62, 136)],
+    [a.first[4], a.first[6], undefined, 5, 1, 7, 'pass', 1],
+  )
   b.send(attached('b', 6))
   assert.deepEqual(pick(await b.receive(REQUEST), 1, 2, 8), [1, 2, '"ada"'])
   b.send(reply(1, 5, '6'), reply(1, 6, '7'), reply(1, 6, '8'))
@@ -69,7 +98,8 @@ test('a lost reply is asked for again under the same number, and the next call a
 })
 
 test('all sessions share one WebSocket, and all return on the next one at once', async () => {
-  const client = connect({ nodes }), all = []
+  const client = connect({ nodes }),
+    all = []
   for (let i = 0; i < 20; i++) all.push(await opened({}, client))
   assert.equal(net.sockets.length, 1)
   net.refusing.add(all[0].a.host)
@@ -82,7 +112,9 @@ test('all sessions share one WebSocket, and all return on the next one at once',
 })
 
 test('a large call waits for credit, and holds up no other session', async () => {
-  const { client, session, a } = await opened(), other = await opened({}, client), large = session.call('m', 'x'.repeat(100_000))
+  const { client, session, a } = await opened(),
+    other = await opened({}, client),
+    large = session.call('m', 'x'.repeat(100_000))
   const small = other.session.call('m')
   await other.a.receive(REQUEST)
   other.a.send(reply(1, 5, JSON.stringify('y'.repeat(70_000))))
@@ -96,14 +128,17 @@ test('a large call waits for credit, and holds up no other session', async () =>
 })
 
 test('a page queries as a listener, joins at its first call, and leaves when it is idle', async () => {
-  const session = connect({ nodes }).resume(ticketOf('s')), snapshot = session.snapshot('total'), reader = await accept(ATTACH)
+  const session = connect({ nodes }).resume(ticketOf('s')),
+    snapshot = session.snapshot('total'),
+    reader = await accept(ATTACH)
   assert.deepEqual(pick(reader.first, 130, 136), [1, 1])
   reader.send(attached('a', 5))
   assert.deepEqual(pick(await reader.receive(REQUEST), 5, 10), [1, 1])
   reader.send(reply(1, 5, '3', { 15: 17 }))
   assert.deepEqual(await snapshot, { value: 3, lastPush: `17${life}` })
 
-  const both = [session.call('add'), session.query('total')], guest = await accept(ATTACH)
+  const both = [session.call('add'), session.query('total')],
+    guest = await accept(ATTACH)
   assert.deepEqual(pick(guest.first, 8, 130, 136), [1, undefined, 1])
   guest.send(attached('a', 5))
   guest.send(reply((await guest.receive(REQUEST))[1], 5), reply((await guest.receive(REQUEST))[1], 5))
@@ -117,7 +152,8 @@ test('a page queries as a listener, joins at its first call, and leaves when it 
 test('a page that has opened its session stays until detach, which waits for its calls', async () => {
   const { session, a } = await opened()
   await pass(30_000)
-  const calls = Array.from({ length: 40 }, () => session.call('m')), left = session.detach()
+  const calls = Array.from({ length: 40 }, () => session.call('m')),
+    left = session.detach()
   a.socket.drop()
   const b = await accept(ATTACH)
   b.send(attached('b', 6))
@@ -132,19 +168,24 @@ test('a page that has opened its session stays until detach, which waits for its
 
 test('without a place in its session, and with a key of its own, a page calls over HTTP', async t => {
   const fetch = t.mock.method(globalThis, 'fetch', async () => new Response('7'))
-  const session = connect({ nodes }).resume(ticketOf('s')), call = session.call('m')
+  const session = connect({ nodes }).resume(ticketOf('s')),
+    call = session.call('m')
   ;(await accept(ATTACH)).end(bye('too_many'))
   assert.deepEqual([await settled(call), await settled(session.call('m'))], [7, 7])
   await pass(10_000)
   assert.equal(await settled(session.call('m', 1, { idempotencyKey: 'k' })), 7)
-  assert.deepEqual(fetch.mock.calls.map(c => c.arguments[1].headers.get('idempotency-key').length), [32, 32, 1])
+  assert.deepEqual(
+    fetch.mock.calls.map(c => c.arguments[1].headers.get('idempotency-key').length),
+    [32, 32, 1],
+  )
   ignore(session.call('m'))
   await accept(ATTACH)
 })
 
 test('beyond a quota of listeners a page queries over HTTP, and its pushes are refused', async t => {
   t.mock.method(globalThis, 'fetch', async () => new Response('7'))
-  const session = connect({ nodes }).resume(ticketOf('s')), query = session.query('q')
+  const session = connect({ nodes }).resume(ticketOf('s')),
+    query = session.query('q')
   ;(await accept(ATTACH)).end(bye('quota_exceeded'))
   assert.equal(await settled(query), 7)
   const next = session.pushes().next()
@@ -153,7 +194,9 @@ test('beyond a quota of listeners a page queries over HTTP, and its pushes are r
 })
 
 test('after the loss of its window a page repeats its queries, but no call that was sent', async () => {
-  const { session, a } = await opened(), call = session.call('m'), query = session.query('q')
+  const { session, a } = await opened(),
+    call = session.call('m'),
+    query = session.query('q')
   await a.receive(REQUEST)
   a.end(bye('retry'))
   const later = session.call('later')
@@ -162,13 +205,17 @@ test('after the loss of its window a page repeats its queries, but no call that 
   const b = await accept(ATTACH)
   assert.notDeepEqual(b.first[4], a.first[6])
   b.send(attached('a', 5))
-  assert.deepEqual([b.first[8], ...pick(await b.receive(REQUEST), 1, 7), ...pick(await b.receive(REQUEST), 2, 3, 7)], [1, 1, 'q', 1, undefined, 'later'])
+  assert.deepEqual(
+    [b.first[8], ...pick(await b.receive(REQUEST), 1, 7), ...pick(await b.receive(REQUEST), 2, 3, 7)],
+    [1, 1, 'q', 1, undefined, 'later'],
+  )
   b.send(reply(1, 5, '1'), reply(2, 5, '2'))
   assert.deepEqual([await query, await later], [1, 2])
 })
 
 test('a move takes the calls along', async () => {
-  const { session, a } = await opened(), states = []
+  const { session, a } = await opened(),
+    states = []
   session.onstate = ({ is, node, planned }) => states.push([is, node, planned])
   a.send(pivot)
   ;(await accept(ATTACH)).end(bye('retry')) // the relay's connection was to a former process
@@ -190,7 +237,8 @@ test('a move takes the calls along', async () => {
 test('a move that is aborted gives the calls back', async () => {
   const { session, a } = await opened()
   a.send(pivot, frozen)
-  const b = await accept(ATTACH), call = session.call('m')
+  const b = await accept(ATTACH),
+    call = session.call('m')
   await b.receive(REQUEST)
   b.end({ 10: {} })
   a.send({ 9: {} })
@@ -199,7 +247,9 @@ test('a move that is aborted gives the calls back', async () => {
 })
 
 test('a page whose node dies during a freeze returns at once', async () => {
-  const { session, a } = await opened(), call = session.call('m'), began = clock
+  const { session, a } = await opened(),
+    call = session.call('m'),
+    began = clock
   a.send(pivot, frozen)
   await accept(ATTACH)
   a.socket.drop()
@@ -211,8 +261,10 @@ test('a page whose node dies during a freeze returns at once', async () => {
 })
 
 test('a call that is refused for a while is sent again', async () => {
-  for (const code of again.filter(code => code !== 'change_under_way')) { // of the admin API
-    const { session, a } = await opened(), call = session.call('vote')
+  for (const code of again.filter(code => code !== 'change_under_way')) {
+    // of the admin API
+    const { session, a } = await opened(),
+      call = session.call('vote')
     await a.receive(REQUEST)
     a.send(refusal(1, code))
     await until(() => a.frames.length + net.waiting.length > 0)
@@ -225,31 +277,53 @@ test('a call that is refused for a while is sent again', async () => {
 })
 
 test('final refusals are typed', async () => {
-  const { session, a } = await opened(), calls = [session.call('m'), session.call('m')]
-  a.send(reply(1, 5, null, { 4: codes.handler_error, 5: 'a bug' }), reply(2, 5, null, { 4: codes.application_error, 5: 'poor: 3 are left' }))
+  const { session, a } = await opened(),
+    calls = [session.call('m'), session.call('m')]
+  a.send(
+    reply(1, 5, null, { 4: codes.handler_error, 5: 'a bug' }),
+    reply(2, 5, null, { 4: codes.application_error, 5: 'poor: 3 are left' }),
+  )
   await assert.rejects(calls[0], { name: 'BatonError', code: 'handler_error', message: 'a bug', retryable: false })
   await assert.rejects(calls[1], { code: 'application_error', appCode: 'poor', message: '3 are left' })
 })
 
 test('the refusal of a call that was sent twice is reported only when it is cancelled', async () => {
-  for (const [outcome, want] of [[{ 4: codes.cancelled }, 'no_app'], [{}, 'ok']]) {
-    const { session, a } = await opened({ timeoutMs: 3000 }), call = session.call('m').then(() => 'ok', e => e.code)
-    while (await until(() => a.frames.length > 0), a.frames.shift().kind === REQUEST) a.send(refusal(1, 'no_app'))
+  for (const [outcome, want] of [
+    [{ 4: codes.cancelled }, 'no_app'],
+    [{}, 'ok'],
+  ]) {
+    const { session, a } = await opened({ timeoutMs: 3000 }),
+      call = session.call('m').then(
+        () => 'ok',
+        e => e.code,
+      )
+    while ((await until(() => a.frames.length > 0), a.frames.shift().kind === REQUEST)) a.send(refusal(1, 'no_app'))
     a.send(reply(1, 5, null, outcome))
     assert.equal(await call, want)
   }
 })
 
 test('a call that is given up is cancelled, and later calls name it', async () => {
-  const { session, a } = await opened(), stop = new AbortController()
-  const aborted = session.call('m', 1, { signal: stop.signal }), late = session.call('m', 2, { timeoutMs: 50 })
+  const { session, a } = await opened(),
+    stop = new AbortController()
+  const aborted = session.call('m', 1, { signal: stop.signal }),
+    late = session.call('m', 2, { timeoutMs: 50 })
   stop.abort()
   await assert.rejects(aborted, { name: 'AbortError' })
   await assert.rejects(settled(late), { code: 'deadline_exceeded', retryable: false })
   assert.equal(getEventListeners(stop.signal, 'abort').length, 0)
   ignore(session.call('m'))
   await pass(5)
-  assert.deepEqual(a.frames.map(f => [f.kind, f[1]]), [[REQUEST, 1], [REQUEST, 2], [CANCEL, 1], [CANCEL, 2], [REQUEST, 3]])
+  assert.deepEqual(
+    a.frames.map(f => [f.kind, f[1]]),
+    [
+      [REQUEST, 1],
+      [REQUEST, 2],
+      [CANCEL, 1],
+      [CANCEL, 2],
+      [REQUEST, 3],
+    ],
+  )
   assert.equal(a.frames[4][3], 2)
 })
 
@@ -267,7 +341,8 @@ test('requests that reach no node fail with the reason, and leave nothing behind
 
 test('a session ends with these codes', async () => {
   for (const code of ended.filter(code => !['client_gone', 'displaced'].includes(code))) {
-    const { session, a } = await opened(), call = session.call('m')
+    const { session, a } = await opened(),
+      call = session.call('m')
     a.end(bye(code))
     await assert.rejects(call, { code })
     assert.equal(session.state.error.code, code)
@@ -275,7 +350,8 @@ test('a session ends with these codes', async () => {
 })
 
 test('a node that falls silent is left, and one with a slow handler is not', async () => {
-  const { session, a } = await opened(), slow = session.call('m')
+  const { session, a } = await opened(),
+    slow = session.call('m')
   await pass(10_000)
   a.send(reply(1, 5, '1'))
   assert.deepEqual([await slow, net.sockets.length], [1, 1])
@@ -307,11 +383,17 @@ test('neither a sleep of the page nor a slow upload counts as a silent node', as
 })
 
 test('a page leaves a node that stops or is cut off, and its other sessions are served until then', async () => {
-  for (const trouble of [a => a.end(bye('shutting_down')), a => a.end(bye('unavailable')), a => net.leaderless.add(a.host)]) {
-    const { client, session, a } = await opened(), other = await opened({}, client)
+  for (const trouble of [
+    a => a.end(bye('shutting_down')),
+    a => a.end(bye('unavailable')),
+    a => net.leaderless.add(a.host),
+  ]) {
+    const { client, session, a } = await opened(),
+      other = await opened({}, client)
     ignore(session.call('m'))
     trouble(a)
-    const b = await accept(ATTACH), c = await accept(ATTACH)
+    const b = await accept(ATTACH),
+      c = await accept(ATTACH)
     assert.deepEqual([b.host === a.host, c.socket, other.a.socket.isOpen], [false, b.socket, false])
     for (const channel of [b, c]) channel.end(bye('revoked'))
     net.leaderless.clear()
@@ -319,7 +401,8 @@ test('a page leaves a node that stops or is cut off, and its other sessions are 
 })
 
 test('one session in trouble does not keep the others reconnecting', async () => {
-  const { a } = await opened(), began = clock
+  const { a } = await opened(),
+    began = clock
   for (let channel = a; clock < began + 60_000; channel = await accept(ATTACH)) channel.end(bye('unavailable'))
   assert.ok(net.sockets.length < 9)
 })
@@ -332,7 +415,8 @@ test('a page learns the other nodes, but not behind a proxy', async () => {
     ['https://a:7400', { 3: inner('1'), 4: [inner('1'), inner('2')] }, ['a']],
   ]) {
     net.hello = hello
-    const before = net.sockets.length, { a } = await opened({ nodes: url })
+    const before = net.sockets.length,
+      { a } = await opened({ nodes: url })
     await pass(5)
     net.refusing.add('a')
     a.socket.drop()
@@ -346,7 +430,8 @@ test('a page learns the other nodes, but not behind a proxy', async () => {
 test('a node that does not accept gets a rival, and is hung up on', async () => {
   net.silent.add('a')
   for (let i = 0; i < 10; i++) {
-    const began = clock, { a } = await opened()
+    const began = clock,
+      { a } = await opened()
     assert.ok(a.host === 'b' && clock - began <= 300)
   }
   assert.ok(net.sockets.every(socket => socket.host === 'b' || socket.isClosed))
@@ -371,20 +456,23 @@ test('without a node the client asks less and less often, and at once when the p
 })
 
 test('a session ends with its cluster, and not for one wrong node', async () => {
-  const { session, a } = await opened(), began = clock
+  const { session, a } = await opened(),
+    began = clock
   a.socket.drop()
   const wrong = await accept(ATTACH)
   wrong.end(bye('wrong_cluster'))
   const right = await accept(ATTACH)
   assert.notEqual(right.host, wrong.host)
   right.end(attached('a', 5))
-  while (await until(() => net.waiting.length > 0 || session.state.is === 'ended'), net.waiting.length > 0) net.waiting.shift().end(bye('wrong_cluster'))
+  while ((await until(() => net.waiting.length > 0 || session.state.is === 'ended'), net.waiting.length > 0))
+    net.waiting.shift().end(bye('wrong_cluster'))
   assert.deepEqual([session.state.error.code, clock - began > 3000], ['wrong_cluster', true])
 })
 
 test('refused credentials are fetched again, once, and no call is lost', async () => {
   let fetched = 0
-  const { session, a } = await opened({ credentials: async id => `${id} ${++fetched}` }), call = session.call('m')
+  const { session, a } = await opened({ credentials: async id => `${id} ${++fetched}` }),
+    call = session.call('m')
   const expect = async credentials => {
     const channel = await accept(ATTACH)
     assert.equal(String(channel.first[60]), credentials)
@@ -402,7 +490,8 @@ test('refused credentials are fetched again, once, and no call is lost', async (
 })
 
 test('an open is repeated as the same open, and follows a redirect', async () => {
-  const opening = connect({ nodes }).session('s').open({ ttlSeconds: 60 }), a = await accept(OPEN)
+  const opening = connect({ nodes }).session('s').open({ ttlSeconds: 60 }),
+    a = await accept(OPEN)
   a.socket.drop()
   const b = await accept(OPEN)
   assert.deepEqual([b.first[4], b.first[5], ...pick(b.first, 7, 9, 19)], [a.first[4], a.first[5], 6e7, 1, undefined])
@@ -414,8 +503,13 @@ test('an open is repeated as the same open, and follows a redirect', async () =>
 })
 
 test('a generated id is that of the protocol, and yields to the id that a node offers', async () => {
-  const opening = connect({ nodes }).open(), a = await accept(OPEN), offer = bye('retry', { 520: 'other', 521: 'nonce' })
-  assert.deepEqual(pick(a.first, 3, 19), [createHash('sha256').update('baton id').update(a.first[5]).digest('hex').slice(0, 32), 1])
+  const opening = connect({ nodes }).open(),
+    a = await accept(OPEN),
+    offer = bye('retry', { 520: 'other', 521: 'nonce' })
+  assert.deepEqual(pick(a.first, 3, 19), [
+    createHash('sha256').update('baton id').update(a.first[5]).digest('hex').slice(0, 32),
+    1,
+  ])
   a.end(offer)
   const b = await accept(OPEN)
   b.send(attached('b', 5))
@@ -427,17 +521,29 @@ test('a generated id is that of the protocol, and yields to the id that a node o
 })
 
 test('pushes come in order and once, through a move, and a gap is reported', async () => {
-  const { events, done, channel } = await following(connect({ nodes }).resume(ticketOf('s')), {}, [attached('a', 5, { 30: `4${life}` })])
+  const { events, done, channel } = await following(connect({ nodes }).resume(ticketOf('s')), {}, [
+    attached('a', 5, { 30: `4${life}` }),
+  ])
   assert.deepEqual(pick(channel.first, 10, 130, 136), [Number.MAX_SAFE_INTEGER, 1, undefined])
-  channel.end(push(4), push(5, 'a.b\n{"x":1}'), push(5), push(6, 'a\nnot JSON'), push(9, Buffer.from([255])), bye('moved', { 3: 1 }))
+  channel.end(
+    push(4),
+    push(5, 'a.b\n{"x":1}'),
+    push(5),
+    push(6, 'a\nnot JSON'),
+    push(9, Buffer.from([255])),
+    bye('moved', { 3: 1 }),
+  )
   const b = await accept(ATTACH)
   assert.deepEqual(pick(b.first, 8, 10), [undefined, 9])
   b.end(attached('b', 5, { 21: 12 }), push(12), bye('session_closed'))
   await done
   assert.deepEqual(events, [
-    { type: 'push', id: `5${life}`, topic: 'a.b', value: { x: 1 } }, { type: 'push', id: `6${life}`, text: 'a\nnot JSON' },
-    { type: 'gap', id: `8${life}`, missed: 2 }, { type: 'push', id: `9${life}`, base64: '/w==' },
-    { type: 'gap', id: `11${life}`, missed: 2 }, { type: 'push', id: `12${life}`, value: 12 },
+    { type: 'push', id: `5${life}`, topic: 'a.b', value: { x: 1 } },
+    { type: 'push', id: `6${life}`, text: 'a\nnot JSON' },
+    { type: 'gap', id: `8${life}`, missed: 2 },
+    { type: 'push', id: `9${life}`, base64: '/w==' },
+    { type: 'gap', id: `11${life}`, missed: 2 },
+    { type: 'push', id: `12${life}`, value: 12 },
   ])
 })
 
@@ -449,17 +555,34 @@ test('the pushes of others are no gap, and hide none', async () => {
   assert.equal(b.first[10], 306)
   b.end(attached('b', 5, { 21: 305 }), hidden(308, 4), push(309), bye('session_closed'))
   await done
-  assert.deepEqual(events.map(event => event.value ?? [event.id, event.missed]), [1, 301, [`303${life}`, 2], 309])
+  assert.deepEqual(
+    events.map(event => event.value ?? [event.id, event.missed]),
+    [1, 301, [`303${life}`, 2], 309],
+  )
 })
 
 test('a position of another session, or from before a restore, gives a gap', async () => {
-  const session = connect({ nodes }).resume(ticketOf('s')), now = attached('a', 5, { 30: `9${life}` })
-  const other = await following(session, { after: '3-1-7' }, [now, push(4)]), anew = await accept(ATTACH)
+  const session = connect({ nodes }).resume(ticketOf('s')),
+    now = attached('a', 5, { 30: `9${life}` })
+  const other = await following(session, { after: '3-1-7' }, [now, push(4)]),
+    anew = await accept(ATTACH)
   assert.equal(anew.first[10], undefined)
   anew.send(now, push(1))
   const restored = await following(session, { after: '3-2a-6' }, [now, push(4), push(10)])
   await pass(5)
-  assert.deepEqual([other, restored].map(({ events }) => events.map(e => [e.id, e.missed])), [[[`0${life}`, 0], [`1${life}`, undefined]], [[`9${life}`, 0], [`10${life}`, undefined]]])
+  assert.deepEqual(
+    [other, restored].map(({ events }) => events.map(e => [e.id, e.missed])),
+    [
+      [
+        [`0${life}`, 0],
+        [`1${life}`, undefined],
+      ],
+      [
+        [`9${life}`, 0],
+        [`10${life}`, undefined],
+      ],
+    ],
+  )
 
   restored.channel.end(bye('retry'))
   ;(await accept(ATTACH)).end(bye('client_gone'))
@@ -470,7 +593,9 @@ test('a position of another session, or from before a restore, gives a gap', asy
 })
 
 test('only pushes that the application has read are acknowledged', async () => {
-  const pushes = connect({ nodes }).resume(ticketOf('s')).pushes({ after: 0 }), first = pushes.next(), a = await accept(ATTACH)
+  const pushes = connect({ nodes }).resume(ticketOf('s')).pushes({ after: 0 }),
+    first = pushes.next(),
+    a = await accept(ATTACH)
   a.send(attached('a', 5), ...Array.from({ length: 200 }, (_, i) => push(i + 1)))
   await first
   a.send(heartbeat)
@@ -482,15 +607,22 @@ test('only pushes that the application has read are acknowledged', async () => {
 })
 
 test('bytes are sent as they are, and values that JSON would lose are refused', async () => {
-  const { session, a } = await opened(), { buffer } = Uint8Array.of(1, 2, 3, 4)
+  const { session, a } = await opened(),
+    { buffer } = Uint8Array.of(1, 2, 3, 4)
   let seq = 0
-  for (const [input, want] of [[buffer, [1, 2, 3, 4]], [new DataView(buffer, 1, 2), [2, 3]], [new Uint16Array(buffer, 2), [3, 4]], [runInNewContext('Uint8Array.of(5).buffer'), [5]]]) {
+  for (const [input, want] of [
+    [buffer, [1, 2, 3, 4]],
+    [new DataView(buffer, 1, 2), [2, 3]],
+    [new Uint16Array(buffer, 2), [3, 4]],
+    [runInNewContext('Uint8Array.of(5).buffer'), [5]],
+  ]) {
     const call = session.call('m', input)
     assert.deepEqual([...(await a.receive(REQUEST))[8]], want)
     a.send(reply(++seq, 5, '1'))
     assert.deepEqual(await call, Uint8Array.of(49))
   }
-  for (const input of [NaN, { buffer }, new Blob(['a']), Promise.resolve()]) await assert.rejects(session.call('m', input), TypeError)
+  for (const input of [NaN, { buffer }, new Blob(['a']), Promise.resolve()])
+    await assert.rejects(session.call('m', input), TypeError)
   for (const timeoutMs of ['60', -1, NaN]) await assert.rejects(session.call('m', 1, { timeoutMs }), TypeError)
   await assert.rejects(session.call('é'.repeat(129)), { code: 'bad_request' })
   await assert.rejects(session.call('m', 'x'.repeat(1 << 20)), { code: 'request_too_large' })
@@ -498,8 +630,13 @@ test('bytes are sent as they are, and values that JSON would lose are refused', 
 })
 
 test('an error in onstate is reported, and the client goes on', async t => {
-  const { session, a } = await opened(), errors = []
-  t.mock.method(globalThis, 'queueMicrotask', f => Promise.resolve().then(f).catch(e => errors.push(e.name)))
+  const { session, a } = await opened(),
+    errors = []
+  t.mock.method(globalThis, 'queueMicrotask', f =>
+    Promise.resolve()
+      .then(f)
+      .catch(e => errors.push(e.name)),
+  )
   session.onstate = state => state.node.toUpperCase()
   a.socket.drop()
   ;(await accept(ATTACH)).send(attached('b', 6))
@@ -510,7 +647,12 @@ test('an error in onstate is reported, and the client goes on', async t => {
 
 test('narrowed secrets are those of the protocol', async () => {
   const ticket = name => ticketOf('s', Buffer.from(secrets[name], 'hex'))
-  for (const [from, to, want] of [['close', 'call', 'call'], ['close', 'listen', 'listen'], ['call', 'listen', 'listen'], ['listen', 'close', 'listen']]) {
+  for (const [from, to, want] of [
+    ['close', 'call', 'call'],
+    ['close', 'listen', 'listen'],
+    ['call', 'listen', 'listen'],
+    ['listen', 'close', 'listen'],
+  ]) {
     assert.equal(await narrow(ticket(from), to), ticket(want))
   }
   await assert.rejects(narrow(ticket('close'), 'read'), TypeError)

@@ -6,7 +6,8 @@ import { WebSocketServer } from 'ws'
 /** Listens on a free port until the test ends. `accept` returns the next connection of an app. */
 export async function listen(t, options = {}) {
   const server = new WebSocketServer({ host: '127.0.0.1', port: 0, path: '/v1/apps', ...options })
-  const peers = new EventEmitter(), accepted = on(peers, 'peer')
+  const peers = new EventEmitter(),
+    accepted = on(peers, 'peer')
   server.on('connection', (socket, request) => peers.emit('peer', new Peer(socket, request)))
   await once(server, 'listening')
   t.after(() => {
@@ -26,9 +27,13 @@ class Peer {
     this.#frames = on(socket, 'message')
   }
 
-  send(...messages) { this.socket.send(JSON.stringify(messages)) }
+  send(...messages) {
+    this.socket.send(JSON.stringify(messages))
+  }
 
-  async receiveBatch() { return JSON.parse((await this.#frames.next()).value[0]) }
+  async receiveBatch() {
+    return JSON.parse((await this.#frames.next()).value[0])
+  }
 
   async receive() {
     if (this.#queue.length === 0) this.#queue = await this.receiveBatch()
@@ -42,7 +47,18 @@ class Peer {
   }
 
   /** Returns a `run` message for the session `s:1`. */
-  run(name, fields) { return { type: 'run', id: ++this.#lastID, kind: 'call', session: 's:1', name, input: null, version: 'v1', ...fields } }
+  run(name, fields) {
+    return {
+      type: 'run',
+      id: ++this.#lastID,
+      kind: 'call',
+      session: 's:1',
+      name,
+      input: null,
+      version: 'v1',
+      ...fields,
+    }
+  }
 
   exchange(name, fields) {
     this.send(this.run(name, fields))
@@ -52,8 +68,16 @@ class Peer {
 
 /** Starts an app that is closed when the test ends. `started` resolves to the app, and `lines` is its log. */
 export function startApp(t, types, nodes, options) {
-  const lines = [], log = (...parts) => lines.push(parts.join(' '))
-  const started = serve(types, { nodes, token: 'secret', handleSignals: false, graceMs: 0, log: { info: log, error: log }, ...options })
+  const lines = [],
+    log = (...parts) => lines.push(parts.join(' '))
+  const started = serve(types, {
+    nodes,
+    token: 'secret',
+    handleSignals: false,
+    graceMs: 0,
+    log: { info: log, error: log },
+    ...options,
+  })
   t.after(async () => (await started).close())
   return { started, lines }
 }
@@ -69,5 +93,10 @@ export async function connectApp(t, s, options) {
 /** Returns a promise with a method `open` that resolves it. */
 export function gate() {
   let open
-  return Object.assign(new Promise(resolve => { open = resolve }), { open })
+  return Object.assign(
+    new Promise(resolve => {
+      open = resolve
+    }),
+    { open },
+  )
 }

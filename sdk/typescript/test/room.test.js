@@ -15,25 +15,43 @@ function counter(builds, more) {
       builds.push(view.state.n)
       return { n: view.state.n }
     },
-    saveMemory(tx) { tx.state.n = tx.memory.n },
-    onSignal: { add(live, n, from) { live.to(from).sendSignal('sum', live.memory.n += n) } },
+    saveMemory(tx) {
+      tx.state.n = tx.memory.n
+    },
+    onSignal: {
+      add(live, n, from) {
+        live.to(from).sendSignal('sum', (live.memory.n += n))
+      },
+    },
     calls: {
       add: tx => ++tx.memory.n,
       peek: tx => tx.peekMemory().n,
-      refuse(tx) { throw new AppError('no', String(tx.peekMemory().n)) },
-      fail(tx) { throw new AppError('no', String(++tx.memory.n)) },
+      refuse(tx) {
+        throw new AppError('no', String(tx.peekMemory().n))
+      },
+      fail(tx) {
+        throw new AppError('no', String(++tx.memory.n))
+      },
     },
     queries: { read: view => view.memory },
     ...more,
   })
 }
 
-const run = (peer, name, version, next, fields) => peer.exchange(name, { epoch: '1', state: { n: 5 }, version, next, ...fields })
+const run = (peer, name, version, next, fields) =>
+  peer.exchange(name, { epoch: '1', state: { n: 5 }, version, next, ...fields })
 
 test('memory lasts while the changes to it are committed', async t => {
-  const builds = [], { peer } = await connectApp(t, counter(builds))
+  const builds = [],
+    { peer } = await connectApp(t, counter(builds))
   assert.deepEqual(peer.hello.types.s.signals, { cursor: { relay: true }, add: {} })
-  assert.deepEqual(await run(peer, 'add', 'v1', 'v2'), { type: 'result', id: 1, reply: 6, put: { n: 6 }, advance: true })
+  assert.deepEqual(await run(peer, 'add', 'v1', 'v2'), {
+    type: 'result',
+    id: 1,
+    reply: 6,
+    put: { n: 6 },
+    advance: true,
+  })
   assert.equal((await peer.exchange('add', { epoch: '1', version: 'v2', next: 'v3' })).reply, 7)
   assert.deepEqual(await run(peer, 'peek', 'v3', 'v4'), { type: 'result', id: 3, reply: 7 })
   assert.equal((await run(peer, 'refuse', 'v3', 'v5')).error.message, '7')
@@ -44,7 +62,8 @@ test('memory lasts while the changes to it are committed', async t => {
 })
 
 test('memory is built again after a change that was not committed', async t => {
-  const builds = [], { peer } = await connectApp(t, counter(builds))
+  const builds = [],
+    { peer } = await connectApp(t, counter(builds))
   await run(peer, 'add', 'v1', 'dropped')
   assert.equal((await run(peer, 'peek', 'v1', 'v2')).reply, 5)
   await run(peer, 'fail', 'v1', 'v3')
@@ -54,17 +73,23 @@ test('memory is built again after a change that was not committed', async t => {
 })
 
 test('a cancelled run cannot change the memory of later runs', async t => {
-  const slow = gate(), ended = gate()
-  const { peer } = await connectApp(t, counter([], { calls: {
-    async slow(tx) {
-      const { memory } = tx
-      await slow
-      memory.n = -1
-      assert.throws(() => tx.memory)
-      ended.open()
-    },
-    peek: tx => tx.peekMemory().n,
-  } }))
+  const slow = gate(),
+    ended = gate()
+  const { peer } = await connectApp(
+    t,
+    counter([], {
+      calls: {
+        async slow(tx) {
+          const { memory } = tx
+          await slow
+          memory.n = -1
+          assert.throws(() => tx.memory)
+          ended.open()
+        },
+        peek: tx => tx.peekMemory().n,
+      },
+    }),
+  )
   await run(peer, 'peek', 'v1', 'v2')
   const message = peer.run('slow', { epoch: '1', next: 'v3' })
   peer.send(message, { type: 'cancel', id: message.id })
@@ -75,11 +100,14 @@ test('a cancelled run cannot change the memory of later runs', async t => {
 })
 
 test('memory is built from collections', async t => {
-  const { peer } = await connectApp(t, defineSession({
-    collections: { words: list() },
-    memory: async view => (await view.words.get(1)).toUpperCase(),
-    calls: { peek: tx => tx.peekMemory() },
-  }))
+  const { peer } = await connectApp(
+    t,
+    defineSession({
+      collections: { words: list() },
+      memory: async view => (await view.words.get(1)).toUpperCase(),
+      calls: { peek: tx => tx.peekMemory() },
+    }),
+  )
   const { id, select, load } = await run(peer, 'peek', 'v1', 'v2')
   assert.deepEqual([select, load], [{ list: 'words', number: 1 }, true])
   peer.send({ type: 'page', id, items: [{ number: 1, value: 'a' }] })
@@ -106,7 +134,10 @@ test('a room handles signals, and saves its memory when it stops', async t => {
   const { peer, lines } = await connectApp(t, counter([]))
   await host(peer)
   peer.send({ type: 'update', id: 100, signals: [add('text'), add(2)], mark: 9 })
-  assert.deepEqual(await peer.receiveBatch(), [{ type: 'signals', id: 100, signals: [{ name: 'sum', value: 7, to: 'ada' }] }, { type: 'mark', id: 100, mark: 9 }])
+  assert.deepEqual(await peer.receiveBatch(), [
+    { type: 'signals', id: 100, signals: [{ name: 'sum', value: 7, to: 'ada' }] },
+    { type: 'mark', id: 100, mark: 9 },
+  ])
   assert.match(lines.at(-1), /the signal add of "s:1" failed: TypeError: add: .*number/)
   peer.send({ type: 'update', id: 100, stop: true }, { type: 'update', id: 100, signals: [add(100)] })
   assert.equal((await peer.receive()).kind, 'save')
@@ -127,8 +158,19 @@ test('a room loads its memory again when the node has dropped a change', async t
 })
 
 test('a tick commits when it calls, and learns that its room has ended', async t => {
-  let ticks = 0, reply
-  const { peer } = await connectApp(t, counter([], { tick: { hz: 100, run(live) { if (++ticks === 3) reply = live.call('add', live.members.length) } } }))
+  let ticks = 0,
+    reply
+  const { peer } = await connectApp(
+    t,
+    counter([], {
+      tick: {
+        hz: 100,
+        run(live) {
+          if (++ticks === 3) reply = live.call('add', live.members.length)
+        },
+      },
+    }),
+  )
   await host(peer, 100, 's:1', { ticks: true })
   assert.deepEqual(await peer.receive(), { type: 'call', id: 100, kind: 'call', name: 'add', value: 1 })
   peer.send({ type: 'cancel', id: 100 })
@@ -136,8 +178,10 @@ test('a tick commits when it calls, and learns that its room has ended', async t
 })
 
 test('the memory of all sessions is bounded', async t => {
-  const builds = [], { peer } = await connectApp(t, counter(builds), { memoryBytes: 300 << 10 })
-  for (const session of ['s:1', 's:2', 's:3', 's:4', 's:5', 's:6', 's:6', 's:1']) await run(peer, 'peek', 'v1', 'v2', { session })
+  const builds = [],
+    { peer } = await connectApp(t, counter(builds), { memoryBytes: 300 << 10 })
+  for (const session of ['s:1', 's:2', 's:3', 's:4', 's:5', 's:6', 's:6', 's:1'])
+    await run(peer, 'peek', 'v1', 'v2', { session })
   assert.equal(builds.length, 7, 'only the least recently used was dropped')
   for (const id of [101, 102, 103]) assert.equal(await host(peer, id, `s:${id}`), undefined)
   assert.deepEqual(await host(peer, 104, 's:104'), { type: 'busy', id: 104 })
@@ -162,18 +206,26 @@ test('a handler saves the memory that it changes, unless a room will', async t =
 })
 
 test('a room keeps its memory when the node renames the state', async t => {
-  const builds = [], { peer } = await connectApp(t, counter(builds))
+  const builds = [],
+    { peer } = await connectApp(t, counter(builds))
   await host(peer)
   await addBySignal(peer, 10)
   assert.equal((await run(peer, 'add', 'renamed', 'v2', { request: 'first' })).reply, 16)
   assert.equal((await run(peer, 'peek', 'renamed again', 'v3', { request: 'second' })).reply, 16)
-  assert.equal((await run(peer, 'add', 'renamed again', 'v4', { request: 'first' })).reply, 6, 'a change that runs again was not committed')
+  assert.equal(
+    (await run(peer, 'add', 'renamed again', 'v4', { request: 'first' })).reply,
+    6,
+    'a change that runs again was not committed',
+  )
 })
 
 test('a room does not begin on a memory that another app has overtaken', async t => {
   const { peer } = await connectApp(t, counter([]))
   await run(peer, 'peek', 'v1', 'v2')
-  peer.send({ type: 'room', id: 100, session: 's:1', epoch: '1' }, { type: 'update', id: 100, members: [ada], version: 'v1', signals: [add(1)] })
+  peer.send(
+    { type: 'room', id: 100, session: 's:1', epoch: '1' },
+    { type: 'update', id: 100, members: [ada], version: 'v1', signals: [add(1)] },
+  )
   assert.equal((await peer.receive()).kind, 'load')
   await run(peer, 'memory', 'elsewhere', 'v3', { kind: 'load', state: { n: 50 } })
   assert.equal(await addBySignal(peer, 0), 51)
@@ -190,11 +242,21 @@ test('each loss of unsaved changes is logged and reported, with its reason', asy
   assert.deepEqual((await run(peer, 'peek', 'v1', 'v4')).losses, [{ session: 's:1', reason: 'not_committed' }])
   await addBySignal(peer, 1)
   peer.send({ type: 'cancel', id: 100 }, { type: 'free', session: 's:1', epoch: '1', reason: 'released' })
-  assert.deepEqual((await run(peer, 'peek', 'v1', 'v5', { epoch: '2' })).losses, [{ session: 's:1', reason: 'owner_lost' }])
+  assert.deepEqual((await run(peer, 'peek', 'v1', 'v5', { epoch: '2' })).losses, [
+    { session: 's:1', reason: 'owner_lost' },
+  ])
 })
 
 test('each memory is freed once, when nothing uses it any more', async t => {
-  const freed = [], { peer, app, lines } = await connectApp(t, counter([], { freeMemory(memory) { freed.push(memory.n) } }))
+  const freed = [],
+    { peer, app, lines } = await connectApp(
+      t,
+      counter([], {
+        freeMemory(memory) {
+          freed.push(memory.n)
+        },
+      }),
+    )
   await host(peer)
   await addBySignal(peer, 1)
   peer.send({ type: 'free', session: 's:1', epoch: '1', reason: 'ended' })
@@ -209,26 +271,34 @@ test('each memory is freed once, when nothing uses it any more', async t => {
 })
 
 /** A list, and a memory that is built from its first page. */
-const board = () => defineSession({
-  collections: { words: list() },
-  memory: async view => (await view.words.read()).items.map(item => item.value),
-  calls: {
-    erase(tx) { tx.words.clear() },
-    draw(tx) {
-      tx.words.append('b')
-      return tx.memory.push('b')
+const board = () =>
+  defineSession({
+    collections: { words: list() },
+    memory: async view => (await view.words.read()).items.map(item => item.value),
+    calls: {
+      erase(tx) {
+        tx.words.clear()
+      },
+      draw(tx) {
+        tx.words.append('b')
+        return tx.memory.push('b')
+      },
+      async count(tx) {
+        tx.words.append('b')
+        await tx.words.size()
+        return tx.peekMemory().length
+      },
     },
-    async count(tx) {
-      tx.words.append('b')
-      await tx.words.size()
-      return tx.peekMemory().length
-    },
-  },
-})
+  })
 
 test('the memory is built only for a handler that uses it', async t => {
   const { peer } = await connectApp(t, board())
-  assert.deepEqual(await run(peer, 'erase', 'v1', 'v2'), { type: 'result', id: 1, edits: [{ op: 'clear', list: 'words' }], advance: true })
+  assert.deepEqual(await run(peer, 'erase', 'v1', 'v2'), {
+    type: 'result',
+    id: 1,
+    edits: [{ op: 'clear', list: 'words' }],
+    advance: true,
+  })
   const read = await run(peer, 'draw', 'v2', 'v3')
   assert.deepEqual([read.load, read.edits], [true, undefined])
   peer.send({ type: 'page', id: read.id, items: [{ number: 1, value: 'a' }] })
@@ -255,6 +325,9 @@ test('memoryBytes bounds the build of a memory, after a warning', async t => {
   }
   assert.equal((await drawAfter('v1', 150_000)).reply, 2)
   assert.match(lines.at(-1), /warning: the memory of "s:1" has more than half/)
-  assert.match((await drawAfter('v2', 300_000)).error.message, /cannot be built within the 1048576 bytes of memoryBytes/)
+  assert.match(
+    (await drawAfter('v2', 300_000)).error.message,
+    /cannot be built within the 1048576 bytes of memoryBytes/,
+  )
   assert.equal((await run(peer, 'erase', 'v2', 'v3')).error, undefined)
 })

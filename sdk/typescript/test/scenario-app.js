@@ -17,7 +17,8 @@ function fail(run, { code, message = 'no', repeat = 1, first = Infinity, permane
   throw code ? new AppError(code, text, { permanent }) : permanent ? new PermanentError(text) : new Error(text)
 }
 
-const describe = ({ code, message }) => `${code}: ${message.length > 50 ? `${Buffer.byteLength(message)} bytes` : message}`
+const describe = ({ code, message }) =>
+  `${code}: ${message.length > 50 ? `${Buffer.byteLength(message)} bytes` : message}`
 
 const transactionActions = {
   log: (tx, text) => tx.state.log.push(text),
@@ -34,9 +35,9 @@ const transactionActions = {
   send: (tx, { do: input }) => tx.send(tx.session).run(input),
   grant: (tx, permissions) => Object.assign(tx.state.permissions, permissions),
   expel: (tx, user) => tx.expel(user),
-  onFailure: (tx, program) => tx.state.hooks.failure = program,
-  onExpiry: (tx, program) => tx.state.hooks.expiry = program,
-  onJoin: (tx, program) => tx.state.hooks.join = program,
+  onFailure: (tx, program) => (tx.state.hooks.failure = program),
+  onExpiry: (tx, program) => (tx.state.hooks.expiry = program),
+  onJoin: (tx, program) => (tx.state.hooks.join = program),
   logMembers: tx => tx.state.log.push(`members: ${tx.members.map(member => member.id).join(' ')}`),
   close: tx => tx.close(),
 }
@@ -66,14 +67,18 @@ const transact = (tx, program) => execute(transactionActions, tx, tx.fence.idemp
 const attempt = (t, program) => execute(taskActions, t, t.idempotencyKey, program)
 
 /** A task's result is the program of its `done`. */
-const done = (tx, { result, error }) => error ? tx.state.log.push(`task has ended: ${describe(error)}`) : transact(tx, result)
+const done = (tx, { result, error }) =>
+  error ? tx.state.log.push(`task has ended: ${describe(error)}`) : transact(tx, result)
 
 const handlers = {
   state: { log: [], permissions: {}, hooks: {} },
   calls: { run: transact, runInternal: call(transact, { internal: true }) },
   queries: { read: view => view.state.log },
   alarms: { ring: transact },
-  tasks: { work: task(attempt, { backoffMs: 10, done }), hasty: task(attempt, { attempts: 2, timeoutMs: 1000, backoffMs: 10, done }) },
+  tasks: {
+    work: task(attempt, { backoffMs: 10, done }),
+    hasty: task(attempt, { attempts: 2, timeoutMs: 1000, backoffMs: 10, done }),
+  },
 }
 
 export const types = {

@@ -3,10 +3,12 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { runs } from './scenario-app.js'
 
-export const scenarios = JSON.parse(readFileSync(new URL('../../testdata/scenarios.json', import.meta.url), 'utf8'))
-  .map((scenario, i) => ({ ...scenario, id: `${scenario.type ?? 'hooked'}:${i}` }))
+export const scenarios = JSON.parse(
+  readFileSync(new URL('../../testdata/scenarios.json', import.meta.url), 'utf8'),
+).map((scenario, i) => ({ ...scenario, id: `${scenario.type ?? 'hooked'}:${i}` }))
 
-const mapValues = (object, convert) => Object.fromEntries(Object.entries(object).map(([key, value]) => [key, convert(value, key)]))
+const mapValues = (object, convert) =>
+  Object.fromEntries(Object.entries(object).map(([key, value]) => [key, convert(value, key)]))
 
 /** Returns what `target` has for the fields of an `expect` step. */
 async function observe(target, id, expected) {

@@ -7,8 +7,10 @@ import { types } from './scenario-app.js'
 import { runSteps, scenarios } from './scenario-steps.js'
 
 function onKit({ id, open = true }) {
-  const cluster = testCluster(types), tabs = {}
-  const opened = open && cluster.open(id, { identity: 'olga' }), session = () => opened || cluster.session(id)
+  const cluster = testCluster(types),
+    tabs = {}
+  const opened = open && cluster.open(id, { identity: 'olga' }),
+    session = () => opened || cluster.session(id)
   let kept = 0
 
   /** The kit rejects where a node keeps a failure, and retries the failure when it is asked again. */

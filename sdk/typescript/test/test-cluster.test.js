@@ -17,16 +17,31 @@ const table = defineSession({
     reset: call(() => {}, { internal: true }),
   },
   queries: { who: view => [view.member ?? null, view.identity] },
-  onJoin(tx, { identity }) { tx.state.log.push(`+${identity} ${tx.members.length}`) },
-  onLeave(tx, { identity }) { tx.state.log.push(`-${identity} ${tx.members.length}`) },
+  onJoin(tx, { identity }) {
+    tx.state.log.push(`+${identity} ${tx.members.length}`)
+  },
+  onLeave(tx, { identity }) {
+    tx.state.log.push(`-${identity} ${tx.members.length}`)
+  },
 })
 
 test('a member joins with its first tab, leaves with its last, and gets only its pushes', async () => {
   const session = testSession(table, { identity: 'opener' })
-  const [ada, phone, guest, viewer] = await Promise.all([session.join('ada'), session.join('ada'), session.join(), session.join('eve', { permission: 'listen' })])
+  const [ada, phone, guest, viewer] = await Promise.all([
+    session.join('ada'),
+    session.join('ada'),
+    session.join(),
+    session.join('eve', { permission: 'listen' }),
+  ])
   await ada.call('deal')
-  assert.deepEqual([ada, phone, guest, viewer].map(tab => values(tab.pushes)), [['member', 'tab', 'all'], ['member', 'all'], ['all'], ['all']])
-  assert.deepEqual(session.pushes.map(push => push.to), ['ada', ada.tab, undefined])
+  assert.deepEqual(
+    [ada, phone, guest, viewer].map(tab => values(tab.pushes)),
+    [['member', 'tab', 'all'], ['member', 'all'], ['all'], ['all']],
+  )
+  assert.deepEqual(
+    session.pushes.map(push => push.to),
+    ['ada', ada.tab, undefined],
+  )
   assert.deepEqual(await guest.query('who'), [{ id: guest.tab, identity: '', tab: guest.tab }, ''])
   assert.deepEqual(await session.query('who'), [null, 'opener'])
   await assert.rejects(ada.call('reset'), { code: 'permission_denied' })
@@ -58,15 +73,21 @@ const wallet = defineSession({
     tx.state.coins += input
     tx.push('returned', [kind, to, error.code])
   },
-  onExpiry(tx) { tx.send(wallet, 'wallet:bank', { open: true }).give(tx.state.coins) },
+  onExpiry(tx) {
+    tx.send(wallet, 'wallet:bank', { open: true }).give(tx.state.coins)
+  },
 })
 
 test('messages open their receivers, or return', async () => {
-  const cluster = testCluster({ wallet }), ada = cluster.open('wallet:ada', { state: { coins: 10 } })
+  const cluster = testCluster({ wallet }),
+    ada = cluster.open('wallet:ada', { state: { coins: 10 } })
   await ada.call('pay', { to: 'wallet:bob', coins: 1 })
   await ada.call('pay', { to: 'wallet:bob', coins: 2, open: { identity: 'bob' } })
   await ada.call('pay', { to: 'wallet:bob', coins: 10 })
-  assert.deepEqual(values(ada.pushes), [['message', 'wallet:bob', 'unknown_session'], ['message', 'wallet:bob', 'too_much']])
+  assert.deepEqual(values(ada.pushes), [
+    ['message', 'wallet:bob', 'unknown_session'],
+    ['message', 'wallet:bob', 'too_much'],
+  ])
   assert.deepEqual([ada.state.coins, cluster.session('wallet:bob').state], [8, { coins: 2, from: ['wallet:ada bob'] }])
   await ada.expire()
   assert.deepEqual([cluster.ids, cluster.session('wallet:bank').state.coins], [['wallet:bank', 'wallet:bob'], 8])
@@ -80,8 +101,15 @@ test('an error that has no caller fails the step that has caused it', async () =
   const session = testCluster({
     a: defineSession({
       calls: { send: tx => tx.send('a:2').send() },
-      tick: { hz: 1, run() { throw new Error('in the tick') } },
-      onLeave() { throw new Error('in the hook') },
+      tick: {
+        hz: 1,
+        run() {
+          throw new Error('in the tick')
+        },
+      },
+      onLeave() {
+        throw new Error('in the hook')
+      },
     }),
   }).open('a:1')
   await assert.rejects(session.call('send'), /the message "send" of a:1 to a:2 has had no effect/)
@@ -95,8 +123,14 @@ const race = defineSession({
   state: { x: 0, laps: 0 },
   signals: { speed: shape(), frame: shape(), wave: relay() },
   memory: view => ({ x: view.state.x, speed: 1 }),
-  saveMemory(tx) { tx.state.x = tx.memory.x },
-  onSignal: { speed(live, speed) { live.memory.speed = speed } },
+  saveMemory(tx) {
+    tx.state.x = tx.memory.x
+  },
+  onSignal: {
+    speed(live, speed) {
+      live.memory.speed = speed
+    },
+  },
   tick: {
     hz: 20,
     async run(live) {
@@ -106,7 +140,9 @@ const race = defineSession({
     },
   },
   calls: {
-    lap(tx) { Object.assign(tx.state, { x: tx.peekMemory().x, laps: tx.state.laps + 1 }) },
+    lap(tx) {
+      Object.assign(tx.state, { x: tx.peekMemory().x, laps: tx.state.laps + 1 })
+    },
     cheat(tx) {
       tx.memory.x = 99
       throw new AppError('cheat')
@@ -115,7 +151,9 @@ const race = defineSession({
 })
 
 test('a deploy saves the memory, and a crash or a refused change loses it', async () => {
-  const session = testSession(race), ada = await session.join('ada'), bob = await session.join('bob')
+  const session = testSession(race),
+    ada = await session.join('ada'),
+    bob = await session.join('bob')
   await session.advance(600)
   assert.deepEqual([session.state, values(bob.signals).length], [{ x: 10, laps: 1 }, 12])
   await session.crash()
@@ -130,7 +168,10 @@ test('a deploy saves the memory, and a crash or a refused change loses it', asyn
 
   ada.signals.length = 0
   await ada.sendSignal('wave', 'hi')
-  assert.deepEqual([ada.signals, bob.signals], [[], [{ name: 'wave', value: 'hi', from: { id: 'ada', identity: 'ada', tab: ada.tab } }]])
+  assert.deepEqual(
+    [ada.signals, bob.signals],
+    [[], [{ name: 'wave', value: 'hi', from: { id: 'ada', identity: 'ada', tab: ada.tab } }]],
+  )
   await assert.rejects(ada.sendSignal('frame', 1), /not relayed/)
   await Promise.all([ada.leave(), bob.leave()])
   await session.advance(1000)
@@ -139,16 +180,24 @@ test('a deploy saves the memory, and a crash or a refused change loses it', asyn
 
 test('a crash continues a task from its checkpoint, and does not use up its attempts', async () => {
   const waiting = gate()
-  const session = testSession(defineSession({
-    calls: { start: tx => tx.startTask('work') },
-    tasks: {
-      work: task(async t => {
-        if (t.resume) return t.resume
-        await t.checkpoint('half')
-        return new Promise(resolve => { t.signal.onabort = resolve; waiting.open() })
-      }, { attempts: 1, done: (tx, { result }) => tx.push('done', result) }),
-    },
-  }))
+  const session = testSession(
+    defineSession({
+      calls: { start: tx => tx.startTask('work') },
+      tasks: {
+        work: task(
+          async t => {
+            if (t.resume) return t.resume
+            await t.checkpoint('half')
+            return new Promise(resolve => {
+              t.signal.onabort = resolve
+              waiting.open()
+            })
+          },
+          { attempts: 1, done: (tx, { result }) => tx.push('done', result) },
+        ),
+      },
+    }),
+  )
   await session.call('start')
   const running = session.runTasks()
   await waiting
@@ -158,11 +207,18 @@ test('a crash continues a task from its checkpoint, and does not use up its atte
 })
 
 test('the alarms of all sessions run in the order of their times, also in a new version', async () => {
-  const rung = [], version = name => defineSession({
-    calls: { set: (tx, options) => tx.setAlarm('ring', options), cancel: (tx, key) => tx.cancelAlarm('ring', { key }) },
-    alarms: { ring: (tx, _, { key }) => rung.push(`${name} ${tx.session} ${key}`) },
-  })
-  const cluster = testCluster({ bell: version('old') }), one = cluster.open('bell:1'), two = cluster.open('bell:2')
+  const rung = [],
+    version = name =>
+      defineSession({
+        calls: {
+          set: (tx, options) => tx.setAlarm('ring', options),
+          cancel: (tx, key) => tx.cancelAlarm('ring', { key }),
+        },
+        alarms: { ring: (tx, _, { key }) => rung.push(`${name} ${tx.session} ${key}`) },
+      })
+  const cluster = testCluster({ bell: version('old') }),
+    one = cluster.open('bell:1'),
+    two = cluster.open('bell:2')
   for (const key of ['a', 'b']) await one.call('set', { key, afterMs: 1000 })
   await one.call('set', { key: 'noon', at: Date.now() + 3600_000 })
   await one.call('cancel', 'b')
@@ -179,9 +235,12 @@ test('authorize admits a login, and expel ends it', async () => {
       state: { banned: [] },
       collections: { readers: map() },
       authorizeOpen: ({ id, user }) => id === `doc:${user}`,
-      authorize: async ({ user, opener, state, readers }) => !state.banned.includes(user) && (user === opener ? 'call' : await readers.get(user)),
+      authorize: async ({ user, opener, state, readers }) =>
+        !state.banned.includes(user) && (user === opener ? 'call' : await readers.get(user)),
       calls: {
-        share(tx, user) { tx.readers.set(user, 'listen') },
+        share(tx, user) {
+          tx.readers.set(user, 'listen')
+        },
         promote(tx, user) {
           tx.readers.set(user, 'call')
           tx.expel(user)
@@ -196,13 +255,17 @@ test('authorize admits a login, and expel ends it', async () => {
     }),
   })
   await assert.rejects(cluster.login('doc:ada', 'bob', { open: true }), { code: 'unknown_session' })
-  const ada = await cluster.login('doc:ada', 'ada', { open: true }), doc = cluster.session('doc:ada')
+  const ada = await cluster.login('doc:ada', 'ada', { open: true }),
+    doc = cluster.session('doc:ada')
   await assert.rejects(doc.login('bob'), { code: 'permission_denied' })
   await ada.call('share', 'bob')
   const bob = await doc.login('bob')
   assert.deepEqual([bob.permission, doc.members], ['listen', [{ id: 'ada', identity: 'ada' }]])
   await ada.call('promote', 'bob')
-  assert.deepEqual([bob.permission, doc.members.length, values(bob.pushes), values(ada.pushes)], ['call', 2, ['bob'], ['bob']])
+  assert.deepEqual(
+    [bob.permission, doc.members.length, values(bob.pushes), values(ada.pushes)],
+    ['call', 2, ['bob'], ['bob']],
+  )
   await ada.call('ban', 'bob')
   assert.deepEqual([bob.attached, bob.pushes, values(ada.pushes)], [false, [], ['bob']])
   await assert.rejects(doc.login('bob'), { code: 'permission_denied' })

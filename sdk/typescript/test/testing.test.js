@@ -15,7 +15,10 @@ test('calls commit together or not at all', async () => {
   await assert.rejects(session.call('crash'), { code: 'handler_error', message: 'broken' })
   await assert.rejects(session.query('add', 1), { code: 'not_read_only' })
   assert.deepEqual(session.state, { count: 3 })
-  assert.deepEqual(session.pushes, [{ topic: 'count', value: 2 }, { topic: 'count', value: 3 }])
+  assert.deepEqual(session.pushes, [
+    { topic: 'count', value: 2 },
+    { topic: 'count', value: 3 },
+  ])
   await session.call('close')
   await assert.rejects(session.query('get'), { code: 'session_closed' })
 })
@@ -33,14 +36,21 @@ test('alarms and tasks run when the test lets them', async () => {
 })
 
 test('a failing handler keeps its key, goes to onFailure, and is otherwise kept', async () => {
-  let broken = true, charges = 0, keys = []
+  let broken = true,
+    charges = 0,
+    keys = []
   const apply = (tx, value) => {
     keys.push(tx.fence.idempotencyKey)
     if (broken) throw new Error('a bug')
     tx.push('applied', value)
   }
   const definition = {
-    calls: { start(tx) { tx.startTask('charge', 9); tx.setAlarm('renew', { afterMs: 1, input: 'r' }) } },
+    calls: {
+      start(tx) {
+        tx.startTask('charge', 9)
+        tx.setAlarm('renew', { afterMs: 1, input: 'r' })
+      },
+    },
     alarms: { renew: apply },
     tasks: { charge: task(() => ++charges, { done: (tx, { result }) => apply(tx, result) }) },
   }
@@ -60,59 +70,114 @@ test('a failing handler keeps its key, goes to onFailure, and is otherwise kept'
   await hooked.runTasks()
   await hooked.advance(1)
   const error = { code: 'handler_error', message: 'a bug' }
-  assert.deepEqual(hooked.pushes.map(push => push.value), [
-    { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 2 } }, { kind: 'alarm', name: 'renew', key: '', input: 'r', error }])
+  assert.deepEqual(
+    hooked.pushes.map(push => push.value),
+    [
+      { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 2 } },
+      { kind: 'alarm', name: 'renew', key: '', input: 'r', error },
+    ],
+  )
   assert.deepEqual([hooked.tasks, hooked.alarms], [[], []])
 })
 
 test('a task is retried from its checkpoint, and can be cancelled', async () => {
   const waiting = gate()
-  const session = testSession(defineSession({
-    calls: { start: tx => tx.startTask('work'), stop: tx => tx.cancelTask('work') },
-    tasks: {
-      work: task(async t => {
-        if (t.resume) return new Promise(resolve => { t.signal.onabort = resolve; waiting.open(t.resume) })
-        await t.emit('kept')
-        await t.checkpoint('saved')
-        await t.emit('discarded')
-        throw new Error('try again')
-      }, { done: tx => tx.push('done') }),
-    },
-  }))
+  const session = testSession(
+    defineSession({
+      calls: { start: tx => tx.startTask('work'), stop: tx => tx.cancelTask('work') },
+      tasks: {
+        work: task(
+          async t => {
+            if (t.resume)
+              return new Promise(resolve => {
+                t.signal.onabort = resolve
+                waiting.open(t.resume)
+              })
+            await t.emit('kept')
+            await t.checkpoint('saved')
+            await t.emit('discarded')
+            throw new Error('try again')
+          },
+          { done: tx => tx.push('done') },
+        ),
+      },
+    }),
+  )
   await session.call('start')
   const running = session.runTasks()
   assert.equal(await waiting, 'saved')
   assert.equal(await session.call('stop'), true)
   await running
-  assert.deepEqual(session.pushes.map(push => push.value), [
-    { attempt: 1, index: 0, value: 'kept' }, { attempt: 1, index: 1, value: 'discarded' }, { attempt: 2, index: 1, discard: true }])
+  assert.deepEqual(
+    session.pushes.map(push => push.value),
+    [
+      { attempt: 1, index: 0, value: 'kept' },
+      { attempt: 1, index: 1, value: 'discarded' },
+      { attempt: 2, index: 1, discard: true },
+    ],
+  )
 })
 
 test('input is validated, also by an asynchronous schema', async () => {
   const echo = (_, input) => input
-  const session = testSession(defineSession({
-    calls: {
-      item: call(z.object({ tags: z.array(z.string()) }), echo),
-      optional: call(z.number().default(7), echo),
-      nullable: call(z.null(), (_, input) => input === null),
-      slow: call(z.string().refine(async text => text === 'ok'), echo),
-      plain: (_, n = 3) => n,
-    },
-  }))
+  const session = testSession(
+    defineSession({
+      calls: {
+        item: call(z.object({ tags: z.array(z.string()) }), echo),
+        optional: call(z.number().default(7), echo),
+        nullable: call(z.null(), (_, input) => input === null),
+        slow: call(
+          z.string().refine(async text => text === 'ok'),
+          echo,
+        ),
+        plain: (_, n = 3) => n,
+      },
+    }),
+  )
   await assert.rejects(session.call('item', { tags: [1] }), { code: 'bad_payload', message: /^input\.tags\.0: / })
   await assert.rejects(session.call('item'), { code: 'bad_payload' })
   await assert.rejects(session.call('slow', 'no'), { code: 'bad_payload' })
-  assert.deepEqual(await Promise.all([session.call('optional'), session.call('nullable'), session.call('slow', 'ok'), session.call('plain')]), [7, true, 'ok', 3])
+  assert.deepEqual(
+    await Promise.all([
+      session.call('optional'),
+      session.call('nullable'),
+      session.call('slow', 'ok'),
+      session.call('plain'),
+    ]),
+    [7, true, 'ok', 3],
+  )
 })
 
 test('a value that would not come back as it is, is refused everywhere', async () => {
   const cycle = []
   cycle.push(cycle)
-  const values = [NaN, [Infinity], 1n, { a: new Map([[1, 2]]) }, new Set([1]), [Promise.resolve()], cycle, { at: new Date(0) }, [new Uint8Array(1)],
-    { a: Buffer.from('a') }, new (class Point { x = 1 })(), new (class extends Array {})(), [undefined], Array(1), { f() {} }, { toJSON: () => 1 }, [Symbol()], /a/]
+  const values = [
+    NaN,
+    [Infinity],
+    1n,
+    { a: new Map([[1, 2]]) },
+    new Set([1]),
+    [Promise.resolve()],
+    cycle,
+    { at: new Date(0) },
+    [new Uint8Array(1)],
+    { a: Buffer.from('a') },
+    new (class Point {
+      x = 1
+    })(),
+    new (class extends Array {})(),
+    [undefined],
+    Array(1),
+    { f() {} },
+    { toJSON: () => 1 },
+    [Symbol()],
+    /a/,
+  ]
   for (const value of values) {
     const calls = {
-      store: tx => { tx.state.field = value },
+      store: tx => {
+        tx.state.field = value
+      },
       item: tx => tx.items.append(value),
       push: tx => tx.push('topic', value),
       reply: () => value,
@@ -121,33 +186,71 @@ test('a value that would not come back as it is, is refused everywhere', async (
       message: tx => tx.send('other:1').call(value),
     }
     const tasks = { emit: t => t.emit(value), checkpoint: t => t.checkpoint(value), result: () => value }
-    const session = testSession(defineSession({
-      state: { field: 0 }, collections: { items: list() }, alarms: { alarm() {} },
-      calls: { ...calls, start(tx) { for (const name in tasks) tx.startTask(name) } },
-      tasks: Object.fromEntries(Object.entries(tasks).map(([name, run]) => [name, task(run, { attempts: 1, done: (tx, { error }) => tx.push('failed', error.message) })])),
-    }))
-    for (const name in calls) await assert.rejects(session.call(name), { code: 'handler_error', message: /is not JSON/ })
+    const session = testSession(
+      defineSession({
+        state: { field: 0 },
+        collections: { items: list() },
+        alarms: { alarm() {} },
+        calls: {
+          ...calls,
+          start(tx) {
+            for (const name in tasks) tx.startTask(name)
+          },
+        },
+        tasks: Object.fromEntries(
+          Object.entries(tasks).map(([name, run]) => [
+            name,
+            task(run, { attempts: 1, done: (tx, { error }) => tx.push('failed', error.message) }),
+          ]),
+        ),
+      }),
+    )
+    for (const name in calls)
+      await assert.rejects(session.call(name), { code: 'handler_error', message: /is not JSON/ })
     await session.call('start')
     await session.runTasks()
-    assert.deepEqual(session.pushes.map(push => /is not JSON/.test(push.value)), [true, true, true])
-    if (!Array.isArray(value) || value.length > 0) await assert.rejects(backEnd({ nodes: 'http://127.0.0.1:1', token: 't' }).session('s:1').call('a', value), TypeError)
+    assert.deepEqual(
+      session.pushes.map(push => /is not JSON/.test(push.value)),
+      [true, true, true],
+    )
+    if (!Array.isArray(value) || value.length > 0)
+      await assert.rejects(
+        backEnd({ nodes: 'http://127.0.0.1:1', token: 't' }).session('s:1').call('a', value),
+        TypeError,
+      )
   }
-  const plain = [{ a: undefined, b: [null, -1.5, '\ud800', false] }, Object.create(null), runInNewContext('({ a: [{}] })')]
-  const session = testSession(defineSession({ calls: { reply: () => plain, date: () => ({ list: [{ at: new Date() }] }) } }))
+  const plain = [
+    { a: undefined, b: [null, -1.5, '\ud800', false] },
+    Object.create(null),
+    runInNewContext('({ a: [{}] })'),
+  ]
+  const session = testSession(
+    defineSession({ calls: { reply: () => plain, date: () => ({ list: [{ at: new Date() }] }) } }),
+  )
   assert.deepEqual(await session.call('reply'), [{ b: plain[0].b }, {}, { a: [{}] }])
-  await assert.rejects(session.call('date'), { message: 'the reply is not JSON: at .list[0].at it contains a Date; use its getTime() or toISOString()' })
+  await assert.rejects(session.call('date'), {
+    message: 'the reply is not JSON: at .list[0].at it contains a Date; use its getTime() or toISOString()',
+  })
 })
 
 test('topics and inputs with a schema are checked where a handler passes them', async () => {
-  const session = testSession(defineSession({
-    topics: { item: z.object({ count: z.number().default(1) }), any: shape() },
-    inputs: { alarm: z.number() },
-    alarms: { alarm() {} },
-    calls: { push: (tx, [topic, value]) => tx.push(topic, value), set: (tx, input) => tx.setAlarm('alarm', { afterMs: 1, input }) },
-  }))
+  const session = testSession(
+    defineSession({
+      topics: { item: z.object({ count: z.number().default(1) }), any: shape() },
+      inputs: { alarm: z.number() },
+      alarms: { alarm() {} },
+      calls: {
+        push: (tx, [topic, value]) => tx.push(topic, value),
+        set: (tx, input) => tx.setAlarm('alarm', { afterMs: 1, input }),
+      },
+    }),
+  )
   await session.call('push', ['item', {}])
   await session.call('push', ['any', 1])
-  assert.deepEqual(session.pushes, [{ topic: 'item', value: { count: 1 } }, { topic: 'any', value: 1 }])
+  assert.deepEqual(session.pushes, [
+    { topic: 'item', value: { count: 1 } },
+    { topic: 'any', value: 1 },
+  ])
   await assert.rejects(session.call('push', ['item', { count: '' }]), { message: /^item\.count: / })
   await assert.rejects(session.call('push', ['other']), { message: 'no topic "other": add it to topics' })
   await assert.rejects(session.call('set', 'text'), { message: /^input: / })
@@ -156,12 +259,17 @@ test('topics and inputs with a schema are checked where a handler passes them', 
 
 test('mistakes in a handler fail it', async () => {
   const calls = {
-    field: tx => { tx.state.undeclared = 1 },
+    field: tx => {
+      tx.state.undeclared = 1
+    },
     topic: tx => tx.push({ added: 1 }),
     alarm: tx => tx.setAlarm('undeclared', { afterMs: 1 }),
     task: tx => tx.startTask('undeclared'),
-    nothing: () => { throw null },
+    nothing: () => {
+      throw null
+    },
   }
   const session = testSession(defineSession({ calls, queries: { write: view => view.push('topic') } }))
-  for (const name of [...Object.keys(calls), 'write']) await assert.rejects(session.call(name), { code: 'handler_error' })
+  for (const name of [...Object.keys(calls), 'write'])
+    await assert.rejects(session.call(name), { code: 'handler_error' })
 })

@@ -21,8 +21,13 @@ const cart = defineSession({
       tx.state.other = 1
       return tx.state.items.push(item)
     }),
-    clear: call(async tx => { tx.state.items = [] }, { internal: true }),
-    pay: call((tx, paid: boolean) => tx.state.paid = paid),
+    clear: call(
+      async tx => {
+        tx.state.items = []
+      },
+      { internal: true },
+    ),
+    pay: call((tx, paid: boolean) => (tx.state.paid = paid)),
     plain: (tx, sku: string) => tx.state.items.find(item => item.sku === sku),
   },
   queries: {
@@ -37,7 +42,11 @@ const cart = defineSession({
     size: view => view.state.items.length,
   },
   inputs: { charge: shape<number>() },
-  alarms: { empty: tx => { expectType<Item[]>()(tx.state.items) } },
+  alarms: {
+    empty: tx => {
+      expectType<Item[]>()(tx.state.items)
+    },
+  },
   tasks: {
     charge: task(async (t, cents: number) => ({ receipt: t.idempotencyKey, cents }), {
       done(tx, { result, error }) {
@@ -99,10 +108,17 @@ const chat = defineSession({
     }),
   },
   tasks: {
-    answer: task(async t => {
-      expectType<string>()((await t.state()).title)
-      return (await t.messages.get(1))!
-    }, { done(tx, { result }) { if (result) tx.messages.append(result) } }),
+    answer: task(
+      async t => {
+        expectType<string>()((await t.state()).title)
+        return (await t.messages.get(1))!
+      },
+      {
+        done(tx, { result }) {
+          if (result) tx.messages.append(result)
+        },
+      },
+    ),
   },
 })
 
@@ -110,7 +126,10 @@ expectType<number>()(await connect().session<typeof chat>('chat:1').call('say', 
 expectType<Item | undefined>()((await connect().session<typeof chat>('chat:1').query('history')).items[0]?.value)
 expectType<{ number: number; value: Item }[]>()(testSession(chat).items('messages'))
 
-defineSession({ collections: { notes: list<string>() }, calls: { add: call(z.string(), (tx, note) => expectType<number>()(tx.notes.append(note))) } })
+defineSession({
+  collections: { notes: list<string>() },
+  calls: { add: call(z.string(), (tx, note) => expectType<number>()(tx.notes.append(note))) },
+})
 
 // Topics, alarms and tasks are typed wherever they stand in the definition, and two types may send to each other.
 const lobby = defineSession({
@@ -134,7 +153,9 @@ const lobby = defineSession({
   },
 })
 
-function helper(tx: Tx<{ round: number }>): void { tx.push('over') }
+function helper(tx: Tx<{ round: number }>): void {
+  tx.push('over')
+}
 
 const table = defineSession({
   state: { round: 0 },
@@ -214,7 +235,9 @@ const table = defineSession({
     // @ts-expect-error: wrong value
     tx.to(member).push('hand', 1)
   },
-  onFailure(_tx, failure) { if (failure.kind === 'message') expectType<string>()(failure.to) },
+  onFailure(_tx, failure) {
+    if (failure.kind === 'message') expectType<string>()(failure.to)
+  },
 })
 
 // @ts-expect-error: the input is not declared
@@ -224,8 +247,16 @@ defineSession({ tasks: { remind: task(async (t, text: string) => t.emit(text)) }
 // @ts-expect-error: the handler takes another input
 defineSession({ inputs: { remind: shape<number>() }, tasks: { remind: task(async (t, text: string) => t.emit(text)) } })
 
-const apart = task(async (t, text: string) => t.emit(text), { done: tx => { tx.state.sent = true } })
-await serve({ lobby, table, apart: defineSession({ state: { sent: false }, inputs: { apart: shape<string>() }, tasks: { apart } }) })
+const apart = task(async (t, text: string) => t.emit(text), {
+  done: tx => {
+    tx.state.sent = true
+  },
+})
+await serve({
+  lobby,
+  table,
+  apart: defineSession({ state: { sent: false }, inputs: { apart: shape<string>() }, tasks: { apart } }),
+})
 
 for await (const event of connect().session<typeof table>('table:1').pushes()) {
   if (event.type === 'gap') expectType<number>()(event.missed)
@@ -244,8 +275,14 @@ const arena = defineSession({
   signals: { steer: z.number(), frame: shape<{ x: number }>(), cursor: relay<[number, number]>() },
   presence: shape<string>(),
   memory: view => ({ x: view.state.x }),
-  saveMemory(tx) { tx.state.x = tx.memory.x },
-  onSignal: { steer(live, by, from) { live.to(from).sendSignal('frame', { x: live.memory.x += by }) } },
+  saveMemory(tx) {
+    tx.state.x = tx.memory.x
+  },
+  onSignal: {
+    steer(live, by, from) {
+      live.to(from).sendSignal('frame', { x: (live.memory.x += by) })
+    },
+  },
   tick: {
     hz: 20,
     run(live) {

@@ -10,7 +10,11 @@ for (const { name, messages } of vectors) {
   test(`vector: ${name}`, async t => {
     const node = await listen(t)
     const greets = messages[0].message.type === 'hello'
-    const { started } = startApp(t, { counter, table }, node.url, { name: 'vectors', version: '1.0.0', ...greets && { graceMs: 60_000 } })
+    const { started } = startApp(t, { counter, table }, node.url, {
+      name: 'vectors',
+      version: '1.0.0',
+      ...(greets && { graceMs: 60_000 }),
+    })
     const peer = await node.accept()
     if (!greets) await peer.greet()
     for (const { from, message } of messages) {
@@ -20,7 +24,8 @@ for (const { name, messages } of vectors) {
         assert.match(hello.process, /^[0-9a-f-]{36}$/)
         assert.deepEqual({ ...hello, process: message.process }, message)
       } else if (from === 'app') assert.deepEqual(await peer.receive(), message)
-      else peer.send(message.type === 'nodes' ? { ...message, nodes: [{ name: message.self, url: node.url }] } : message)
+      else
+        peer.send(message.type === 'nodes' ? { ...message, nodes: [{ name: message.self, url: node.url }] } : message)
       if (message.type === 'drained' || message.type === 'error') await peer.closed
     }
   })

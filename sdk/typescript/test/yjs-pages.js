@@ -47,7 +47,7 @@ export class Pages {
   /** Goes back to the state after some calls, which must have been small writes. */
   async restore(calls) {
     const session = testSession(this.type)
-    for (const call of this.calls = this.calls.slice(0, calls)) await session.call(...call)
+    for (const call of (this.calls = this.calls.slice(0, calls))) await session.call(...call)
     this.session = session
     this.isRestored = true
     this.#life++
@@ -65,7 +65,9 @@ export class Pages {
   }
 
   /** Delivers the pushes that were made by others than the pages. */
-  wake() { for (const wake of this.#wakers.splice(0)) wake() }
+  wake() {
+    for (const wake of this.#wakers.splice(0)) wake()
+  }
 
   setPresence({ identity, tab }, value) {
     if (value === undefined) this.#presence.delete(tab)
@@ -74,10 +76,17 @@ export class Pages {
   }
 
   #handle(tab, hasPlace) {
-    const caller = () => this.isRestored ? this.session : tab
-    const denial = () => this.#permissions.get(tab.identity) === 'listen' ? new BatonError('permission_denied', 'the tab may only listen') : undefined
-    const checkWrite = () => { if (denial()) throw denial() }
-    const checkPlace = () => { if (!hasPlace) throw new BatonError('connection_full', 'the WebSocket is full') }
+    const caller = () => (this.isRestored ? this.session : tab)
+    const denial = () =>
+      this.#permissions.get(tab.identity) === 'listen'
+        ? new BatonError('permission_denied', 'the tab may only listen')
+        : undefined
+    const checkWrite = () => {
+      if (denial()) throw denial()
+    }
+    const checkPlace = () => {
+      if (!hasPlace) throw new BatonError('connection_full', 'the WebSocket is full')
+    }
     const request = async (method, input, { idempotencyKey, signal }, work) => {
       signal?.throwIfAborted()
       if (!idempotencyKey) checkPlace()
@@ -94,7 +103,9 @@ export class Pages {
     let joins = 0
     return {
       state: { is: 'live' },
-      get membership() { return { isMember: joins > 0 && !denial(), error: denial() } },
+      get membership() {
+        return { isMember: joins > 0 && !denial(), error: denial() }
+      },
       watch: watcher => {
         this.#memberWatchers.add(watcher)
         return () => this.#memberWatchers.delete(watcher)
@@ -108,17 +119,19 @@ export class Pages {
         checkWrite()
       },
       detach: async () => this.setPresence(tab, undefined),
-      call: (method, input, options = {}) => request(method, input, options, async () => {
-        checkWrite()
-        const reply = await caller().call(method, input)
-        this.calls.push([method, input])
-        this.wake()
-        return reply
-      }),
-      snapshot: (method, input, options) => request(method, input, options, async () => {
-        const lastPush = `${this.session.pushes.length}-${this.#life}`
-        return { value: await caller().query(method, input), lastPush }
-      }),
+      call: (method, input, options = {}) =>
+        request(method, input, options, async () => {
+          checkWrite()
+          const reply = await caller().call(method, input)
+          this.calls.push([method, input])
+          this.wake()
+          return reply
+        }),
+      snapshot: (method, input, options) =>
+        request(method, input, options, async () => {
+          const lastPush = `${this.session.pushes.length}-${this.#life}`
+          return { value: await caller().query(method, input), lastPush }
+        }),
       pushes: options => this.#pushes(options),
       setPresence: value => {
         checkPlace()
@@ -140,9 +153,10 @@ export class Pages {
     let [seq, life] = after.split('-').map(Number)
     signal.addEventListener('abort', () => this.wake())
     while (!signal.aborted) {
-      const { pushes } = this.session, missed = pushes.length - 100 - seq
-      if (life !== this.#life) yield { type: 'gap', missed: 0, id: `${seq = pushes.length}-${life = this.#life}` }
-      else if (missed > 0) yield { type: 'gap', missed, id: `${seq += missed}-${life}` }
+      const { pushes } = this.session,
+        missed = pushes.length - 100 - seq
+      if (life !== this.#life) yield { type: 'gap', missed: 0, id: `${(seq = pushes.length)}-${(life = this.#life)}` }
+      else if (missed > 0) yield { type: 'gap', missed, id: `${(seq += missed)}-${life}` }
       else if (seq < pushes.length) yield { type: 'push', ...pushes[seq], id: `${++seq}-${life}` }
       else await new Promise(wake => this.#wakers.push(wake))
     }
@@ -157,7 +171,7 @@ export function plant(tx, { state, pieces, tail }) {
 }
 
 export async function until(isDone) {
-  for (const deadline = Date.now() + 60_000; !await isDone(); await new Promise(setImmediate)) {
+  for (const deadline = Date.now() + 60_000; !(await isDone()); await new Promise(setImmediate)) {
     if (Date.now() > deadline) throw new Error(`timed out: ${isDone}`)
   }
 }

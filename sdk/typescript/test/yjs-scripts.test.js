@@ -15,7 +15,9 @@ const seedsFrom = (first, count) => Array.from({ length: count }, (_, i) => firs
 const run = seed => compare(makeScript(seed, seed < 1000 ? 40 : 120))
 
 test('Baton does what plain Yjs does', async () => {
-  const seeds = BATON_SEED?.split(',').map(Number) ?? (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 6))
+  const seeds =
+    BATON_SEED?.split(',').map(Number) ??
+    (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 6))
   for (const seed of seeds) await run(seed)
 })
 
@@ -24,16 +26,34 @@ test('a script repeats from its seed', { skip: Boolean(BATON_SEED) }, async () =
   assert.deepEqual(first, second)
 })
 
-test('the reference has the intended differences, and the faults fit the adapter', { skip: Boolean(BATON_SEED) }, () => {
-  const reference = readFileSync(new URL('../../../docs/reference/yjs.md', import.meta.url), 'utf8')
-  assert.deepEqual(differences.filter(difference => !reference.includes(difference)), [])
-  Object.keys(faults).forEach(sourceWith)
-})
+test(
+  'the reference has the intended differences, and the faults fit the adapter',
+  { skip: Boolean(BATON_SEED) },
+  () => {
+    const reference = readFileSync(new URL('../../../docs/reference/yjs.md', import.meta.url), 'utf8')
+    assert.deepEqual(
+      differences.filter(difference => !reference.includes(difference)),
+      [],
+    )
+    Object.keys(faults).forEach(sourceWith)
+  },
+)
 
-test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurrency: 2 }, t => Promise.all(Object.keys(faults).map(name => t.test(name, async t => {
-  const cwd = copyWith(name), env = { PATH, BATON_SEED: seedsFrom(1, 30).join() }
-  t.after(() => rmSync(cwd, { recursive: true }))
-  const output = await new Promise(resolve => execFile(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env }, (_, stdout) => resolve(stdout)))
-  const [failure] = /BATON_SEED=\d+ fails in step \d+/.exec(output) ?? assert.fail(`no script has noticed it:\n${output.slice(-1000)}`)
-  t.diagnostic(failure)
-}))))
+test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurrency: 2 }, t =>
+  Promise.all(
+    Object.keys(faults).map(name =>
+      t.test(name, async t => {
+        const cwd = copyWith(name),
+          env = { PATH, BATON_SEED: seedsFrom(1, 30).join() }
+        t.after(() => rmSync(cwd, { recursive: true }))
+        const output = await new Promise(resolve =>
+          execFile(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env }, (_, stdout) => resolve(stdout)),
+        )
+        const [failure] =
+          /BATON_SEED=\d+ fails in step \d+/.exec(output) ??
+          assert.fail(`no script has noticed it:\n${output.slice(-1000)}`)
+        t.diagnostic(failure)
+      }),
+    ),
+  ),
+)

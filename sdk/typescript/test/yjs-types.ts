@@ -9,7 +9,7 @@ const doc = defineYDoc({
   maxBytes: 1 << 20,
   state: { editors: [] as string[] },
   collections: { comments: list<string>() },
-  authorize: ({ user, state }) => state.editors.includes(user) ? 'call' : 'listen',
+  authorize: ({ user, state }) => (state.editors.includes(user) ? 'call' : 'listen'),
   gc: false,
   minSchemaVersion: 2,
   onChange(tx) {
@@ -19,7 +19,9 @@ const doc = defineYDoc({
     tx.startTask('indx')
   },
   calls: {
-    invite(tx, user: string) { return tx.state.editors.push(user) },
+    invite(tx, user: string) {
+      return tx.state.editors.push(user)
+    },
     comment: tx => tx.comments.append(tx.peekMemory().doc.getText().toString()),
     sign: tx => editYDoc(tx, doc => doc.getText().insert(0, tx.identity)),
   },
@@ -38,6 +40,6 @@ const provider = new BatonProvider<typeof doc>(connect(), 'doc:7', new Y.Doc(), 
 provider.on('readOnly', readOnly => readOnly satisfies boolean)
 provider.on('outdated', () => provider.outdated)
 provider.on('status', ({ status }) => status satisfies 'connecting' | 'connected' | 'disconnected')
-await provider.session.query('length') satisfies number
+;(await provider.session.query('length')) satisfies number
 // @ts-expect-error: not a string
 await provider.session.call('invite', 7)

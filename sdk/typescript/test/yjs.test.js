@@ -17,20 +17,37 @@ const KiB = 1024
 
 function updateOf(change, doc = new Y.Doc()) {
   let update
-  doc.once('update', bytes => { update = bytes })
+  doc.once('update', bytes => {
+    update = bytes
+  })
   doc.transact(() => change(doc))
   return update
 }
 
 function assertNoGarbage({ session }) {
-  const listed = session.state.yBlobs.flatMap(({ id, bytes }) => Array.from({ length: Math.ceil(bytes / (256 * KiB)) }, (_, i) => `${id}/${i}`))
-  assert.deepEqual(session.items('yPieces').map(item => item.key).sort(), listed.sort())
-  assert.deepEqual([session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction], [[], [], [], null])
+  const listed = session.state.yBlobs.flatMap(({ id, bytes }) =>
+    Array.from({ length: Math.ceil(bytes / (256 * KiB)) }, (_, i) => `${id}/${i}`),
+  )
+  assert.deepEqual(
+    session
+      .items('yPieces')
+      .map(item => item.key)
+      .sort(),
+    listed.sort(),
+  )
+  assert.deepEqual(
+    [session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction],
+    [[], [], [], null],
+  )
 }
 
 test('an edit is saved when its call has committed, and reaches the others', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada', { connect: false }), bob = await pages.open('bob'), events = []
-  for (const name of ['status', 'sync', 'synced', 'saved']) ada.on(name, value => events.push(`${name} ${value.status ?? value}`))
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada', { connect: false }),
+    bob = await pages.open('bob'),
+    events = []
+  for (const name of ['status', 'sync', 'synced', 'saved'])
+    ada.on(name, value => events.push(`${name} ${value.status ?? value}`))
   ada.connect()
   await until(() => ada.synced)
 
@@ -52,11 +69,23 @@ test('an edit is saved when its call has committed, and reaches the others', asy
 
   ada.disconnect()
   await until(() => events.length === 9)
-  assert.deepEqual(events, ['status connecting', 'status connected', 'synced true', 'sync true', 'saved false', 'saved true', 'status disconnected', 'synced false', 'sync false'])
+  assert.deepEqual(events, [
+    'status connecting',
+    'status connected',
+    'synced true',
+    'sync true',
+    'saved false',
+    'saved true',
+    'status disconnected',
+    'synced false',
+    'sync false',
+  ])
 })
 
 test('a write whose outcome is unknown is sent again, and stored once', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), update = updateOf(doc => append({ doc }, 'once'))
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    update = updateOf(doc => append({ doc }, 'once'))
   pages.beforeRequest = async () => {
     pages.beforeRequest = () => {}
     await pages.session.call('yjs.write', base64(update))
@@ -64,11 +93,16 @@ test('a write whose outcome is unknown is sent again, and stored once', async t 
   }
   Y.applyUpdate(ada.doc, update)
   await ada.whenSaved()
-  assert.deepEqual([ada.errors, pages.session.items('yTail').length, await storedText(pages)], [['deadline_exceeded'], 1, 'once'])
+  assert.deepEqual(
+    [ada.errors, pages.session.items('yTail').length, await storedText(pages)],
+    [['deadline_exceeded'], 1, 'once'],
+  )
 })
 
 test('offline edits are merged after the history and the blobs have gone', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob')
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    bob = await pages.open('bob')
   append(ada, 'x'.repeat(130 * KiB))
   await until(() => text(bob).length > 0)
   bob.disconnect()
@@ -87,30 +121,46 @@ test('offline edits are merged after the history and the blobs have gone', async
   await Promise.all([ada.whenSaved(), bob.whenSaved()])
   const want = 'b'.repeat(500) + 'x'.repeat(130 * KiB - 10) + 'y'.repeat(130 * KiB) + 'a'.repeat(1100)
   await until(() => text(ada) === want && text(bob) === want)
-  assert.ok(await storedText(pages) === want)
+  assert.ok((await storedText(pages)) === want)
 })
 
 test('a page sends what its document has beyond the stored one, and nothing else', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada')
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada')
   append(ada, 'one two')
   ada.doc.getText().delete(0, 1)
   await ada.whenSaved()
-  const copy = () => { const doc = new Y.Doc(); Y.applyUpdate(doc, Y.encodeStateAsUpdate(ada.doc)); return doc }
-  const calls = pages.calls.length, same = await pages.open('bob', { doc: copy() })
+  const copy = () => {
+    const doc = new Y.Doc()
+    Y.applyUpdate(doc, Y.encodeStateAsUpdate(ada.doc))
+    return doc
+  }
+  const calls = pages.calls.length,
+    same = await pages.open('bob', { doc: copy() })
   assert.deepEqual([same.saved, pages.calls.length], [true, calls])
 
-  const doc = copy(), stranger = new Y.Doc()
+  const doc = copy(),
+    stranger = new Y.Doc()
   doc.getText().delete(0, 3)
   append({ doc: stranger }, 'never arrives')
-  Y.applyUpdate(doc, updateOf(doc => append({ doc }, 'cannot be placed'), stranger))
+  Y.applyUpdate(
+    doc,
+    updateOf(doc => append({ doc }, 'cannot be placed'), stranger),
+  )
   await (await pages.open('eve', { doc })).whenSaved()
   assert.equal(await storedText(pages), 'two')
 })
 
 for (const isOnline of [true, false]) {
   test(`a page that is ${isOnline ? 'online' : 'offline'} brings back what a restore has lost`, async t => {
-    const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob')
-    for (const change of [() => append(ada, 'kept, deleted'), () => append(ada, ', lost'), () => ada.doc.getText().delete(4, 9)]) {
+    const pages = new Pages(t, type),
+      ada = await pages.open('ada'),
+      bob = await pages.open('bob')
+    for (const change of [
+      () => append(ada, 'kept, deleted'),
+      () => append(ada, ', lost'),
+      () => ada.doc.getText().delete(4, 9),
+    ]) {
       change()
       await ada.whenSaved()
     }
@@ -127,7 +177,9 @@ for (const isOnline of [true, false]) {
 }
 
 test('a viewer reads and follows, and cannot write', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), viewer = await pages.open('eve', { permission: 'listen' })
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    viewer = await pages.open('eve', { permission: 'listen' })
   assert.deepEqual([ada.readOnly, viewer.readOnly], [false, true])
   append(viewer, 'mine ')
   await assert.rejects(viewer.whenSaved(), { code: 'permission_denied' })
@@ -137,9 +189,14 @@ test('a viewer reads and follows, and cannot write', async t => {
 })
 
 test('a compaction is safe against a crash, an edit and a reader at each step', async t => {
-  const stepwise = defineYDoc({ calls: { compact: type.alarms.get('yjs.compact'), sweep: type.alarms.get('yjs.sweep') } }) // the kit runs all due alarms at once
+  const stepwise = defineYDoc({
+    calls: { compact: type.alarms.get('yjs.compact'), sweep: type.alarms.get('yjs.sweep') },
+  }) // the kit runs all due alarms at once
   for (const crashAt of [1, 2, 3, 'never']) {
-    const pages = new Pages(t, stepwise), { session } = pages, author = new Y.Doc(), ada = await pages.open('ada', { doc: author })
+    const pages = new Pages(t, stepwise),
+      { session } = pages,
+      author = new Y.Doc(),
+      ada = await pages.open('ada', { doc: author })
     for (const words of ['small', 'p'.repeat(1100 * KiB)]) {
       append(ada, words)
       await ada.whenSaved()
@@ -149,7 +206,10 @@ test('a compaction is safe against a crash, an edit and a reader at each step', 
     const step = async () => {
       await session.call(session.state.yBlobs[0].bytes < KiB ? 'compact' : 'sweep')
       if (++steps === crashAt) await session.crash()
-      await session.call('yjs.write', base64(updateOf(doc => append({ doc }, 'e'.repeat(steps === 1 ? 130 * KiB : 1)), author))) // the first is a blob
+      await session.call(
+        'yjs.write',
+        base64(updateOf(doc => append({ doc }, 'e'.repeat(steps === 1 ? 130 * KiB : 1)), author)),
+      ) // the first is a blob
     }
     pages.beforeRequest = () => steps < 4 && step() // between the parts that the reader gets
     const reader = await pages.open('bob', { permission: 'listen' })
@@ -162,8 +222,15 @@ test('a compaction is safe against a crash, an edit and a reader at each step', 
 })
 
 test('a half-sent update is invisible, and is deleted', async t => {
-  const pages = new Pages(t, type), { session } = pages, update = updateOf(doc => append({ doc }, 'p'.repeat(600 * KiB)))
-  const piece = (i, id) => ({ id, bytes: update.length, offset: i * 256 * KiB, data: base64(update.subarray(i * 256 * KiB, (i + 1) * 256 * KiB)) })
+  const pages = new Pages(t, type),
+    { session } = pages,
+    update = updateOf(doc => append({ doc }, 'p'.repeat(600 * KiB)))
+  const piece = (i, id) => ({
+    id,
+    bytes: update.length,
+    offset: i * 256 * KiB,
+    data: base64(update.subarray(i * 256 * KiB, (i + 1) * 256 * KiB)),
+  })
   const [first, second, third, bob] = await Promise.all(['ada', 'ada', 'ada', 'bob'].map(user => session.join(user)))
   await first.call('yjs.upload', piece(0))
   const { id } = await first.call('yjs.upload', piece(0)) // replaces the tab's former upload
@@ -181,24 +248,33 @@ test('a half-sent update is invisible, and is deleted', async t => {
 })
 
 test('an invalid update is refused, and does not cost the memory', async () => {
-  const session = testSession(type), author = new Y.Doc(), write = update => session.call('yjs.write', base64(update))
+  const session = testSession(type),
+    author = new Y.Doc(),
+    write = update => session.call('yjs.write', base64(update))
   await write(updateOf(doc => append({ doc }, 'valid'), author))
-  const { memory } = session, unsent = updateOf(doc => append({ doc }, ' unsent'), author), nest = depth => depth ? [nest(depth - 1)] : []
+  const { memory } = session,
+    unsent = updateOf(doc => append({ doc }, ' unsent'), author),
+    nest = depth => (depth ? [nest(depth - 1)] : [])
   for (const [update, appCode] of [
     [unsent.subarray(0, unsent.length - 3), 'invalid_update'],
     [new Uint8Array(), 'invalid_update'],
     [updateOf(doc => doc.getMap().set('deep', nest(250))), 'invalid_update'],
     [updateOf(doc => append({ doc }, ' after a gap'), author), 'missing_updates'],
     [updateOf(doc => doc.getText().delete(0, 8), author), 'missing_updates'],
-  ]) await assert.rejects(write(update), { appCode })
-  for (const input of [7, '%', 'A'.repeat(400 * KiB)]) await assert.rejects(session.call('yjs.write', input), { code: 'bad_payload' })
+  ])
+    await assert.rejects(write(update), { appCode })
+  for (const input of [7, '%', 'A'.repeat(400 * KiB)])
+    await assert.rejects(session.call('yjs.write', input), { code: 'bad_payload' })
   assert.ok(session.memory === memory)
   assert.deepEqual([text(memory), session.pushes.length], ['valid', 1])
 })
 
 test('an update that fails in the memory is undone, and only its sender waits', async t => {
-  const pages = new Pages(t, defineYDoc()), eve = await pages.session.join('eve')
-  const tower = updateOf(doc => { for (let i = 0, map = doc.getMap('tower'); i < 250; i++) map = map.set('in', new Y.Map()) })
+  const pages = new Pages(t, defineYDoc()),
+    eve = await pages.session.join('eve')
+  const tower = updateOf(doc => {
+    for (let i = 0, map = doc.getMap('tower'); i < 250; i++) map = map.set('in', new Y.Map())
+  })
   await assert.rejects(eve.call('yjs.write', base64(tower)), { appCode: 'invalid_update' })
   assert.deepEqual(await eve.call('yjs.write', base64(tower)), { later: true })
   const ada = await pages.open('ada')
@@ -208,12 +284,16 @@ test('an update that fails in the memory is undone, and only its sender waits', 
 })
 
 test('work on an update ends at its time limit', () => {
-  const work = () => { for (const end = Date.now() + 20_000; Date.now() < end;); }
+  const work = () => {
+    for (const end = Date.now() + 20_000; Date.now() < end;);
+  }
   assert.throws(() => confine(10, work), { code: 'update_too_slow' })
 })
 
 test('a full document refuses insertions until something is deleted', async t => {
-  const pages = new Pages(t, defineYDoc({ maxBytes: 1000 })), ada = await pages.open('ada'), bob = await pages.open('bob')
+  const pages = new Pages(t, defineYDoc({ maxBytes: 1000 })),
+    ada = await pages.open('ada'),
+    bob = await pages.open('bob')
   append(ada, 'a'.repeat(900))
   await ada.whenSaved()
   append(ada, 'b'.repeat(200))
@@ -225,8 +305,15 @@ test('a full document refuses insertions until something is deleted', async t =>
 })
 
 test('awareness is presence, and no tab replaces the state of another', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob'), changes = []
-  const seen = () => [...ada.awareness.getStates()].map(([id, { name }]) => `${ada.identityOf(id) ?? 'self'} as ${name}`).sort().join()
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    bob = await pages.open('bob'),
+    changes = []
+  const seen = () =>
+    [...ada.awareness.getStates()]
+      .map(([id, { name }]) => `${ada.identityOf(id) ?? 'self'} as ${name}`)
+      .sort()
+      .join()
   await until(() => ada.awareness.getStates().size === 2)
   ada.awareness.setLocalState({ name: 'Ada', cursor: Y.createRelativePositionFromTypeIndex(ada.doc.getText(), 0) })
   ada.awareness.on('change', change => changes.push(change))
@@ -235,7 +322,9 @@ test('awareness is presence, and no tab replaces the state of another', async t 
   assert.deepEqual(changes, [{ added: [], updated: [bob.doc.clientID], removed: [] }])
 
   const eve = { identity: 'eve', tab: '~eve' }
-  for (const { doc: { clientID } } of [bob, ada]) {
+  for (const {
+    doc: { clientID },
+  } of [bob, ada]) {
     pages.setPresence(eve, { clientID, state: { name: `${clientID}` } })
     await until(() => seen() === `bob as Bob,eve as ${clientID},self as Ada`)
   }
@@ -248,20 +337,29 @@ test('awareness is presence, and no tab replaces the state of another', async t 
 })
 
 test('an application adds handlers that read and change the document', async t => {
-  const pages = new Pages(t, defineYDoc({
-    state: { exported: '' },
-    topics: { note: shape() },
-    authorize: ({ user }) => user === 'ada' && 'call',
-    calls: {
-      async sign(tx) {
-        await editYDoc(tx, doc => append({ doc }, `, ${tx.peekMemory().doc.getText().length}`))
-        tx.push('note', 'signed')
-        tx.startTask('export')
+  const pages = new Pages(
+    t,
+    defineYDoc({
+      state: { exported: '' },
+      topics: { note: shape() },
+      authorize: ({ user }) => user === 'ada' && 'call',
+      calls: {
+        async sign(tx) {
+          await editYDoc(tx, doc => append({ doc }, `, ${tx.peekMemory().doc.getText().length}`))
+          tx.push('note', 'signed')
+          tx.startTask('export')
+        },
       },
-    },
-    queries: { text: async view => text({ doc: await readYDoc(view) }) },
-    tasks: { export: task(async t => text({ doc: await readYDoc(t) }), { done(tx, { result }) { tx.state.exported = result } }) },
-  }))
+      queries: { text: async view => text({ doc: await readYDoc(view) }) },
+      tasks: {
+        export: task(async t => text({ doc: await readYDoc(t) }), {
+          done(tx, { result }) {
+            tx.state.exported = result
+          },
+        }),
+      },
+    }),
+  )
   const ada = await pages.open('ada')
   append(ada, 'five!')
   await ada.whenSaved()
@@ -273,43 +371,59 @@ test('an application adds handlers that read and change the document', async t =
   assert.throws(() => defineYDoc({ state: { yBlobs: 0 } }), /rename yours/)
 })
 
-const storedBytesOf = ({ session }) => Buffer.concat([...session.items('yPieces'), ...session.items('yTail')].map(item => item.value))
+const storedBytesOf = ({ session }) =>
+  Buffer.concat([...session.items('yPieces'), ...session.items('yTail')].map(item => item.value))
 
 for (const [name, stored] of Object.entries(JSON.parse(readFileSync(new URL('yjs-0.2.json', import.meta.url))))) {
   for (const gc of [true, false]) {
     test(`a document of release 0.2 is read and written: ${name}, gc: ${gc}`, async t => {
       t.mock.method(console, 'warn', () => {})
-      const contentOf = doc => [doc.getText().toString(), doc.getMap('fields').get('title'), doc.getText('notes').toString()]
-      const pages = new Pages(t, defineYDoc({
-        gc,
-        calls: {
-          plant(tx) {
-            Object.assign(tx.state, stored.state)
-            for (const [key, data] of Object.entries(stored.pieces)) tx.yPieces.set(key, Buffer.from(data, 'base64'))
-            for (const data of stored.tail) tx.yTail.append(Buffer.from(data, 'base64'))
+      const contentOf = doc => [
+        doc.getText().toString(),
+        doc.getMap('fields').get('title'),
+        doc.getText('notes').toString(),
+      ]
+      const pages = new Pages(
+        t,
+        defineYDoc({
+          gc,
+          calls: {
+            plant(tx) {
+              Object.assign(tx.state, stored.state)
+              for (const [key, data] of Object.entries(stored.pieces)) tx.yPieces.set(key, Buffer.from(data, 'base64'))
+              for (const data of stored.tail) tx.yTail.append(Buffer.from(data, 'base64'))
+            },
           },
-        },
-        queries: { content: async view => contentOf(await readYDoc(view)) },
-      }))
+          queries: { content: async view => contentOf(await readYDoc(view)) },
+        }),
+      )
       await pages.session.call('plant')
       const [words, ...rest] = name === 'intact' ? ['Report. Signed.', 'Final', ''] : ['Report.', 'Final', 'Noted.']
       assert.deepEqual(await pages.session.query('content'), [words, ...rest])
-      const ada = await pages.open('ada'), viewer = await pages.open('eve', { permission: 'listen' })
+      const ada = await pages.open('ada'),
+        viewer = await pages.open('eve', { permission: 'listen' })
       append(ada, '!')
       await ada.whenSaved()
       await until(() => text(viewer).endsWith('!'))
-      for (const { doc } of [ada, viewer, await pages.open('bob')]) assert.deepEqual([contentOf(doc), doc.store.pendingStructs], [[`${words}!`, ...rest], null])
+      for (const { doc } of [ada, viewer, await pages.open('bob')])
+        assert.deepEqual([contentOf(doc), doc.store.pendingStructs], [[`${words}!`, ...rest], null])
       assert.deepEqual([ada.errors, viewer.saved, console.warn.mock.callCount()], [[], true, name === 'intact' ? 0 : 1])
       await pages.session.advance(60_000)
       await pages.session.crash()
-      assert.deepEqual([pages.session.memory.repair, storedBytesOf(pages).includes('secret')], [undefined, name === 'intact' && !gc])
+      assert.deepEqual(
+        [pages.session.memory.repair, storedBytesOf(pages).includes('secret')],
+        [undefined, name === 'intact' && !gc],
+      )
     })
   }
 }
 
 test('a document at the largest limit can be replaced in one edit, also through a crash', async t => {
   const stepwise = defineYDoc({ calls: { compact: type.alarms.get('yjs.compact') } })
-  const pages = new Pages(t, stepwise), { session } = pages, ada = await pages.open('ada'), size = 7.2 * KiB * KiB | 0
+  const pages = new Pages(t, stepwise),
+    { session } = pages,
+    ada = await pages.open('ada'),
+    size = (7.2 * KiB * KiB) | 0
   const stored = () => text(session.memory)
   append(ada, 'a'.repeat(size))
   await ada.whenSaved()
@@ -322,15 +436,18 @@ test('a document at the largest limit can be replaced in one edit, also through 
   await session.crash()
   await session.advance(0)
   assert.ok(stored() === 'a'.repeat(size) && !ada.saved)
-  await until(async () => await session.advance(0) ?? ada.saved)
+  await until(async () => (await session.advance(0)) ?? ada.saved)
   await session.crash()
   assert.ok(stored() === 'b'.repeat(size))
   assert.deepEqual([ada.errors, session.state.yBlobs.length], [[], 1])
 })
 
 test('a document above a lowered limit takes each change that does not enlarge it', async t => {
-  const cluster = testCluster({ doc: defineYDoc() }), session = cluster.open('doc:1'), pages = new Pages(t, undefined, session)
-  const ada = await pages.open('ada'), history = new Y.UndoManager(ada.doc.getText(), { captureTimeout: 0 })
+  const cluster = testCluster({ doc: defineYDoc() }),
+    session = cluster.open('doc:1'),
+    pages = new Pages(t, undefined, session)
+  const ada = await pages.open('ada'),
+    history = new Y.UndoManager(ada.doc.getText(), { captureTimeout: 0 })
   append(ada, 'a'.repeat(5000))
   await ada.whenSaved()
   await cluster.deploy({ doc: defineYDoc({ maxBytes: 1000 }) })
@@ -347,7 +464,9 @@ test('a document above a lowered limit takes each change that does not enlarge i
 })
 
 test('an invalid edit is not sent again until its author has deleted something', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), nest = depth => depth ? [nest(depth - 1)] : []
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    nest = depth => (depth ? [nest(depth - 1)] : [])
   ada.doc.getMap('map').set('deep', nest(250))
   await until(() => ada.errors.length > 0)
   append(ada, 'behind it')
@@ -357,7 +476,8 @@ test('an invalid edit is not sent again until its author has deleted something',
 })
 
 test('a large deletion frees its bytes at once', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada')
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada')
   append(ada, 'x'.repeat(600 * KiB))
   await ada.whenSaved()
   ada.doc.getText().delete(0, 500 * KiB)
@@ -368,13 +488,21 @@ test('a large deletion frees its bytes at once', async t => {
 })
 
 test("a handler's edits are bounded together, and need not be awaited", async () => {
-  const add = (tx, bytes) => editYDoc(tx, doc => append({ doc }, 'x'.repeat(bytes))).then(() => 'stored', error => error.code)
-  const session = testSession(defineYDoc({
-    calls: {
-      add: (tx, sizes) => Promise.all(sizes.map(bytes => add(tx, bytes))),
-      forget(tx) { void add(tx, 1) },
-    },
-  }))
+  const add = (tx, bytes) =>
+    editYDoc(tx, doc => append({ doc }, 'x'.repeat(bytes))).then(
+      () => 'stored',
+      error => error.code,
+    )
+  const session = testSession(
+    defineYDoc({
+      calls: {
+        add: (tx, sizes) => Promise.all(sizes.map(bytes => add(tx, bytes))),
+        forget(tx) {
+          void add(tx, 1)
+        },
+      },
+    }),
+  )
   assert.deepEqual(await session.call('add', [1500 * KiB, 1500 * KiB, 1]), ['stored', 'update_too_large', 'stored'])
   await session.call('forget')
   await session.crash()
@@ -383,7 +511,10 @@ test("a handler's edits are bounded together, and need not be awaited", async ()
 })
 
 test('an open page learns that it is outdated before it gets the newer content', async t => {
-  const cluster = testCluster({ doc: defineYDoc() }), pages = new Pages(t, undefined, cluster.open('doc:1')), old = await pages.open('old'), events = []
+  const cluster = testCluster({ doc: defineYDoc() }),
+    pages = new Pages(t, undefined, cluster.open('doc:1')),
+    old = await pages.open('old'),
+    events = []
   for (const name of ['outdated', 'readOnly']) old.on(name, () => events.push(name))
   old.doc.getText().observe(({ transaction }) => transaction.local || old.doc.getText().delete(0, 3)) // as an editor that lacks a mark
   await cluster.deploy({ doc: defineYDoc({ minSchemaVersion: 2 }) })
@@ -391,20 +522,36 @@ test('an open page learns that it is outdated before it gets the newer content',
   append(fresh, 'new mark')
   await until(() => text(old) === ' mark')
   await assert.rejects(old.whenSaved(), { appCode: 'schema_outdated' })
-  assert.deepEqual([events, old.errors, old.saved, pages.calls.length, await storedText(pages)], [['readOnly', 'outdated'], ['schema_outdated'], false, 1, 'new mark'])
-  await assert.rejects(pages.session.call('yjs.upload', { bytes: 300 * KiB, offset: 0, data: '', schemaVersion: 1 }), { appCode: 'schema_outdated' })
+  assert.deepEqual(
+    [events, old.errors, old.saved, pages.calls.length, await storedText(pages)],
+    [['readOnly', 'outdated'], ['schema_outdated'], false, 1, 'new mark'],
+  )
+  await assert.rejects(pages.session.call('yjs.upload', { bytes: 300 * KiB, offset: 0, data: '', schemaVersion: 1 }), {
+    appCode: 'schema_outdated',
+  })
 })
 
 test('a query can show a version as soon as the app keeps deleted content', async () => {
-  const options = { calls: { add: tx => editYDoc(tx, doc => append({ doc }, 'a')) }, queries: { gc: async view => (await readYDoc(view)).gc } }
-  const cluster = testCluster({ doc: defineYDoc(options) }), session = cluster.open('doc:1'), seen = []
+  const options = {
+    calls: { add: tx => editYDoc(tx, doc => append({ doc }, 'a')) },
+    queries: { gc: async view => (await readYDoc(view)).gc },
+  }
+  const cluster = testCluster({ doc: defineYDoc(options) }),
+    session = cluster.open('doc:1'),
+    seen = []
   for (const gc of [undefined, false, undefined, true, undefined]) {
     await cluster.deploy({ doc: defineYDoc({ ...options, gc }) })
     const before = await session.query('gc')
     await session.call('add')
     seen.push([before, await session.query('gc')])
   }
-  assert.deepEqual(seen, [[true, true], [false, false], [false, false], [false, true], [true, true]])
+  assert.deepEqual(seen, [
+    [true, true],
+    [false, false],
+    [false, false],
+    [false, true],
+    [true, true],
+  ])
 })
 
 test('a page that wants versions is refused by an app that does not keep them', async t => {
@@ -415,7 +562,8 @@ test('a page that wants versions is refused by an app that does not keep them', 
 })
 
 test("a viewer's edit is saved after a promotion of which the page was not told", async t => {
-  const pages = new Pages(t, type), eve = await pages.open('eve', { permission: 'listen' })
+  const pages = new Pages(t, type),
+    eve = await pages.open('eve', { permission: 'listen' })
   pages.permit('eve', 'call', false)
   append(eve, 'mine')
   await until(() => eve.saved)
@@ -423,7 +571,10 @@ test("a viewer's edit is saved after a promotion of which the page was not told"
 })
 
 test('redundant marks are no edit of a viewer or of the app', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), bob = await pages.open('bob'), viewer = await pages.open('eve', { permission: 'listen' })
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    bob = await pages.open('bob'),
+    viewer = await pages.open('eve', { permission: 'listen' })
   const block = ({ doc }) => doc.getXmlFragment('blocks').get(0)
   ada.doc.getXmlFragment('blocks').push([new Y.XmlText('some words')])
   await until(() => block(bob) && block(viewer))
@@ -434,18 +585,24 @@ test('redundant marks are no edit of a viewer or of the app', async t => {
   for (const update of updates) await pages.session.call('yjs.write', base64(update))
   pages.wake()
   await until(() => viewer.doc.store.clients.size === 2)
-  assert.deepEqual([viewer.saved, Y.createDeleteSetFromStructStore(pages.session.memory.doc.store).clients.size], [true, 0])
+  assert.deepEqual(
+    [viewer.saved, Y.createDeleteSetFromStructStore(pages.session.memory.doc.store).clients.size],
+    [true, 0],
+  )
 })
 
 test('a document is saved only with its subdocuments', async t => {
-  const ada = await new Pages(t, type).open('ada'), subdoc = ada.doc.getMap().set('sub', new Y.Doc()), events = []
+  const ada = await new Pages(t, type).open('ada'),
+    subdoc = ada.doc.getMap().set('sub', new Y.Doc()),
+    events = []
   await ada.whenSaved()
   ada.on('saved', saved => events.push(saved))
   subdoc.getText().insert(0, 'inside')
   await assert.rejects(ada.whenSaved(), { appCode: 'subdocument_not_stored' })
   await until(() => ada.errors.includes('subdocument_not_stored'))
 
-  const pages = new Pages(t, type), inner = await pages.open('ada', { doc: subdoc, connect: false })
+  const pages = new Pages(t, type),
+    inner = await pages.open('ada', { doc: subdoc, connect: false })
   const saving = ada.whenSaved()
   inner.connect()
   await saving
@@ -459,12 +616,16 @@ test('a document is saved only with its subdocuments', async t => {
 
 test('onChange may edit, and its failure stops neither edits nor its next run', async t => {
   let isBroken = true
-  const pages = new Pages(t, defineYDoc({
-    async onChange(tx) {
-      if (isBroken) throw new Error('the index is down')
-      await editYDoc(tx, doc => doc.getMap('map').set('length', doc.getText().length))
-    },
-  })), ada = await pages.open('ada')
+  const pages = new Pages(
+      t,
+      defineYDoc({
+        async onChange(tx) {
+          if (isBroken) throw new Error('the index is down')
+          await editYDoc(tx, doc => doc.getMap('map').set('length', doc.getText().length))
+        },
+      }),
+    ),
+    ada = await pages.open('ada')
   append(ada, 'one')
   await ada.whenSaved()
   await assert.rejects(pages.session.advance(2000), /the index is down/)
@@ -475,7 +636,8 @@ test('onChange may edit, and its failure stops neither edits nor its next run', 
   assert.deepEqual([pages.session.memory.doc.getMap('map').get('length'), pages.session.alarms], [7, []])
 })
 
-const compacting = options => defineYDoc({ ...options, calls: { ...options.calls, compact: tx => tx.setAlarm('yjs.compact', { afterMs: 0 }) } })
+const compacting = options =>
+  defineYDoc({ ...options, calls: { ...options.calls, compact: tx => tx.setAlarm('yjs.compact', { afterMs: 0 }) } })
 
 async function compactAndReload(session) {
   await session.call('compact')
@@ -487,34 +649,54 @@ async function compactAndReload(session) {
 const places = {
   map: [(doc, value) => doc.getMap('map').set('key', value), doc => doc.getMap('map').toJSON().key],
   array: [(doc, value) => doc.getArray('list').push([0, value, 1]), doc => doc.getArray('list').get(1)],
-  'merged and split array': [(doc, value) => {
-    doc.getArray('list').push([0, 1])
-    doc.getArray('list').push([value])
-    doc.getArray('list').insert(1, ['between'])
-  }, doc => [...doc.getArray('list')][3]],
+  'merged and split array': [
+    (doc, value) => {
+      doc.getArray('list').push([0, 1])
+      doc.getArray('list').push([value])
+      doc.getArray('list').insert(1, ['between'])
+    },
+    doc => [...doc.getArray('list')][3],
+  ],
   embed: [(doc, value) => doc.getText().insertEmbed(0, value), doc => doc.getText().toDelta()[0].insert],
-  format: [(doc, value) => doc.getText().insert(0, 'a', { link: value }), doc => doc.getText().toDelta()[0].attributes.link],
-  attribute: [(doc, value) => doc.getMap('map').set('p', new Y.XmlElement('p')).setAttribute('a', value), doc => doc.getMap('map').get('p').getAttribute('a')],
+  format: [
+    (doc, value) => doc.getText().insert(0, 'a', { link: value }),
+    doc => doc.getText().toDelta()[0].attributes.link,
+  ],
+  attribute: [
+    (doc, value) => doc.getMap('map').set('p', new Y.XmlElement('p')).setAttribute('a', value),
+    doc => doc.getMap('map').get('p').getAttribute('a'),
+  ],
   meta: [(doc, meta) => doc.getMap('map').set('sub', new Y.Doc({ meta })), doc => doc.getMap('map').get('sub').meta],
 }
 
-for (const [place, make] of [...Object.keys(places).map(place => [place, () => [1, 2]]), ['map', () => Uint8Array.of(1, 2)], ['array', () => Uint8Array.of(1, 2)]]) {
+for (const [place, make] of [
+  ...Object.keys(places).map(place => [place, () => [1, 2]]),
+  ['map', () => Uint8Array.of(1, 2)],
+  ['array', () => Uint8Array.of(1, 2)],
+]) {
   test(`a change in place reaches neither later handlers nor the storage: ${make().constructor.name} in ${place}`, async () => {
-    const [put, get] = places[place], read = tx => [...get(tx.peekMemory().doc)]
+    const [put, get] = places[place],
+      read = tx => [...get(tx.peekMemory().doc)]
     for (const author of ['handler', 'page']) {
-      const session = testSession(compacting({
-        calls: {
-          read,
-          async put(tx) {
-            const value = make()
-            await editYDoc(tx, doc => put(doc, value))
-            value[0] = 7
+      const session = testSession(
+        compacting({
+          calls: {
+            read,
+            async put(tx) {
+              const value = make()
+              await editYDoc(tx, doc => put(doc, value))
+              value[0] = 7
+            },
+            reverse(tx) {
+              get(tx.peekMemory().doc).reverse()
+            },
+            fail: tx => editYDoc(tx, doc => JSON.parse(get(doc).fill(9))).catch(() => read(tx)),
           },
-          reverse(tx) { get(tx.peekMemory().doc).reverse() },
-          fail: tx => editYDoc(tx, doc => JSON.parse(get(doc).fill(9))).catch(() => read(tx)),
-        },
-      }))
-      await (author === 'page' ? session.call('yjs.write', base64(updateOf(doc => put(doc, make())))) : session.call('put'))
+        }),
+      )
+      await (author === 'page'
+        ? session.call('yjs.write', base64(updateOf(doc => put(doc, make()))))
+        : session.call('put'))
       for (const memory of ['changed', 'loaded', 'loaded again']) {
         assert.deepEqual(await session.call('read'), [1, 2], memory)
         assert.deepEqual(await session.call('fail'), [1, 2], memory)
@@ -529,25 +711,33 @@ for (const [place, make] of [...Object.keys(places).map(place => [place, () => [
 
 test('a value can be changed and set again, and a version keeps the former', async () => {
   let version
-  const session = testSession(compacting({
-    gc: false,
-    state: { list: [1] },
-    calls: {
-      async begin(tx) {
-        await editYDoc(tx, doc => doc.getMap().set('o', { n: 1, list: tx.state.list }))
-        tx.state.list.push(2)
-        version = Y.snapshot(tx.peekMemory().doc)
+  const session = testSession(
+    compacting({
+      gc: false,
+      state: { list: [1] },
+      calls: {
+        async begin(tx) {
+          await editYDoc(tx, doc => doc.getMap().set('o', { n: 1, list: tx.state.list }))
+          tx.state.list.push(2)
+          version = Y.snapshot(tx.peekMemory().doc)
+        },
+        async count(tx) {
+          tx.peekMemory().doc.getMap().get('o').n++
+          await editYDoc(tx, doc => doc.getMap().set('o', doc.getMap().get('o')))
+        },
       },
-      async count(tx) {
-        tx.peekMemory().doc.getMap().get('o').n++
-        await editYDoc(tx, doc => doc.getMap().set('o', doc.getMap().get('o')))
+      queries: {
+        both: view =>
+          readYDoc(view).then(doc => [Y.createDocFromSnapshot(doc, version), doc].map(doc => doc.getMap().get('o'))),
       },
-    },
-    queries: { both: view => readYDoc(view).then(doc => [Y.createDocFromSnapshot(doc, version), doc].map(doc => doc.getMap().get('o'))) },
-  }))
+    }),
+  )
   for (const call of ['begin', 'count', 'count']) await session.call(call)
   await compactAndReload(session)
-  assert.deepEqual(await session.query('both'), [{ n: 1, list: [1] }, { n: 3, list: [1] }])
+  assert.deepEqual(await session.query('both'), [
+    { n: 1, list: [1] },
+    { n: 3, list: [1] },
+  ])
 })
 
 test('a version of a document that has not changed under gc: false outlasts a rollback', async () => {
@@ -556,12 +746,19 @@ test('a version of a document that has not changed under gc: false outlasts a ro
     calls: {
       add: tx => editYDoc(tx, doc => append({ doc }, 'first')),
       cut: tx => editYDoc(tx, doc => doc.getText().delete(0, 3)),
-      async save(tx) { version = Y.snapshot(await readYDoc(tx)) },
+      async save(tx) {
+        version = Y.snapshot(await readYDoc(tx))
+      },
     },
     queries: { version: async view => text({ doc: Y.createDocFromSnapshot(await readYDoc(view), version) }) },
   }
-  const cluster = testCluster({ doc: compacting(options) }), session = cluster.open('doc:1')
-  for (const [gc, call] of [[undefined, 'add'], [false, 'save'], [undefined, 'cut']]) {
+  const cluster = testCluster({ doc: compacting(options) }),
+    session = cluster.open('doc:1')
+  for (const [gc, call] of [
+    [undefined, 'add'],
+    [false, 'save'],
+    [undefined, 'cut'],
+  ]) {
     await cluster.deploy({ doc: compacting({ ...options, gc }) })
     await session.call(call)
   }
@@ -571,7 +768,8 @@ test('a version of a document that has not changed under gc: false outlasts a ro
 })
 
 test('with gc: false, the undo of a replacement needs room for a second copy', async t => {
-  const cluster = testCluster({ doc: defineYDoc({ gc: false, maxBytes: 1000 }) }), pages = new Pages(t, undefined, cluster.open('doc:1'))
+  const cluster = testCluster({ doc: defineYDoc({ gc: false, maxBytes: 1000 }) }),
+    pages = new Pages(t, undefined, cluster.open('doc:1'))
   const ada = await pages.open('ada')
   append(ada, 'a'.repeat(600))
   await ada.whenSaved()
@@ -589,13 +787,17 @@ test('with gc: false, the undo of a replacement needs room for a second copy', a
 /** Resolves to the provider of a document, and that of its subdocument at some depth, which has an edit that cannot be sent yet. */
 async function withUnsavedSubdoc(t, depth = 1) {
   const root = await new Pages(t, type).open('ada')
-  let inner = root, pages, release
+  let inner = root,
+    pages,
+    release
   for (let i = 0; i < depth; i++) {
     pages = new Pages(t, type)
     inner = await pages.open('ada', { doc: inner.doc.getMap().set('sub', new Y.Doc()) })
   }
   await root.whenSaved()
-  const held = new Promise(resolve => { release = resolve })
+  const held = new Promise(resolve => {
+    release = resolve
+  })
   pages.beforeRequest = () => held
   for (const words of ['one', ' two']) append(inner, words)
   return { root, inner, pages, release }
@@ -641,9 +843,13 @@ test('an edit in a subdocument that is loaded again is not taken for an earlier 
   assert.match(await storedText(pages), /^(!one two|one two!)$/)
 })
 
-for (const [name, end] of Object.entries({ provider: ({ inner }) => inner.destroy(), document: ({ root }) => root.doc.destroy() })) {
+for (const [name, end] of Object.entries({
+  provider: ({ inner }) => inner.destroy(),
+  document: ({ root }) => root.doc.destroy(),
+})) {
   test(`unsaved edits are sent once more when the ${name} is destroyed`, async t => {
-    const setting = await withUnsavedSubdoc(t), { root, inner, pages, release } = setting
+    const setting = await withUnsavedSubdoc(t),
+      { root, inner, pages, release } = setting
     end(setting)
     assert.deepEqual([root.saved, inner.status], [false, 'disconnected'])
     await assert.rejects(root.whenSaved(), /destroyed/)
@@ -659,11 +865,17 @@ function copyOf(doc) {
   return copy
 }
 
-for (const [kind, change, want] of [['insertion', doc => append({ doc }, '!'), 'base!'], ['deletion', doc => doc.getText().delete(0, 1), 'ase']]) {
+for (const [kind, change, want] of [
+  ['insertion', doc => append({ doc }, '!'), 'base!'],
+  ['deletion', doc => doc.getText().delete(0, 1), 'ase'],
+]) {
   for (const moment of ['before the provider', 'before the first sync', 'while synced']) {
     test(`an update that Yjs has held back is sent: ${kind} ${moment}`, async t => {
-      const pages = new Pages(t, type), author = new Y.Doc(), doc = new Y.Doc()
-      const base = updateOf(doc => append({ doc }, 'base'), author), draft = updateOf(change, copyOf(author))
+      const pages = new Pages(t, type),
+        author = new Y.Doc(),
+        doc = new Y.Doc()
+      const base = updateOf(doc => append({ doc }, 'base'), author),
+        draft = updateOf(change, copyOf(author))
       if (moment === 'before the provider') Y.applyUpdate(doc, draft)
       const bob = await pages.open('bob', { doc, connect: moment === 'while synced' })
       if (moment !== 'before the provider') Y.applyUpdate(doc, draft, 'channel')
@@ -679,9 +891,16 @@ for (const [kind, change, want] of [['insertion', doc => append({ doc }, '!'), '
 }
 
 test('a viewer is saved again when a writer has brought back what a restore has lost', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), viewer = await pages.open('eve', { permission: 'listen' })
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    viewer = await pages.open('eve', { permission: 'listen' })
   const map = ada.doc.getMap('map')
-  for (const change of [() => append(ada, 'one'), () => map.set('in', new Y.Text('gone')), () => map.delete('in'), () => ada.doc.getText().delete(0, 1)]) {
+  for (const change of [
+    () => append(ada, 'one'),
+    () => map.set('in', new Y.Text('gone')),
+    () => map.delete('in'),
+    () => ada.doc.getText().delete(0, 1),
+  ]) {
     change()
     await ada.whenSaved()
   }
@@ -695,7 +914,10 @@ test('a viewer is saved again when a writer has brought back what a restore has 
 })
 
 test('each Y.Doc of a subdocument has a client id of its own', async t => {
-  const doc = new Y.Doc(), list = doc.getArray(), ids = [doc.clientID], twin = () => new Y.Doc({ guid: 'sub' })
+  const doc = new Y.Doc(),
+    list = doc.getArray(),
+    ids = [doc.clientID],
+    twin = () => new Y.Doc({ guid: 'sub' })
   list.push([twin()])
   doc.on('subdocs', ({ added }) => ids.push(...[...added].map(subdoc => subdoc.clientID))) // before the provider's listener
   await new Pages(t, type).open('ada', { doc })
@@ -706,12 +928,20 @@ test('each Y.Doc of a subdocument has a client id of its own', async t => {
   assert.deepEqual([ids.length, new Set(ids).size], [7, 7])
 })
 
-for (const steps of ['delete insert provide', 'insert delete provide', 'insert provide delete', 'delete deleteFolder insert provide']) {
+for (const steps of [
+  'delete insert provide',
+  'insert delete provide',
+  'insert provide delete',
+  'delete deleteFolder insert provide',
+]) {
   test(`the edits of a disconnected subdocument follow it to another parent: ${steps}`, async t => {
-    const root = await new Pages(t, type).open('ada'), pages = new Pages(t, type), [from, to] = [new Y.Doc(), new Y.Doc()]
+    const root = await new Pages(t, type).open('ada'),
+      pages = new Pages(t, type),
+      [from, to] = [new Y.Doc(), new Y.Doc()]
     root.doc.getArray().push([from, to])
     for (const doc of [from, to]) await new Pages(t, type).open('ada', { doc })
-    const inner = await pages.open('ada', { doc: from.getMap().set('sub', new Y.Doc()) }), moved = new Y.Doc({ guid: inner.doc.guid })
+    const inner = await pages.open('ada', { doc: from.getMap().set('sub', new Y.Doc()) }),
+      moved = new Y.Doc({ guid: inner.doc.guid })
     await root.whenSaved()
     inner.disconnect()
     append(inner, 'offline')
@@ -733,7 +963,9 @@ for (const steps of ['delete insert provide', 'insert delete provide', 'insert p
 
 for (const finder of ['page', 'app']) {
   test(`a collision of ids is never saved, if the ${finder} finds it`, async t => {
-    const pages = new Pages(t, type), ada = await pages.open('ada', { connect: finder === 'app' }), twin = new Y.Doc()
+    const pages = new Pages(t, type),
+      ada = await pages.open('ada', { connect: finder === 'app' }),
+      twin = new Y.Doc()
     twin.clientID = ada.doc.clientID
     await pages.session.call('yjs.write', base64(updateOf(doc => append({ doc }, 'one'), twin)))
     append(ada, 'TWO')
@@ -744,7 +976,9 @@ for (const finder of ['page', 'app']) {
 }
 
 test('an edit that comes back is no collision', async t => {
-  const pages = new Pages(t, type), ada = await pages.open('ada'), value = { n: 1 }
+  const pages = new Pages(t, type),
+    ada = await pages.open('ada'),
+    value = { n: 1 }
   append(ada, '\ufeffa😀b\ud800')
   ada.doc.getArray('list').push([value, NaN, -0, null, '\udc00', '\ufeff', 0.1])
   ada.doc.getText().delete(3, 1)
@@ -759,17 +993,25 @@ test('an edit that comes back is no collision', async t => {
 
 for (const trigger of ['an upload', 'an edit of a handler', 'a page that opens']) {
   test(`the work that a restored session had planned is resumed by ${trigger}`, async t => {
-    const pages = new Pages(t, defineYDoc({
-      state: { indexed: '' },
-      onChange(tx) { tx.state.indexed = text(tx.peekMemory()) },
-      calls: { plant, edit: tx => editYDoc(tx, () => {}) },
-    })), ada = await pages.open('ada'), piece = { bytes: 300 * KiB, offset: 0, data: base64(new Uint8Array(256 * KiB)) }
+    const pages = new Pages(
+        t,
+        defineYDoc({
+          state: { indexed: '' },
+          onChange(tx) {
+            tx.state.indexed = text(tx.peekMemory())
+          },
+          calls: { plant, edit: tx => editYDoc(tx, () => {}) },
+        }),
+      ),
+      ada = await pages.open('ada'),
+      piece = { bytes: 300 * KiB, offset: 0, data: base64(new Uint8Array(256 * KiB)) }
     for (const change of [() => append(ada, 'good secret'), () => ada.doc.getText().delete(4, 7)]) {
       change()
       await ada.whenSaved()
     }
     await (await pages.session.join('ada')).call('yjs.upload', piece)
-    const restored = await pages.restoreSession({ yEraseAt: 1 }), { session } = restored
+    const restored = await pages.restoreSession({ yEraseAt: 1 }),
+      { session } = restored
     assert.deepEqual(session.alarms, [])
     if (trigger === 'an upload') await (await session.join('ada')).call('yjs.upload', piece)
     else if (trigger === 'an edit of a handler') await session.call('edit')
@@ -782,31 +1024,42 @@ for (const trigger of ['an upload', 'an edit of a handler', 'a page that opens']
 }
 
 test('a format that was changed in place is stored only if it is set again', async () => {
-  const session = testSession(defineYDoc({
-    calls: {
-      begin: tx => editYDoc(tx, doc => doc.getText().insert(0, 'abc', { ids: [2, 1] })),
-      edit: tx => editYDoc(tx, doc => {
-        const { ids } = doc.getText().toDelta()[0].attributes
-        ids.sort()
-        doc.getText().format(0, 1, { ids: null })
-        doc.getText().format(2, 1, { ids })
-      }),
-    },
-    queries: { ids: async view => (await readYDoc(view)).getText().toDelta().map(part => part.attributes?.ids ?? null) },
-  }))
+  const session = testSession(
+    defineYDoc({
+      calls: {
+        begin: tx => editYDoc(tx, doc => doc.getText().insert(0, 'abc', { ids: [2, 1] })),
+        edit: tx =>
+          editYDoc(tx, doc => {
+            const { ids } = doc.getText().toDelta()[0].attributes
+            ids.sort()
+            doc.getText().format(0, 1, { ids: null })
+            doc.getText().format(2, 1, { ids })
+          }),
+      },
+      queries: {
+        ids: async view =>
+          (await readYDoc(view))
+            .getText()
+            .toDelta()
+            .map(part => part.attributes?.ids ?? null),
+      },
+    }),
+  )
   for (const call of ['begin', 'edit']) await session.call(call)
   assert.deepEqual(await session.query('ids'), [null, [2, 1], [1, 2]])
 })
 
 test('reads of a document with deleted content build it once, and follow its edits', async t => {
-  const session = testSession(type), doc = new Y.Doc()
+  const session = testSession(type),
+    doc = new Y.Doc()
   const write = change => session.call('yjs.write', base64(updateOf(change, doc)))
   const read = async () => Buffer.from((await session.query('yjs.read')).pieces[0].data, 'base64')
   await write(doc => doc.getText().insert(0, 'first second third'))
   await write(doc => doc.getText().delete(0, 6))
   const on = t.mock.method(Y.Doc.prototype, 'on')
   const builds = () => on.mock.calls.filter(call => call.arguments[0] === 'afterTransaction').length
-  for (const update of await Promise.all([read(), read(), read()])) assert.match(update.toString(), /^(?!.*first).*second third/s)
+  for (const update of await Promise.all([read(), read(), read()]))
+    assert.match(update.toString(), /^(?!.*first).*second third/s)
   await write(doc => doc.getText().delete(0, 7))
   assert.deepEqual(await read(), Buffer.from(Y.encodeStateAsUpdate(doc)))
   assert.equal(builds(), 1)

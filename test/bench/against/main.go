@@ -95,7 +95,10 @@ func compareNodes(ctx context.Context, r *harness.Run, builds []*build) error {
 		}
 		var turns []harness.Side
 		for _, s := range sides {
-			turns = append(turns, harness.Side{Name: s.name, Turn: func(ctx context.Context) (harness.Figures, error) { return b.turn(s, ctx) }})
+			turns = append(
+				turns,
+				harness.Side{Name: s.name, Turn: func(ctx context.Context) (harness.Figures, error) { return b.turn(s, ctx) }},
+			)
 		}
 		if err := r.Compare(ctx, b.name, turns...); err != nil {
 			return err

@@ -99,7 +99,11 @@ func (s *side) drain(ctx context.Context) (harness.Figures, error) {
 		return nil, err
 	}
 	node := sessions.Nodes[nodes.Follower].Name
-	writers := harness.Load{Clients: len(sessions.All), Rate: drainRate, Do: func(ctx context.Context, i int) error { return write(ctx, sessions.All[i]) }}
+	writers := harness.Load{
+		Clients: len(sessions.All),
+		Rate:    drainRate,
+		Do:      func(ctx context.Context, i int) error { return write(ctx, sessions.All[i]) },
+	}
 	var report admin.DrainReport
 	var writes harness.Result
 	costs, err := harness.PerOperation(ctx, s.cluster.Meters(), func() (moved int, err error) {
@@ -159,7 +163,11 @@ func (s *side) failOverWithCallers(ctx context.Context, n int) (harness.Figures,
 		return nil, err
 	}
 	victim := sessions.Nodes[nodes.Follower]
-	survivors := harness.ProcessorMeter("node", sessions.Nodes[nodes.Leader].Process.PID(), sessions.Nodes[nodes.OtherFollower].Process.PID())
+	survivors := harness.ProcessorMeter(
+		"node",
+		sessions.Nodes[nodes.Leader].Process.PID(),
+		sessions.Nodes[nodes.OtherFollower].Process.PID(),
+	)
 	s.cluster.SetUnreachable(victim.Name, true)
 	var served harness.Histogram
 	costs, err := harness.PerOperation(ctx, []harness.Meter{survivors, harness.ClientMeter()}, func() (int, error) {

@@ -33,8 +33,17 @@ func Bundle(ctx context.Context, root, source, dir string) (script string, err e
 		return "", err
 	}
 	script = filepath.Join(dir, "app.mjs")
-	out, err := exec.CommandContext(ctx, esbuild, filepath.Join(root, "test/bench/counter/app.ts"), "--bundle", "--platform=node",
-		"--format=esm", "--external:ws", "--alias:baton-sdk="+filepath.Join(source, "sdk/typescript/src/index.ts"), "--outfile="+script).CombinedOutput()
+	out, err := exec.CommandContext(
+		ctx,
+		esbuild,
+		filepath.Join(root, "test/bench/counter/app.ts"),
+		"--bundle",
+		"--platform=node",
+		"--format=esm",
+		"--external:ws",
+		"--alias:baton-sdk="+filepath.Join(source, "sdk/typescript/src/index.ts"),
+		"--outfile="+script,
+	).CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("esbuild: %w: %s", err, out)
 	}
@@ -76,7 +85,14 @@ func (a *App) createToken(ctx context.Context, role string) (text string, err er
 
 func (a *App) startProcess(ctx context.Context) (err error) {
 	log := filepath.Join(a.cluster.Dir, fmt.Sprintf("app%d.log", len(a.programs.Started)+1))
-	a.process, err = StartScript(ctx, &a.programs, log, a.script, "BATON_NODES="+strings.Join(a.cluster.WebURLs(), ","), "BATON_APP_TOKEN="+a.appToken)
+	a.process, err = StartScript(
+		ctx,
+		&a.programs,
+		log,
+		a.script,
+		"BATON_NODES="+strings.Join(a.cluster.WebURLs(), ","),
+		"BATON_APP_TOKEN="+a.appToken,
+	)
 	return err
 }
 
@@ -92,7 +108,10 @@ func (a *App) Deploy(ctx context.Context) error {
 // Endpoints returns the address of the counter's method at each of the nodes.
 func (a *App) Endpoints(nodes []*localcluster.Node) (endpoints []Endpoint) {
 	for _, n := range nodes {
-		endpoints = append(endpoints, Endpoint{URLPrefix: "http://" + n.User + "/v1/sessions/" + Type + ":", URLSuffix: "/calls/add?open", Token: a.backendToken})
+		endpoints = append(
+			endpoints,
+			Endpoint{URLPrefix: "http://" + n.User + "/v1/sessions/" + Type + ":", URLSuffix: "/calls/add?open", Token: a.backendToken},
+		)
 	}
 	return endpoints
 }

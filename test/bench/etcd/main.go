@@ -59,7 +59,12 @@ var operations = map[string]operation{
 }
 
 var (
-	selected   = harness.ListFlag("ops", slices.Sorted(maps.Keys(operations)), []string{"put", "get", "put1"}, "the operations to measure, in this order")
+	selected = harness.ListFlag(
+		"ops",
+		slices.Sorted(maps.Keys(operations)),
+		[]string{"put", "get", "put1"},
+		"the operations to measure, in this order",
+	)
 	clients    = flag.Int("clients", 64, "clients, each with one request outstanding")
 	conns      = flag.Int("conns", 8, "connections that they share, spread over the nodes")
 	valueBytes = flag.Int("value-bytes", 128, "size of values")

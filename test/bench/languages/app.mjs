@@ -6,7 +6,7 @@ await serve({
     state: { count: 0 },
     calls: {
       add(tx, n) {
-        tx.push('count', tx.state.count += n)
+        tx.push('count', (tx.state.count += n))
         return tx.state.count
       },
     },

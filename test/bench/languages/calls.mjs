@@ -6,18 +6,26 @@ import { readdirSync, readFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
 import { Cluster } from '../../web/cluster.mjs'
 
-const turns = Number(process.env.TURNS ?? 7), turnMs = 1000
+const turns = Number(process.env.TURNS ?? 7),
+  turnMs = 1000
 const here = name => new URL(name, import.meta.url).pathname
 const median = list => list.toSorted((a, b) => a - b)[list.length >> 1]
-const microseconds = pids => pids.flatMap(pid => readdirSync(`/proc/${pid}/task`).map(id => `/proc/${pid}/task/${id}/schedstat`))
-  .reduce((sum, file) => sum + parseInt(readFileSync(file, 'utf8')) / 1000, 0)
+const microseconds = pids =>
+  pids
+    .flatMap(pid => readdirSync(`/proc/${pid}/task`).map(id => `/proc/${pid}/task/${id}/schedstat`))
+    .reduce((sum, file) => sum + parseInt(readFileSync(file, 'utf8')) / 1000, 0)
 
-const cluster = await Cluster.start(3, { args: ['--user-rate', 'none'] }), nodes = cluster.nodes.map(node => node.proc.pid)
+const cluster = await Cluster.start(3, { args: ['--user-rate', 'none'] }),
+  nodes = cluster.nodes.map(node => node.proc.pid)
 const createToken = async (...args) => (await cluster.baton('token', 'create', ...args)).split('\n')[0]
-const token = await createToken('bench'), env = { BATON_NODES: cluster.urls().join(), BATON_APP_TOKEN: await createToken('app', '--role', 'app') }
+const token = await createToken('bench'),
+  env = { BATON_NODES: cluster.urls().join(), BATON_APP_TOKEN: await createToken('app', '--role', 'app') }
 const apps = {
   typescript: spawn(process.execPath, [here('app.mjs')], { env, stdio: 'ignore' }),
-  python: spawn(process.env.PYTHON ?? here('../../../bin/python-env/bin/python'), [here('app.py')], { env, stdio: 'ignore' }),
+  python: spawn(process.env.PYTHON ?? here('../../../bin/python-env/bin/python'), [here('app.py')], {
+    env,
+    stdio: 'ignore',
+  }),
 }
 process.once('exit', () => Object.values(apps).forEach(app => app.kill('SIGKILL')))
 const agent = new Agent({ keepAlive: true })
@@ -25,32 +33,51 @@ const agent = new Agent({ keepAlive: true })
 /** Resolves to the status of a call. */
 function call(language, caller) {
   const url = `${cluster.urls()[caller % 3]}/v1/sessions/${language}:${caller}/calls/add?open`
-  return new Promise((resolve, reject) => request(url, { agent, method: 'POST', headers: { authorization: `Bearer ${token}`, 'idempotency-key': randomUUID() } },
-    response => response.resume().on('end', () => resolve(response.statusCode))).on('error', reject).end('1'))
+  return new Promise((resolve, reject) =>
+    request(
+      url,
+      { agent, method: 'POST', headers: { authorization: `Bearer ${token}`, 'idempotency-key': randomUUID() } },
+      response => response.resume().on('end', () => resolve(response.statusCode)),
+    )
+      .on('error', reject)
+      .end('1'),
+  )
 }
 
 /** Lets each caller call its own session for some time, and returns the microseconds of a call. */
 async function measure(language, callers, ms) {
-  const read = () => [microseconds([apps[language].pid]), microseconds(nodes)], before = read(), end = performance.now() + ms
+  const read = () => [microseconds([apps[language].pid]), microseconds(nodes)],
+    before = read(),
+    end = performance.now() + ms
   let calls = 0
-  await Promise.all([...Array(callers).keys()].map(async caller => {
-    for (; performance.now() < end; calls++) if (await call(language, caller) !== 200) throw new Error(`a call of ${language} has failed`)
-  }))
+  await Promise.all(
+    [...Array(callers).keys()].map(async caller => {
+      for (; performance.now() < end; calls++)
+        if ((await call(language, caller)) !== 200) throw new Error(`a call of ${language} has failed`)
+    }),
+  )
   const [app, node] = read().map((after, i) => (after - before[i]) / calls)
   return { app, all: app + node }
 }
 
 for (const language in apps) {
-  for (let tries = 0; await call(language, 0) !== 200; tries++) if (tries === 10) throw new Error(`the app in ${language} does not connect`)
+  for (let tries = 0; (await call(language, 0)) !== 200; tries++)
+    if (tries === 10) throw new Error(`the app in ${language} does not connect`)
   await measure(language, 64, 3000) // lets the compiler of Node.js finish
 }
 console.log('| callers | processor time of a call | TypeScript | Python | ratio |\n|---|---|---|---|---|')
 for (const callers of [1, 64]) {
   const results = { typescript: [], python: [] }
-  for (let turn = 0; turn < turns; turn++) for (const language in apps) results[language].push(await measure(language, callers, turnMs))
-  for (const [part, title] of [['all', 'nodes and app'], ['app', 'the app alone']]) {
+  for (let turn = 0; turn < turns; turn++)
+    for (const language in apps) results[language].push(await measure(language, callers, turnMs))
+  for (const [part, title] of [
+    ['all', 'nodes and app'],
+    ['app', 'the app alone'],
+  ]) {
     const [typescript, python] = Object.values(results).map(list => median(list.map(result => result[part])))
-    console.log(`| ${callers} | ${title} | ${typescript.toFixed(0)} µs | ${python.toFixed(0)} µs | ${(python / typescript).toFixed(2)} |`)
+    console.log(
+      `| ${callers} | ${title} | ${typescript.toFixed(0)} µs | ${python.toFixed(0)} µs | ${(python / typescript).toFixed(2)} |`,
+    )
   }
 }
 await cluster.stop()

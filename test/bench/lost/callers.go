@@ -75,7 +75,14 @@ func (s *side) openOverHTTP(ctx context.Context, owner, entry *localcluster.Node
 	context.AfterFunc(ctx, client.CloseIdleConnections)
 	return func() error {
 		header := http.Header{"Authorization": {"Bearer " + s.token}, "Idempotency-Key": {rand.Text()}}
-		_, err := counter.SendJSON(ctx, client, http.MethodPost, "http://"+entry.User+"/v1/sessions/"+session.ID()+"/keys/count/incr", header, "{}")
+		_, err := counter.SendJSON(
+			ctx,
+			client,
+			http.MethodPost,
+			"http://"+entry.User+"/v1/sessions/"+session.ID()+"/keys/count/incr",
+			header,
+			"{}",
+		)
 		return err
 	}, session.Detach(ctx)
 }
@@ -83,7 +90,17 @@ func (s *side) openOverHTTP(ctx context.Context, owner, entry *localcluster.Node
 // openInPage runs the client that the node serves to pages, under Node.js.
 func (s *side) openInPage(ctx context.Context, owner, entry *localcluster.Node) (writer, error) {
 	id := s.nextID()
-	page := exec.CommandContext(ctx, "node", "--experimental-websocket", "--no-warnings", "--input-type=module", "--eval", pageScript, "http://"+entry.User, id)
+	page := exec.CommandContext(
+		ctx,
+		"node",
+		"--experimental-websocket",
+		"--no-warnings",
+		"--input-type=module",
+		"--eval",
+		pageScript,
+		"http://"+entry.User,
+		id,
+	)
 	page.Stderr = os.Stderr
 	requests, err := page.StdinPipe()
 	if err != nil {

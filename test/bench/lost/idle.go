@@ -63,7 +63,10 @@ func (c *idleClients) openClient(ctx context.Context, plan idlePlan, index int) 
 		return err
 	}
 	for i := index; i < len(c.sessions); i += len(c.clients) {
-		c.sessions[i], err = c.clients[index].Open(ctx, baton.OpenOptions{ID: fmt.Sprintf("idle-%06d", i), TTL: idleTTL, Node: plan.Names[node]})
+		c.sessions[i], err = c.clients[index].Open(
+			ctx,
+			baton.OpenOptions{ID: fmt.Sprintf("idle-%06d", i), TTL: idleTTL, Node: plan.Names[node]},
+		)
 		if err != nil {
 			return err
 		}

@@ -20,15 +20,23 @@ var (
 	newProgram = flag.String("new", "bin/baton", "the program to measure")
 	oldProgram = flag.String("old", "", "the program to compare with (required)")
 	selected   = harness.ListFlag("ops", []string{"follower", "leader", "idle", "rough"}, []string{"follower", "leader"}, "the benchmarks")
-	syncDelay  = flag.Duration("sync-delay", 20*time.Millisecond, "rough: how much longer each sync of a disk takes; needs strace unless it is 0")
+	syncDelay  = flag.Duration(
+		"sync-delay",
+		20*time.Millisecond,
+		"rough: how much longer each sync of a disk takes; needs strace unless it is 0",
+	)
 	lossShare  = flag.Float64("loss", 0.01, "rough: the share of packets that are lost")
 	busyCount  = flag.Int("busy", 2, "rough: processes that keep a processor busy")
 	stallTime  = flag.Duration("stall", 800*time.Millisecond, "rough: how long a node's process is stopped")
 	stallEvery = flag.Duration("stall-every", 10*time.Second, "rough: the time between two stalls")
 
-	majorityStall = flag.Duration("majority-stall", 3*time.Second, "rough: how long two of the three nodes are stopped, in each fourth stall; 0: never")
-	idleCount     = flag.Int("idle-clients", 3000, "rough: clients that make no call, each with a session whose TTL is a minute")
-	idleSockets   = flag.Int("idle-sockets", 300, "rough: the sockets that the idle clients share, each with its own connections")
+	majorityStall = flag.Duration(
+		"majority-stall",
+		3*time.Second,
+		"rough: how long two of the three nodes are stopped, in each fourth stall; 0: never",
+	)
+	idleCount   = flag.Int("idle-clients", 3000, "rough: clients that make no call, each with a session whose TTL is a minute")
+	idleSockets = flag.Int("idle-sockets", 300, "rough: the sockets that the idle clients share, each with its own connections")
 )
 
 func main() {
@@ -89,7 +97,10 @@ func compareBuilds(ctx context.Context, r *harness.Run) error {
 	for _, name := range *selected {
 		var compared []harness.Side
 		for _, s := range sides {
-			compared = append(compared, harness.Side{Name: s.name, Turn: func(ctx context.Context) (harness.Figures, error) { return turns[name](s, ctx) }})
+			compared = append(
+				compared,
+				harness.Side{Name: s.name, Turn: func(ctx context.Context) (harness.Figures, error) { return turns[name](s, ctx) }},
+			)
 		}
 		if err := r.Compare(ctx, name, compared...); err != nil {
 			return err

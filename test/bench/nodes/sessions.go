@@ -47,7 +47,10 @@ func (c *Cluster) Open(ctx context.Context, p Placement) (_ *Sessions, err error
 	owners := make([]*localcluster.Node, min(p.Conns, p.Sessions))
 	for i := range owners {
 		owners[i] = s.Nodes[p.Roles[i%len(p.Roles)]]
-		client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: []string{owners[i].User}, PKI: c.PKI, RequestTimeout: workload.CallTimeout})
+		client, err := baton.Dial(
+			ctx,
+			baton.ClientConfig{Addrs: []string{owners[i].User}, PKI: c.PKI, RequestTimeout: workload.CallTimeout},
+		)
 		if err != nil {
 			return nil, err
 		}

@@ -54,26 +54,29 @@ var newSystem = map[string]func() system{
 }
 
 func main() {
-	harness.Main(harness.Options{Turns: 3, Duration: 10 * time.Second, WarmUp: 5 * time.Second}, func(ctx context.Context, r *harness.Run) error {
-		if *keyCount < 1 || *partitions < 1 {
-			return errors.New("-keys and -partitions must be positive")
-		}
-		// With backtraces, a call costs Rivet several times as much: see findings/rivet-backtrace-cost.sh.
-		if err := os.Setenv("RUST_BACKTRACE", "0"); err != nil {
-			return err
-		}
-		side := func(name string) harness.Side {
-			return harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) {
-				return runSystem(ctx, r.Options, newSystem[name]())
-			}}
-		}
-		for _, peer := range *peers {
-			if err := r.Compare(ctx, "beside_"+peer, side("baton"), side(peer)); err != nil {
+	harness.Main(
+		harness.Options{Turns: 3, Duration: 10 * time.Second, WarmUp: 5 * time.Second},
+		func(ctx context.Context, r *harness.Run) error {
+			if *keyCount < 1 || *partitions < 1 {
+				return errors.New("-keys and -partitions must be positive")
+			}
+			// With backtraces, a call costs Rivet several times as much: see findings/rivet-backtrace-cost.sh.
+			if err := os.Setenv("RUST_BACKTRACE", "0"); err != nil {
 				return err
 			}
-		}
-		return nil
-	})
+			side := func(name string) harness.Side {
+				return harness.Side{Name: name, Turn: func(ctx context.Context) (harness.Figures, error) {
+					return runSystem(ctx, r.Options, newSystem[name]())
+				}}
+			}
+			for _, peer := range *peers {
+				if err := r.Compare(ctx, "beside_"+peer, side("baton"), side(peer)); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	)
 }
 
 // runSystem is one turn. It starts a system anew, because a killed node stays down, and an idle system takes processor time.

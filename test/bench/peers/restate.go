@@ -49,12 +49,26 @@ func (r *restateSystem) start(ctx context.Context, dir string) error {
 		}
 	}
 	// By default the SDK logs each call.
-	if r.app, err = counter.StartScript(ctx, &r.programs, filepath.Join(dir, "app.log"), "restate.ts", "PORT="+strconv.Itoa(appPort), "RESTATE_LOGGING=WARN"); err != nil {
+	if r.app, err = counter.StartScript(
+		ctx,
+		&r.programs,
+		filepath.Join(dir, "app.log"),
+		"restate.ts",
+		"PORT="+strconv.Itoa(appPort),
+		"RESTATE_LOGGING=WARN",
+	); err != nil {
 		return err
 	}
 	return harness.Retry(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		deployment := fmt.Sprintf(`{"uri":%q}`, loopbackURL(appPort))
-		_, err := counter.SendJSON(ctx, http.DefaultClient, http.MethodPost, loopbackURL(r.nodes[0].adminPort)+"/deployments", http.Header{}, deployment)
+		_, err := counter.SendJSON(
+			ctx,
+			http.DefaultClient,
+			http.MethodPost,
+			loopbackURL(r.nodes[0].adminPort)+"/deployments",
+			http.Header{},
+			deployment,
+		)
 		return err
 	})
 }

@@ -8,7 +8,11 @@ async function add(context: ObjectContext, amount: number): Promise<number> {
 }
 
 // Like Baton, it keeps a key for ten minutes, and no journal of a finished call.
-const counter = object({ name: 'counter', handlers: { add }, options: { idempotencyRetention: { minutes: 10 }, journalRetention: 0 } })
+const counter = object({
+  name: 'counter',
+  handlers: { add },
+  options: { idempotencyRetention: { minutes: 10 }, journalRetention: 0 },
+})
 
 // The SDK's own server would listen on all interfaces.
 const server = createServer(createEndpointHandler({ services: [counter] }))

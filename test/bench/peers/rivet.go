@@ -75,8 +75,18 @@ func (r *rivetSystem) start(ctx context.Context, dir string) error {
 		return err
 	}
 	// The app has one connection. It goes to an instance that is never killed, which is the better case for Rivet.
-	r.app, err = counter.StartScript(ctx, &r.programs, filepath.Join(dir, "app.log"), "rivet.ts",
-		"RIVET_ENDPOINT="+loopbackURL(r.nodes[1].gatewayPort), "RIVET_TOKEN="+rivetToken, "RIVET_LOG_LEVEL=warn", "RIVET_INSPECTOR_DISABLE=1")
+	r.app, err = counter.StartScript(
+		ctx,
+		&r.programs,
+		filepath.Join(dir, "app.log"),
+		"rivet.ts",
+		"RIVET_ENDPOINT="+loopbackURL(
+			r.nodes[1].gatewayPort,
+		),
+		"RIVET_TOKEN="+rivetToken,
+		"RIVET_LOG_LEVEL=warn",
+		"RIVET_INSPECTOR_DISABLE=1",
+	)
 	return err
 }
 
@@ -134,7 +144,14 @@ func (r *rivetSystem) provision(ctx context.Context, program, config string) err
 	}
 	return harness.Retry(ctx, 250*time.Millisecond, func(ctx context.Context) error {
 		pool := loopbackURL(r.nodes[0].gatewayPort) + "/pools/default?namespace=default"
-		_, err := counter.SendJSON(ctx, http.DefaultClient, http.MethodPut, pool, http.Header{"Authorization": {"Bearer " + rivetToken}}, "{}")
+		_, err := counter.SendJSON(
+			ctx,
+			http.DefaultClient,
+			http.MethodPut,
+			pool,
+			http.Header{"Authorization": {"Bearer " + rivetToken}},
+			"{}",
+		)
 		return err
 	})
 }
@@ -165,7 +182,11 @@ func (r *rivetSystem) meters() []harness.Meter {
 	for _, n := range r.nodes {
 		nodes = append(nodes, n.process.PID())
 	}
-	return []harness.Meter{harness.ProcessorMeter("node", nodes...), harness.ProcessorMeter("app", r.app.PID()), harness.ProcessorMeter("store", r.store.PID())}
+	return []harness.Meter{
+		harness.ProcessorMeter("node", nodes...),
+		harness.ProcessorMeter("app", r.app.PID()),
+		harness.ProcessorMeter("store", r.store.PID()),
+	}
 }
 
 // findLeader chooses the first instance, which maintains the first partition.

@@ -13,7 +13,8 @@ const counter = actor({
   actions: {
     // Rivet runs a repeated call again. A counter has one caller, so it is enough to remember the last key.
     async add(c, amount: number, idempotencyKey: string) {
-      const update = 'UPDATE counter SET total = total + iif(last_key = ?, 0, ?), last_key = ? WHERE id = 1 RETURNING total'
+      const update =
+        'UPDATE counter SET total = total + iif(last_key = ?, 0, ?), last_key = ? WHERE id = 1 RETURNING total'
       const [row] = await c.db.execute(update, idempotencyKey, amount, idempotencyKey)
       return row.total
     },

@@ -391,10 +391,31 @@ func (d *drainBench) buildResult(h *checker.History, r admin.DrainReport, found 
 }
 
 func printDrainBench(w io.Writer, out drainBenchJSON) {
-	fmt.Fprintf(w, "%s drained: %s, %d of %d sessions on %d connections moved in %s, %.0f/s; failed %d, lost %d, duplicated %d, %d leaders killed\n",
-		out.Node, out.State, out.Moved, out.Sessions, out.Conns, demo.FormatMicros(out.TookUS), out.SessionsPS, out.Failed, out.Lost, out.Duplicated, out.LeaderKills)
+	fmt.Fprintf(
+		w,
+		"%s drained: %s, %d of %d sessions on %d connections moved in %s, %.0f/s; failed %d, lost %d, duplicated %d, %d leaders killed\n",
+		out.Node,
+		out.State,
+		out.Moved,
+		out.Sessions,
+		out.Conns,
+		demo.FormatMicros(out.TookUS),
+		out.SessionsPS,
+		out.Failed,
+		out.Lost,
+		out.Duplicated,
+		out.LeaderKills,
+	)
 	line := func(name string, q admin.Quantiles, n int) {
-		fmt.Fprintf(w, "  %-16s p50 %s, p99 %s, max %s, of %d\n", name, demo.FormatMicros(q.P50), demo.FormatMicros(q.P99), demo.FormatMicros(q.Max), n)
+		fmt.Fprintf(
+			w,
+			"  %-16s p50 %s, p99 %s, max %s, of %d\n",
+			name,
+			demo.FormatMicros(q.P50),
+			demo.FormatMicros(q.P99),
+			demo.FormatMicros(q.Max),
+			n,
+		)
 	}
 	line("clients' pauses", out.PauseUS, out.Moves)
 	line("nodes' pauses", out.JobPauseUS, out.Moved)

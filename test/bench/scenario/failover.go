@@ -127,7 +127,15 @@ func benchFailover(ctx context.Context, o *options) error {
 
 func (b *failoverBench) openSessions(ctx context.Context) error {
 	for i := range b.conns {
-		c, err := baton.Dial(ctx, baton.ClientConfig{Addrs: b.cluster.UserAddrs(i % localcluster.Size), PKI: b.cluster.PKI, NoStandby: !b.standby, RequestTimeout: workload.CallTimeout})
+		c, err := baton.Dial(
+			ctx,
+			baton.ClientConfig{
+				Addrs:          b.cluster.UserAddrs(i % localcluster.Size),
+				PKI:            b.cluster.PKI,
+				NoStandby:      !b.standby,
+				RequestTimeout: workload.CallTimeout,
+			},
+		)
 		if err != nil {
 			return err
 		}
@@ -162,7 +170,11 @@ func (b *failoverBench) killNode(ctx context.Context, machine bool) (killJSON, e
 	took, missing := b.survivors.WaitServed(wait, owned, at)
 	heard, missingListeners := b.survivors.WaitServed(wait, listeners, at)
 	cancel()
-	k.ServedUS, k.HeardUS, k.Unserved = harness.HistogramOf(took).Quantiles(), harness.HistogramOf(heard).Quantiles(), missing+missingListeners
+	k.ServedUS, k.HeardUS, k.Unserved = harness.HistogramOf(took).
+		Quantiles(),
+		harness.HistogramOf(heard).
+			Quantiles(),
+		missing+missingListeners
 	request, cancel := context.WithTimeout(ctx, localcluster.AdminTimeout)
 	defer cancel()
 	_ = b.cluster.WithAdmin(request, func(ctx context.Context, a *admin.Client) error {
@@ -255,8 +267,17 @@ func (k *killJSON) formatLine(number int) string {
 	if k.Machine {
 		what += ", machine lost"
 	}
-	return fmt.Sprintf("%2d %s%s, %d sessions: served again after %s p50, %s p99, %s at most; listeners %s p99",
-		number, k.Node, what, k.Sessions, demo.FormatMicros(k.ServedUS.P50), demo.FormatMicros(k.ServedUS.P99), demo.FormatMicros(k.ServedUS.Max), demo.FormatMicros(k.HeardUS.P99))
+	return fmt.Sprintf(
+		"%2d %s%s, %d sessions: served again after %s p50, %s p99, %s at most; listeners %s p99",
+		number,
+		k.Node,
+		what,
+		k.Sessions,
+		demo.FormatMicros(k.ServedUS.P50),
+		demo.FormatMicros(k.ServedUS.P99),
+		demo.FormatMicros(k.ServedUS.Max),
+		demo.FormatMicros(k.HeardUS.P99),
+	)
 }
 
 func printFailover(w io.Writer, out failoverJSON) {
@@ -270,7 +291,15 @@ func printFailover(w io.Writer, out failoverJSON) {
 		killsJSON
 	}{{"process", out.Others}, {"process, leader", out.Leaders}, {"machine", out.Machines}} {
 		if row.WorstUS > 0 {
-			fmt.Fprintf(w, "%-40s %8s %13s %7s %20s\n", row.what, demo.FormatMicros(row.MedianUS), demo.FormatMicros(row.P90US), demo.FormatMicros(row.WorstUS), demo.FormatMicros(row.ListenersUS))
+			fmt.Fprintf(
+				w,
+				"%-40s %8s %13s %7s %20s\n",
+				row.what,
+				demo.FormatMicros(row.MedianUS),
+				demo.FormatMicros(row.P90US),
+				demo.FormatMicros(row.WorstUS),
+				demo.FormatMicros(row.ListenersUS),
+			)
 		}
 	}
 	if k := out.Worst; k != nil {

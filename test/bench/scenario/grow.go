@@ -269,11 +269,34 @@ func (s *growSizeJSON) summarize(idle, busy period) {
 func (g *growBench) printSizes(w io.Writer, sizes []growSizeJSON) {
 	fmt.Fprintf(w, "%d writes a second of %d bytes in each cell; %d MB of sessions at rest. Per write: the idle cost is subtracted.\n",
 		g.target, g.valueBytes, g.sessionCount*restingBytes/1e6)
-	fmt.Fprintln(w, "            | idle: ms/s    kB/s | per write: ms of processor  leader    log  syncs    disk  writes | largest node, MB |           balance")
-	fmt.Fprintln(w, "cells nodes | node leader leader |                all  leader  sent B  all B    all   all B  /entry |   state   memory | elections       s")
+	fmt.Fprintln(
+		w,
+		"            | idle: ms/s    kB/s | per write: ms of processor  leader    log  syncs    disk  writes | largest node, MB |           balance",
+	)
+	fmt.Fprintln(
+		w,
+		"cells nodes | node leader leader |                all  leader  sent B  all B    all   all B  /entry |   state   memory | elections       s",
+	)
 	for _, s := range sizes {
-		fmt.Fprintf(w, "%5d %5d | %4.1f %6.1f %6.1f | %18.2f %7.2f %7.0f %6.0f %6.1f %7.0f %7.2f | %7.1f %8.0f | %9d %7.1f\n",
-			s.Cells, s.Nodes, s.IdleCPU, s.IdleLeaderCPU, s.IdleLeaderSent/1e3, s.WriteCPU, s.WriteLeaderCPU, s.WriteLeaderSent, s.WriteLogBytes,
-			s.WriteSyncs, s.WriteDiskBytes, s.WritesPerEntry, s.StateBytes/1e6, s.MemoryBytes/1e6, s.Elections, float64(s.BalanceUS)/1e6)
+		fmt.Fprintf(
+			w,
+			"%5d %5d | %4.1f %6.1f %6.1f | %18.2f %7.2f %7.0f %6.0f %6.1f %7.0f %7.2f | %7.1f %8.0f | %9d %7.1f\n",
+			s.Cells,
+			s.Nodes,
+			s.IdleCPU,
+			s.IdleLeaderCPU,
+			s.IdleLeaderSent/1e3,
+			s.WriteCPU,
+			s.WriteLeaderCPU,
+			s.WriteLeaderSent,
+			s.WriteLogBytes,
+			s.WriteSyncs,
+			s.WriteDiskBytes,
+			s.WritesPerEntry,
+			s.StateBytes/1e6,
+			s.MemoryBytes/1e6,
+			s.Elections,
+			float64(s.BalanceUS)/1e6,
+		)
 	}
 }

@@ -62,7 +62,14 @@ func benchHandoff(ctx context.Context, o *options) error {
 	o.print(out, func(w io.Writer) {
 		fmt.Fprintf(w, "%d callers without a break; pauses in ms\n", o.clients)
 		for i, q := range []admin.Quantiles{out.WithinUS, out.AcrossUS} {
-			fmt.Fprintf(w, "%-14s %4d moves   median %6.1f   p99 %6.1f\n", []string{"within a cell", "across cells"}[i], out.Moves[i], float64(q.P50)/1e3, float64(q.P99)/1e3)
+			fmt.Fprintf(
+				w,
+				"%-14s %4d moves   median %6.1f   p99 %6.1f\n",
+				[]string{"within a cell", "across cells"}[i],
+				out.Moves[i],
+				float64(q.P50)/1e3,
+				float64(q.P99)/1e3,
+			)
 		}
 	})
 	return nil

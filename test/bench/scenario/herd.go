@@ -319,17 +319,46 @@ func printHerd(w io.Writer, out herdJSON) {
 	if out.Leader {
 		role = "the leader"
 	}
-	fmt.Fprintf(w, "%d clients lost their node, %s, at once, standby %v, profile %s: served again after %s p50, %s p99, %s at most; %d were not\n",
-		out.Clients, role, out.Standby, out.Profile, demo.FormatMicros(out.ServedUS.P50), demo.FormatMicros(out.ServedUS.P99), demo.FormatMicros(out.ServedUS.Max), out.Unserved)
+	fmt.Fprintf(
+		w,
+		"%d clients lost their node, %s, at once, standby %v, profile %s: served again after %s p50, %s p99, %s at most; %d were not\n",
+		out.Clients,
+		role,
+		out.Standby,
+		out.Profile,
+		demo.FormatMicros(out.ServedUS.P50),
+		demo.FormatMicros(out.ServedUS.P99),
+		demo.FormatMicros(out.ServedUS.Max),
+		out.Unserved,
+	)
 	fmt.Fprintln(w, out.Timeline)
 	fmt.Fprintf(w, "their reconnects were spread over %s", demo.FormatMicros(out.SpreadUS))
 	if a := out.Arrivals; a != nil {
 		n := a.Full + a.Resumed + a.ZeroRTT
-		fmt.Fprintf(w, ": %d handshakes at the others (%.2f a client), %d full, %d resumed, %d with 0-RTT; %d more turned away, %d by the accept queue; %d waited for a processor at most, of %d that may",
-			n, float64(n)/float64(out.Clients), a.Full, a.Resumed, a.ZeroRTT, a.Refused, a.Overflown, a.WaitingMost, a.WaitingMax)
+		fmt.Fprintf(
+			w,
+			": %d handshakes at the others (%.2f a client), %d full, %d resumed, %d with 0-RTT; %d more turned away, %d by the accept queue; %d waited for a processor at most, of %d that may",
+			n,
+			float64(n)/float64(out.Clients),
+			a.Full,
+			a.Resumed,
+			a.ZeroRTT,
+			a.Refused,
+			a.Overflown,
+			a.WaitingMost,
+			a.WaitingMax,
+		)
 	}
-	fmt.Fprintf(w, "\n%d of their dials failed, %d of them turned away; processor time: clients %s (niceness %d), nodes %s; this process was late by %s at worst\n",
-		out.DialsFailed, out.DialsRefused, demo.FormatMicros(out.ClientCPUUS), out.ClientsNice, demo.FormatMicros(out.NodeCPUUS), demo.FormatMicros(out.StalledUS))
+	fmt.Fprintf(
+		w,
+		"\n%d of their dials failed, %d of them turned away; processor time: clients %s (niceness %d), nodes %s; this process was late by %s at worst\n",
+		out.DialsFailed,
+		out.DialsRefused,
+		demo.FormatMicros(out.ClientCPUUS),
+		out.ClientsNice,
+		demo.FormatMicros(out.NodeCPUUS),
+		demo.FormatMicros(out.StalledUS),
+	)
 	fmt.Fprintf(w, "%d calls: %d lost, %d counted twice, %d refused\n", out.Calls, out.Lost, out.Duplicated, out.Refused)
 }
 

@@ -57,25 +57,55 @@ func (o *options) addFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.self, "self", false, "start three nodes on this machine; failover and herd always do")
 	f.StringVar(&o.binary, "baton", "", "program that runs these nodes (default: this program)")
 	f.StringSliceVar(&o.remote.MgmtAddrs, "addr", []string{"127.0.0.1:7401"}, "management addresses HOST:PORT[,…] of any nodes")
-	f.StringSliceVar(&o.remote.UserAddrs, "user-addr", nil, "user addresses HOST:PORT[,…] of any nodes (default: from the cluster's status)")
+	f.StringSliceVar(
+		&o.remote.UserAddrs,
+		"user-addr",
+		nil,
+		"user addresses HOST:PORT[,…] of any nodes (default: from the cluster's status)",
+	)
 	f.StringVar(&o.remote.PKI, "pki", "pki", "directory with the cluster's certificates")
 	f.DurationVar(&o.remote.Timeout, "timeout", 10*time.Second, "timeout of an admin request")
 	f.StringVar(&o.remote.Identity, "identity", "", "pivot, drain: open the sessions as this user")
-	f.IntVar(&o.clients, "clients", 0, "pivot, herd, handoff: number of clients, each with a session (default: 1 for pivot, 32 for handoff, 10000 for herd)")
-	f.IntVar(&o.sessionCount, "sessions", 1000, "drain: number of sessions, all on one node; failover: on all nodes; grow: at rest, of 50 kB each (400)")
+	f.IntVar(
+		&o.clients,
+		"clients",
+		0,
+		"pivot, herd, handoff: number of clients, each with a session (default: 1 for pivot, 32 for handoff, 10000 for herd)",
+	)
+	f.IntVar(
+		&o.sessionCount,
+		"sessions",
+		1000,
+		"drain: number of sessions, all on one node; failover: on all nodes; grow: at rest, of 50 kB each (400)",
+	)
 	f.IntVar(&o.conns, "conns", 8, "pivot, drain, failover: number of connections that the sessions share")
 	f.IntVar(&o.valueBytes, "value-bytes", 64, "pivot, drain, grow: size of values")
 	f.DurationVar(&o.duration, "duration", 10*time.Second, "pivot: how long to measure; grow: the length of each measurement")
-	f.IntVar(&o.target, "target", 0, "calls per second of all clients together (default: unlimited for pivot, 500 for drain; for failover see --think); grow: in each cell (50)")
+	f.IntVar(
+		&o.target,
+		"target",
+		0,
+		"calls per second of all clients together (default: unlimited for pivot, 500 for drain; for failover see --think); grow: in each cell (50)",
+	)
 	f.Uint64Var(&o.seed, "seed", 0, "failover: seed of the choice of nodes (0: random)")
 	f.StringVar(&o.node, "node", "", "drain: the node to drain (default: a follower)")
 	f.DurationVar(&o.maxPause, "max-pause", 0, "drain: as in baton drain")
 	f.Uint32Var(&o.rate, "rate", 0, "drain: as in baton drain")
 	f.IntVar(&o.killLeader, "kill-leader", 0, "drain: kill -9 the leader this many times during the drain; needs --self")
 	f.IntVar(&o.kills, "kills", 20, "failover: number of nodes to kill -9, one at a time")
-	f.IntVar(&o.machines, "machines", 4, "failover: number of further nodes to kill together with their supervisors, as if their machines were lost")
+	f.IntVar(
+		&o.machines,
+		"machines",
+		4,
+		"failover: number of further nodes to kill together with their supervisors, as if their machines were lost",
+	)
 	f.BoolVar(&o.standby, "standby", true, "failover: clients keep a connection to their session's successor; herd: only if given")
-	f.DurationVar(&o.think, "think", 500*time.Millisecond, "failover: mean pause between two calls of a session; after a kill, the node's sessions call at once")
+	f.DurationVar(
+		&o.think,
+		"think",
+		500*time.Millisecond,
+		"failover: mean pause between two calls of a session; after a kill, the node's sessions call at once",
+	)
 	f.StringVar(&o.profile, "profile", "lan", "failover, herd, grow: the nodes' timing profile")
 	f.StringVar(&o.victimRole, "victim", "any", "herd: the node to kill: leader, follower or any")
 	f.IntVar(&o.nice, "nice", herdNice, "herd: niceness of the clients, which share the processors with the nodes")

@@ -212,7 +212,14 @@ func (out *pivotJSON) summarize(all []pivotSample) {
 func printPivots(w io.Writer, out pivotJSON) {
 	fmt.Fprintf(w, "%d pivots of %d sessions, %d at once, %d failed\n", out.Pivots, out.Clients, out.Clients, out.Failed)
 	line := func(name string, q admin.Quantiles) {
-		fmt.Fprintf(w, "  %-9s p50 %s, p99 %s, max %s\n", name, demo.FormatMicros(q.P50), demo.FormatMicros(q.P99), demo.FormatMicros(q.Max))
+		fmt.Fprintf(
+			w,
+			"  %-9s p50 %s, p99 %s, max %s\n",
+			name,
+			demo.FormatMicros(q.P50),
+			demo.FormatMicros(q.P99),
+			demo.FormatMicros(q.Max),
+		)
 	}
 	line("pause", out.PauseUS)
 	line("freeze", out.Parts.FreezeUS)

@@ -48,10 +48,13 @@ type flood struct {
 
 // The floods whose names begin with "users" log in first. All others have no credentials.
 var floods = map[string]flood{
-	"web-silence":          {userPort, sendAndWait(dialTCP, nil)},
-	"web-handshakes":       {userPort, sendAndWait(dialTCP, unfinishedHello)},
-	"web-headers":          {userPort, sendAndWait(dialHTTP, unfinishedHeader)},
-	"web-second-headers":   {userPort, sendAndWait(dialHTTP, slices.Concat([]byte("GET /none HTTP/1.1\r\nHost: n\r\n\r\n"), unfinishedHeader))},
+	"web-silence":    {userPort, sendAndWait(dialTCP, nil)},
+	"web-handshakes": {userPort, sendAndWait(dialTCP, unfinishedHello)},
+	"web-headers":    {userPort, sendAndWait(dialHTTP, unfinishedHeader)},
+	"web-second-headers": {
+		userPort,
+		sendAndWait(dialHTTP, slices.Concat([]byte("GET /none HTTP/1.1\r\nHost: n\r\n\r\n"), unfinishedHeader)),
+	},
 	"web-reconnects":       {userPort, connectOnly(dialHTTP)},
 	"web-channels":         {userPort, sendAndWait(dialChannels, fillChannels(1))},
 	"web-buffers":          {userPort, sendAndWait(dialChannels, fillChannels(4000))},
@@ -182,7 +185,10 @@ func sendUnfinishedRequests(ctx context.Context, s source) error {
 	}
 	var protocols http.Protocols
 	protocols.SetUnencryptedHTTP2(true) // the transport gets a connection that has its TLS already
-	transport := &http.Transport{Protocols: &protocols, DialContext: func(context.Context, string, string) (net.Conn, error) { return struct{ net.Conn }{c}, nil }}
+	transport := &http.Transport{
+		Protocols:   &protocols,
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return struct{ net.Conn }{c}, nil },
+	}
 	conn, err := transport.NewClientConn(ctx, "http", s.target)
 	if err != nil {
 		return err
@@ -214,7 +220,12 @@ var blockedResponses = func() []byte {
 	add(settings, 0, 0, []byte{0, initialWindowSize, 0, 0, 0, 0})
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
-	fields := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: "/"}, {Name: ":authority", Value: "n"}}
+	fields := []hpack.HeaderField{
+		{Name: ":method", Value: "GET"},
+		{Name: ":scheme", Value: "https"},
+		{Name: ":path", Value: "/"},
+		{Name: ":authority", Value: "n"},
+	}
 	fields = append(fields, slices.Repeat([]hpack.HeaderField{{Name: "cookie", Value: strings.Repeat("x", 1000)}}, 15)...)
 	for i := range uint32(128) {
 		block.Reset()
@@ -280,7 +291,10 @@ func fillQUICStreams(ctx context.Context, s source) error {
 }
 
 var operator = sync.OnceValues(func() (*admin.Client, error) {
-	return admin.Dial(context.Background(), admin.Config{Addrs: strings.Split(*attack, ",")[managementPort : managementPort+1], PKI: *certs})
+	return admin.Dial(
+		context.Background(),
+		admin.Config{Addrs: strings.Split(*attack, ",")[managementPort : managementPort+1], PKI: *certs},
+	)
 })
 
 // asUser lets the user of an address log in, do something, and then neither read nor write.
@@ -323,7 +337,10 @@ func leaveRepliesUnread(p page) error {
 	key := []byte("k")
 	requests := []*wire.Request{{Seq: 1, Attempt: 1, Method: kv.MethodPut, Payload: kv.EncodeFields(key, large[:100<<10])}}
 	for seq := range uint64(100) {
-		requests = append(requests, &wire.Request{Seq: seq + 2, Attempt: 1, ReadOnly: true, Method: kv.MethodGet, Payload: kv.EncodeFields(key)})
+		requests = append(
+			requests,
+			&wire.Request{Seq: seq + 2, Attempt: 1, ReadOnly: true, Method: kv.MethodGet, Payload: kv.EncodeFields(key)},
+		)
 	}
 	for _, r := range requests {
 		if err := p.send(&wire.ClientFrame{Kind: &wire.ClientFrame_Request{Request: r}}); err != nil {

@@ -68,13 +68,19 @@ func prepareHTTP(ctx context.Context) (sessions []httpSession, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: strings.Split(*attack, ","), PKI: *certs, Credentials: openTokens(operator, "")})
+	client, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: strings.Split(*attack, ","), PKI: *certs, Credentials: openTokens(operator, "")},
+	)
 	if err != nil {
 		return nil, err
 	}
 	defer client.Close()
 	name := rand.Text()
-	token, _, err := operator.CreateAPIToken(ctx, admin.APITokenRequest{Name: name, Prefix: name, Permission: "call", Limits: admin.TokenLimits{Rate: server.UserRateDefault}})
+	token, _, err := operator.CreateAPIToken(
+		ctx,
+		admin.APITokenRequest{Name: name, Prefix: name, Permission: "call", Limits: admin.TokenLimits{Rate: server.UserRateDefault}},
+	)
 	for i := 0; i < httpSessions && err == nil; i++ {
 		var s *baton.Session
 		if s, err = client.Open(ctx, baton.OpenOptions{ID: fmt.Sprint(name, i), Shared: true, TTL: time.Minute}); err != nil {

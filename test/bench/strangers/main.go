@@ -54,7 +54,12 @@ var (
 	limit    = flag.String("user-rate", "0", "the nodes' --user-rate")
 	mgmt     = flag.String("mgmt", "", "with --attack: the management addresses")
 
-	flooding   = harness.ListFlag("flood", append(floodNames(), eachFlood), nil, "measure a node's memory under these floods, each for --duration")
+	flooding = harness.ListFlag(
+		"flood",
+		append(floodNames(), eachFlood),
+		nil,
+		"measure a node's memory under these floods, each for --duration",
+	)
 	floodConns = flag.Int("connections", 3000, "with --flood: how many connections it keeps going")
 	floodNice  = flag.Int("nice", 19, "with --flood: its niceness; with 0 it competes with the nodes for the processors")
 	plain      = flag.Bool("plain", false, "with --flood: the web port has no certificate, and so no HTTP/2")
@@ -142,9 +147,30 @@ func (m *measurement) disturb(ctx context.Context, c *cluster) (harness.Figures,
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, "nice", "-n", "19", self, "--attack", strings.Join(c.UserAddrs(0), ","), "--pki", c.PKI, "--rate", fmt.Sprint(*rate),
-		"--addresses", fmt.Sprint(*sources), "--waiting", fmt.Sprint(*waiting), fmt.Sprintf("--resume=%v", *resume),
-		"--user", *user, "--http", *overHTTP, "--mgmt", strings.Join(c.MgmtAddrs(), ","))
+	cmd := exec.CommandContext(
+		ctx,
+		"nice",
+		"-n",
+		"19",
+		self,
+		"--attack",
+		strings.Join(c.UserAddrs(0), ","),
+		"--pki",
+		c.PKI,
+		"--rate",
+		fmt.Sprint(*rate),
+		"--addresses",
+		fmt.Sprint(*sources),
+		"--waiting",
+		fmt.Sprint(*waiting),
+		fmt.Sprintf("--resume=%v", *resume),
+		"--user",
+		*user,
+		"--http",
+		*overHTTP,
+		"--mgmt",
+		strings.Join(c.MgmtAddrs(), ","),
+	)
 	cmd.Stderr = os.Stderr
 	in, err := cmd.StdinPipe()
 	if err != nil {

@@ -83,8 +83,24 @@ func (c *cluster) flood(ctx context.Context, name string, ports []string, d time
 	}
 	during, stop := context.WithTimeout(ctx, d)
 	defer stop()
-	cmd := exec.CommandContext(during, "nice", "-n", fmt.Sprint(*floodNice), self, "--attack", strings.Join(ports, ","), "--flood", name, "--pki", c.PKI,
-		"--addresses", fmt.Sprint(*sources), "--connections", fmt.Sprint(*floodConns), fmt.Sprintf("--plain=%v", *plain))
+	cmd := exec.CommandContext(
+		during,
+		"nice",
+		"-n",
+		fmt.Sprint(*floodNice),
+		self,
+		"--attack",
+		strings.Join(ports, ","),
+		"--flood",
+		name,
+		"--pki",
+		c.PKI,
+		"--addresses",
+		fmt.Sprint(*sources),
+		"--connections",
+		fmt.Sprint(*floodConns),
+		fmt.Sprintf("--plain=%v", *plain),
+	)
 	cmd.Stderr = os.Stderr
 	cmd.Env = append(os.Environ(), "QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING=true")
 	if _, err := cmd.StdinPipe(); err != nil { // the flood ends with its input

@@ -38,7 +38,10 @@ func (s source) dialWeb(ctx context.Context, protocol string) (net.Conn, error) 
 	if err != nil || *plain {
 		return c, err
 	}
-	secure := tls.Client(c, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519}})
+	secure := tls.Client(
+		c,
+		&tls.Config{InsecureSkipVerify: true, NextProtos: []string{protocol}, CurvePreferences: []tls.CurveID{tls.X25519}},
+	)
 	return secure, secure.HandshakeContext(ctx)
 }
 
@@ -83,8 +86,13 @@ func newOpen() *wire.OpenReq {
 		return b
 	}
 	return &wire.OpenReq{
-		Version: wire.Version, Session: rand.Text(), Secret: random(wire.SecretBytes), Nonce: random(wire.IDBytes), Instance: random(wire.IDBytes),
-		TtlUs: uint64(10 * time.Second / time.Microsecond), Nearby: true,
+		Version:  wire.Version,
+		Session:  rand.Text(),
+		Secret:   random(wire.SecretBytes),
+		Nonce:    random(wire.IDBytes),
+		Instance: random(wire.IDBytes),
+		TtlUs:    uint64(10 * time.Second / time.Microsecond),
+		Nearby:   true,
 	}
 }
 

@@ -16,8 +16,11 @@ import { createIssuer } from './issuer.mjs'
 
 const { values: options } = parseArgs({
   options: {
-    pages: { type: 'string', default: '5000' }, proxy: { type: 'boolean' },
-    'proxy-for': { type: 'string' }, 'app-for': { type: 'string' }, 'pages-for': { type: 'string' },
+    pages: { type: 'string', default: '5000' },
+    proxy: { type: 'boolean' },
+    'proxy-for': { type: 'string' },
+    'app-for': { type: 'string' },
+    'pages-for': { type: 'string' },
   },
 })
 const limitMiB = 512
@@ -33,21 +36,29 @@ else await measure(Number(options.pages))
 /** Passes connections on to a port, each for another address. It is a process of its own, because of its file descriptors. */
 function beProxy(port) {
   let count = 0
-  const server = net.createServer(page => page.once('data', request => {
-    const address = `10.${count >> 16 & 255}.${count >> 8 & 255}.${count++ & 255}`
-    const node = net.connect(port, '127.0.0.1')
-    node.write(request.toString('latin1').replace('\r\n', `\r\nX-Forwarded-For: ${address}\r\n`), 'latin1')
-    page.pipe(node).pipe(page)
-    node.on('error', () => page.destroy())
-    page.on('close', () => node.destroy())
-  }).on('error', () => {}))
+  const server = net.createServer(page =>
+    page
+      .once('data', request => {
+        const address = `10.${(count >> 16) & 255}.${(count >> 8) & 255}.${count++ & 255}`
+        const node = net.connect(port, '127.0.0.1')
+        node.write(request.toString('latin1').replace('\r\n', `\r\nX-Forwarded-For: ${address}\r\n`), 'latin1')
+        page.pipe(node).pipe(page)
+        node.on('error', () => page.destroy())
+        page.on('close', () => node.destroy())
+      })
+      .on('error', () => {}),
+  )
   server.listen(0, '127.0.0.1', 8192, () => process.send(server.address().port))
   process.on('disconnect', () => process.exit())
 }
 
 /** Serves the pages' sessions. */
 async function beApp(url) {
-  const room = defineSession({ authorizeOpen: () => true, authorize: () => 'call', calls: { ring: tx => tx.push('rung') } })
+  const room = defineSession({
+    authorizeOpen: () => true,
+    authorize: () => 'call',
+    calls: { ring: tx => tx.push('rung') },
+  })
   await serve({ room }, { nodes: [url], log: { info() {}, error() {} } })
   process.send('ready')
   process.on('disconnect', () => process.exit())
@@ -97,14 +108,19 @@ async function measure(count) {
   const args = [...issuer.flags, '--profile', 'lan', '--memory-limit', `${limitMiB}MiB`]
   const cluster = await Cluster.start(1, { args: options.proxy ? [...args, '--trusted-proxies', '127.0.0.1'] : args })
   const [node] = cluster.nodes
-  await startChild('--app-for', cluster.urls()[0], { ...process.env, BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q') })
+  await startChild('--app-for', cluster.urls()[0], {
+    ...process.env,
+    BATON_APP_TOKEN: await cluster.baton('token', 'create', 'app', '--role', 'app', '-q'),
+  })
   const port = options.proxy ? (await startChild('--proxy-for', node.port)).message : node.port
   const users = Array.from({ length: count }, (_, i) => ({ name: `user${i}`, token: issuer.tokenOf(`user${i}`) }))
-  const browsers = await Promise.all(Array.from({ length: Math.ceil(count / pagesPerProcess) }, async () => {
-    const { child } = await startChild('--pages-for', `http://127.0.0.1:${port}`)
-    await ask(child, users.splice(0, pagesPerProcess))
-    return child
-  }))
+  const browsers = await Promise.all(
+    Array.from({ length: Math.ceil(count / pagesPerProcess) }, async () => {
+      const { child } = await startChild('--pages-for', `http://127.0.0.1:${port}`)
+      await ask(child, users.splice(0, pagesPerProcess))
+      return child
+    }),
+  )
 
   // The pages are paused until the node serves again, so that all return in the same moment.
   console.log(`${count} pages are connected; the node restarts`)
@@ -119,9 +135,18 @@ async function measure(count) {
   const seconds = (performance.now() - began) / 1000
 
   const peakMiB = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${node.proc.pid}/status`, 'utf8'))[1] >> 10
-  console.log(`${count - failures.length} of ${count} pages had a call and a push within ${seconds.toFixed(1)} s; the node's peak was ${peakMiB} MiB`)
-  const metrics = await fetch(`http://127.0.0.1:${node.http}/metrics`).then(response => response.text(), () => '')
-  console.log(metrics.match(/^(baton_client_memory_bytes|baton_clients_shed_total|process_resident_memory_bytes).*/gm)?.join('\n') ?? 'no metrics')
+  console.log(
+    `${count - failures.length} of ${count} pages had a call and a push within ${seconds.toFixed(1)} s; the node's peak was ${peakMiB} MiB`,
+  )
+  const metrics = await fetch(`http://127.0.0.1:${node.http}/metrics`).then(
+    response => response.text(),
+    () => '',
+  )
+  console.log(
+    metrics
+      .match(/^(baton_client_memory_bytes|baton_clients_shed_total|process_resident_memory_bytes).*/gm)
+      ?.join('\n') ?? 'no metrics',
+  )
   if (failures.length > 0) console.log(`the first failure: ${failures[0]}`)
   const hasFailed = failures.length > 0 || peakMiB >= limitMiB
   await cluster.stop(hasFailed)

@@ -11,7 +11,11 @@ import { Cluster } from '../../web/cluster.mjs'
 import { createIssuer } from './issuer.mjs'
 
 const { values: options } = parseArgs({
-  options: { 'slow-ms': { type: 'string', default: '30' }, seconds: { type: 'string', default: '10' }, 'app-for': { type: 'string' } },
+  options: {
+    'slow-ms': { type: 'string', default: '30' },
+    seconds: { type: 'string', default: '10' },
+    'app-for': { type: 'string' },
+  },
 })
 const sessionCount = 100
 const turnCount = 3
@@ -24,7 +28,13 @@ async function beApp(url) {
     await null // the time must count also after an await
     for (const end = performance.now() + ms; performance.now() < end;) continue
   }
-  const room = defineSession({ state: { n: 0 }, authorizeOpen: () => true, authorize: () => 'call', calls: { add: tx => ++tx.state.n }, queries: { slow } })
+  const room = defineSession({
+    state: { n: 0 },
+    authorizeOpen: () => true,
+    authorize: () => 'call',
+    calls: { add: tx => ++tx.state.n },
+    queries: { slow },
+  })
   await serve({ room }, { nodes: [url], log: { info() {}, error() {} } })
   process.send('ready')
   process.on('disconnect', () => process.exit())

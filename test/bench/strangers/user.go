@@ -58,7 +58,10 @@ func beUser(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: strings.Split(*attack, ","), PKI: *certs, Credentials: openTokens(operator, "mallory")})
+	client, err := baton.Dial(
+		ctx,
+		baton.ClientConfig{Addrs: strings.Split(*attack, ","), PKI: *certs, Credentials: openTokens(operator, "mallory")},
+	)
 	if err != nil {
 		return err
 	}

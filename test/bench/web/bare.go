@@ -78,7 +78,10 @@ func (r *bareRoom) enter(ctx context.Context, c *quic.Conn) error {
 			defer r.mu.Unlock()
 			r.streams = append(r.streams, s)
 		}
-		if _, err := s.Write(frame(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}})); err != nil || f.GetAttach() != nil {
+		if _, err := s.Write(
+			frame(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}}),
+		); err != nil ||
+			f.GetAttach() != nil {
 			return err
 		}
 	}

@@ -186,7 +186,12 @@ func dialQUIC(ctx context.Context, addr string, i int) (link, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := t.Dial(ctx, to, conf, &quic.Config{MaxIdleTimeout: 4 * rpcnet.IdleTimeoutDefault, KeepAlivePeriod: 2 * rpcnet.IdleTimeoutDefault})
+	c, err := t.Dial(
+		ctx,
+		to,
+		conf,
+		&quic.Config{MaxIdleTimeout: 4 * rpcnet.IdleTimeoutDefault, KeepAlivePeriod: 2 * rpcnet.IdleTimeoutDefault},
+	)
 	if err != nil {
 		return nil, err
 	}

@@ -11,13 +11,21 @@ for (const [peer, protocol, name] of [
   [new CentrifugeServer(), 'centrifuge', 'centrifuge'],
   [new Baton(), 'baton', 'Baton, WebSocket'],
   [new Baton(), 'baton-quic', 'Baton, QUIC'],
-  [new BareQUIC(), 'baton-quic', 'quic-go alone']
+  [new BareQUIC(), 'baton-quic', 'quic-go alone'],
 ]) {
   await peer.start(1)
   try {
-    const { stdout } = await promisify(execFile)(helper, ['listen', protocol, '127.0.0.1:' + peer.port, peer.proc.pid, listeners])
+    const { stdout } = await promisify(execFile)(helper, [
+      'listen',
+      protocol,
+      '127.0.0.1:' + peer.port,
+      peer.proc.pid,
+      listeners,
+    ])
     const [memory, last, cpu] = stdout.split(' ').map(Number)
     console.log(`| ${name} | ${memory.toFixed(0)} | ${last.toFixed(0)} | ${cpu} |`)
-  } finally { await peer.stop() }
+  } finally {
+    await peer.stop()
+  }
 }
 process.exit()

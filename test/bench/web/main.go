@@ -23,7 +23,10 @@ import (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	err := fmt.Errorf("usage: %s serve|bare ADDR | load baton|socketio|centrifuge ADDR PID | listen baton|baton-quic|centrifuge ADDR PID N", os.Args[0])
+	err := fmt.Errorf(
+		"usage: %s serve|bare ADDR | load baton|socketio|centrifuge ADDR PID | listen baton|baton-quic|centrifuge ADDR PID N",
+		os.Args[0],
+	)
 	switch args := os.Args[1:]; {
 	case len(args) == 2 && args[0] == "serve":
 		err = serve(args[1])

@@ -39,7 +39,16 @@ var peers = map[string]peer{
 	"baton":      {"/baton", []string{"baton.1"}, websocket.MessageBinary, greetBaton, askBaton, takeBaton, joinBaton, sayBaton},
 	"baton-quic": {"", nil, 0, greetBaton, askBaton, takeBaton, joinBaton, sayBaton},
 	"socketio":   {"/socket.io/?EIO=4&transport=websocket", nil, websocket.MessageText, greetSocketIO, askSocketIO, takeSocketIO, nil, nil},
-	"centrifuge": {"/connection/websocket", nil, websocket.MessageText, greetCentrifuge, askCentrifuge, takeCentrifuge, joinCentrifuge, sayCentrifuge},
+	"centrifuge": {
+		"/connection/websocket",
+		nil,
+		websocket.MessageText,
+		greetCentrifuge,
+		askCentrifuge,
+		takeCentrifuge,
+		joinCentrifuge,
+		sayCentrifuge,
+	},
 }
 
 // say sends a message and returns the next one from the server.
@@ -145,7 +154,11 @@ func greetCentrifuge(ctx context.Context, c link, _ room) error {
 
 // joinCentrifuge waits for no answer, because a sign of life may be wanted before it.
 func joinCentrifuge(ctx context.Context, c link, r room) error {
-	return c.Write(ctx, websocket.MessageText, fmt.Appendf(nil, `{"id":1,"connect":{}}`+"\n"+`{"id":2,"subscribe":{"channel":"%s"}}`, r.name))
+	return c.Write(
+		ctx,
+		websocket.MessageText,
+		fmt.Appendf(nil, `{"id":1,"connect":{}}`+"\n"+`{"id":2,"subscribe":{"channel":"%s"}}`, r.name),
+	)
 }
 
 func sayCentrifuge(n uint64, r room) []byte {

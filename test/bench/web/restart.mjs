@@ -9,7 +9,11 @@ const rounds = 5
 async function measure(peer) {
   await peer.start()
   const got = new Map()
-  let last = performance.now(), silence = 0, sent = 0, newest = 0, halt = false
+  let last = performance.now(),
+    silence = 0,
+    sent = 0,
+    newest = 0,
+    halt = false
   const client = await peer.join(n => {
     silence = Math.max(silence, performance.now() - last)
     last = performance.now()
@@ -32,14 +36,16 @@ async function measure(peer) {
     }
     return silences.sort((a, b) => a - b)[rounds >> 1]
   }
-  const deploy = await during(() => peer.deploy()), crash = await during(() => peer.crash())
+  const deploy = await during(() => peer.deploy()),
+    crash = await during(() => peer.crash())
   halt = true
   await talking
   for (let i = 0; i < 100 && !got.has(sent); i++) await sleep(20)
   const counted = await client.count()
   await client.leave()
   await peer.stop()
-  let lost = 0, doubled = 0
+  let lost = 0,
+    doubled = 0
   for (let n = 1; n <= sent; n++) {
     if (!got.has(n)) lost++
     doubled += (got.get(n) ?? 1) - 1
@@ -48,6 +54,9 @@ async function measure(peer) {
   return [peer.name, s(deploy), s(crash), `${lost} of ${sent}`, doubled, `${counted} of ${sent}`]
 }
 
-console.log('| | silence during a deploy | after a crash | messages lost | doubled | counted by the server in the end |\n|-|-|-|-|-|-|')
-for (const peer of [new Baton(), new SocketIO(), new CentrifugeServer()]) console.log(`| ${(await measure(peer)).join(' | ')} |`)
+console.log(
+  '| | silence during a deploy | after a crash | messages lost | doubled | counted by the server in the end |\n|-|-|-|-|-|-|',
+)
+for (const peer of [new Baton(), new SocketIO(), new CentrifugeServer()])
+  console.log(`| ${(await measure(peer)).join(' | ')} |`)
 process.exit()

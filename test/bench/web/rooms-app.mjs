@@ -6,22 +6,27 @@ function step(players) {
   return players
 }
 
-const steer = (players, id, [dx, dy]) => { players[id] = { x: 0, y: 0, ...players[id], dx, dy } }
+const steer = (players, id, [dx, dy]) => {
+  players[id] = { x: 0, y: 0, ...players[id], dx, dy }
+}
 
-await serve({
-  board: defineSession({ signals: { cursor: relay() } }),
-  ticks: defineSession({
-    signals: { steer: shape(), frame: shape() },
-    memory: () => ({}),
-    onSignal: { steer: (live, keys, from) => steer(live.memory, from.id, keys) },
-    tick: { hz: 20, run: live => live.sendSignal('frame', step(live.memory)) },
-  }),
-  alarms: defineSession({
-    state: { players: {} },
-    calls: {
-      start: tx => tx.setAlarm('tick', { afterMs: 50, everyMs: 50 }),
-      steer: (tx, { player, keys }) => steer(tx.state.players, player, keys),
-    },
-    alarms: { tick: tx => tx.push('frame', step(tx.state.players)) },
-  }),
-}, { log: { info() {}, error: console.error } })
+await serve(
+  {
+    board: defineSession({ signals: { cursor: relay() } }),
+    ticks: defineSession({
+      signals: { steer: shape(), frame: shape() },
+      memory: () => ({}),
+      onSignal: { steer: (live, keys, from) => steer(live.memory, from.id, keys) },
+      tick: { hz: 20, run: live => live.sendSignal('frame', step(live.memory)) },
+    }),
+    alarms: defineSession({
+      state: { players: {} },
+      calls: {
+        start: tx => tx.setAlarm('tick', { afterMs: 50, everyMs: 50 }),
+        steer: (tx, { player, keys }) => steer(tx.state.players, player, keys),
+      },
+      alarms: { tick: tx => tx.push('frame', step(tx.state.players)) },
+    }),
+  },
+  { log: { info() {}, error: console.error } },
+)

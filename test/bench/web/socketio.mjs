@@ -6,7 +6,10 @@ import { Server } from 'socket.io'
 
 const relays = process.argv[3] === 'rooms'
 let said = 0
-const io = new Server(Number(process.argv[2]), { ...!relays && { connectionStateRecovery: {} }, transports: ['websocket'] })
+const io = new Server(Number(process.argv[2]), {
+  ...(!relays && { connectionStateRecovery: {} }),
+  transports: ['websocket'],
+})
 io.on('connection', socket => {
   if (relays) {
     const { room } = socket.handshake.query

@@ -129,8 +129,15 @@ func (k *catalog) delayable(cmd *command) *command {
 // positionFields names the fields that hold log positions, or values that derive from them. The pages of a parcel are
 // among them: in these scopes they follow from its header.
 var positionFields = map[protoreflect.Name]bool{
-	"position": true, "change": true, "migration": true, "index": true, "attached": true, "set": true, "idle_batch": true, "unix_offset_us": true,
-	"pages": true,
+	"position":       true,
+	"change":         true,
+	"migration":      true,
+	"index":          true,
+	"attached":       true,
+	"set":            true,
+	"idle_batch":     true,
+	"unix_offset_us": true,
+	"pages":          true,
 }
 
 // appendKey appends the encoding of a list of messages, without their positions.

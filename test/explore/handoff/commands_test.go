@@ -73,13 +73,36 @@ const (
 )
 
 var kindNames = [...]string{
-	assign: "Assign", copyRoster: "CopyRoster", settleMessages: "SettleMessages", deliverMessages: "DeliverMessages",
-	dispatchMessages: "DispatchMessages", handleMessage: "a message's handler", importByLeader: "the leader's import", offerSlots: "OfferSlots",
-	expectSlots: "ExpectSlots", cedeSlots: "CedeSlots", importRecords: "the import of closed records", ownSlots: "OwnSlots", forgetSlots: "ForgetSlots",
-	moveIdle: "MoveIdle", pivot: "CommitPivot", beginMigration: "BeginMigration", abortMigration: "AbortMigration", importByTarget: "the target's import",
-	pivotWithoutFreeze: "CommitPivot without a freeze", restartWorker: "a restart of the worker", attach: "Attach", request: "the client's request",
-	call: "the foreign node's call", learnOfCaller: "the caller's record", closeSession: "Close", open: "Open", sendMessage: "a Write with a message",
-	runAlarm: "the alarm's handler", expire: "Expire", tick: "a tick",
+	assign:             "Assign",
+	copyRoster:         "CopyRoster",
+	settleMessages:     "SettleMessages",
+	deliverMessages:    "DeliverMessages",
+	dispatchMessages:   "DispatchMessages",
+	handleMessage:      "a message's handler",
+	importByLeader:     "the leader's import",
+	offerSlots:         "OfferSlots",
+	expectSlots:        "ExpectSlots",
+	cedeSlots:          "CedeSlots",
+	importRecords:      "the import of closed records",
+	ownSlots:           "OwnSlots",
+	forgetSlots:        "ForgetSlots",
+	moveIdle:           "MoveIdle",
+	pivot:              "CommitPivot",
+	beginMigration:     "BeginMigration",
+	abortMigration:     "AbortMigration",
+	importByTarget:     "the target's import",
+	pivotWithoutFreeze: "CommitPivot without a freeze",
+	restartWorker:      "a restart of the worker",
+	attach:             "Attach",
+	request:            "the client's request",
+	call:               "the foreign node's call",
+	learnOfCaller:      "the caller's record",
+	closeSession:       "Close",
+	open:               "Open",
+	sendMessage:        "a Write with a message",
+	runAlarm:           "the alarm's handler",
+	expire:             "Expire",
+	tick:               "a tick",
 }
 
 // command is a command for the log of one cell.
@@ -123,8 +146,18 @@ func (k *catalog) factsOf(s *store.Store) facts {
 	own, loc := cells.Own(), s.Location(moving)
 	p := &proposer{catalog: k, s: s, self: uint8(cells.ID()), other: 1 - uint8(cells.ID()), worker: ownerOf(s.Workers()[0])}
 	p.facts = facts{
-		row: s.Row(moving), ownerValid: loc.GetValid(), timeUS: s.TimeUS(), deniesIt: !loc.GetFound() && loc.GetGone() != wire.Code_OTHER_CELL,
-		hasParcel: cells.HasExported(moving), hasReceiver: s.Row(k.scope.receiver) != nil, ownedAt: -1, inHandoff: own.GetOutgoing() != nil || own.GetIncoming() != nil,
+		row: s.Row(
+			moving,
+		),
+		ownerValid: loc.GetValid(),
+		timeUS:     s.TimeUS(),
+		deniesIt:   !loc.GetFound() && loc.GetGone() != wire.Code_OTHER_CELL,
+		hasParcel: cells.HasExported(
+			moving,
+		),
+		hasReceiver: s.Row(k.scope.receiver) != nil,
+		ownedAt:     -1,
+		inHandoff:   own.GetOutgoing() != nil || own.GetIncoming() != nil,
 	}
 	for _, run := range own.GetSlots() {
 		if run.GetFirst() <= slot.First && slot.First < run.GetFirst()+run.GetCount() {
@@ -162,7 +195,13 @@ func (p *proposer) proposeHandoff(own *wire.CellRecord) {
 	h := own.GetOutgoing()
 	if h == nil {
 		if next := uint8(own.GetGeneration() + 1); p.isHome && next <= p.scope.handoffs {
-			h = &wire.Handoff{Generation: uint64(next), Source: uint32(p.self), Target: uint32(p.other), First: wire.SlotOf(moving), Count: 1}
+			h = &wire.Handoff{
+				Generation: uint64(next),
+				Source:     uint32(p.self),
+				Target:     uint32(p.other),
+				First:      wire.SlotOf(moving),
+				Count:      1,
+			}
 			p.send(expectSlots, p.other, next, &wire.ExpectSlots{Handoff: h, FeatureLevel: wire.FeatureLevel})
 			p.send(offerSlots, p.self, next, &wire.OfferSlots{Handoff: h})
 		}
@@ -209,11 +248,22 @@ func (p *proposer) proposeExport() {
 	case !p.ownerValid:
 	case len(r.Attachments) > 0:
 		p.local(beginMigration, 0, &wire.BeginMigration{
-			Nonce: fmt.Append(nil, p.s.Index()), Session: moving, SourceEpoch: r.Epoch, Source: r.Owner, Target: target, DeadlineUs: neverUS,
+			Nonce: fmt.Append(
+				nil,
+				p.s.Index(),
+			),
+			Session:     moving,
+			SourceEpoch: r.Epoch,
+			Source:      r.Owner,
+			Target:      target,
+			DeadlineUs:  neverUS,
 		})
 	default:
 		p.local(moveIdle, 0, &wire.MoveIdle{
-			Source: r.Owner, Number: p.s.Index(), Moves: []*wire.PlannedMove{{Session: moving, Epoch: r.Epoch}}, Targets: []*wire.Owner{target},
+			Source:  r.Owner,
+			Number:  p.s.Index(),
+			Moves:   []*wire.PlannedMove{{Session: moving, Epoch: r.Epoch}},
+			Targets: []*wire.Owner{target},
 		})
 	}
 }
@@ -238,12 +288,27 @@ func (p *proposer) proposeForSession() {
 		p.local(closeSession, 0, &wire.CloseSession{Session: moving, Epoch: r.Epoch, Owner: r.Owner})
 	}
 	if sc.client && len(r.Attachments) == 0 {
-		p.local(attach, 0, &wire.Attach{Session: moving, Epoch: r.Epoch, Owner: r.Owner, Client: client, Number: r.AttachHigh + 1, Fresh: true})
+		p.local(
+			attach,
+			0,
+			&wire.Attach{Session: moving, Epoch: r.Epoch, Owner: r.Owner, Client: client, Number: r.AttachHigh + 1, Fresh: true},
+		)
 	} else if sc.request {
-		p.local(request, 0, writeTo(r, &wire.Write{Origin: &wire.Write_Client{Client: &wire.ClientOrigin{Instance: client, Seq: 1}}, Reply: &wire.Reply{Seq: 1}}))
+		p.local(
+			request,
+			0,
+			writeTo(
+				r,
+				&wire.Write{Origin: &wire.Write_Client{Client: &wire.ClientOrigin{Instance: client, Seq: 1}}, Reply: &wire.Reply{Seq: 1}},
+			),
+		)
 	}
 	if sc.call {
-		p.local(call, 0, writeTo(r, &wire.Write{Origin: &wire.Write_Node{Node: &wire.NodeOrigin{Caller: caller, Seq: 1}}, Reply: &wire.Reply{Seq: 1}}))
+		p.local(
+			call,
+			0,
+			writeTo(r, &wire.Write{Origin: &wire.Write_Node{Node: &wire.NodeOrigin{Caller: caller, Seq: 1}}, Reply: &wire.Reply{Seq: 1}}),
+		)
 	}
 	for _, a := range r.Timers {
 		p.local(runAlarm, 0, writeTo(r, &wire.Write{Origin: &wire.Write_Timer{Timer: &wire.TimerOrigin{Id: a.Id, Set: a.Set}}}))
@@ -254,11 +319,19 @@ func (p *proposer) proposeForMessages() {
 	cells, sc := p.s.Cells(), p.scope
 	if r := p.s.Row(sc.sender); r != nil {
 		for n := range sc.messages {
-			p.local(sendMessage, n+1, writeTo(r, &wire.Write{Sends: []*wire.Message{{To: sc.receiver, Method: "m", Payload: []byte{n + 1}}}}))
+			p.local(
+				sendMessage,
+				n+1,
+				writeTo(r, &wire.Write{Sends: []*wire.Message{{To: sc.receiver, Method: "m", Payload: []byte{n + 1}}}}),
+			)
 		}
 	}
 	for _, m := range p.s.Inbox(sc.receiver, 0, 1) {
-		p.local(handleMessage, m.Payload[0], writeTo(p.s.Row(sc.receiver), &wire.Write{Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: m.Id}}}))
+		p.local(
+			handleMessage,
+			m.Payload[0],
+			writeTo(p.s.Row(sc.receiver), &wire.Write{Origin: &wire.Write_Delivery{Delivery: &wire.Delivery{Id: m.Id}}}),
+		)
 	}
 	waits := false
 	cells.OutgoingInboxes("", func(uint32) bool { return false }, func(string) bool { waits = true; return false })
@@ -267,10 +340,20 @@ func (p *proposer) proposeForMessages() {
 		if batch := cells.PendingBatch(uint32(to)); batch != nil {
 			p.send(deliverMessages, to, uint8(batch.Number), batch)
 		} else if waits && (sc.sender != moving || p.row.GetMigration() == 0) { // else the batch would be empty
-			p.send(dispatchMessages, p.self, to, &wire.DispatchMessages{Cell: uint32(to), Number: link.GetSent() + 1, Inboxes: []string{sc.receiver}})
+			p.send(
+				dispatchMessages,
+				p.self,
+				to,
+				&wire.DispatchMessages{Cell: uint32(to), Number: link.GetSent() + 1, Inboxes: []string{sc.receiver}},
+			)
 		}
 		if link.GetReceived() > 0 {
-			p.send(settleMessages, to, uint8(link.Received), &wire.SettleMessages{Cell: uint32(p.self), Number: link.Received, Receipts: link.Receipts})
+			p.send(
+				settleMessages,
+				to,
+				uint8(link.Received),
+				&wire.SettleMessages{Cell: uint32(p.self), Number: link.Received, Receipts: link.Receipts},
+			)
 		}
 	}
 }
@@ -286,13 +369,24 @@ func (p *proposer) proposeFaults() {
 	for i, state := range []wire.WorkerState{wire.WorkerState_WORKER_STATE_ACTIVE, wire.WorkerState_WORKER_STATE_FENCED} {
 		workers := []*wire.WorkerRow{{Id: caller.Worker, Incarnation: caller.Incarnation, State: state}}
 		if p.scope.call {
-			p.local(learnOfCaller, uint8(i+1), &wire.CopyRoster{Records: []*wire.CellRecord{{Id: 2, Version: uint64(i + 1), Workers: workers}}})
+			p.local(
+				learnOfCaller,
+				uint8(i+1),
+				&wire.CopyRoster{Records: []*wire.CellRecord{{Id: 2, Version: uint64(i + 1), Workers: workers}}},
+			)
 		}
 	}
 }
 
 func (sc *scope) openOf(session string, nonce uint8, owner *wire.Owner) *wire.OpenSession {
-	o := &wire.OpenSession{Session: session, Nonce: []byte{nonce}, SecretHash: []byte("hash"), TtlUs: neverUS, Owner: owner, DeadlineUs: neverUS}
+	o := &wire.OpenSession{
+		Session:    session,
+		Nonce:      []byte{nonce},
+		SecretHash: []byte("hash"),
+		TtlUs:      neverUS,
+		Owner:      owner,
+		DeadlineUs: neverUS,
+	}
 	if nonce == tokenNonce {
 		o.DeadlineUs = firstStartUS + tokenUS
 	}
@@ -305,7 +399,10 @@ func (sc *scope) openOf(session string, nonce uint8, owner *wire.Owner) *wire.Op
 // registrationOf returns the registration of a worker's next incarnation, which proves that old has ended.
 func registrationOf(old *wire.Owner) *wire.RegisterWorker {
 	return &wire.RegisterWorker{
-		Id: old.Worker, Nonce: fmt.Append(nil, old.Incarnation), Predecessor: old.Incarnation, Place: &wire.Place{Boot: "boot", Inode: 1, Local: true},
+		Id:          old.Worker,
+		Nonce:       fmt.Append(nil, old.Incarnation),
+		Predecessor: old.Incarnation,
+		Place:       &wire.Place{Boot: "boot", Inode: 1, Local: true},
 	}
 }
 

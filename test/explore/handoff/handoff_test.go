@@ -71,7 +71,15 @@ func TestHandoff(t *testing.T) {
 		t.Run(strings.ReplaceAll(sc.name, ",", ""), func(t *testing.T) {
 			began, w := time.Now(), newWorld(sc)
 			rep := search.Run[state](w, search.Limits{})
-			t.Logf("%-42s %8d states %9d steps %3d deep, %6d states of stores, %4.1f s", sc.name, rep.States, rep.Edges, rep.Depth, len(w.cells), time.Since(began).Seconds())
+			t.Logf(
+				"%-42s %8d states %9d steps %3d deep, %6d states of stores, %4.1f s",
+				sc.name,
+				rep.States,
+				rep.Edges,
+				rep.Depth,
+				len(w.cells),
+				time.Since(began).Seconds(),
+			)
 			if err := rep.Err(); err != nil {
 				t.Fatal(err)
 			}

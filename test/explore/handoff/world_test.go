@@ -50,7 +50,11 @@ func (w world) Init() state {
 	added := do(first, &wire.AddCell{Name: "second", LogId: []byte("2")})
 	do(first, &wire.AddCell{Name: "third", LogId: []byte("3")})
 	applyEntry(other, secondStartUS, commandOf(&wire.InitCluster{
-		ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel, Cell: &wire.NewCell{Id: added.Cell, Name: "second", LogId: []byte("2"), Epochs: added.Epoch},
+		ClusterId: []byte(
+			"c",
+		),
+		FeatureLevel: wire.FeatureLevel,
+		Cell:         &wire.NewCell{Id: added.Cell, Name: "second", LogId: []byte("2"), Epochs: added.Epoch},
 	}))
 	owner := &wire.Owner{Worker: "a"}
 	owner.Incarnation = do(first, registrationOf(owner)).Epoch
@@ -214,6 +218,11 @@ func (w world) Settled(s *state) bool {
 }
 
 func (w world) Describe(_ *state, step *search.Step[state]) string {
-	how := [...]string{atOnce: "is applied", isDelayed: "is sent, and delayed", arrivesLate: "arrives late", inBothCells: "is applied in both cells"}
+	how := [...]string{
+		atOnce:      "is applied",
+		isDelayed:   "is sent, and delayed",
+		arrivesLate: "arrives late",
+		inBothCells: "is applied in both cells",
+	}
 	return fmt.Sprintf("cell %d: %s (%d) %s", step.Args[0], kindNames[step.Kind], step.Args[1], how[step.Args[2]])
 }

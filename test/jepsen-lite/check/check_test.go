@@ -232,7 +232,11 @@ func TestAppends(t *testing.T) {
 }
 
 func TestPushes(t *testing.T) {
-	ops := []history.Op{op(history.Push, "a", "", 0, 1, history.OK), op(history.Push, "b", "", 2, 3, history.OK), op(history.Push, "c", "", 2, 3, history.Unknown)}
+	ops := []history.Op{
+		op(history.Push, "a", "", 0, 1, history.OK),
+		op(history.Push, "b", "", 2, 3, history.OK),
+		op(history.Push, "c", "", 2, 3, history.Unknown),
+	}
 	got := func(s string) (out []history.Received) {
 		for i, p := range strings.Split(s, ",") {
 			out = append(out, history.Received{Session: "s", Seq: uint64(i + 1), Payload: p})

@@ -11,7 +11,16 @@ import (
 // stands for an unknown outcome.
 func inTurn(steps ...[3]string) (ops []history.Op) {
 	for i, s := range steps {
-		op := history.Op{Session: "s", Key: history.ItemsKey, Kind: history.Kind(s[0]), Arg: s[1], Ret: s[2], Call: int64(2 * i), Return: int64(2*i + 1), Outcome: history.OK}
+		op := history.Op{
+			Session: "s",
+			Key:     history.ItemsKey,
+			Kind:    history.Kind(s[0]),
+			Arg:     s[1],
+			Ret:     s[2],
+			Call:    int64(2 * i),
+			Return:  int64(2*i + 1),
+			Outcome: history.OK,
+		}
 		if op.Ret == "?" {
 			op.Ret, op.Outcome = "", history.Unknown
 		}
@@ -29,8 +38,20 @@ func TestItemsAreLinearizable(t *testing.T) {
 		"1 2 2=y | a=v b=w": false,
 		"2 3 3=y 2=y | b=w": false,
 	} {
-		ops := inTurn([3]string{"append", "x", "1"}, [3]string{"append", "y", "2"}, [3]string{"append", "z", "?"}, [3]string{"trim", "1"},
-			[3]string{"set-item", "a=v"}, [3]string{"clear-map"}, [3]string{"delete-item", "a", "false"}, [3]string{"set-item", "b=w"}, [3]string{"look", "", look})
+		ops := inTurn(
+			[3]string{"append", "x", "1"},
+			[3]string{"append", "y", "2"},
+			[3]string{"append", "z", "?"},
+			[3]string{"trim", "1"},
+			[3]string{
+				"set-item",
+				"a=v",
+			},
+			[3]string{"clear-map"},
+			[3]string{"delete-item", "a", "false"},
+			[3]string{"set-item", "b=w"},
+			[3]string{"look", "", look},
+		)
 		if bad := Linear(ops, time.Minute); (len(bad) == 0) != valid {
 			t.Errorf("%q: %v", look, bad)
 		}

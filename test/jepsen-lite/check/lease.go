@@ -40,7 +40,12 @@ func Leases(session string, changes []Change, ops []history.Op) []Violation {
 			if op.Epoch < e.n && op.Taken > e.first {
 				out = append(out, Violation{Check: "lease", Session: session, Detail: fmt.Sprintf(
 					"client %d took an answer under a lease of epoch %d at %d ms, though epoch %d, which began by a fence, had answered at %d ms",
-					op.Client, op.Epoch, op.Taken/1e6, e.n, e.first/1e6)})
+					op.Client,
+					op.Epoch,
+					op.Taken/1e6,
+					e.n,
+					e.first/1e6,
+				)})
 				break
 			}
 		}

@@ -58,11 +58,25 @@ func Counter(session string, ops []history.Op, final int64) (Counts, []Violation
 	low, high := int64(c.Acked), int64(c.Acked+c.Unknown)
 	if final < low {
 		c.Lost = int(low - final)
-		out = append(out, Violation{Check: "lost", Session: session, Detail: fmt.Sprintf("%d increments were acknowledged, the counter ends at %d", c.Acked, final)})
+		out = append(
+			out,
+			Violation{
+				Check:   "lost",
+				Session: session,
+				Detail:  fmt.Sprintf("%d increments were acknowledged, the counter ends at %d", c.Acked, final),
+			},
+		)
 	}
 	if final > high {
 		c.Duplicated = int(final - high)
-		out = append(out, Violation{Check: "duplicated", Session: session, Detail: fmt.Sprintf("at most %d increments ran once each, the counter ends at %d", high, final)})
+		out = append(
+			out,
+			Violation{
+				Check:   "duplicated",
+				Session: session,
+				Detail:  fmt.Sprintf("at most %d increments ran once each, the counter ends at %d", high, final),
+			},
+		)
 	}
 	answers := map[string]int{}
 	for i := range ops {
@@ -72,10 +86,20 @@ func Counter(session string, ops []history.Op, final int64) (Counts, []Violation
 	}
 	for ret, n := range answers {
 		if n > 1 {
-			out = append(out, Violation{Check: "duplicated", Session: session, Detail: fmt.Sprintf("%d increments were all answered %s", n, ret)})
+			out = append(
+				out,
+				Violation{Check: "duplicated", Session: session, Detail: fmt.Sprintf("%d increments were all answered %s", n, ret)},
+			)
 		}
 		if v, err := strconv.ParseInt(ret, 10, 64); err != nil || v < 1 || v > final {
-			out = append(out, Violation{Check: "lost", Session: session, Detail: fmt.Sprintf("an increment was answered %q, the counter ends at %d", ret, final)})
+			out = append(
+				out,
+				Violation{
+					Check:   "lost",
+					Session: session,
+					Detail:  fmt.Sprintf("an increment was answered %q, the counter ends at %d", ret, final),
+				},
+			)
 		}
 	}
 	return c, ordered(out)
@@ -109,7 +133,14 @@ func Appends(session string, ops []history.Op, final []string, element func(*his
 		}
 		if _, there := place[element(op)]; !there {
 			c.Lost++
-			out = append(out, Violation{Check: "lost", Session: session, Detail: fmt.Sprintf("element %s was acknowledged and is not in the list", element(op))})
+			out = append(
+				out,
+				Violation{
+					Check:   "lost",
+					Session: session,
+					Detail:  fmt.Sprintf("element %s was acknowledged and is not in the list", element(op)),
+				},
+			)
 			continue
 		}
 		acked = append(acked, op)
@@ -123,7 +154,14 @@ func Appends(session string, ops []history.Op, final []string, element func(*his
 	for i, a := range acked {
 		for _, b := range acked[i+1:] {
 			if a.Return < b.Call && place[element(a)] > place[element(b)] {
-				out = append(out, Violation{Check: "order", Session: session, Detail: fmt.Sprintf("%s was acknowledged before %s was asked for, but stands after it", element(a), element(b))})
+				out = append(
+					out,
+					Violation{
+						Check:   "order",
+						Session: session,
+						Detail:  fmt.Sprintf("%s was acknowledged before %s was asked for, but stands after it", element(a), element(b)),
+					},
+				)
 			}
 		}
 	}
@@ -145,7 +183,10 @@ func Pushes(session string, ops []history.Op, received []history.Received) (Coun
 				kind = "duplicated"
 				c.Duplicated++
 			}
-			out = append(out, Violation{Check: kind, Session: session, Detail: fmt.Sprintf("client %d got push %d after push %d", p.Client, p.Seq, was)})
+			out = append(
+				out,
+				Violation{Check: kind, Session: session, Detail: fmt.Sprintf("client %d got push %d after push %d", p.Client, p.Seq, was)},
+			)
 		}
 		last[p.Client] = p.Seq
 		times[p.Payload]++
@@ -164,7 +205,10 @@ func Pushes(session string, ops []history.Op, received []history.Received) (Coun
 		}
 		if n == 0 && op.Outcome == history.OK {
 			c.Lost++
-			out = append(out, Violation{Check: "lost", Session: session, Detail: fmt.Sprintf("push %s was acknowledged and never arrived", op.Arg)})
+			out = append(
+				out,
+				Violation{Check: "lost", Session: session, Detail: fmt.Sprintf("push %s was acknowledged and never arrived", op.Arg)},
+			)
 		}
 	}
 	for payload := range times {

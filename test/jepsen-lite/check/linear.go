@@ -121,7 +121,12 @@ func Linear(ops []history.Op, limit time.Duration) []Violation {
 		v.Detail = fmt.Sprintf("key %q: %d operations cannot be put in an order that explains their results", part[0].Key, len(part))
 		if result == porcupine.Unknown {
 			v.Check = Undecided
-			v.Detail = fmt.Sprintf("key %q: the search among %d operations has not ended in %d ms", part[0].Key, len(part), limit.Milliseconds())
+			v.Detail = fmt.Sprintf(
+				"key %q: the search among %d operations has not ended in %d ms",
+				part[0].Key,
+				len(part),
+				limit.Milliseconds(),
+			)
 		} else {
 			v.Picture = picture(model, all, limit)
 		}

@@ -101,12 +101,22 @@ func oneOwner(session string, ops []history.Op, intervals []OwnershipInterval, n
 	var out []Violation
 	for epoch, set := range nodes {
 		if len(set) > 1 {
-			out = append(out, Violation{Check: "two owners", Session: session, Detail: fmt.Sprintf("epoch %d was served by %v", epoch, keys(set))})
+			out = append(
+				out,
+				Violation{Check: "two owners", Session: session, Detail: fmt.Sprintf("epoch %d was served by %v", epoch, keys(set))},
+			)
 		}
 	}
 	for epoch, set := range incarnations {
 		if len(set) > 1 {
-			out = append(out, Violation{Check: "two owners", Session: session, Detail: fmt.Sprintf("epoch %d was served by %d incarnations", epoch, len(set))})
+			out = append(
+				out,
+				Violation{
+					Check:   "two owners",
+					Session: session,
+					Detail:  fmt.Sprintf("epoch %d was served by %d incarnations", epoch, len(set)),
+				},
+			)
 		}
 	}
 	return ordered(out)
@@ -186,8 +196,11 @@ func Epochs(session string, changes []Change, ops []history.Op) []Violation {
 	for i, c := range changes {
 		owner[c.Epoch] = c.Owner
 		if i > 0 && (c.Epoch <= changes[i-1].Epoch || c.Cell == changes[i-1].Cell && c.Index < changes[i-1].Index) {
-			out = append(out, Violation{Check: "epochs", Session: session, Detail: fmt.Sprintf("epoch %d at index %d follows epoch %d at index %d",
-				c.Epoch, c.Index, changes[i-1].Epoch, changes[i-1].Index)})
+			out = append(
+				out,
+				Violation{Check: "epochs", Session: session, Detail: fmt.Sprintf("epoch %d at index %d follows epoch %d at index %d",
+					c.Epoch, c.Index, changes[i-1].Epoch, changes[i-1].Index)},
+			)
 		}
 	}
 	if len(changes) == 0 {
@@ -200,7 +213,14 @@ func Epochs(session string, changes []Change, ops []history.Op) []Violation {
 		}
 		if o, ok := owner[op.Epoch]; !ok || o != op.Node {
 			told[op.Epoch] = true
-			out = append(out, Violation{Check: "epochs", Session: session, Detail: fmt.Sprintf("a reply of %s under epoch %d, for which the history names %q", op.Node, op.Epoch, o)})
+			out = append(
+				out,
+				Violation{
+					Check:   "epochs",
+					Session: session,
+					Detail:  fmt.Sprintf("a reply of %s under epoch %d, for which the history names %q", op.Node, op.Epoch, o),
+				},
+			)
 		}
 	}
 	return out

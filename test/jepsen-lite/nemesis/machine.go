@@ -45,7 +45,11 @@ func (r *Runner) disk(ctx context.Context, f Fault, node int) {
 	if r.try(err, "%s %s for %v", f.Kind, name, rounded(f.For)) {
 		r.hold(ctx, f)
 	}
-	_ = r.setFaults(ctx, node, func(c *control.Faults) { c.Full, c.SyncFails, c.Stalled, c.NoMemory = false, false, false, false }) // it may have ended
+	_ = r.setFaults(
+		ctx,
+		node,
+		func(c *control.Faults) { c.Full, c.SyncFails, c.Stalled, c.NoMemory = false, false, false, false },
+	) // it may have ended
 	settle, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleLimit)
 	defer cancel()
 	r.try(r.World.Settle(settle, node), "%s %s is over", f.Kind, name)
@@ -154,7 +158,14 @@ func (r *Runner) clocks(ctx context.Context, f Fault, rng *rand.Rand) {
 	for i := range r.World.Nodes() {
 		rate := control.RateMin + rng.Float64()*(control.RateMax-control.RateMin)
 		wall := time.Duration(rng.Int64N(int64(2*day))) - day
-		r.try(r.setFaults(ctx, i, set(rate, wall)), "%s %s: rate %.3f, wall clock off by %v", f.Kind, mesh.Node(i), rate, wall.Round(time.Second))
+		r.try(
+			r.setFaults(ctx, i, set(rate, wall)),
+			"%s %s: rate %.3f, wall clock off by %v",
+			f.Kind,
+			mesh.Node(i),
+			rate,
+			wall.Round(time.Second),
+		)
 	}
 	sleep(ctx, f.For)
 	for i := range r.World.Nodes() {

@@ -27,7 +27,11 @@ func DefaultPlan(seed uint64, length, warm time.Duration, nodes int, kinds []Kin
 		{Kind: Isolate, Target: Leader},
 		{Kind: Isolate, Target: Owner},
 		{Kind: oneOf(rng, OneWayIn, OneWayOut), Target: oneOf(rng, Leader, Owner)},
-		oneOf(rng, Fault{Kind: NoDialIn, Target: Leader, Ports: mesh.MgmtPort | mesh.UserPort}, Fault{Kind: NoDialIn, Target: Owner, Ports: mesh.MgmtPort}),
+		oneOf(
+			rng,
+			Fault{Kind: NoDialIn, Target: Leader, Ports: mesh.MgmtPort | mesh.UserPort},
+			Fault{Kind: NoDialIn, Target: Owner, Ports: mesh.MgmtPort},
+		),
 	}
 	for i := range opening {
 		f := &opening[i]

@@ -142,7 +142,13 @@ func TestServiceIsDemandedOfALoneFault(t *testing.T) {
 			t.Errorf("demands %v, want %v", demands, want)
 		}
 		close(spans)
-		want := map[Kind][2]time.Duration{Kill: {1 * s, 12 * s}, Pause: {13 * s, 15 * s}, Isolate: {14 * s, 26 * s}, Flap: {27 * s, 28 * s}, Ring: {29 * s, 30 * s}}
+		want := map[Kind][2]time.Duration{
+			Kill:    {1 * s, 12 * s},
+			Pause:   {13 * s, 15 * s},
+			Isolate: {14 * s, 26 * s},
+			Flap:    {27 * s, 28 * s},
+			Ring:    {29 * s, 30 * s},
+		}
 		for span := range spans {
 			if got := ([2]time.Duration{time.Duration(span.From), time.Duration(span.To)}); span.Kind != Jobs && got != want[span.Kind] {
 				t.Errorf("%s lasted %v, want %v", span.Kind, got, want[span.Kind])

@@ -89,14 +89,31 @@ func (k Kind) closesPorts() bool { return k == NoDialIn || k == NoDialOut || k =
 
 // IsPartition reports whether the fault keeps some hosts from reaching others.
 func (k Kind) IsPartition() bool {
-	return k.closesPorts() || slices.Contains([]Kind{Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, Estrange, ClientCut, Flap, LinkDown}, k)
+	return k.closesPorts() ||
+		slices.Contains([]Kind{Isolate, CutOff, OneWayIn, OneWayOut, Halves, Ring, Bridge, Estrange, ClientCut, Flap, LinkDown}, k)
 }
 
 // hitsMinority reports whether the fault is a lasting one of one node or one link, so that the other nodes work and
 // all clients reach them.
 func (k Kind) hitsMinority() bool {
 	return k.closesPorts() || slices.Contains([]Kind{
-		Kill, Pause, PauseKill, Sleep, Alone, Isolate, CutOff, OneWayIn, OneWayOut, Bridge, Estrange, ClientCut, LinkDown, DiskFull, SyncFail, DiskStall, NoMemory,
+		Kill,
+		Pause,
+		PauseKill,
+		Sleep,
+		Alone,
+		Isolate,
+		CutOff,
+		OneWayIn,
+		OneWayOut,
+		Bridge,
+		Estrange,
+		ClientCut,
+		LinkDown,
+		DiskFull,
+		SyncFail,
+		DiskStall,
+		NoMemory,
 	}, k)
 }
 

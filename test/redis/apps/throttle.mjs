@@ -9,6 +9,7 @@ const app = express()
 app.use(rateLimit({ windowMs: 60_000, limit: 2, store }))
 app.get('/', (req, res) => res.send('hello'))
 const server = app.listen(0, '127.0.0.1', async () => {
-  for (let i = 0; i < 3; i++) console.log((await fetch(`http://127.0.0.1:${server.address().port}/`)).ok ? 'allowed' : 'refused')
+  for (let i = 0; i < 3; i++)
+    console.log((await fetch(`http://127.0.0.1:${server.address().port}/`)).ok ? 'allowed' : 'refused')
   process.exit()
 })

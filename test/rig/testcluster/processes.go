@@ -19,7 +19,8 @@ func startProcesses(t testing.TB, opts Options) *Cluster {
 		t.Fatal("Size, Mux and Edit apply only to nodes in the test's process")
 	}
 	program := filepath.Join(t.TempDir(), "baton")
-	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, "github.com/baton-cluster/baton/cmd/baton").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-ldflags=-s -w", "-o", program, "github.com/baton-cluster/baton/cmd/baton").
+		CombinedOutput(); err != nil {
 		t.Fatalf("building cmd/baton: %v\n%s", err, out)
 	}
 	local, err := localcluster.New(program, t.TempDir(), 0)

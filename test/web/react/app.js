@@ -4,7 +4,7 @@ import { defineSession, serve } from 'baton-sdk'
 const room = defineSession({
   state: { messages: [] },
   authorizeOpen: () => true,
-  authorize: ({ user }) => user === 'viewer' ? 'listen' : 'call',
+  authorize: ({ user }) => (user === 'viewer' ? 'listen' : 'call'),
   calls: {
     say(tx, text) {
       tx.state.messages.push({ by: tx.identity, text })

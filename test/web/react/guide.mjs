@@ -14,19 +14,28 @@ import { backEnd as connectBackEnd } from '../../../sdk/typescript/dist/backend.
 import { launch } from '../clients.mjs'
 
 const here = path => new URL(path, import.meta.url).pathname
-const sdk = here('../../../sdk/typescript'), dir = mkdtempSync(join(tmpdir(), 'baton-react-'))
+const sdk = here('../../../sdk/typescript'),
+  dir = mkdtempSync(join(tmpdir(), 'baton-react-'))
 
 function writeProject() {
-  const blocks = [...readFileSync(here('../../../docs/guides/react.md'), 'utf8').matchAll(/^```tsx\n(.*?)^```/gms)].map(match => match[1])
+  const blocks = [...readFileSync(here('../../../docs/guides/react.md'), 'utf8').matchAll(/^```tsx\n(.*?)^```/gms)].map(
+    match => match[1],
+  )
   mkdirSync(join(dir, 'node_modules'))
   symlinkSync(sdk, join(dir, 'node_modules/baton-sdk'))
   cpSync(here('app.js'), join(dir, 'app.mjs'))
   buildSync({
     stdin: { contents: [...blocks, readFileSync(here('site.jsx'), 'utf8')].join('\n'), loader: 'tsx', resolveDir: dir },
     alias: { react: here('node_modules/react'), 'react-dom': here('node_modules/react-dom') }, // the SDK's folder has another React
-    jsx: 'automatic', bundle: true, format: 'esm', outfile: join(dir, 'public/page.js'),
+    jsx: 'automatic',
+    bundle: true,
+    format: 'esm',
+    outfile: join(dir, 'public/page.js'),
   })
-  writeFileSync(join(dir, 'public/index.html'), '<!doctype html><link rel="icon" href="data:,"><div id="site"></div><script type="module" src="page.js"></script>')
+  writeFileSync(
+    join(dir, 'public/index.html'),
+    '<!doctype html><link rel="icon" href="data:,"><div id="site"></div><script type="module" src="page.js"></script>',
+  )
 }
 
 async function until(read, isDone) {
@@ -55,21 +64,43 @@ class Tab {
     return tab
   }
 
-  show(...args) { return this.page.evaluate((...args) => show(...args), ...args) }
-  text() { return this.page.evaluate(() => document.body.innerText) }
-  sees(...parts) { return until(() => this.text(), text => ['Menu', ...parts].every(part => text.includes(part))) }
-  lacks(part) { return until(() => this.text(), text => text.includes('Menu') && !text.includes(part)) }
-  click(label) { return this.page.locator(`button::-p-text(${label})`).click() }
+  show(...args) {
+    return this.page.evaluate((...args) => show(...args), ...args)
+  }
+  text() {
+    return this.page.evaluate(() => document.body.innerText)
+  }
+  sees(...parts) {
+    return until(
+      () => this.text(),
+      text => ['Menu', ...parts].every(part => text.includes(part)),
+    )
+  }
+  lacks(part) {
+    return until(
+      () => this.text(),
+      text => text.includes('Menu') && !text.includes(part),
+    )
+  }
+  click(label) {
+    return this.page.locator(`button::-p-text(${label})`).click()
+  }
 
   async logIn(user) {
-    await this.page.evaluate(user => { window.nextUser = user }, user)
+    await this.page.evaluate(user => {
+      window.nextUser = user
+    }, user)
     await this.click('Log in')
   }
 }
 
 async function test(browser, urls) {
   const backEnd = connectBackEnd({ nodes: urls, token: 'dev', timeoutMs: 60_000 })
-  const hasMembers = (id, ...want) => until(() => backEnd.session(id).query('here'), got => got.sort().join() === want.join())
+  const hasMembers = (id, ...want) =>
+    until(
+      () => backEnd.session(id).query('here'),
+      got => got.sort().join() === want.join(),
+    )
   const [ada, bob, viewer] = await Promise.all(['ada', 'bob', 'viewer'].map(user => Tab.open(browser, urls[0], user)))
 
   console.log('mounting')
@@ -84,7 +115,10 @@ async function test(browser, urls) {
   await viewer.show('lounge', 'room:1')
   await viewer.sees('bob: Hello', 'ada is here', 'bob is here', 'You cannot join')
   await viewer.click('Greet')
-  await until(() => viewer.alerts, alerts => alerts.length === 1)
+  await until(
+    () => viewer.alerts,
+    alerts => alerts.length === 1,
+  )
   await backEnd.session('room:1').call('say', 'news')
   await viewer.sees('news')
   await hasMembers('room:1', 'ada', 'bob')
@@ -95,7 +129,8 @@ async function test(browser, urls) {
   await ada.show('home')
   await bob.lacks('ada is here')
   await hasMembers('room:1', 'bob')
-  for (let visit = 0; visit < 70; visit++) { // more than a room has places
+  for (let visit = 0; visit < 70; visit++) {
+    // more than a room has places
     await ada.show('lounge', 'room:1')
     await ada.sees('You are in')
     await ada.show('home')
@@ -109,7 +144,9 @@ async function test(browser, urls) {
   await bob.page.waitForSelector('[role=alert]')
   await bob.show('home')
   await bob.sees('Home')
-  await assert.rejects(backEnd.session('room:1').query('here'), error => /^(session_closed|unknown_session)$/.test(error.code))
+  await assert.rejects(backEnd.session('room:1').query('here'), error =>
+    /^(session_closed|unknown_session)$/.test(error.code),
+  )
 
   console.log('a logout while the room is shown')
   await bob.show('lounge', 'room:2')
@@ -137,12 +174,20 @@ async function test(browser, urls) {
 }
 
 writeProject()
-const dev = spawn(process.env.BATON_BIN ?? here('../../../bin/baton'), ['dev', '--json', '--', process.execPath, 'app.mjs'], { cwd: dir, stdio: ['ignore', 'pipe', 'pipe'] })
-const log = [], exited = once(dev, 'exit')
+const dev = spawn(
+  process.env.BATON_BIN ?? here('../../../bin/baton'),
+  ['dev', '--json', '--', process.execPath, 'app.mjs'],
+  { cwd: dir, stdio: ['ignore', 'pipe', 'pipe'] },
+)
+const log = [],
+  exited = once(dev, 'exit')
 createInterface(dev.stderr).on('line', line => log.push(line))
 let browser
 try {
-  const [line] = await Promise.race([once(createInterface(dev.stdout), 'line'), exited.then(() => assert.fail('baton dev has exited'))])
+  const [line] = await Promise.race([
+    once(createInterface(dev.stdout), 'line'),
+    exited.then(() => assert.fail('baton dev has exited')),
+  ])
   browser = await launch('chromium')
   await test(browser, JSON.parse(line).urls)
   console.log('PASS')

@@ -4,7 +4,7 @@ import { defineYDoc, readYDoc } from 'baton-sdk/yjs'
 const definition = {
   state: { viewers: ['viewer'] },
   authorizeOpen: () => ({ ttlSeconds: 'never' }),
-  authorize: ({ user, state }) => state.viewers.includes(user) ? 'listen' : 'call',
+  authorize: ({ user, state }) => (state.viewers.includes(user) ? 'listen' : 'call'),
   calls: {
     setViewers(tx, viewers) {
       for (const user of [...tx.state.viewers, ...viewers]) tx.expel(user)
@@ -14,7 +14,11 @@ const definition = {
   queries: {
     length: async view => (await readYDoc(view)).getText('code').length,
     xml: async view => (await readYDoc(view)).getXmlFragment('default').toString(),
-    storage: ({ state }) => ({ blobs: state.yBlobs.map(blob => blob.bytes), isCompacting: state.yCompaction !== null, garbage: state.yGarbage.length }),
+    storage: ({ state }) => ({
+      blobs: state.yBlobs.map(blob => blob.bytes),
+      isCompacting: state.yCompaction !== null,
+      garbage: state.yGarbage.length,
+    }),
   },
 }
 

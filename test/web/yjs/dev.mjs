@@ -14,7 +14,8 @@ const here = path => new URL(path, import.meta.url).pathname
 const baton = process.env.BATON_BIN ?? here('../../../bin/baton')
 
 export async function until(what, isDone) {
-  for (const deadline = Date.now() + 120_000; !await isDone(); await sleep(50)) assert.ok(Date.now() < deadline, `timed out: ${what}`)
+  for (const deadline = Date.now() + 120_000; !(await isDone()); await sleep(50))
+    assert.ok(Date.now() < deadline, `timed out: ${what}`)
 }
 
 class Dev {
@@ -31,17 +32,28 @@ class Dev {
     cpSync(here(source), join(app, 'app.js'))
     cpSync(here('package.json'), join(app, 'package.json'))
     symlinkSync(here('node_modules'), join(app, 'node_modules'))
-    writeFileSync(join(app, 'public/index.html'), '<!doctype html><link rel="icon" href="data:,"><body><script type="module" src="page.js"></script>')
+    writeFileSync(
+      join(app, 'public/index.html'),
+      '<!doctype html><link rel="icon" href="data:,"><body><script type="module" src="page.js"></script>',
+    )
     buildSync({ entryPoints: [here('page.js')], bundle: true, format: 'esm', outfile: join(app, 'public/page.js') })
   }
 
   async start() {
-    const apps = this.#apps.length, port = process.env.BATON_PORT ?? '26400' // the pages must find a restored cluster
+    const apps = this.#apps.length,
+      port = process.env.BATON_PORT ?? '26400' // the pages must find a restored cluster
     const args = ['dev', '--json', '--dir', join(this.#dir, 'data'), '--port', port, '--', process.execPath, 'app.js']
     this.#process = spawn(baton, args, { cwd: join(this.#dir, 'app'), stdio: ['ignore', 'pipe', 'pipe'] })
-    createInterface(this.#process.stderr).on('line', line => { if (this.log.push(line) && /\bapp \d+$/.test(line)) this.#apps.push(Number(line.split(' ').at(-1))) })
-    createInterface(this.#process.stdout).once('line', line => { this.cluster = JSON.parse(line) })
-    await until('the app has started', () => this.#apps.length > apps && this.cluster || assert.equal(this.#process.exitCode, null))
+    createInterface(this.#process.stderr).on('line', line => {
+      if (this.log.push(line) && /\bapp \d+$/.test(line)) this.#apps.push(Number(line.split(' ').at(-1)))
+    })
+    createInterface(this.#process.stdout).once('line', line => {
+      this.cluster = JSON.parse(line)
+    })
+    await until(
+      'the app has started',
+      () => (this.#apps.length > apps && this.cluster) || assert.equal(this.#process.exitCode, null),
+    )
   }
 
   async stop() {
@@ -50,16 +62,26 @@ class Dev {
     await once(this.#process, 'exit')
   }
 
-  remove() { rmSync(this.#dir, { recursive: true }) }
+  remove() {
+    rmSync(this.#dir, { recursive: true })
+  }
 
-  #withAddresses(args) { return [...args, '--pki', this.cluster.pki, '--addr', this.cluster.nodes.map(node => node.mgmt_addr).join()] }
+  #withAddresses(args) {
+    return [...args, '--pki', this.cluster.pki, '--addr', this.cluster.nodes.map(node => node.mgmt_addr).join()]
+  }
 
-  operate(...args) { return execFileSync(baton, this.#withAddresses(args), { stdio: 'pipe' }) }
+  operate(...args) {
+    return execFileSync(baton, this.#withAddresses(args), { stdio: 'pipe' })
+  }
 
   /** Is like `operate`, but this process's clients go on meanwhile. */
-  operateAsync(...args) { return promisify(execFile)(baton, this.#withAddresses(args)) }
+  operateAsync(...args) {
+    return promisify(execFile)(baton, this.#withAddresses(args))
+  }
 
-  async deploy() { assert.ok((await fetch(new URL('/app/deploy', this.cluster.page), { method: 'POST' })).ok) }
+  async deploy() {
+    assert.ok((await fetch(new URL('/app/deploy', this.cluster.page), { method: 'POST' })).ok)
+  }
 
   /** Kills the app at once, and resolves when the next has started. */
   async killApp() {
@@ -68,7 +90,9 @@ class Dev {
     await until('another app has started', () => this.#apps.at(-1) !== old)
   }
 
-  killNode(name) { process.kill(this.cluster.nodes.find(node => node.name === name).pid, 'SIGKILL') }
+  killNode(name) {
+    process.kill(this.cluster.nodes.find(node => node.name === name).pid, 'SIGKILL')
+  }
 
   /** Starts the continuous backup, and resolves when it has a base. */
   async backUpContinuously() {
@@ -76,19 +100,43 @@ class Dev {
     await until('a base is written', () => !JSON.parse(this.operate('status', '--json')).backup.awaits_base)
   }
 
-  backUp() { this.operate('snapshot', 'save', join(this.#dir, 'backup')) }
+  backUp() {
+    this.operate('snapshot', 'save', join(this.#dir, 'backup'))
+  }
 
   /** Replaces the cluster with one from the backup, at the same addresses. */
   async restore() {
-    const { pki, nodes } = this.cluster, data = ({ name }) => join(this.#dir, 'data', name), [first] = nodes
+    const { pki, nodes } = this.cluster,
+      data = ({ name }) => join(this.#dir, 'data', name),
+      [first] = nodes
     await this.stop()
     for (const node of nodes) rmSync(data(node), { recursive: true })
-    execFileSync(baton, ['snapshot', 'restore', join(this.#dir, 'backup'), '--name', first.name, '--data', data(first), '--mgmt-addr', first.mgmt_addr, '--pki', pki], { stdio: 'pipe' })
+    execFileSync(
+      baton,
+      [
+        'snapshot',
+        'restore',
+        join(this.#dir, 'backup'),
+        '--name',
+        first.name,
+        '--data',
+        data(first),
+        '--mgmt-addr',
+        first.mgmt_addr,
+        '--pki',
+        pki,
+      ],
+      { stdio: 'pipe' },
+    )
     await this.start()
   }
 
   /** Returns the bytes that the first node has written to its log. */
-  async logBytes() { return Number(/^baton_log_bytes_total (\S+)/m.exec(await (await fetch(new URL('/metrics', this.cluster.page))).text())[1]) }
+  async logBytes() {
+    return Number(
+      /^baton_log_bytes_total (\S+)/m.exec(await (await fetch(new URL('/metrics', this.cluster.page))).text())[1],
+    )
+  }
 }
 
 /** Runs a test against a cluster, and ends the process. */

@@ -12,7 +12,9 @@ import { run, until } from './dev.mjs'
 const MiB = 1 << 20
 
 async function open(dev, id, user, options) {
-  const doc = new Y.Doc(), provider = new BatonProvider(connect({ nodes: dev.cluster.urls, credentials: user }), id, doc, options), errors = []
+  const doc = new Y.Doc(),
+    provider = new BatonProvider(connect({ nodes: dev.cluster.urls, credentials: user }), id, doc, options),
+    errors = []
   provider.on('error', error => errors.push(error.appCode ?? error.code) && dev.log.push(`${user}: ${error.stack}`))
   await until(`${user} has synced`, () => provider.synced)
   return Object.assign(provider, { text: doc.getText('code'), errors })
@@ -31,34 +33,43 @@ function untilCompacted(provider) {
 }
 
 async function measure(dev) {
-  const ada = await open(dev, 'doc:measured', 'ada'), presses = 3000, size = 5_000_000
+  const ada = await open(dev, 'doc:measured', 'ada'),
+    presses = 3000,
+    size = 5_000_000
   await save(ada, text => text.insert(0, 'x'.repeat(size)))
 
   // Each press has a commit of its own. The cursor jumps after 50, and every tenth press deletes.
   let before = await dev.logBytes()
   for (let i = 0, at; i < presses; i++) {
     if (i % 50 === 0) at = i * 1500 + 1
-    await save(ada, text => i % 10 === 9 ? text.delete(--at, 1) : text.insert(at++, 'k'))
+    await save(ada, text => (i % 10 === 9 ? text.delete(--at, 1) : text.insert(at++, 'k')))
   }
-  const press = (await dev.logBytes() - before) / presses, { blobs: [, ...folds] } = await ada.session.query('storage')
+  const press = ((await dev.logBytes()) - before) / presses,
+    {
+      blobs: [, ...folds],
+    } = await ada.session.query('storage')
   assert.equal(folds.length, presses / 1000)
 
   // A paste brings on the compaction, which key presses do after 128 folds, or folds of half the document's size.
   before = await dev.logBytes()
   await save(ada, text => text.insert(0, 'y'.repeat(size / 2)))
   await untilCompacted(ada)
-  const compaction = (await dev.logBytes() - before - size / 2) * size / (1.5 * size)
-  const pressesBetween = 1000 * Math.min(128, size / 2 / Math.max(...folds)), listOfBlobs = 128 * 40 / 2 / 1000
+  const compaction = (((await dev.logBytes()) - before - size / 2) * size) / (1.5 * size)
+  const pressesBetween = 1000 * Math.min(128, size / 2 / Math.max(...folds)),
+    listOfBlobs = (128 * 40) / 2 / 1000
   const total = press + compaction / pressesBetween + listOfBlobs
-  console.log(`a key press in a document of 5 MB writes ${total.toFixed()} bytes of log: ${press.toFixed()} with its folds, and a share of ` +
-    `the ${compaction.toFixed()} of a compaction after ${pressesBetween.toFixed()} presses`)
+  console.log(
+    `a key press in a document of 5 MB writes ${total.toFixed()} bytes of log: ${press.toFixed()} with its folds, and a share of ` +
+      `the ${compaction.toFixed()} of a compaction after ${pressesBetween.toFixed()} presses`,
+  )
   assert.ok(total < 500)
   ada.destroy()
 }
 
 // The replacement fits the document, but not the storage beside the old text.
 async function fill(dev) {
-  const ada = await open(dev, 'doc:full', 'ada'), size = 10 * MiB - 1000
+  const ada = await open(dev, 'doc:full', 'ada'),
+    size = 10 * MiB - 1000
   await save(ada, text => text.insert(0, 'a'.repeat(size)))
   await save(ada, text => text.applyDelta([{ delete: size }, { insert: 'b'.repeat(size) }]))
   await save(ada, text => text.applyDelta([{ delete: 2 * MiB }, { insert: 'c'.repeat(2 * MiB) }]))
@@ -78,7 +89,8 @@ async function fill(dev) {
 }
 
 async function crowd(dev) {
-  const ticket = await backEnd({ nodes: dev.cluster.urls, token: 'dev' }).session('doc:crowd').open({ shared: true }), writers = []
+  const ticket = await backEnd({ nodes: dev.cluster.urls, token: 'dev' }).session('doc:crowd').open({ shared: true }),
+    writers = []
   const viewer = await open(dev, { ticket: await narrow(ticket, 'listen') })
   while (writers.length < 66) writers.push(await open(dev, { ticket }))
   await Promise.all(writers.map(writer => save(writer, text => text.insert(0, 'w'))))
@@ -90,7 +102,9 @@ async function crowd(dev) {
 }
 
 async function permit(dev) {
-  const ada = await open(dev, 'doc:permitted', 'ada'), viewer = await open(dev, 'doc:permitted', 'viewer'), events = []
+  const ada = await open(dev, 'doc:permitted', 'ada'),
+    viewer = await open(dev, 'doc:permitted', 'viewer'),
+    events = []
   viewer.on('readOnly', readOnly => events.push(readOnly))
   for (const round of [1, 2]) {
     await ada.session.call('setViewers', [])
@@ -99,7 +113,10 @@ async function permit(dev) {
     await ada.session.call('setViewers', ['viewer'])
     await until('the viewer is demoted', () => events.length === 2 * round)
   }
-  await assert.rejects(save(viewer, text => text.insert(0, 'x')), { code: 'permission_denied' })
+  await assert.rejects(
+    save(viewer, text => text.insert(0, 'x')),
+    { code: 'permission_denied' },
+  )
   assert.deepEqual([events, await ada.session.query('length'), viewer.errors], [[false, true, false, true], 2, []])
   console.log('a viewer was promoted and demoted twice without a reload')
   for (const provider of [ada, viewer]) provider.destroy()
@@ -114,7 +131,10 @@ async function erase(dev) {
   for await (const { topic } of ada.session.pushes({ after: lastPush })) if (topic === 'changed') break
   await untilCompacted(ada)
   const { pieces, tail } = await ada.session.query('yjs.read')
-  assert.deepEqual([pieces.map(({ blob, data }) => blob !== 'whole' && !atob(data).includes('secret')), tail], [[true], []])
+  assert.deepEqual(
+    [pieces.map(({ blob, data }) => blob !== 'whole' && !atob(data).includes('secret')), tail],
+    [[true], []],
+  )
   console.log('after a crash, onChange has run and deleted text has left the storage')
   ada.destroy()
 }
@@ -139,5 +159,6 @@ async function restore(dev) {
 }
 
 await run(async dev => {
-  for (const test of [measure, fill, crowd, permit, erase, restore]) if (test.name.includes(process.argv[2] ?? '')) await test(dev)
+  for (const test of [measure, fill, crowd, permit, erase, restore])
+    if (test.name.includes(process.argv[2] ?? '')) await test(dev)
 })

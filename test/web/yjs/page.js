@@ -11,16 +11,19 @@ import { BatonProvider } from 'baton-sdk/yjs/provider'
 import { yCollab } from 'y-codemirror.next'
 import * as Y from 'yjs'
 
-const query = new URLSearchParams(location.search), user = { name: query.get('user'), color: '#3070c0' }
-const isOld = query.has('old'), client = connect({ credentials: user.name })
-const doc = new Y.Doc(), provider = new BatonProvider(client, query.get('id'), doc, { schemaVersion: isOld ? 1 : 2 })
+const query = new URLSearchParams(location.search),
+  user = { name: query.get('user'), color: '#3070c0' }
+const isOld = query.has('old'),
+  client = connect({ credentials: user.name })
+const doc = new Y.Doc(),
+  provider = new BatonProvider(client, query.get('id'), doc, { schemaVersion: isOld ? 1 : 2 })
 const askToReload = () => document.body.classList.add('outdated')
 provider.on('outdated', askToReload)
 provider.on('error', error => console.warn(`${error.appCode ?? error.code}: ${error.message}`))
 Object.assign(window, { provider, openAnother: id => new BatonProvider(client, id, new Y.Doc()) })
 
 if (query.has('rich')) {
-  const editor = window.editor = new Editor({
+  const editor = (window.editor = new Editor({
     element: document.body,
     extensions: [
       StarterKit.configure({ undoRedo: false, bold: isOld ? false : {} }),
@@ -29,14 +32,20 @@ if (query.has('rich')) {
     ],
     enableContentCheck: !isOld,
     onContentError: askToReload,
-  })
+  }))
   provider.on('readOnly', readOnly => editor.setEditable(!readOnly))
 } else {
   const editable = new Compartment()
   provider.awareness.setLocalStateField('user', user)
-  const view = window.view = new EditorView({
+  const view = (window.view = new EditorView({
     parent: document.body,
-    extensions: [yCollab(doc.getText('code'), provider.awareness), editable.of([]), EditorView.theme({ '&': { height: '500px' } })],
-  })
-  provider.on('readOnly', readOnly => view.dispatch({ effects: editable.reconfigure(EditorState.readOnly.of(readOnly)) }))
+    extensions: [
+      yCollab(doc.getText('code'), provider.awareness),
+      editable.of([]),
+      EditorView.theme({ '&': { height: '500px' } }),
+    ],
+  }))
+  provider.on('readOnly', readOnly =>
+    view.dispatch({ effects: editable.reconfigure(EditorState.readOnly.of(readOnly)) }),
+  )
 }

@@ -6,7 +6,9 @@ import { defineChat } from 'baton-sdk/ai'
 import { defineYDoc } from 'baton-sdk/yjs'
 
 const answer = [
-  { type: 'text-start', id: 't' }, { type: 'text-delta', id: 't', delta: 'noted' }, { type: 'text-end', id: 't' },
+  { type: 'text-start', id: 't' },
+  { type: 'text-delta', id: 't', delta: 'noted' },
+  { type: 'text-end', id: 't' },
   { type: 'finish', finishReason: { unified: 'stop' }, usage: { inputTokens: {}, outputTokens: {} } },
 ]
 const model = new MockLanguageModelV4({ doStream: async () => ({ stream: ReadableStream.from(answer) }) })

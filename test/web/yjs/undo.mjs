@@ -19,14 +19,17 @@ async function markMoment() {
 }
 
 async function openDocument(dev, user) {
-  const doc = new Y.Doc(), provider = new BatonProvider(clientOf(dev, user), 'doc:plan', doc), errors = []
+  const doc = new Y.Doc(),
+    provider = new BatonProvider(clientOf(dev, user), 'doc:plan', doc),
+    errors = []
   provider.on('error', error => errors.push(error.code))
   await until(`${user} has synced`, () => provider.synced)
   return Object.assign(provider, { text: doc.getText('code'), errors })
 }
 
 async function undoInDocument(dev) {
-  const pages = await Promise.all(['ada', 'bob'].map(user => openDocument(dev, user))), [ada, bob] = pages
+  const pages = await Promise.all(['ada', 'bob'].map(user => openDocument(dev, user))),
+    [ada, bob] = pages
   ada.text.insert(0, 'good')
   await ada.whenSaved()
   const before = await markMoment()
@@ -34,17 +37,30 @@ async function undoInDocument(dev) {
   await until('bob has the bad edit', () => bob.text.toString() === 'good bad')
 
   await dev.operateAsync('session', 'restore', 'doc:plan', '--overwrite', '--at', before)
-  await until('both pages are told', () => pages.every(page => page.errors.includes('session_closed') && page.status === 'disconnected'))
+  await until('both pages are told', () =>
+    pages.every(page => page.errors.includes('session_closed') && page.status === 'disconnected'),
+  )
   bob.text.insert(0, 'typed afterwards ')
   const eve = await openDocument(dev, 'eve')
   eve.text.insert(4, '!')
   await eve.whenSaved()
   assert.equal((await openDocument(dev, 'kim')).text.toString(), 'good!')
-  assert.deepEqual(pages.map(page => page.status), ['disconnected', 'disconnected'])
+  assert.deepEqual(
+    pages.map(page => page.status),
+    ['disconnected', 'disconnected'],
+  )
   console.log('the document is back, and its open pages were told and stay disconnected')
 }
 
-const textsOf = chat => chat.messages.map(message => message.parts.filter(part => part.type === 'text').map(part => part.text).join('')).join()
+const textsOf = chat =>
+  chat.messages
+    .map(message =>
+      message.parts
+        .filter(part => part.type === 'text')
+        .map(part => part.text)
+        .join(''),
+    )
+    .join()
 
 function openChat(dev) {
   const chat = new BatonChat(clientOf(dev, 'ada'), 'chat:ada:plan')
@@ -54,7 +70,8 @@ function openChat(dev) {
 
 async function undoInChat(dev) {
   const pages = [openChat(dev), openChat(dev)]
-  const allShow = want => until(`all pages show ${want}`, () => pages.every(page => textsOf(page) === want && page.status === 'ready'))
+  const allShow = want =>
+    until(`all pages show ${want}`, () => pages.every(page => textsOf(page) === want && page.status === 'ready'))
   await pages[0].sendMessage({ text: 'good' })
   await allShow('good,noted')
   const before = await markMoment()

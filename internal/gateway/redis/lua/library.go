@@ -46,7 +46,8 @@ func luaToNumber(a []Value) Value {
 	}
 	text := strings.Trim(stringArg(a, 0), blanks)
 	n, err := strconv.ParseUint(text[:min(len(text), numberBytesMax)], base, 64)
-	if base < 2 || base > 36 || len(text) > numberBytesMax || errors.Is(err, strconv.ErrRange) || err != nil && strings.ContainsAny(text, "+-xX\x00") {
+	if base < 2 || base > 36 || len(text) > numberBytesMax || errors.Is(err, strconv.ErrRange) ||
+		err != nil && strings.ContainsAny(text, "+-xX\x00") {
 		Abort("converting %.20q with base %d is not supported", text, base)
 	}
 	if err != nil {
@@ -235,11 +236,19 @@ func (r *run) mathLibrary() *Table {
 		})
 	}
 	return NewLibrary("math", map[string]Value{
-		"abs": one(math.Abs), "ceil": one(math.Ceil), "floor": one(math.Floor), "sqrt": one(math.Sqrt), "exp": one(math.Exp), "log": one(math.Log),
-		"max":  choose(func(a, b float64) bool { return a > b }),
-		"min":  choose(func(a, b float64) bool { return a < b }),
-		"huge": math.Inf(1), "pi": math.Pi,
-		"pow": singleResultFunc(func(a []Value) Value { return r.pow(numberArg(a, 0), numberArg(a, 1)) }),
+		"abs": one(
+			math.Abs,
+		),
+		"ceil":  one(math.Ceil),
+		"floor": one(math.Floor),
+		"sqrt":  one(math.Sqrt),
+		"exp":   one(math.Exp),
+		"log":   one(math.Log),
+		"max":   choose(func(a, b float64) bool { return a > b }),
+		"min":   choose(func(a, b float64) bool { return a < b }),
+		"huge":  math.Inf(1),
+		"pi":    math.Pi,
+		"pow":   singleResultFunc(func(a []Value) Value { return r.pow(numberArg(a, 0), numberArg(a, 1)) }),
 		"fmod": singleResultFunc(func(a []Value) Value {
 			x, y := numberArg(a, 0), numberArg(a, 1)
 			_, high := math.Frexp(x)

@@ -37,7 +37,8 @@ func parseNumber(text string) (float64, bool) {
 		return 0, false
 	}
 	lower := strings.ToLower(digits)
-	if len(text) > numberBytesMax || strings.Contains(text, "\x00") || strings.HasPrefix(lower, "nan(") || lower == "nan" && digits != text {
+	if len(text) > numberBytesMax || strings.Contains(text, "\x00") || strings.HasPrefix(lower, "nan(") ||
+		lower == "nan" && digits != text {
 		Abort("converting %.20q to a number is not supported", text)
 	}
 	if strings.HasPrefix(lower, "0x") && !strings.Contains(lower, "p") {

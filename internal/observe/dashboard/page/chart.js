@@ -13,7 +13,8 @@ function valueTicks(max) {
 
 /** Returns about `most` round times between from and to, as [milliseconds, label]. */
 function timeTicks(from, to, most) {
-  const step = 1000 * (secondsPerTick.find(s => (to - from) / (1000 * s) <= most) ?? 3600), ticks = []
+  const step = 1000 * (secondsPerTick.find(s => (to - from) / (1000 * s) <= most) ?? 3600),
+    ticks = []
   for (let at = Math.ceil(from / step) * step; at <= to; at += step) {
     ticks.push([at, new Date(at).toLocaleTimeString('en-GB', { timeStyle: step < 60_000 ? 'medium' : 'short' })])
   }
@@ -21,7 +22,7 @@ function timeTicks(from, to, most) {
 }
 
 /** Returns the data of a path through points [x, y], with a gap at each null. */
-const pathThrough = points => points.map((p, i) => p ? `${points[i - 1] ? 'L' : 'M'}${p}h0` : '').join('')
+const pathThrough = points => points.map((p, i) => (p ? `${points[i - 1] ? 'L' : 'M'}${p}h0` : '')).join('')
 
 /**
  * Draws a chart into parent.
@@ -31,36 +32,73 @@ const pathThrough = points => points.map((p, i) => p ? `${points[i - 1] ? 'L' : 
  * marks: a list of {at, tone, label}, drawn as vertical lines.
  */
 export function drawChart(parent, { from, to, series, format, marks }) {
-  const width = parent.clientWidth, height = parent.clientHeight, steps = series[0].values.length
-  const right = width - margin.right, bottom = height - margin.bottom, stepWidth = (right - margin.left) / steps
+  const width = parent.clientWidth,
+    height = parent.clientHeight,
+    steps = series[0].values.length
+  const right = width - margin.right,
+    bottom = height - margin.bottom,
+    stepWidth = (right - margin.left) / steps
   const ticks = valueTicks(Math.max(...series.flatMap(s => s.values)) || 1)
-  const x = at => margin.left + (right - margin.left) * (at - from) / (to - from)
-  const y = value => bottom - (bottom - margin.top) * value / ticks.at(-1)
+  const x = at => margin.left + ((right - margin.left) * (at - from)) / (to - from)
+  const y = value => bottom - ((bottom - margin.top) * value) / ticks.at(-1)
 
   const drawSeries = ({ tone, values, area }) => {
-    const points = values.map((v, i) => v === null ? null : [margin.left + (i + 0.5) * stepWidth, y(v)])
-    return svg('g', { class: tone },
+    const points = values.map((v, i) => (v === null ? null : [margin.left + (i + 0.5) * stepWidth, y(v)]))
+    return svg(
+      'g',
+      { class: tone },
       area && svg('path', { class: 'area', d: `${pathThrough(points)}V${bottom}H${points[0][0]}Z` }),
-      svg('path', { class: 'line', d: pathThrough(points) }))
+      svg('path', { class: 'line', d: pathThrough(points) }),
+    )
   }
   const describeStep = i => {
-    const begin = from + i * (to - from) / steps, end = begin + (to - from) / steps
-    return new Date(end).toLocaleTimeString('en-GB') + ': ' + [
-      ...series.map(s => `${s.label} ${s.values[i] === null ? '–' : format(s.values[i])}`),
-      ...marks.filter(m => m.at >= begin && m.at < end).map(m => m.label),
-    ].join(', ')
+    const begin = from + (i * (to - from)) / steps,
+      end = begin + (to - from) / steps
+    return (
+      new Date(end).toLocaleTimeString('en-GB') +
+      ': ' +
+      [
+        ...series.map(s => `${s.label} ${s.values[i] === null ? '–' : format(s.values[i])}`),
+        ...marks.filter(m => m.at >= begin && m.at < end).map(m => m.label),
+      ].join(', ')
+    )
   }
-  render(parent, svg('svg', { width, height, role: 'img', 'aria-label': describeStep(steps - 1) },
-    ticks.map(value => [
-      svg('line', { class: 'grid', x1: margin.left, x2: right, y1: y(value), y2: y(value) }),
-      svg('text', { class: 'value-tick', x: margin.left - 6, y: y(value) + 4, 'text-anchor': 'end' }, value ? format(value) : 0),
-    ]),
-    timeTicks(from, to, width / 85).filter(([at]) => x(at) < right - 12).map(([at, label]) => [
-      svg('line', { class: 'grid', x1: x(at), x2: x(at), y1: bottom, y2: bottom + 4 }),
-      svg('text', { class: 'time-tick', x: x(at), y: height - 3, 'text-anchor': 'middle' }, label),
-    ]),
-    marks.filter(m => m.at >= from && m.at <= to).map(m => svg('line', { class: `mark ${m.tone}`, x1: x(m.at), x2: x(m.at), y1: margin.top, y2: bottom })),
-    series.map(drawSeries),
-    series[0].values.map((_, i) =>
-      svg('rect', { class: 'step', x: margin.left + i * stepWidth, y: margin.top, width: stepWidth, height: bottom - margin.top }, svg('title', {}, describeStep(i))))))
+  render(
+    parent,
+    svg(
+      'svg',
+      { width, height, role: 'img', 'aria-label': describeStep(steps - 1) },
+      ticks.map(value => [
+        svg('line', { class: 'grid', x1: margin.left, x2: right, y1: y(value), y2: y(value) }),
+        svg(
+          'text',
+          { class: 'value-tick', x: margin.left - 6, y: y(value) + 4, 'text-anchor': 'end' },
+          value ? format(value) : 0,
+        ),
+      ]),
+      timeTicks(from, to, width / 85)
+        .filter(([at]) => x(at) < right - 12)
+        .map(([at, label]) => [
+          svg('line', { class: 'grid', x1: x(at), x2: x(at), y1: bottom, y2: bottom + 4 }),
+          svg('text', { class: 'time-tick', x: x(at), y: height - 3, 'text-anchor': 'middle' }, label),
+        ]),
+      marks
+        .filter(m => m.at >= from && m.at <= to)
+        .map(m => svg('line', { class: `mark ${m.tone}`, x1: x(m.at), x2: x(m.at), y1: margin.top, y2: bottom })),
+      series.map(drawSeries),
+      series[0].values.map((_, i) =>
+        svg(
+          'rect',
+          {
+            class: 'step',
+            x: margin.left + i * stepWidth,
+            y: margin.top,
+            width: stepWidth,
+            height: bottom - margin.top,
+          },
+          svg('title', {}, describeStep(i)),
+        ),
+      ),
+    ),
+  )
 }

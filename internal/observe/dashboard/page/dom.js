@@ -3,10 +3,15 @@
 export const $ = id => document.getElementById(id)
 
 /** Replaces control characters, which could hide or reorder text, with their escapes. */
-const escapeControls = text => text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, c => `\\u{${c.codePointAt(0).toString(16)}}`)
+const escapeControls = text =>
+  text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, c => `\\u{${c.codePointAt(0).toString(16)}}`)
 
 /** Converts nested lists of nodes, strings and numbers to arguments of append. It omits false, null and undefined. */
-const toNodes = children => children.flat(Infinity).filter(c => c !== false && c != null).map(c => c instanceof Node ? c : escapeControls(String(c)))
+const toNodes = children =>
+  children
+    .flat(Infinity)
+    .filter(c => c !== false && c != null)
+    .map(c => (c instanceof Node ? c : escapeControls(String(c))))
 
 function build(element, attributes, children) {
   for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value)
@@ -15,13 +20,15 @@ function build(element, attributes, children) {
 }
 
 export const html = (tag, attributes, ...children) => build(document.createElement(tag), attributes, children)
-export const svg = (tag, attributes, ...children) => build(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children)
+export const svg = (tag, attributes, ...children) =>
+  build(document.createElementNS('http://www.w3.org/2000/svg', tag), attributes, children)
 
 /** Replaces the children of parent, unless they are unchanged or the user has selected text in them. */
 export function render(parent, ...children) {
-  const next = parent.cloneNode(false), selection = getSelection()
+  const next = parent.cloneNode(false),
+    selection = getSelection()
   next.append(...toNodes(children))
-  if (next.isEqualNode(parent) || !selection.isCollapsed && parent.contains(selection.anchorNode)) return
+  if (next.isEqualNode(parent) || (!selection.isCollapsed && parent.contains(selection.anchorNode))) return
   const focused = parent.contains(document.activeElement) && document.activeElement.href
   parent.replaceChildren(...next.childNodes)
   if (focused) [...parent.querySelectorAll('a')].find(a => a.href === focused)?.focus({ preventScroll: true })
@@ -36,8 +43,17 @@ export const name = text => span('name', text)
 export const hashOf = (view, params) => `#${view}?${new URLSearchParams(params)}`
 export const sessionLink = id => html('a', { class: 'name', href: hashOf('session', { id }) }, id)
 
-export const timestamp = at => html('time', { title: new Date(at).toString() }, new Date(at).toLocaleString('en-GB',
-  new Date(at).toDateString() === new Date().toDateString() ? { timeStyle: 'medium' } : { dateStyle: 'medium', timeStyle: 'medium' }))
+export const timestamp = at =>
+  html(
+    'time',
+    { title: new Date(at).toString() },
+    new Date(at).toLocaleString(
+      'en-GB',
+      new Date(at).toDateString() === new Date().toDateString()
+        ? { timeStyle: 'medium' }
+        : { dateStyle: 'medium', timeStyle: 'medium' },
+    ),
+  )
 
 /** Shows a share between 0 and 1. */
 export function bar(share) {
@@ -53,7 +69,28 @@ export const figure = (label, value, note) =>
 /** Shows rows, or the text empty if there are none. A column is [heading, function from a row to its cell, class]. */
 export function table(rows, empty, ...columns) {
   if (!rows?.length) return html('p', { class: 'empty' }, empty)
-  return html('table', {},
-    html('thead', {}, html('tr', {}, columns.map(([heading, , kind = '']) => html('th', { class: kind }, heading)))),
-    html('tbody', {}, rows.map(row => html('tr', {}, columns.map(([, cell, kind = '']) => html('td', { class: kind }, cell(row)))))))
+  return html(
+    'table',
+    {},
+    html(
+      'thead',
+      {},
+      html(
+        'tr',
+        {},
+        columns.map(([heading, , kind = '']) => html('th', { class: kind }, heading)),
+      ),
+    ),
+    html(
+      'tbody',
+      {},
+      rows.map(row =>
+        html(
+          'tr',
+          {},
+          columns.map(([, cell, kind = '']) => html('td', { class: kind }, cell(row))),
+        ),
+      ),
+    ),
+  )
 }

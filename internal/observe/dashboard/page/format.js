@@ -3,7 +3,8 @@
 export const count = n => n.toLocaleString('en')
 
 /** Rounds to three digits, or to an integer if the number has more. */
-export const round = n => n.toLocaleString('en', n < 100 ? { maximumSignificantDigits: n < 1 ? 2 : 3 } : { maximumFractionDigits: 0 })
+export const round = n =>
+  n.toLocaleString('en', n < 100 ? { maximumSignificantDigits: n < 1 ? 2 : 3 } : { maximumFractionDigits: 0 })
 
 export const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`
 
@@ -13,8 +14,22 @@ function withUnit(value, units) {
   return `${round(value / size)} ${symbol}`
 }
 
-export const bytes = n => withUnit(n, [[1, 'B'], [2 ** 10, 'KiB'], [2 ** 20, 'MiB'], [2 ** 30, 'GiB']])
-export const duration = us => withUnit(us, [[1, 'µs'], [1e3, 'ms'], [1e6, 's'], [60e6, 'min'], [3600e6, 'h'], [86400e6, 'days']])
+export const bytes = n =>
+  withUnit(n, [
+    [1, 'B'],
+    [2 ** 10, 'KiB'],
+    [2 ** 20, 'MiB'],
+    [2 ** 30, 'GiB'],
+  ])
+export const duration = us =>
+  withUnit(us, [
+    [1, 'µs'],
+    [1e3, 'ms'],
+    [1e6, 's'],
+    [60e6, 'min'],
+    [3600e6, 'h'],
+    [86400e6, 'days'],
+  ])
 
 /** Turns a code, such as handler_error, into words. */
 export const words = code => code.replaceAll('_', ' ')

@@ -5,7 +5,9 @@ import { showCharts, showLoad } from './load.js'
 import { marksOf, showReport } from './report.js'
 import { showSession, showSessions } from './sessions.js'
 
-const pollMs = 2000, typingMs = 200, timeoutMs = 20_000
+const pollMs = 2000,
+  typingMs = 200,
+  timeoutMs = 20_000
 const windowsMs = { '5m': 300_000, '15m': 900_000, '1h': 3_600_000 }
 const goneCodes = ['unknown_session', 'session_closed', 'session_expired']
 
@@ -25,17 +27,25 @@ const notices = new Map()
 function setNotices(path, list) {
   notices.set(path, list)
   const unique = new Map([...notices.values()].flat().map(([tone, text]) => [text, tone]))
-  render($('notices'), [...unique].map(([text, tone]) => html('li', { class: tone }, text)))
+  render(
+    $('notices'),
+    [...unique].map(([text, tone]) => html('li', { class: tone }, text)),
+  )
 }
 
 /** Returns the response to a request of the API. It throws an Error with the status and the code. */
 async function get(path, params, signal) {
   const token = sessionStorage.getItem(tokenKey)
   const response = await fetch(`api/${path}?${new URLSearchParams(params)}`, {
-    headers: token ? { authorization: `Bearer ${token}` } : {}, signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]),
-  }).catch(() => { throw new Error('The server of this page does not respond. Retrying.') })
+    headers: token ? { authorization: `Bearer ${token}` } : {},
+    signal: AbortSignal.any([signal, AbortSignal.timeout(timeoutMs)]),
+  }).catch(() => {
+    throw new Error('The server of this page does not respond. Retrying.')
+  })
   if (response.ok) return response.json()
-  const body = await response.json().catch(() => ({ message: `The server of this page responds with status ${response.status}. Retrying.` }))
+  const body = await response
+    .json()
+    .catch(() => ({ message: `The server of this page responds with status ${response.status}. Retrying.` }))
   throw Object.assign(new Error(body.message), { status: response.status, code: body.code })
 }
 
@@ -52,10 +62,14 @@ async function poll(path, params, show, onError) {
       setNotices(path, show(response) ?? [])
     } catch (e) {
       if (signal.aborted) return
-      if (e.status === 401) return signOut(sessionStorage.getItem(tokenKey) ? 'The token is unknown, revoked or expired, or not for the dashboard.' : '')
+      if (e.status === 401)
+        return signOut(
+          sessionStorage.getItem(tokenKey) ? 'The token is unknown, revoked or expired, or not for the dashboard.' : '',
+        )
       setNotices(path, onError?.(e) ? [] : [['bad', e.message]])
     }
-    do await new Promise(resolve => setTimeout(resolve, pollMs)); while (document.hidden && !signal.aborted)
+    do await new Promise(resolve => setTimeout(resolve, pollMs))
+    while (document.hidden && !signal.aborted)
   }
 }
 
@@ -84,24 +98,35 @@ function showHealth(tone, text) {
 
 /** Polls the cluster's status for the header, and passes it to show. */
 function pollStatus(show) {
-  poll('status', {}, status => {
-    status.nodes ??= []
-    document.body.classList.remove('stale')
-    showHealth(status.healthy ? 'good' : 'bad', status.healthy ? 'healthy' : 'not healthy')
-    show?.(status)
-    const faults = [status.trouble, status.backup?.error && `Backups are failing: ${status.backup.error}`].filter(Boolean)
-    return [...faults.map(text => ['bad', text]), ...(status.advice ?? []).map(text => ['warn', text])]
-  }, () => {
-    document.body.classList.add('stale')
-    showHealth('bad', 'no response')
-  })
+  poll(
+    'status',
+    {},
+    status => {
+      status.nodes ??= []
+      document.body.classList.remove('stale')
+      showHealth(status.healthy ? 'good' : 'bad', status.healthy ? 'healthy' : 'not healthy')
+      show?.(status)
+      const faults = [status.trouble, status.backup?.error && `Backups are failing: ${status.backup.error}`].filter(
+        Boolean,
+      )
+      return [...faults.map(text => ['bad', text]), ...(status.advice ?? []).map(text => ['warn', text])]
+    },
+    () => {
+      document.body.classList.add('stale')
+      showHealth('bad', 'no response')
+    },
+  )
 }
 
-const missingNotices = nodes => nodes ? [['warn', `The figures of ${nodes.join(', ')} are missing from this period.`]] : []
+const missingNotices = nodes =>
+  nodes ? [['warn', `The figures of ${nodes.join(', ')} are missing from this period.`]] : []
 
 function openOverview() {
-  const period = $('window').value, by = $('by').value
-  let top, report, jobs = []
+  const period = $('window').value,
+    by = $('by').value
+  let top,
+    report,
+    jobs = []
   const draw = () => {
     if (top) showCharts(top, windowsMs[period], report ? marksOf(report) : [])
     if (report) showReport(report, jobs)
@@ -109,7 +134,7 @@ function openOverview() {
   addEventListener('resize', draw, { signal: polling.signal })
   pollStatus(showCluster)
   poll('top', { window: period, by }, response => {
-    showLoad(top = response, by)
+    showLoad((top = response), by)
     draw()
     return missingNotices(top.unreachable)
   })
@@ -128,7 +153,14 @@ function openSessions({ prefix = '', owner = '', failures = '', after = '' }) {
   $('prefix').value = prefix
   $('failing').checked = $('owner').disabled = !!failures
   pollStatus(status => {
-    render($('owner'), html('option', { value: '' }, 'All nodes'), status.nodes.map(n => n.name).sort().map(value => html('option', { value }, value)))
+    render(
+      $('owner'),
+      html('option', { value: '' }, 'All nodes'),
+      status.nodes
+        .map(n => n.name)
+        .sort()
+        .map(value => html('option', { value }, value)),
+    )
     $('owner').value = owner
   })
   poll('sessions', { prefix, owner, failures, after }, page => showSessions(page, { prefix, owner, failures, after }))
@@ -138,16 +170,26 @@ function openSession({ id = '' }) {
   $('session').replaceChildren()
   showSession(id, {})
   pollStatus()
-  poll('session', { id }, response => showSession(id, response), e => {
-    if (goneCodes.includes(e.code)) showSession(id, { gone: e.code })
-    return goneCodes.includes(e.code)
-  })
+  poll(
+    'session',
+    { id },
+    response => showSession(id, response),
+    e => {
+      if (goneCodes.includes(e.code)) showSession(id, { gone: e.code })
+      return goneCodes.includes(e.code)
+    },
+  )
 }
 
-const views = new Map([['overview', openOverview], ['sessions', openSessions], ['session', openSession]])
+const views = new Map([
+  ['overview', openOverview],
+  ['sessions', openSessions],
+  ['session', openSession],
+])
 
 function route() {
-  const [, requested, query] = /^#?(\w*)\??(.*)/.exec(location.hash), view = views.has(requested) ? requested : 'overview'
+  const [, requested, query] = /^#?(\w*)\??(.*)/.exec(location.hash),
+    view = views.has(requested) ? requested : 'overview'
   polling.abort()
   polling = new AbortController()
   clearTimeout(typing)

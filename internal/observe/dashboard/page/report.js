@@ -11,55 +11,121 @@ const stops = {
 
 function restartEvent(r) {
   const [tone, kind, text] = stops[r.stop]
-  return { at: r.started_at, tone, kind, text: [
-    `${r.node} ${text}`,
-    r.stop === 'forced' && ` that left ${plural(r.sessions_left, 'session')} and cut off ${plural(r.cut_off, 'call')}`,
-    r.from_version && r.from_version !== r.version ? `, from version ${r.from_version} to ${r.version}` : '',
-    r.reason && `: ${r.reason}`,
-  ] }
+  return {
+    at: r.started_at,
+    tone,
+    kind,
+    text: [
+      `${r.node} ${text}`,
+      r.stop === 'forced' &&
+        ` that left ${plural(r.sessions_left, 'session')} and cut off ${plural(r.cut_off, 'call')}`,
+      r.from_version && r.from_version !== r.version ? `, from version ${r.from_version} to ${r.version}` : '',
+      r.reason && `: ${r.reason}`,
+    ],
+  }
 }
 
-const failoverEvent = f => ({ at: f.at, tone: 'bad', kind: 'failover', text: [
-  `${f.node} was lost: ${f.why}. New owners for ${plural(f.sessions, 'session')} with clients took ${duration(f.took_us)}`,
-  f.election_us > 0 && `, including ${duration(f.election_us)} for the election`,
-] })
+const failoverEvent = f => ({
+  at: f.at,
+  tone: 'bad',
+  kind: 'failover',
+  text: [
+    `${f.node} was lost: ${f.why}. New owners for ${plural(f.sessions, 'session')} with clients took ${duration(f.took_us)}`,
+    f.election_us > 0 && `, including ${duration(f.election_us)} for the election`,
+  ],
+})
 
-const cutOffEvent = c => ({ at: c.at, tone: 'warn', kind: 'cut off', text: [
-  name(c.method), ' in ', sessionLink(c.session), c.identity && [' for ', name(c.identity)], ` on ${c.node}, after ${duration(c.ran_us)}: ${words(c.why)}`,
-] })
+const cutOffEvent = c => ({
+  at: c.at,
+  tone: 'warn',
+  kind: 'cut off',
+  text: [
+    name(c.method),
+    ' in ',
+    sessionLink(c.session),
+    c.identity && [' for ', name(c.identity)],
+    ` on ${c.node}, after ${duration(c.ran_us)}: ${words(c.why)}`,
+  ],
+})
 
 function jobEvent(j) {
-  const job = j.kind === 'drain' ? `The drain of ${j.node}` : j.cell ? `The rebalance of cell ${j.cell}` : 'The rebalance'
-  const state = { running: 'is running', paused: 'is paused', done: 'is done', cancelled: 'was cancelled', failed: 'failed' }[j.state]
-  return { at: j.at, tone: j.state === 'done' ? 'dim' : 'warn', kind: j.kind, text: [
-    `${job} ${state}: ${plural(j.moved, 'session')} moved`,
-    j.remaining > 0 && `, ${count(j.remaining)} left`,
-    j.pause_us.max > 0 && `, with pauses of up to ${duration(j.pause_us.max)}`,
-    j.waiting && `; waiting: ${j.waiting}`, j.reason && `; ${j.reason}`, span('dim', ` (${j.by})`),
-  ] }
+  const job =
+    j.kind === 'drain' ? `The drain of ${j.node}` : j.cell ? `The rebalance of cell ${j.cell}` : 'The rebalance'
+  const state = {
+    running: 'is running',
+    paused: 'is paused',
+    done: 'is done',
+    cancelled: 'was cancelled',
+    failed: 'failed',
+  }[j.state]
+  return {
+    at: j.at,
+    tone: j.state === 'done' ? 'dim' : 'warn',
+    kind: j.kind,
+    text: [
+      `${job} ${state}: ${plural(j.moved, 'session')} moved`,
+      j.remaining > 0 && `, ${count(j.remaining)} left`,
+      j.pause_us.max > 0 && `, with pauses of up to ${duration(j.pause_us.max)}`,
+      j.waiting && `; waiting: ${j.waiting}`,
+      j.reason && `; ${j.reason}`,
+      span('dim', ` (${j.by})`),
+    ],
+  }
 }
 
 /** Returns the restarts and failovers as marks for a chart. */
 export const marksOf = report => [
-  ...report.restarts.filter(r => r.stop !== 'none').map(r => ({ at: Date.parse(r.started_at), tone: stops[r.stop][0], label: `${r.node} ${stops[r.stop][2]}` })),
+  ...report.restarts
+    .filter(r => r.stop !== 'none')
+    .map(r => ({ at: Date.parse(r.started_at), tone: stops[r.stop][0], label: `${r.node} ${stops[r.stop][2]}` })),
   ...report.failovers.map(f => ({ at: Date.parse(f.at), tone: 'bad', label: `${f.node} was lost` })),
 ]
 
 export function showReport(report, jobs) {
-  const restarts = report.restarts.filter(r => r.stop !== 'none'), stopsOfKind = kind => restarts.filter(r => r.stop === kind).length
+  const restarts = report.restarts.filter(r => r.stop !== 'none'),
+    stopsOfKind = kind => restarts.filter(r => r.stop === kind).length
   const { moves, failovers, worst_pause: pause } = report
-  render($('costs'),
-    figure('Restarts', count(restarts.length), restarts.length > 0 && `${stopsOfKind('crash')} crashed, ${stopsOfKind('forced')} forced`),
-    figure('Failovers', count(failovers.length), failovers.length > 0 && `longest ${duration(Math.max(...failovers.map(f => f.took_us)))}`),
+  render(
+    $('costs'),
+    figure(
+      'Restarts',
+      count(restarts.length),
+      restarts.length > 0 && `${stopsOfKind('crash')} crashed, ${stopsOfKind('forced')} forced`,
+    ),
+    figure(
+      'Failovers',
+      count(failovers.length),
+      failovers.length > 0 && `longest ${duration(Math.max(...failovers.map(f => f.took_us)))}`,
+    ),
     figure('Sessions moved', count(moves.moved), moves.failed > 0 && `${plural(moves.failed, 'attempt')} aborted`),
-    figure('Calls cut off', span(report.cut_off_total ? 'warn' : '', count(report.cut_off_total)),
-      report.cut_off_total > report.cut_off.length && `the last ${report.cut_off.length} are listed`),
-    figure('Worst pause of a client', pause ? duration(pause.pause_us) : '–', pause && [sessionLink(pause.session), pause.identity && [', ', name(pause.identity)]]))
+    figure(
+      'Calls cut off',
+      span(report.cut_off_total ? 'warn' : '', count(report.cut_off_total)),
+      report.cut_off_total > report.cut_off.length && `the last ${report.cut_off.length} are listed`,
+    ),
+    figure(
+      'Worst pause of a client',
+      pause ? duration(pause.pause_us) : '–',
+      pause && [sessionLink(pause.session), pause.identity && [', ', name(pause.identity)]],
+    ),
+  )
 
-  const isRecent = j => j.state === 'running' || j.state === 'paused' || Date.parse(j.at) + j.took_us / 1000 >= Date.parse(report.from)
-  const events = [...report.restarts.map(restartEvent), ...failovers.map(failoverEvent), ...report.cut_off.map(cutOffEvent), ...jobs.filter(isRecent).map(jobEvent)]
-  render($('events'), table(events.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)), 'No node was restarted, drained or lost in this period.',
-    ['Time', e => timestamp(e.at), 'narrow'],
-    ['Event', e => badge(e.tone, e.kind), 'narrow'],
-    ['Details', e => e.text]))
+  const isRecent = j =>
+    j.state === 'running' || j.state === 'paused' || Date.parse(j.at) + j.took_us / 1000 >= Date.parse(report.from)
+  const events = [
+    ...report.restarts.map(restartEvent),
+    ...failovers.map(failoverEvent),
+    ...report.cut_off.map(cutOffEvent),
+    ...jobs.filter(isRecent).map(jobEvent),
+  ]
+  render(
+    $('events'),
+    table(
+      events.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)),
+      'No node was restarted, drained or lost in this period.',
+      ['Time', e => timestamp(e.at), 'narrow'],
+      ['Event', e => badge(e.tone, e.kind), 'narrow'],
+      ['Details', e => e.text],
+    ),
+  )
 }

@@ -4,88 +4,194 @@ import { bytes, count, duration, words } from './format.js'
 
 const appPrefix = 'baton.app/'
 
-const expiryOf = s => s.expires_in_s < 0 ? '–' : duration(s.expires_in_s * 1e6)
-const nameOr = (text, missing) => text ? name(text) : span('dim', missing)
-const dueIn = us => us > 0 ? `in ${duration(us)}` : span('warn', `${duration(-us)} ago`)
+const expiryOf = s => (s.expires_in_s < 0 ? '–' : duration(s.expires_in_s * 1e6))
+const nameOr = (text, missing) => (text ? name(text) : span('dim', missing))
+const dueIn = us => (us > 0 ? `in ${duration(us)}` : span('warn', `${duration(-us)} ago`))
 
 /** Shows the name of a key or an alarm, with the prefix of apps in a lighter colour. */
-const storedName = text => text.startsWith(appPrefix) ? span('name', span('dim', appPrefix), text.slice(appPrefix.length)) : name(text)
+const storedName = text =>
+  text.startsWith(appPrefix) ? span('name', span('dim', appPrefix), text.slice(appPrefix.length)) : name(text)
 
 /** Shows a page of sessions. query has the prefix, owner, failures and after that selected it. */
 export function showSessions({ sessions, more }, query) {
-  render($('list'), table(sessions, query.failures ? 'No such session keeps a failure.' : query.prefix ? 'No session has an id that begins with this text.' : 'There are no sessions.',
-    ['Session', s => sessionLink(s.id)],
-    ['Node', s => s.owner || span('dim', s.asleep ? 'asleep' : 'none')],
-    ['Opened by', s => nameOr(s.identity, '–')],
-    ['Clients', s => count(s.attached), 'number'],
-    ['Kept failures', s => span(s.kept_failures ? 'bad' : 'dim', count(s.kept_failures)), 'number'],
-    ['Size', s => bytes(s.bytes), 'number'],
-    ['Expires in', expiryOf, 'number']))
-  render($('pages'),
+  render(
+    $('list'),
+    table(
+      sessions,
+      query.failures
+        ? 'No such session keeps a failure.'
+        : query.prefix
+          ? 'No session has an id that begins with this text.'
+          : 'There are no sessions.',
+      ['Session', s => sessionLink(s.id)],
+      ['Node', s => s.owner || span('dim', s.asleep ? 'asleep' : 'none')],
+      ['Opened by', s => nameOr(s.identity, '–')],
+      ['Clients', s => count(s.attached), 'number'],
+      ['Kept failures', s => span(s.kept_failures ? 'bad' : 'dim', count(s.kept_failures)), 'number'],
+      ['Size', s => bytes(s.bytes), 'number'],
+      ['Expires in', expiryOf, 'number'],
+    ),
+  )
+  render(
+    $('pages'),
     !!query.after && html('a', { href: hashOf('sessions', { ...query, after: '' }) }, 'First page'),
-    more && html('a', { id: 'next', href: hashOf('sessions', { ...query, after: sessions.at(-1).id }) }, 'Next page'))
+    more && html('a', { id: 'next', href: hashOf('sessions', { ...query, after: sessions.at(-1).id }) }, 'Next page'),
+  )
 }
 
 const card = (title, note, content) =>
-  html('section', { id: title.toLowerCase(), class: 'card' }, html('h2', {}, title, ' ', html('small', {}, note)), html('div', { class: 'scroll' }, content))
+  html(
+    'section',
+    { id: title.toLowerCase(), class: 'card' },
+    html('h2', {}, title, ' ', html('small', {}, note)),
+    html('div', { class: 'scroll' }, content),
+  )
 
 /** Returns the note for a list that may be cut short. */
 const shownOf = (list, total) => total > list.length && `the first ${count(list.length)} of ${count(total)}`
 
 function historyCard({ changes, acts }) {
   const events = [
-    ...changes.map(c => ({ at: c.at, text: [
-      c.from ? `Moved from ${c.from} to ${c.owner}: ${words(c.reason)}` : `${c.reason === 'woken' ? 'Woken' : 'Opened'} on ${c.owner}`, c.pause_us > 0 && `, paused for ${duration(c.pause_us)}`, c.from && c.by && span('dim', ` (${c.by})`),
-    ] })),
-    ...acts.map(a => ({ at: a.at, text: [`Operator's act: ${a.act} `, a.detail && name(a.detail), span('dim', ` (${a.by})`)] })),
+    ...changes.map(c => ({
+      at: c.at,
+      text: [
+        c.from
+          ? `Moved from ${c.from} to ${c.owner}: ${words(c.reason)}`
+          : `${c.reason === 'woken' ? 'Woken' : 'Opened'} on ${c.owner}`,
+        c.pause_us > 0 && `, paused for ${duration(c.pause_us)}`,
+        c.from && c.by && span('dim', ` (${c.by})`),
+      ],
+    })),
+    ...acts.map(a => ({
+      at: a.at,
+      text: [`Operator's act: ${a.act} `, a.detail && name(a.detail), span('dim', ` (${a.by})`)],
+    })),
   ]
-  return card('History', '', table(events.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)), 'Nothing is recorded.',
-    ['Time', e => timestamp(e.at), 'narrow'], ['Event', e => e.text]))
+  return card(
+    'History',
+    '',
+    table(
+      events.sort((a, b) => Date.parse(b.at) - Date.parse(a.at)),
+      'Nothing is recorded.',
+      ['Time', e => timestamp(e.at), 'narrow'],
+      ['Event', e => e.text],
+    ),
+  )
 }
 
-const failuresCard = failures => card('Failures', 'kept until baton session retry or baton session discard', table(failures, '',
-  ['Since', f => timestamp(f.at), 'narrow'],
-  ['Id', f => span('dim', name(f.id))],
-  ['Work', f => [f.kind, ' ', storedName(f.name), !!f.key && [' ', name(f.key)], !!f.to && [' to ', sessionLink(f.to)]]],
-  ['Error', f => [span('bad', words(f.code)), f.later > 0 && span('dim', `, and ${count(f.later)} later occurrences`)]]))
+const failuresCard = failures =>
+  card(
+    'Failures',
+    'kept until baton session retry or baton session discard',
+    table(
+      failures,
+      '',
+      ['Since', f => timestamp(f.at), 'narrow'],
+      ['Id', f => span('dim', name(f.id))],
+      [
+        'Work',
+        f => [f.kind, ' ', storedName(f.name), !!f.key && [' ', name(f.key)], !!f.to && [' to ', sessionLink(f.to)]],
+      ],
+      [
+        'Error',
+        f => [span('bad', words(f.code)), f.later > 0 && span('dim', `, and ${count(f.later)} later occurrences`)],
+      ],
+    ),
+  )
 
 function contentCards({ keys, key_count: keyCount, collections, alarms, tasks }, { clients, total, unreachable }) {
-  return html('div', { class: 'columns two' },
-    card('Keys', shownOf(keys, keyCount) || 'values are not shown', table(keys, 'No keys.',
-      ['Key', k => storedName(k.key)],
-      ['Size', k => bytes(k.bytes), 'number'])),
-    card('Clients', unreachable ? `no response from ${unreachable.join(', ')}` : shownOf(clients ?? [], total), table(clients, 'No client is attached.',
-      ['Identity', c => nameOr(c.identity, 'anonymous')],
-      ['Instance', c => span('dim', name(c.client))],
-      ['Permission', c => c.permission])),
-    collections.length > 0 && card('Collections', 'baton session items shows their items', table(collections, '',
-      ['Collection', c => name(c.name)],
-      ['Kind', c => c.kind],
-      ['Items', c => count(c.items), 'number'],
-      ['Size', c => bytes(c.bytes), 'number'])),
-    card('Alarms', '', table(alarms, 'No alarms.',
-      ['Alarm', a => storedName(a.name)],
-      ['Due', a => dueIn(a.due_in_us), 'number'],
-      ['Repeats every', a => a.every_us ? duration(a.every_us) : '–', 'number'],
-      ['Failures', a => span(a.failures ? 'bad' : 'dim', a.failures), 'number'])),
-    card('Tasks', '', table(tasks, 'No tasks.',
-      ['Task', t => name(t.name)],
-      ['Key', t => nameOr(t.key, '–')],
-      ['State', t => [badge({ running: 'good', kept: 'bad' }[t.state] ?? 'dim', t.state), ' ', t.state !== 'kept' && span('dim', t.node ? `on ${t.node}` : ['due ', dueIn(t.due_in_us)])]],
-      ['Attempts', t => t.attempts, 'number'])))
+  return html(
+    'div',
+    { class: 'columns two' },
+    card(
+      'Keys',
+      shownOf(keys, keyCount) || 'values are not shown',
+      table(keys, 'No keys.', ['Key', k => storedName(k.key)], ['Size', k => bytes(k.bytes), 'number']),
+    ),
+    card(
+      'Clients',
+      unreachable ? `no response from ${unreachable.join(', ')}` : shownOf(clients ?? [], total),
+      table(
+        clients,
+        'No client is attached.',
+        ['Identity', c => nameOr(c.identity, 'anonymous')],
+        ['Instance', c => span('dim', name(c.client))],
+        ['Permission', c => c.permission],
+      ),
+    ),
+    collections.length > 0 &&
+      card(
+        'Collections',
+        'baton session items shows their items',
+        table(
+          collections,
+          '',
+          ['Collection', c => name(c.name)],
+          ['Kind', c => c.kind],
+          ['Items', c => count(c.items), 'number'],
+          ['Size', c => bytes(c.bytes), 'number'],
+        ),
+      ),
+    card(
+      'Alarms',
+      '',
+      table(
+        alarms,
+        'No alarms.',
+        ['Alarm', a => storedName(a.name)],
+        ['Due', a => dueIn(a.due_in_us), 'number'],
+        ['Repeats every', a => (a.every_us ? duration(a.every_us) : '–'), 'number'],
+        ['Failures', a => span(a.failures ? 'bad' : 'dim', a.failures), 'number'],
+      ),
+    ),
+    card(
+      'Tasks',
+      '',
+      table(
+        tasks,
+        'No tasks.',
+        ['Task', t => name(t.name)],
+        ['Key', t => nameOr(t.key, '–')],
+        [
+          'State',
+          t => [
+            badge({ running: 'good', kept: 'bad' }[t.state] ?? 'dim', t.state),
+            ' ',
+            t.state !== 'kept' && span('dim', t.node ? `on ${t.node}` : ['due ', dueIn(t.due_in_us)]),
+          ],
+        ],
+        ['Attempts', t => t.attempts, 'number'],
+      ),
+    ),
+  )
 }
 
 /** Shows the session id. The other fields are absent if it does not exist; gone then says why. */
 export function showSession(id, { session: s, history, clients, gone = history?.gone }) {
-  render($('session'),
+  render(
+    $('session'),
     html('div', {}, html('p', { class: 'dim' }, 'Session'), html('h1', {}, name(id))),
     gone && html('p', { class: 'card' }, `This session does not exist: ${words(gone)}.`),
-    s && html('dl', { class: 'card figures' },
-      figure('Node', s.owner || (s.asleep ? 'asleep' : 'none'), [s.migration ? 'moving' : `epoch ${s.epoch}`, s.cell && `, cell ${s.cell}`]),
-      figure('Opened by', s.identity || '–'),
-      figure('Size', bytes(s.bytes), 'of the disk budget'),
-      figure('Expires in', expiryOf(s), s.ttl_s < 0 ? 'no TTL' : `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`)),
+    s &&
+      html(
+        'dl',
+        { class: 'card figures' },
+        figure('Node', s.owner || (s.asleep ? 'asleep' : 'none'), [
+          s.migration ? 'moving' : `epoch ${s.epoch}`,
+          s.cell && `, cell ${s.cell}`,
+        ]),
+        figure('Opened by', s.identity || '–'),
+        figure('Size', bytes(s.bytes), 'of the disk budget'),
+        figure(
+          'Expires in',
+          expiryOf(s),
+          s.ttl_s < 0
+            ? 'no TTL'
+            : `TTL ${duration(s.ttl_s * 1e6)}${s.expires_in_s < 0 ? ', held by a client, alarm or task' : ''}`,
+        ),
+      ),
     s?.contents.failures.length > 0 && failuresCard(s.contents.failures),
     s && contentCards(s.contents, clients),
-    history && historyCard(history))
+    history && historyCard(history),
+  )
 }

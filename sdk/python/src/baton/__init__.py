@@ -1,7 +1,7 @@
 """Handlers for Baton's sessions (see SessionType and serve), and a client of its HTTP API.
 
-    with baton.BackEnd() as client:  # reads BATON_NODES and BATON_TOKEN
-        count = client.session("cart:7").call("add", {"sku": "tea"}, open=True)
+with baton.BackEnd() as client:  # reads BATON_NODES and BATON_TOKEN
+    count = client.session("cart:7").call("add", {"sku": "tea"}, open=True)
 """
 
 from ._app import App, serve

@@ -22,9 +22,17 @@ from ._session_type import SessionType
 class App:
     """The result of `serve`. It connects to every node, and reconnects until it stops. Failures go to the logger "baton"."""
 
-    def __init__(self, *types: SessionType[Any], nodes: str | Sequence[str] | None = None, token: str = NOT_GIVEN,
-                 name: str | None = None, version: str = "", grace: float = 90, cache_bytes: int = 128 << 20,
-                 verify: ssl.SSLContext | None = None) -> None:
+    def __init__(
+        self,
+        *types: SessionType[Any],
+        nodes: str | Sequence[str] | None = None,
+        token: str = NOT_GIVEN,
+        name: str | None = None,
+        version: str = "",
+        grace: float = 90,
+        cache_bytes: int = 128 << 20,
+        verify: ssl.SSLContext | None = None,
+    ) -> None:
         """Prepares an app for some session types. Call its `run`, pass it to FastAPI as `lifespan`, or use it in `async with`.
 
         nodes: the URLs of some nodes, as a list or separated by commas. The default is BATON_NODES. If one of them is
@@ -63,7 +71,9 @@ class App:
         seeds = parse_nodes(os.environ["BATON_NODES"] if self._nodes is None else self._nodes)
         token = read_token(self._token, "BATON_APP_TOKEN", "baton token create NAME --role app")
         hello = {
-            "type": "hello", "name": self._name or Path.cwd().name, "version": self._version,
+            "type": "hello",
+            "name": self._name or Path.cwd().name,
+            "version": self._version,
             "process": str(uuid.uuid4()),  # chosen here, because a server may fork its workers after the import
             "types": {t.name: t._definition.describe() for t in self._types},
         }

@@ -31,8 +31,15 @@ class _ClientBase(Generic[HTTP]):
 
 
 class _User(_ClientBase[HTTP]):
-    def __init__(self, nodes: str | Sequence[str] = "", credentials: Credentials = None, *, timeout: float = 15,
-                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True) -> None:
+    def __init__(
+        self,
+        nodes: str | Sequence[str] = "",
+        credentials: Credentials = None,
+        *,
+        timeout: float = 15,
+        attempt_timeout: float = 2,
+        verify: ssl.SSLContext | bool = True,
+    ) -> None:
         """Checks the settings, and raises ValueError if one is invalid. It opens no connection, and reads no BATON_ variable.
 
         nodes: the URLs of the nodes, as a list or separated by commas.
@@ -43,13 +50,22 @@ class _User(_ClientBase[HTTP]):
         timeout, attempt_timeout, verify: as for BackEnd.
         """
         if not nodes:
-            raise ValueError("pass the URLs of the nodes: a user's client does not read BATON_NODES, and a back end uses baton.BackEnd")
+            raise ValueError(
+                "pass the URLs of the nodes: a user's client does not read BATON_NODES, and a back end uses baton.BackEnd"
+            )
         super().__init__(Cluster(nodes, UserAccess(credentials), timeout, attempt_timeout), verify)
 
 
 class _BackEnd(_ClientBase[HTTP]):
-    def __init__(self, nodes: str | Sequence[str] | None = None, token: str = NOT_GIVEN, *, timeout: float = 15,
-                 attempt_timeout: float = 2, verify: ssl.SSLContext | bool = True) -> None:
+    def __init__(
+        self,
+        nodes: str | Sequence[str] | None = None,
+        token: str = NOT_GIVEN,
+        *,
+        timeout: float = 15,
+        attempt_timeout: float = 2,
+        verify: ssl.SSLContext | bool = True,
+    ) -> None:
         """Checks the settings, and raises ValueError if one is invalid. It opens no connection.
 
         nodes: the URLs of the nodes, as a list or separated by commas. The default is BATON_NODES.
@@ -114,7 +130,9 @@ async def _run_async(connections: Connections[httpx.AsyncClient], access: Access
         return result
 
 
-def _blocking(begin: Callable[Concatenate[SessionOperations, P], Operation[T]]) -> Callable[Concatenate["Session", P], T]:
+def _blocking(
+    begin: Callable[Concatenate[SessionOperations, P], Operation[T]],
+) -> Callable[Concatenate["Session", P], T]:
     """Turns a method of SessionOperations into a method of Session."""
 
     @functools.wraps(begin)
@@ -213,7 +231,10 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
                 try:
                     request = reader.begin_connection()
                     await self._operations.cluster.access.authorize_async(request)
-                    async with borrow_async(self._connections) as http, aclosing(await http.send(request, stream=True)) as response:
+                    async with (
+                        borrow_async(self._connections) as http,
+                        aclosing(await http.send(request, stream=True)) as response,
+                    ):
                         if not is_event_stream(response):
                             await response.aread()
                             raise error_from_response(response)
@@ -234,13 +255,17 @@ class _Blocking(_ClientBase[httpx.Client]):
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return Session(self._connections, self._cluster, id)
 
-    def list(self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None) -> Generator[str, None, None]:
+    def list(
+        self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None
+    ) -> Generator[str, None, None]:
         """Yields, in order, the ids that were opened with the user's identity or, for a back end, those that its token covers.
 
         `type` is a session type, or a prefix of ids that has a colon. Only a back end may name an `identity`, and it must not be empty.
         """
         while True:
-            ids, after = _run(self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout))
+            ids, after = _run(
+                self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout)
+            )
             yield from ids
             if not after:
                 return
@@ -264,10 +289,14 @@ class _Async(_ClientBase[httpx.AsyncClient]):
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
         return AsyncSession(self._connections, self._cluster, id)
 
-    async def list(self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None) -> AsyncGenerator[str, None]:
+    async def list(
+        self, type: str = "", *, identity: str = NOT_GIVEN, after: str = "", timeout: float | None = None
+    ) -> AsyncGenerator[str, None]:
         """Is Client.list for `async for`."""
         while True:
-            ids, after = await _run_async(self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout))
+            ids, after = await _run_async(
+                self._connections, self._cluster.access, list_page(self._cluster, type, identity, after, timeout)
+            )
             for id in ids:
                 yield id
             if not after:
@@ -313,4 +342,6 @@ class AsyncBackEnd(_BackEnd[httpx.AsyncClient], _Async):
 
     async def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
         """Is BackEnd.revoke for asyncio."""
-        return await _run_async(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))
+        return await _run_async(
+            self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout)
+        )

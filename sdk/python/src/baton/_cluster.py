@@ -72,11 +72,15 @@ class Cluster:
         self.avoid(node, error)
         return self.retry_delay(failures)
 
-    def build_request(self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float) -> httpx.Request:
+    def build_request(
+        self, method: str, url: str, headers: dict[str, str], body: bytes, timeout: float
+    ) -> httpx.Request:
         timeouts = httpx.Timeout(timeout, connect=min(timeout, self.attempt_timeout))
         return httpx.Request(method, url, headers=headers, content=body, extensions={"timeout": timeouts.as_dict()})
 
-    def send(self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None) -> Operation[tuple[str, httpx.Response]]:
+    def send(
+        self, method: str, path: str, headers: dict[str, str], body: bytes, timeout: float | None
+    ) -> Operation[tuple[str, httpx.Response]]:
         """Repeats a request until it succeeds, fails permanently or times out. Returns the node and its response."""
         deadline = time.monotonic() + self.time_limit(timeout)
         attempt_timeout, delay, failures = self.attempt_timeout, 0.0, 0
@@ -86,7 +90,9 @@ class Cluster:
             node, limit = self.node, min(attempt_timeout, remaining, _ATTEMPT_TIMEOUT_MAX)
             # The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
             node_limit_ms = max(int(1000 * (limit - min(limit / 10, 0.25))), 1)
-            request = self.build_request(method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit)
+            request = self.build_request(
+                method, node + path, {**headers, "Baton-Timeout-Ms": str(node_limit_ms)}, body, limit
+            )
 
             outcome = yield Attempt(delay, request)
             if isinstance(outcome, httpx.Response) and outcome.is_success:

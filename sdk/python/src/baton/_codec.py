@@ -61,10 +61,14 @@ class Codec(Generic[T]):
         for layout in self.schema.typed_dicts:
             for field in layout.fields.values():
                 if field.excluded:
-                    raise TypeError(f"{self.subject}: {layout.cls.__name__}.{field.name} is excluded, but a push would show it, because a dict"
-                                    " does not know its TypedDict: use a model or a dataclass")
+                    raise TypeError(
+                        f"{self.subject}: {layout.cls.__name__}.{field.name} is excluded, but a push would show it, because a dict"
+                        " does not know its TypedDict: use a model or a dataclass"
+                    )
         if self.schema.misnamed and not (self.schema.has_validators or self.schema.has_serializers):
-            raise TypeError(f"{self.subject}: {self.schema.misnamed[0]} is written under one name and read under another: give it one `alias`")
+            raise TypeError(
+                f"{self.subject}: {self.schema.misnamed[0]} is written under one name and read under another: give it one `alias`"
+            )
 
     def check_unshared(self) -> None:
         if self._adapter.pydantic_complete:
@@ -77,14 +81,18 @@ class Codec(Generic[T]):
         if self.schema.renamed:
             raise error(f"{self.subject}: {self.schema.renamed[0]} is read under several names, {RENAME_ADVICE}")
         for field, other in self.schema.shadowed:
-            raise error(f"{self.subject}: {field} is read from the key under which {other} is stored: give each field an `alias` that is"
-                        " neither the name nor the alias of another field")
+            raise error(
+                f"{self.subject}: {field} is read from the key under which {other} is stored: give each field an `alias` that is"
+                " neither the name nor the alias of another field"
+            )
 
     def check_lasting(self, error: type[Exception] = TypeError) -> None:
         """Refuses a type that would reject its stored values later."""
         if self._adapter.pydantic_complete and self.schema.expires:
-            raise error(f"{self.subject}: {self.schema.expiring_field()} must lie in the future, so it could not be read once its time has passed:"
-                        " use datetime or date, and check the time in the handler")
+            raise error(
+                f"{self.subject}: {self.schema.expiring_field()} must lie in the future, so it could not be read once its time has passed:"
+                " use datetime or date, and check the time in the handler"
+            )
 
     def decode_stored(self, plain: Any) -> T:
         """Is decode for a value that the app itself has written, maybe in a version with more fields."""
@@ -109,8 +117,11 @@ class Codec(Generic[T]):
     def dump(self, value: T, *, reveals: bool = True) -> Any:
         """Returns dicts, lists and scalars, with the secrets and the excluded fields if it `reveals` them. It checks nothing."""
         try:
-            plain = to_plain(value) if self._annotation is Any else self._serializer.to_python(
-                value, mode="json", by_alias=True, round_trip=True, warnings=False)
+            plain = (
+                to_plain(value)
+                if self._annotation is Any
+                else self._serializer.to_python(value, mode="json", by_alias=True, round_trip=True, warnings=False)
+            )
             return reveal(self.schema, value, plain) if reveals and self.schema.hides else plain
         except (ValueError, TypeError):
             raise self.unwritable(value) from None
@@ -137,7 +148,9 @@ class Codec(Generic[T]):
             stored = json.loads(text)  # the survey changes it
             survey = Survey(self.root, source, unknown, lambda: self.dump_loaded(stored))
             if survey.visit(self.root, value, plain, stored, (self.subject,)) and schema.has_validators:
-                _defaults.check_made(schema, value, lambda: self.load(text), lambda: self.load(encode_plain(plain)), self.subject)
+                _defaults.check_made(
+                    schema, value, lambda: self.load(text), lambda: self.load(encode_plain(plain)), self.subject
+                )
             if unknown is not None:
                 survey.note_forms()
                 if forms := find_forms({self.subject: plain}, {self.subject: stored}):
@@ -209,7 +222,11 @@ class Codec(Generic[T]):
             return self._to_json(value, value)
         if type(value) is dict and self.schema.has_records:
             value = self._as_record(value)
-        elif type(value) is not self._annotation and hasattr(type(value), "__next__") and self.schema.root["type"] != "generator":
+        elif (
+            type(value) is not self._annotation
+            and hasattr(type(value), "__next__")
+            and self.schema.root["type"] != "generator"
+        ):
             value = cast(T, list(cast(Iterator[Any], value)))
         plain = self._dump_public(value)
         schema = self.schema
@@ -295,7 +312,9 @@ class Codec(Generic[T]):
             if schema.presents or schema.hides:  # callers get JSON that need not parse
                 return
             raise
-        Comparison(schema, allows_json=schema.has_any or not is_strict, allows_hidden=True, allows_changes=schema.presents).check(value, back, self.subject)
+        Comparison(
+            schema, allows_json=schema.has_any or not is_strict, allows_hidden=True, allows_changes=schema.presents
+        ).check(value, back, self.subject)
 
     def _dump_public(self, value: T) -> Any:
         try:
@@ -387,7 +406,11 @@ def _common(plain: Any, other: Any) -> Any:
 
 
 def _refuse_masks(schema: Schema, value: Any, plain: Any, path: str) -> None:
-    if isinstance(getattr(value, "root", value), SECRETS) and plain and to_plain(unwrap(value)) == plain == to_plain(value):
+    if (
+        isinstance(getattr(value, "root", value), SECRETS)
+        and plain
+        and to_plain(unwrap(value)) == plain == to_plain(value)
+    ):
         raise ValueError(f"{path}: a reply carries no secret: read it from the state or from a collection")
     for place, part in parts(schema, getattr(value, "root", value), plain):
         _refuse_masks(schema, part, plain[place], f"{path}.{place}")

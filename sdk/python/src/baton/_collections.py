@@ -25,14 +25,18 @@ def _awaited(method: F) -> F:
 
     @functools.wraps(method)
     def begin(self: "Collection[Any, Any]", source: Reader, *args: Any, **options: Any) -> Async[Any]:
-        return source._exchange.expect_await(f"{self.name}.{method.__name__}()", lambda: method(self, source, *args, **options))
+        return source._exchange.expect_await(
+            f"{self.name}.{method.__name__}()", lambda: method(self, source, *args, **options)
+        )
 
     return cast(F, begin)
 
 
 def _transaction(context: object) -> Tx[Any]:
     if not isinstance(context, Tx):
-        raise TypeError("only a transaction can change a collection: declare the handler as a call, or let the task make a call")
+        raise TypeError(
+            "only a transaction can change a collection: declare the handler as a call, or let the task make a call"
+        )
     return context
 
 
@@ -95,12 +99,16 @@ class Collection(Generic[K, T]):
     async def _select(self, source: Reader, fields: Message) -> Page[K, T]:
         page = await source._read({self._kind: self.name, **fields, **({} if self._codec else {"bytes": True})})
         unknown = source._unknown_fields() if isinstance(source, Tx) else None
-        return Page({item[self._place]: self._decode(item, unknown) for item in page.get("items", ())}, page.get("more", False))
+        return Page(
+            {item[self._place]: self._decode(item, unknown) for item in page.get("items", ())}, page.get("more", False)
+        )
 
     async def _read_page(self, source: Reader, limit: int, **fields: object) -> Page[K, T]:
         if operator.index(limit) <= 0:
             raise ValueError("limit must be positive")
-        return await self._select(source, {"limit": min(limit, _PAGE_ITEMS_MAX), **{name: v for name, v in fields.items() if v is not None}})
+        return await self._select(
+            source, {"limit": min(limit, _PAGE_ITEMS_MAX), **{name: v for name, v in fields.items() if v is not None}}
+        )
 
 
 class List(Collection[int, T]):
@@ -136,10 +144,23 @@ class List(Collection[int, T]):
         return int((await source._read({"list": self.name})).get("last", 0))
 
     @_awaited
-    async def read(self, source: Reader, *, after: int | None = None, before: int | None = None, limit: int = _PAGE_ITEMS_MAX,
-                   reverse: bool = False) -> Page[int, T]:
+    async def read(
+        self,
+        source: Reader,
+        *,
+        after: int | None = None,
+        before: int | None = None,
+        limit: int = _PAGE_ITEMS_MAX,
+        reverse: bool = False,
+    ) -> Page[int, T]:
         """Returns up to `limit` items, and at most 1,000 or 512 KiB. With `reverse` it begins with the highest number."""
-        return await self._read_page(source, limit, after=after and self._check(after), before=before and self._check(before), reverse=reverse or None)
+        return await self._read_page(
+            source,
+            limit,
+            after=after and self._check(after),
+            before=before and self._check(before),
+            reverse=reverse or None,
+        )
 
     def _check(self, key: int) -> int:
         return min(max(operator.index(key), 0), 1 << 53)  # a negative number lies before all items
@@ -165,9 +186,13 @@ class Map(Collection[str, T]):
         self._note_removal(tx, lambda other: other == key)
 
     @_awaited
-    async def read(self, source: Reader, *, prefix: str = "", after: str = "", limit: int = _PAGE_ITEMS_MAX) -> Page[str, T]:
+    async def read(
+        self, source: Reader, *, prefix: str = "", after: str = "", limit: int = _PAGE_ITEMS_MAX
+    ) -> Page[str, T]:
         """Returns up to `limit` items, and at most 1,000 or 512 KiB, whose keys begin with `prefix` and follow `after`."""
-        return await self._read_page(source, limit, prefix=self._check(prefix) if prefix else None, after=self._check(after) if after else None)
+        return await self._read_page(
+            source, limit, prefix=self._check(prefix) if prefix else None, after=self._check(after) if after else None
+        )
 
     def _check(self, key: str) -> str:
         if not isinstance(key, str) or not 1 <= len(key.encode()) <= 1024:

@@ -27,8 +27,10 @@ def check_hidden(adapter: TypeAdapter[Any], value: Any, path: str) -> None:
     try:
         adapter.serializer.to_python(value, mode="json", warnings="error")
     except (ValueError, TypeError):
-        raise ValueError(f"{path}: a part does not have its annotated type, so its secrets and excluded fields cannot be hidden:"
-                         " use an instance of the class instead of a dict, and a SecretStr instead of a str") from None
+        raise ValueError(
+            f"{path}: a part does not have its annotated type, so its secrets and excluded fields cannot be hidden:"
+            " use an instance of the class instead of a dict, and a SecretStr instead of a str"
+        ) from None
 
 
 @functools.lru_cache(maxsize=1024)
@@ -91,15 +93,24 @@ def _check_results(schema: Schema, value: Any, plain: Any, path: str, dump: Call
     objects = set(_objects(plain))
     if any(isinstance(part, Iterator) and not isinstance(part, Generator) for part in descendants(schema, results)):
         if any(any(_objects(part)) for part in (plain.values() if type(plain) is dict else [plain])):
-            raise ValueError(f"{path}: a serializer or a computed field returns an iterator, whose excluded fields cannot be hidden: return a list")
+            raise ValueError(
+                f"{path}: a serializer or a computed field returns an iterator, whose excluded fields cannot be hidden: return a list"
+            )
     found = list(descendants(schema, [value, results]))
-    cached = [vars(part).get(name) for part in found if isinstance(part, BaseModel) for name in type(part).__pydantic_computed_fields__]
+    cached = [
+        vars(part).get(name)
+        for part in found
+        if isinstance(part, BaseModel)
+        for name in type(part).__pydantic_computed_fields__
+    ]
     records: dict[type, Any] = {type(part): part for part in [*found, *descendants(schema, cached)] if is_record(part)}
     for cls, record in records.items():
         for key, keys in _exposed(cls, schema.layout(record)):
             if any(keys <= other for other in objects):
-                raise ValueError(f"{path}: a serializer or a computed field would show the excluded field {cls.__name__}.{key}:"
-                                 f" name {cls.__name__} in the annotation of its result")
+                raise ValueError(
+                    f"{path}: a serializer or a computed field would show the excluded field {cls.__name__}.{key}:"
+                    f" name {cls.__name__} in the annotation of its result"
+                )
 
 
 def _results(dump: Callable[[Any], Any], value: Any) -> list[Any]:

@@ -35,7 +35,9 @@ class Ending(NamedTuple):
 class Connection(asyncio.Protocol):
     """Joins the protocol messages of one turn of the event loop into one WebSocket message."""
 
-    def __init__(self, url: str, token: str, hello: bytes, runtime: Runtime, on_nodes: Callable[[Message], None]) -> None:
+    def __init__(
+        self, url: str, token: str, hello: bytes, runtime: Runtime, on_nodes: Callable[[Message], None]
+    ) -> None:
         self._uri = parse_uri(f"ws{url.removeprefix('http')}/v1/apps")
         self._token, self._hello, self._on_nodes = token, hello, on_nodes
         self._loop = asyncio.get_running_loop()
@@ -53,7 +55,9 @@ class Connection(asyncio.Protocol):
     async def run(self, tls: Callable[[], ssl.SSLContext]) -> Ending:
         """Connects, and serves the node until the connection ends."""
         try:
-            connecting = self._loop.create_connection(lambda: self, self._uri.host, self._uri.port, ssl=tls() if self._uri.secure else None)
+            connecting = self._loop.create_connection(
+                lambda: self, self._uri.host, self._uri.port, ssl=tls() if self._uri.secure else None
+            )
             await asyncio.wait_for(connecting, _HANDSHAKE_SECONDS)
             self._watch()
             await self._ended.wait()
@@ -154,7 +158,10 @@ class Connection(asyncio.Protocol):
                 elif type == "drained":
                     self._closer = self._loop.create_task(self._close_when_idle())
                 elif type == "error":
-                    return self.terminate(f"{message['code']}: {message['message']}", message["code"] not in ("shutting_down", "unavailable"))
+                    return self.terminate(
+                        f"{message['code']}: {message['message']}",
+                        message["code"] not in ("shutting_down", "unavailable"),
+                    )
                 else:
                     self._dispatcher.handle(message)
         except (ValueError, LookupError, TypeError, RecursionError) as error:

@@ -103,7 +103,9 @@ class Reader:
         """Returns a page of a task's committed outputs, which are numbered from 1. They are kept until its `done` handler has returned."""
         page = await self._read({"output": {"name": _name_of(task), "key": key}, "after": max(after, 0), "limit": 1000})
         values = {item["number"]: item["value"] for item in page.get("items", ())}
-        items = {n: Output(v["attempt"], v["index"], v.get("value"), v.get("discard", False)) for n, v in values.items()}
+        items = {
+            n: Output(v["attempt"], v["index"], v.get("value"), v.get("discard", False)) for n, v in values.items()
+        }
         return Page(items, page.get("more", False))
 
     async def _read(self, selection: Message) -> Message:
@@ -135,7 +137,11 @@ class View(Reader, Generic[S]):
     def member(self) -> Caller | None:
         """Who has made the call or query. It is None for a back end, a message, an alarm, a task and a hook."""
         id = self._message.get("member")
-        return Caller(id, identity_of(id), self._message.get("tab", "")) if id and self._message["kind"] in ("call", "query") else None
+        return (
+            Caller(id, identity_of(id), self._message.get("tab", ""))
+            if id and self._message["kind"] in ("call", "query")
+            else None
+        )
 
     @property
     def members(self) -> list[Member]:
@@ -201,12 +207,18 @@ class Tx(View[S]):
         id = recipient.id if isinstance(recipient, Member) else recipient
         if not isinstance(id, str) or not id:  # a mistake must not reach all members
             raise ValueError(f"invalid recipient {recipient!r}: pass a member, or the id of a member or tab")
-        self._add(b"pushes", b'{"topic":%b,"value":%b,"to":%b}' % (check_name("topic", topic), encode_public(value, "push"), encode_plain(id)))
+        self._add(
+            b"pushes",
+            b'{"topic":%b,"value":%b,"to":%b}'
+            % (check_name("topic", topic), encode_public(value, "push"), encode_plain(id)),
+        )
 
     @overload
     def send(self, to: str, call: Callable[[Any], Async[object]], *, open: bool | NewSession = False) -> None: ...
     @overload
-    def send(self, to: str, call: Callable[[Any, I], Async[object]], input: I, *, open: bool | NewSession = False) -> None: ...
+    def send(
+        self, to: str, call: Callable[[Any, I], Async[object]], input: I, *, open: bool | NewSession = False
+    ) -> None: ...
     @overload
     def send(self, to: str, call: str, input: object = None, *, open: bool | NewSession = False) -> None: ...
     def send(self, to: str, call: Function | str, input: object = OMITTED, *, open: bool | NewSession = False) -> None:
@@ -219,16 +231,42 @@ class Tx(View[S]):
         new = NewSession() if open is True else open
         options = _present(ttl_s=new.ttl, identity=new.identity, shared=new.shared) if new else None
         text = _encode_input(call, input, reveals=False)
-        self._add(b"messages", _with_input(_present(to=to, name=_name_of(call), open=options), None if input is OMITTED else text))
+        self._add(
+            b"messages",
+            _with_input(_present(to=to, name=_name_of(call), open=options), None if input is OMITTED else text),
+        )
 
     @overload
-    def set_alarm(self, alarm: Callable[[Any], Async[object]], *, after: float | None = None, at: datetime | None = None,
-                  every: float | None = None, key: str = "") -> None: ...
+    def set_alarm(
+        self,
+        alarm: Callable[[Any], Async[object]],
+        *,
+        after: float | None = None,
+        at: datetime | None = None,
+        every: float | None = None,
+        key: str = "",
+    ) -> None: ...
     @overload
-    def set_alarm(self, alarm: Callable[[Any, I], Async[object]], input: I, *, after: float | None = None, at: datetime | None = None,
-                  every: float | None = None, key: str = "") -> None: ...
-    def set_alarm(self, alarm: Function, input: object = OMITTED, *, after: float | None = None, at: datetime | None = None,
-                  every: float | None = None, key: str = "") -> None:
+    def set_alarm(
+        self,
+        alarm: Callable[[Any, I], Async[object]],
+        input: I,
+        *,
+        after: float | None = None,
+        at: datetime | None = None,
+        every: float | None = None,
+        key: str = "",
+    ) -> None: ...
+    def set_alarm(
+        self,
+        alarm: Function,
+        input: object = OMITTED,
+        *,
+        after: float | None = None,
+        at: datetime | None = None,
+        every: float | None = None,
+        key: str = "",
+    ) -> None:
         """Runs an alarm `after` some seconds or `at` a time, and then `every` so many seconds.
 
         It replaces the alarm with the same handler and key. A key has up to 256 bytes.
@@ -238,8 +276,13 @@ class Tx(View[S]):
             raise ValueError("an alarm needs either after or at")
         if every is not None and not every > 0:
             raise ValueError(f"every must be positive, not {every}")
-        fields = _present(name=handler.name, key=key or None, after_ms=_milliseconds(after),
-                          at_ms=_milliseconds(at.timestamp() if at else None), every_ms=_milliseconds(every))
+        fields = _present(
+            name=handler.name,
+            key=key or None,
+            after_ms=_milliseconds(after),
+            at_ms=_milliseconds(at.timestamp() if at else None),
+            every_ms=_milliseconds(every),
+        )
         text = handler.encode_input(input)
         self._add(b"alarms", _with_input(fields, None if text == b"null" else text))
 
@@ -261,7 +304,9 @@ class Tx(View[S]):
         """Cancels a task, and returns whether it was running. Its `done` handler does not run."""
         name, tasks = _name_of(task), self._message.get("tasks", ())
         self._add(b"tasks", encode_plain({"name": name, "key": key, "cancel": True}))
-        self._message["tasks"] = others = [entry for entry in tasks if (entry["name"], entry.get("key", "")) != (name, key)]
+        self._message["tasks"] = others = [
+            entry for entry in tasks if (entry["name"], entry.get("key", "")) != (name, key)
+        ]
         return len(others) < len(tasks)
 
     def expel(self, user: Member | str) -> None:
@@ -390,7 +435,11 @@ class Task(Reader, Generic[S]):
     async def _call(self, call: Function | str, input: object) -> Any:
         text = _bounded(_encode_input(call, input, reveals=True), "the input of a call")
         response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
-        return response.get("reply") if isinstance(call, str) else handler_of(call).reply.decode_reply(response.get("reply"))
+        return (
+            response.get("reply")
+            if isinstance(call, str)
+            else handler_of(call).reply.decode_reply(response.get("reply"))
+        )
 
 
 class StateNeeded(BaseException):

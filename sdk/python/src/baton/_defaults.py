@@ -16,11 +16,15 @@ from ._refusals import Comparison, is_runtime_object
 from ._schema import Field, Schema, is_record
 
 # The built-in functions that read a clock, chance or the process. Two results of date.today are equal, so comparing is not enough.
-_SOURCES = frozenset("time time_ns monotonic monotonic_ns perf_counter perf_counter_ns localtime gmtime now utcnow today"
-                     " random getrandbits urandom getpid gethostname".split())
+_SOURCES = frozenset(
+    "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns localtime gmtime now utcnow today"
+    " random getrandbits urandom getpid gethostname".split()
+)
 
 ADVICE = "the default differs each time, so two runs would see two values: use a fixed default such as None, and assign the value in a call"
-SHARED = "all sessions would share a part of the default: let a default_factory make all of it anew, as copy.deepcopy does"
+SHARED = (
+    "all sessions would share a part of the default: let a default_factory make all of it anew, as copy.deepcopy does"
+)
 
 
 def varies(schema: Schema, field: Field, record: Any) -> bool:
@@ -39,7 +43,9 @@ def varies(schema: Schema, field: Field, record: Any) -> bool:
     return reads > 0 or _has_varying_default(schema, first)
 
 
-def check_made(schema: Schema, value: Any, load: Callable[[], Any], load_complete: Callable[[], Any], subject: str) -> None:
+def check_made(
+    schema: Schema, value: Any, load: Callable[[], Any], load_complete: Callable[[], Any], subject: str
+) -> None:
     """Raises ValueError if a validator or an initializer fills the fields that some JSON lacks with values that may differ.
 
     `load` has returned the value. `load_complete` parses the value's dump, which lacks nothing.
@@ -49,14 +55,20 @@ def check_made(schema: Schema, value: Any, load: Callable[[], Any], load_complet
         Comparison(schema, allows_hidden=True).check(value, again, subject)
     except ValueError as error:
         raise ValueError(f"{str(error).partition(': ')[0]}: {ADVICE}") from None
-    if not reads or any(field.excluded and field.has_factory for layout in schema.layouts for field in layout.fields.values()):
+    if not reads or any(
+        field.excluded and field.has_factory for layout in schema.layouts for field in layout.fields.values()
+    ):
         return
     try:
-        is_for_default = reads > _watch(load_complete, [])[1]  # a validator that only checks a time reads the clock in both
+        is_for_default = (
+            reads > _watch(load_complete, [])[1]
+        )  # a validator that only checks a time reads the clock in both
     except ValueError:
         return
     if is_for_default:
-        raise ValueError(f"{subject}: a validator or an initializer makes a default from the clock or from chance, and {ADVICE}")
+        raise ValueError(
+            f"{subject}: a validator or an initializer makes a default from the clock or from chance, and {ADVICE}"
+        )
 
 
 def is_shared(schema: Schema, default: Any, other: Any) -> bool:
@@ -98,12 +110,18 @@ def _mutable_parts(schema: Schema, value: Any) -> dict[int, Any]:
 def _is_mutable(value: Any) -> bool:
     if isinstance(value, BaseModel):
         return not value.model_config.get("frozen")
-    return isinstance(value, (MutableSequence, MutableMapping, MutableSet)) or (is_record(value) and not value.__dataclass_params__.frozen)
+    return isinstance(value, (MutableSequence, MutableMapping, MutableSet)) or (
+        is_record(value) and not value.__dataclass_params__.frozen
+    )
 
 
 def _is_time_of_import(default: object) -> bool:
     """Recognizes `created: datetime = datetime.now()`, which differs between processes."""
-    return isinstance(default, datetime) and default.microsecond != 0 and abs(datetime.now(default.tzinfo) - default) < timedelta(days=1)
+    return (
+        isinstance(default, datetime)
+        and default.microsecond != 0
+        and abs(datetime.now(default.tzinfo) - default) < timedelta(days=1)
+    )
 
 
 def _watch(factory: Callable[..., Any], arguments: list[Any]) -> tuple[Any, int]:
@@ -135,6 +153,8 @@ def _has_varying_default(schema: Schema, value: Any) -> bool:
     """Pydantic calls the factories of a model from native code, which _watch does not see."""
     layout = schema.layout(value)
     if layout and isinstance(value, BaseModel):
-        if any(varies(schema, field, value) for name, field in layout.fields.items() if name not in value.model_fields_set):
+        if any(
+            varies(schema, field, value) for name, field in layout.fields.items() if name not in value.model_fields_set
+        ):
             return True
     return any(_has_varying_default(schema, part) for part in inner_values(schema, value))

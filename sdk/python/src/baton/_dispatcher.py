@@ -116,7 +116,9 @@ class Dispatcher:
         try:
             definition = self._runtime.definitions[work["session"].partition(":")[0]]
             if work.get("state_version", 0) != definition.state_version:
-                raise RuntimeError("this node does not know state versions: upgrade all nodes before you set state_version")
+                raise RuntimeError(
+                    "this node does not know state versions: upgrade all nodes before you set state_version"
+                )
             if work["type"] == "task":
                 result = await run_attempt(definition, work, exchange)
             elif work["kind"] in LOGIN_KINDS:
@@ -162,7 +164,9 @@ def _failed(work: Message, raised: BaseException) -> bytes:
     if not all(isinstance(leaf, AppError) for leaf in leaves(raised)):
         subject = work.get("kind", "task"), work.get("name"), work["session"]
         if quotes_input(raised):
-            stacks = ["".join(traceback.format_tb(leaf.__traceback__)) + error_of(leaf)["message"] for leaf in leaves(raised)]
+            stacks = [
+                "".join(traceback.format_tb(leaf.__traceback__)) + error_of(leaf)["message"] for leaf in leaves(raised)
+            ]
             log.error("%s %s of %r has failed\n%s", *subject, "\n".join(stacks))
         else:
             log.error("%s %s of %r has failed", *subject, exc_info=raised)

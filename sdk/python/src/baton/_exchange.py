@@ -30,7 +30,9 @@ class Exchange:
 
     def check_open(self) -> None:
         if self.ended:
-            raise RuntimeError("the session was used after its handler had returned: await the work, or move it to a task")
+            raise RuntimeError(
+                "the session was used after its handler had returned: await the work, or move it to a task"
+            )
 
     def expect_await(self, name: str, begin: Callable[[], Coroutine[Any, Any, T]]) -> Coroutine[Any, Any, T]:
         """Returns a coroutine that awaits `begin()`. If nothing starts it, check_awaited fails."""

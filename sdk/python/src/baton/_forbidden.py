@@ -16,7 +16,13 @@ _Extras = list[tuple[dict[str, Any], str]]
 def drop_forbidden(text: bytes, error: ValidationError) -> bytes | None:
     """Returns stored JSON without the fields that were rejected as extra, or None if something else is wrong with it."""
     stored = json.loads(text)
-    extras = _find(stored, [(problem["loc"], problem["type"] in ("extra_forbidden", "unexpected_keyword_argument")) for problem in error.errors()])
+    extras = _find(
+        stored,
+        [
+            (problem["loc"], problem["type"] in ("extra_forbidden", "unexpected_keyword_argument"))
+            for problem in error.errors()
+        ],
+    )
     for parent, key in extras or ():
         parent.pop(key, None)
     return encode_plain(stored) if extras else None
@@ -33,7 +39,11 @@ def _find(stored: Any, problems: list[_Problem]) -> _Extras | None:
     if None not in found:
         return [extra for extras in found for extra in extras or ()]
     # In a union, a step names a member, and one member is enough. Its tag may also be a key.
-    members = [group for step, group in groups.items() if not _has(stored, step) or (type(stored) is dict and step in stored.values())]
+    members = [
+        group
+        for step, group in groups.items()
+        if not _has(stored, step) or (type(stored) is dict and step in stored.values())
+    ]
     return min(filter(None, (_find(stored, group) for group in members)), key=len, default=None)
 
 

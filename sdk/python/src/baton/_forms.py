@@ -29,8 +29,10 @@ def keep_forms(forms: Forms, dump: dict[str, Any], path: tuple[Any, ...], *, fil
         try:
             kept[key] = _merge(*forms[key], dump[key], fills)
         except _Lost:
-            raise ValueError(f"{'.'.join(map(str, (*path, key)))}: the stored value has parts of another version of the app, which this change would"
-                             " drop or rewrite: leave the change to that version, or convert the value in a migration") from None
+            raise ValueError(
+                f"{'.'.join(map(str, (*path, key)))}: the stored value has parts of another version of the app, which this change would"
+                " drop or rewrite: leave the change to that version, or convert the value in a migration"
+            ) from None
     return kept
 
 
@@ -65,16 +67,22 @@ def _merge_elements(loaded: list[Any], stored: list[Any], new: list[Any], fills:
     texts = list(map(encode_plain, new))
     places = _places(texts)
     former_places = _places(list(map(encode_plain, loaded)))
-    has_changed_element = any(type(part) in (dict, list) and text not in former_places for part, text in zip(new, texts))
+    has_changed_element = any(
+        type(part) in (dict, list) and text not in former_places for part, text in zip(new, texts)
+    )
     merged = list(new)
     for text, former in former_places.items():
         if not any(index in forms for index in former):
             continue
         present = places.get(text, [])
         if len(present) < len(former) and has_changed_element:  # it may have been changed, or removed
-            if any(_are_containers(loaded[index], forms[index]) and not _extends(loaded[index], forms[index]) for index in former if index in forms):
+            if any(
+                _are_containers(loaded[index], forms[index]) and not _extends(loaded[index], forms[index])
+                for index in former
+                if index in forms
+            ):
                 raise _Lost
-        if present and present[:len(former)] != former:  # nothing shows which of the equal elements went where
+        if present and present[: len(former)] != former:  # nothing shows which of the equal elements went where
             if len(present) > len(former) or len({_freeze(forms.get(index, loaded[index])) for index in former}) > 1:
                 raise _Lost
         for index, place in zip(former, present):
@@ -84,8 +92,8 @@ def _merge_elements(loaded: list[Any], stored: list[Any], new: list[Any], fills:
 
 def _pair(loaded: list[Any], stored: list[Any]) -> dict[int, Any]:
     """Returns the stored form of the elements that have another, by their indexes. If it errs, the value does not come back."""
-    moved = [index for index, part in enumerate(loaded) if stored[index:index + 1] != [part]]
-    others = [part for index, part in enumerate(stored) if loaded[index:index + 1] != [part]]
+    moved = [index for index, part in enumerate(loaded) if stored[index : index + 1] != [part]]
+    others = [part for index, part in enumerate(stored) if loaded[index : index + 1] != [part]]
     waiting: defaultdict[Hashable, deque[int]] = defaultdict(deque)
     for index in moved:
         waiting[_freeze(loaded[index])].append(index)

@@ -105,7 +105,9 @@ class Handler:
             raise ValueError(f"input: {self.name} takes none: add a parameter, or leave the input out")
         text = self.input.encode(None if value is OMITTED else value, reveals=reveals)
         if text == b"null" and default is not inspect.Parameter.empty:
-            raise ValueError(f"input: {self.name} would get its default instead of None: make None the default, or leave the input out")
+            raise ValueError(
+                f"input: {self.name} would get its default instead of None: make None the default, or leave the input out"
+            )
         return text
 
     def check_types(self, kind: str) -> None:
@@ -125,7 +127,9 @@ def handler_of(function: Function) -> Handler:
     """Returns the handler that a function was declared as."""
     handler: Handler | None = getattr(function, "_baton_handler", None)
     if handler is None:
-        raise TypeError(f"{getattr(function, '__name__', function)} is no handler: decorate it with a method of its SessionType")
+        raise TypeError(
+            f"{getattr(function, '__name__', function)} is no handler: decorate it with a method of its SessionType"
+        )
     return handler
 
 
@@ -135,7 +139,9 @@ class Definition:
 
     shape: Shape[Any]
     #: By the kind of run, and by name.
-    handlers: dict[str, dict[str, Handler]] = field(default_factory=lambda: {"call": {}, "query": {}, "alarm": {}, "task": {}})
+    handlers: dict[str, dict[str, Handler]] = field(
+        default_factory=lambda: {"call": {}, "query": {}, "alarm": {}, "task": {}}
+    )
     #: By the kind of run.
     hooks: dict[str, Function] = field(default_factory=dict)
     #: The names of the relayed signals.
@@ -162,4 +168,6 @@ class Definition:
             entry["signals"] = {name: {"relay": True} for name in self.relayed}
         if self.state_version:
             entry["state_version"] = self.state_version
-        return entry | {kind if kind.startswith("authorize") else f"on_{kind}": True for kind in self.hooks if kind != "migrate"}
+        return entry | {
+            kind if kind.startswith("authorize") else f"on_{kind}": True for kind in self.hooks if kind != "migrate"
+        }

@@ -47,9 +47,13 @@ class _Index:
         groups: dict[Any, list[tuple[list[Any], Any, _Leaves]]] = {}
         for equal in equals.values():
             first = equal[0]
-            groups.setdefault(frozenset(first) if type(first) is dict else type(first), []).append((equal, first, _leaves(first)))
+            groups.setdefault(frozenset(first) if type(first) is dict else type(first), []).append(
+                (equal, first, _leaves(first))
+            )
         #: The elements with the same keys, and the paths that all of them have.
-        self._groups = [(group, set.intersection(*(set(leaves) for _, _, leaves in group))) for group in groups.values()]
+        self._groups = [
+            (group, set.intersection(*(set(leaves) for _, _, leaves in group))) for group in groups.values()
+        ]
         self._tables: dict[Any, dict[Any, list[tuple[list[Any], Any]]]] = {}
 
     def find(self, element: Any) -> Iterator[list[Any]]:
@@ -61,7 +65,11 @@ class _Index:
                 table = self._tables[number, paths] = {}
                 for equal, first, leaves in group:
                     table.setdefault(_project(leaves, paths), []).append((equal, first))
-            yield from (equal for equal, first in self._tables[number, paths].get(_project(own, paths), ()) if agree(element, first))
+            yield from (
+                equal
+                for equal, first in self._tables[number, paths].get(_project(own, paths), ())
+                if agree(element, first)
+            )
 
 
 def _project(leaves: _Leaves, paths: tuple[tuple[str, ...], ...]) -> tuple[frozenset[Any], ...]:

@@ -33,5 +33,7 @@ class Migration(Tx[dict[str, Any]]):
         """Raises ValueError unless the fields are JSON that the type's class can read. Otherwise no handler could run again."""
         fields = to_state(json.loads(_FIELDS.encode(self._fields)))
         self._definition.shape.read(fields)
-        changes: Changes = {key: fields.get(key) for key in {**self._base, **fields} if fields.get(key) != self._base.get(key)}
+        changes: Changes = {
+            key: fields.get(key) for key in {**self._base, **fields} if fields.get(key) != self._base.get(key)
+        }
         return changes, apply_changes(self._base, changes) if changes else None

@@ -10,12 +10,20 @@ from ._unknown import Path, format_path
 Reload = Callable[[], Any]
 
 
-def check_one_name(layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path, reload: Reload | None) -> None:
+def check_one_name(
+    layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path, reload: Reload | None
+) -> None:
     """Raises ValueError if one stored value of a field hides another. Pass `reload` if a validator sees the object's keys."""
     for field in layout.fields.values() if layout.former_keys else ():
-        if field.key in stored and any(stored[key] != stored[field.key] for key in field.accepted & layout.former_keys & stored.keys()):
+        if field.key in stored and any(
+            stored[key] != stored[field.key] for key in field.accepted & layout.former_keys & stored.keys()
+        ):
             raise _refusal((*path, field.key))
-    changed = [field.key for field in layout.fields.values() if field.key in stored and field.key in plain and plain[field.key] != stored[field.key]]
+    changed = [
+        field.key
+        for field in layout.fields.values()
+        if field.key in stored and field.key in plain and plain[field.key] != stored[field.key]
+    ]
     if reload and changed and not stored.keys() <= layout.keys:
         alone = _reload_without_other_keys(layout, stored, path, reload)
         for key in changed:
@@ -41,5 +49,7 @@ def _reload_without_other_keys(layout: Layout, stored: dict[str, Any], path: Pat
 
 
 def _refusal(path: Path) -> ValueError:
-    return ValueError(f"{format_path(path)}: the field is stored under two names, with different values, so another version of the app uses the"
-                      " other name: raise state_version, and keep one of the values in `migrate`")
+    return ValueError(
+        f"{format_path(path)}: the field is stored under two names, with different values, so another version of the app uses the"
+        " other name: raise state_version, and keep one of the values in `migrate`"
+    )

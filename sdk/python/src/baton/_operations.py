@@ -53,17 +53,27 @@ class Revoked(NamedTuple):
     unreachable: list[str]
 
 
-def revoke(cluster: Cluster, path: str, identity: str, duration: int | None, timeout: float | None) -> Operation[Revoked]:
+def revoke(
+    cluster: Cluster, path: str, identity: str, duration: int | None, timeout: float | None
+) -> Operation[Revoked]:
     """Revokes an identity below `path`: that of a session, or of the whole API."""
     body = _encode_options(identity=identity, for_s=duration)
-    _, response = yield from cluster.send("POST", f"{path}/revocations", {"Content-Type": "application/json"}, body, timeout)
+    _, response = yield from cluster.send(
+        "POST", f"{path}/revocations", {"Content-Type": "application/json"}, body, timeout
+    )
     result = _decode(response)
     return Revoked(result["clients"], result["unreachable"])
 
 
-def list_page(cluster: Cluster, type: str, identity: str, after: str, timeout: float | None) -> Operation[tuple[list[str], str]]:
+def list_page(
+    cluster: Cluster, type: str, identity: str, after: str, timeout: float | None
+) -> Operation[tuple[list[str], str]]:
     """Returns a page of ids, and the `after` of the next page, which is empty at the end."""
-    parameters = {"prefix": f"{type}:" if type and ":" not in type else type, "identity": restriction("identity", identity), "after": after}
+    parameters = {
+        "prefix": f"{type}:" if type and ":" not in type else type,
+        "identity": restriction("identity", identity),
+        "after": after,
+    }
     query = urlencode({name: value for name, value in parameters.items() if value})
     _, response = yield from cluster.send("GET", f"/v1/sessions?{query}", {}, b"", timeout)
     page = _decode(response)
@@ -79,8 +89,15 @@ class SessionOperations:
         #: Of every request. A login's Baton-Life keeps the handle from reaching or opening a later session with this id.
         self.headers: dict[str, str] = {}
 
-    def open(self, *, ttl: int | Literal["never"] | None = None, shared: bool = False, identity: str = NOT_GIVEN,
-             secret: bytes | None = None, timeout: float | None = None) -> Operation[str]:
+    def open(
+        self,
+        *,
+        ttl: int | Literal["never"] | None = None,
+        shared: bool = False,
+        identity: str = NOT_GIVEN,
+        secret: bytes | None = None,
+        timeout: float | None = None,
+    ) -> Operation[str]:
         """Creates the session and returns its ticket, which gives a page access to it.
 
         The session expires after `ttl` seconds without a call: 3,600 by default, 90 days at most, or "never".
@@ -103,8 +120,15 @@ class SessionOperations:
         except UnknownSessionError:
             pass
 
-    def call(self, method: str, input: Any = None, *, idempotency_key: str | None = None, open: bool = False,
-             timeout: float | None = None) -> Operation[Any]:
+    def call(
+        self,
+        method: str,
+        input: Any = None,
+        *,
+        idempotency_key: str | None = None,
+        open: bool = False,
+        timeout: float | None = None,
+    ) -> Operation[Any]:
         """Runs a handler and returns its reply. The call takes effect once, however often it is retried.
 
         `input` is JSON, and may contain models and dataclasses; None sends no input. A reply that is not JSON
@@ -124,21 +148,31 @@ class SessionOperations:
         _, response = yield from self._send("POST", f"/queries/{_escape(method)}", _encode_input(input), timeout)
         return Snapshot(_decode(response), response.headers["Baton-Last-Push"])
 
-    def listen_token(self, *, ttl: int | None = None, open: bool = False, timeout: float | None = None) -> Operation[ListenToken]:
+    def listen_token(
+        self, *, ttl: int | None = None, open: bool = False, timeout: float | None = None
+    ) -> Operation[ListenToken]:
         """Returns a token that only reads pushes, for `ttl` seconds: 900 by default, 3,600 at most."""
         path = "/listen-tokens?open" if open else "/listen-tokens"
         node, response = yield from self._send("POST", path, _encode_options(ttl_s=ttl), timeout)
         issued = _decode(response)
         return ListenToken(issued["token"], issued["url"], node, issued["expires_in_s"])
 
-    def open_token(self, *, identity: str = NOT_GIVEN, permission: Literal["listen", "call", "close", "internal"] = NOT_GIVEN,
-                   ttl: int | None = None, timeout: float | None = None) -> Operation[str]:
+    def open_token(
+        self,
+        *,
+        identity: str = NOT_GIVEN,
+        permission: Literal["listen", "call", "close", "internal"] = NOT_GIVEN,
+        ttl: int | None = None,
+        timeout: float | None = None,
+    ) -> Operation[str]:
         """Returns credentials for a page: they name `identity` in this session, and let the page open it once.
 
         They last `ttl` seconds: 600 by default, a day at most. The API token needs the permission
         `close`, and at least `permission`.
         """
-        body = _encode_options(identity=restriction("identity", identity), permission=restriction("permission", permission), ttl_s=ttl)
+        body = _encode_options(
+            identity=restriction("identity", identity), permission=restriction("permission", permission), ttl_s=ttl
+        )
         _, response = yield from self._send("POST", "/open-tokens", body, timeout)
         token: str = _decode(response)["token"]
         return token
@@ -157,38 +191,67 @@ class SessionOperations:
             raise
         return _decode(response)
 
-    def put(self, key: str, value: Any, *, idempotency_key: str | None = None, open: bool = False,
-            timeout: float | None = None) -> Operation[None]:
+    def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        idempotency_key: str | None = None,
+        open: bool = False,
+        timeout: float | None = None,
+    ) -> Operation[None]:
         """Sets a key to a JSON value. The options are those of call."""
         _VALUE.encode(value)  # refuses what `get` would not return
         return self._write("PUT", f"/keys/{_escape(key)}", _encode(value), idempotency_key, open, timeout)
 
-    def delete(self, key: str, *, idempotency_key: str | None = None, open: bool = False,
-               timeout: float | None = None) -> Operation[bool]:
+    def delete(
+        self, key: str, *, idempotency_key: str | None = None, open: bool = False, timeout: float | None = None
+    ) -> Operation[bool]:
         """Deletes a key, and returns whether it existed. The options are those of call."""
         return self._write("DELETE", f"/keys/{_escape(key)}", b"", idempotency_key, open, timeout)
 
-    def incr(self, key: str, by: int = 1, *, idempotency_key: str | None = None, open: bool = False,
-             timeout: float | None = None) -> Operation[int]:
+    def incr(
+        self,
+        key: str,
+        by: int = 1,
+        *,
+        idempotency_key: str | None = None,
+        open: bool = False,
+        timeout: float | None = None,
+    ) -> Operation[int]:
         """Adds a 64-bit integer to a key, which starts at 0, and returns the sum. The options are those of call."""
         return self._write("POST", f"/keys/{_escape(key)}/incr", _encode({"by": by}), idempotency_key, open, timeout)
 
-    def cas(self, key: str, old: Any, value: Any, *, idempotency_key: str | None = None, open: bool = False,
-            timeout: float | None = None) -> Operation[bool]:
+    def cas(
+        self,
+        key: str,
+        old: Any,
+        value: Any,
+        *,
+        idempotency_key: str | None = None,
+        open: bool = False,
+        timeout: float | None = None,
+    ) -> Operation[bool]:
         """Sets a key if its value is `old`, and returns whether it did. If `old` is MISSING, the key must not exist.
 
         Values are compared as JSON texts, so the order of a dict matters, and 1.0 is not 1. The
         options are those of call.
         """
         _VALUE.encode(value)
-        body = _encode({"value": value} if old is MISSING else {"old": dump_input(old, "old", reveals=False), "value": value})
+        body = _encode(
+            {"value": value} if old is MISSING else {"old": dump_input(old, "old", reveals=False), "value": value}
+        )
         return self._write("POST", f"/keys/{_escape(key)}/cas", body, idempotency_key, open, timeout)
 
-    def _write(self, method: str, path: str, body: bytes, key: str | None, open: bool, timeout: float | None) -> Operation[Any]:
+    def _write(
+        self, method: str, path: str, body: bytes, key: str | None, open: bool, timeout: float | None
+    ) -> Operation[Any]:
         if key is None:
             key = secrets.token_hex(16)
         elif not re.fullmatch("[ -~]{1,255}", key) or key != key.strip():
-            raise ValueError("idempotency_key must have 1 to 255 printable ASCII characters, and no space at either end")
+            raise ValueError(
+                "idempotency_key must have 1 to 255 printable ASCII characters, and no space at either end"
+            )
         try:
             _, response = yield from self._send(method, f"{path}?open" if open else path, body, timeout, key)
             return _decode(response)
@@ -196,7 +259,9 @@ class SessionOperations:
             error.idempotency_key = key
             raise
 
-    def _send(self, method: str, path: str, body: bytes, timeout: float | None, key: str | None = None) -> Operation[tuple[str, httpx.Response]]:
+    def _send(
+        self, method: str, path: str, body: bytes, timeout: float | None, key: str | None = None
+    ) -> Operation[tuple[str, httpx.Response]]:
         headers = {**self.headers, "Content-Type": "application/json"} if body else dict(self.headers)
         if key is not None:
             headers["Idempotency-Key"] = key
@@ -233,4 +298,6 @@ def _decode(response: httpx.Response) -> Any:
     try:
         return response.json()
     except ValueError as cause:
-        raise BatonError("bad_response", f"the response from {response.url} is not JSON: check the URLs of the nodes") from cause
+        raise BatonError(
+            "bad_response", f"the response from {response.url} is not JSON: check the URLs of the nodes"
+        ) from cause

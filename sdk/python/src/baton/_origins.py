@@ -14,7 +14,10 @@ from pydantic import BaseModel
 from ._forms import Forms
 
 # The functions that make a copy of their first argument. From Python 3.13 on, replace leaves that to _replace.
-_COPIERS = {function.__code__ for function in (getattr(dataclasses, "_replace", dataclasses.replace), getattr(copy, "_reconstruct"))}
+_COPIERS = {
+    function.__code__
+    for function in (getattr(dataclasses, "_replace", dataclasses.replace), getattr(copy, "_reconstruct"))
+}
 _NEW_OBJECT = getattr(copyreg, "__newobj__").__code__
 
 

@@ -71,7 +71,11 @@ def descendants(schema: Schema, value: Any) -> Iterator[Any]:
 
 def assignments(schema: Schema, record: Any, name: str) -> list[Any]:
     """Returns what changes when a field of a model is first assigned: this field, or one within its value."""
-    inner = [set(part.model_fields_set) for part in descendants(schema, getattr(record, name, None)) if isinstance(part, BaseModel)]
+    inner = [
+        set(part.model_fields_set)
+        for part in descendants(schema, getattr(record, name, None))
+        if isinstance(part, BaseModel)
+    ]
     return [isinstance(record, BaseModel) and name in record.model_fields_set, *inner]
 
 
@@ -84,10 +88,15 @@ def parts(schema: Schema, value: Any, plain: Any) -> Iterator[tuple[Any, Any]]:
     elif type(plain) is dict:
         if isinstance(value, Mapping):
             in_order = len(value) == len(plain) and value.keys() != plain.keys()  # the keys were converted
-            found = zip(plain, value.values()) if in_order else [(key, part) for key, part in value.items() if key in plain]
+            found = (
+                zip(plain, value.values()) if in_order else [(key, part) for key, part in value.items() if key in plain]
+            )
         elif layout := schema.layout(value):
             named = (fields_of(schema, value) or {}).items()
-            keyed = [(layout.fields[name].key if name in layout.fields and layout.fields[name].key in plain else name, part) for name, part in named]
+            keyed = [
+                (layout.fields[name].key if name in layout.fields and layout.fields[name].key in plain else name, part)
+                for name, part in named
+            ]
             found = [(key, part) for key, part in keyed if key in plain]
     return ((place, part) for place, part in found if type(part) not in SCALARS)
 
@@ -98,7 +107,11 @@ def reveal(schema: Schema, value: Any, plain: Any, bytes_mode: str = "utf8") -> 
         value = value.root
     if isinstance(value, SECRETS):
         is_masked = plain == to_plain(value)  # or else a serializer of the application has written it
-        return reveal(schema, value.get_secret_value(), to_plain(value.get_secret_value(), bytes_mode), bytes_mode) if is_masked else plain
+        return (
+            reveal(schema, value.get_secret_value(), to_plain(value.get_secret_value(), bytes_mode), bytes_mode)
+            if is_masked
+            else plain
+        )
     layout = schema.layout(value)
     if layout and type(plain) is dict:
         bytes_mode = layout.bytes_mode
@@ -112,7 +125,11 @@ def reveal(schema: Schema, value: Any, plain: Any, bytes_mode: str = "utf8") -> 
 
 def _add_excluded(record: Any, field: Field, plain: dict[str, Any], bytes_mode: str) -> None:
     value = getattr(record, field.name, ABSENT)
-    if value is None and field.default.get("default", ABSENT) is None and field.default["schema"]["type"] not in ("nullable", "any"):
+    if (
+        value is None
+        and field.default.get("default", ABSENT) is None
+        and field.default["schema"]["type"] not in ("nullable", "any")
+    ):
         return  # the type rejects its own default
     try:
         plain[field.key] = to_plain(value, bytes_mode)

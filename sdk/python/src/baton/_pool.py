@@ -35,7 +35,9 @@ class _Link:
 class Pool:
     """Keeps one connection to each node. Several addresses may lead to one node; only one of them is used."""
 
-    def __init__(self, runtime: Runtime, seeds: list[str], token: str, hello: bytes, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, runtime: Runtime, seeds: list[str], token: str, hello: bytes, tls: ssl.SSLContext | None
+    ) -> None:
         self._runtime, self._seeds, self._token, self._hello = runtime, seeds, token, hello
         self._tls = functools.cache(lambda: tls or ssl.create_default_context())
         self._links: dict[str, tuple[_Link, asyncio.Task[None]]] = {}
@@ -76,7 +78,9 @@ class Pool:
         while link.url in self._seeds or link.url in self._announced:
             limit = _DELAY_MAX
             if not self._is_served(link.node, link.cluster):
-                link.connection = Connection(link.url, self._token, self._hello, self._runtime, functools.partial(self._handle_nodes, link))
+                link.connection = Connection(
+                    link.url, self._token, self._hello, self._runtime, functools.partial(self._handle_nodes, link)
+                )
                 why, refused = await link.connection.run(self._tls)
                 lost, link.connection, link.serving = link.serving, None, False
                 if self._closed:
@@ -86,7 +90,12 @@ class Pool:
                 if refused:
                     limit = _REFUSED_DELAY_MAX
                 if lost or (why != logged and not self._is_served(link.node, link.cluster)):
-                    log.error("%s %s: %s; retrying", "refused by" if refused else "disconnected from" if lost else "cannot connect to", link.url, why)
+                    log.error(
+                        "%s %s: %s; retrying",
+                        "refused by" if refused else "disconnected from" if lost else "cannot connect to",
+                        link.url,
+                        why,
+                    )
                     logged = why
             delay = min(2 * delay, limit)
             await asyncio.sleep(delay * random.uniform(0.5, 1))
@@ -105,12 +114,20 @@ class Pool:
             link.serving = True
             log.info("connected to %s at %s, serving %s", link.node, link.url, ", ".join(self._runtime.definitions))
             self.accepted.set()
-        names = {url: node["name"] for node in message.get("nodes", ()) if is_node_url(url := node.get("url", "").strip().rstrip("/"))}
+        names = {
+            url: node["name"]
+            for node in message.get("nodes", ())
+            if is_node_url(url := node.get("url", "").strip().rstrip("/"))
+        }
         insecure = set(filter(self._is_downgrade, names))
         for url in insecure - self._insecure:
             if not self._is_served(names[url], link.cluster):
-                log.error("not connecting to %s at %s, because the app was given an https URL. Start the node with "
-                          "--advertise-web-url https://…, or add an https URL of it to BATON_NODES", names[url], url)
+                log.error(
+                    "not connecting to %s at %s, because the app was given an https URL. Start the node with "
+                    "--advertise-web-url https://…, or add an https URL of it to BATON_NODES",
+                    names[url],
+                    url,
+                )
         self._insecure, self._announced = insecure, names.keys() - insecure
         for url in self._announced:
             self._add(url, names[url], link.cluster)
@@ -125,8 +142,15 @@ class Pool:
 
     def _is_downgrade(self, url: str) -> bool:
         """Returns whether a connection to an announced URL would expose the token against the operator's choice."""
-        return not url.startswith("https:") and url not in self._seeds and any(seed.startswith("https:") for seed in self._seeds)
+        return (
+            not url.startswith("https:")
+            and url not in self._seeds
+            and any(seed.startswith("https:") for seed in self._seeds)
+        )
 
     def _is_served(self, node: str | None, cluster: str | None) -> bool:
         """A restored cluster has nodes with the names of its original. A node that has sent no cluster counts for any."""
-        return any(link.serving and link.node == node and (link.cluster or cluster) == (cluster or link.cluster) for link, _ in self._links.values())
+        return any(
+            link.serving and link.node == node and (link.cluster or cluster) == (cluster or link.cluster)
+            for link, _ in self._links.values()
+        )

@@ -46,7 +46,9 @@ class PermanentError(Exception):
 
 def leaves(raised: BaseException) -> list[BaseException]:
     """Returns the exceptions within an exception group, or else the exception itself."""
-    if not any(cls.__name__ == "BaseExceptionGroup" for cls in type(raised).__mro__):  # Python 3.10 has it only as a package
+    if not any(
+        cls.__name__ == "BaseExceptionGroup" for cls in type(raised).__mro__
+    ):  # Python 3.10 has it only as a package
         return [raised]
     return [leaf for inner in getattr(raised, "exceptions") for leaf in leaves(inner)]
 
@@ -75,7 +77,11 @@ def error_of(raised: BaseException) -> Message:
     elif isinstance(raised, ValidationError):
         code, message, permanent = "handler_error", describe_invalid(raised, raised.title), False
     else:
-        code, message, permanent = "handler_error", str(raised) or type(raised).__name__, isinstance(raised, PermanentError)
+        code, message, permanent = (
+            "handler_error",
+            str(raised) or type(raised).__name__,
+            isinstance(raised, PermanentError),
+        )
     error: Message = {"code": code, "message": message[:1000].encode(errors="replace").decode()}
     return {**error, "permanent": True} if permanent else error
 

@@ -43,8 +43,14 @@ class Gap:
 class PushReader:
     """Follows the pushes of one session over successive connections."""
 
-    def __init__(self, cluster: Cluster, session_path: str, after: Position | None, headers: dict[str, str] | None = None,
-                 started: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        session_path: str,
+        after: Position | None,
+        headers: dict[str, str] | None = None,
+        started: Callable[[], None] = lambda: None,
+    ) -> None:
         """`started` is called whenever the reader has a new position."""
         self._started = started
         self._cluster = cluster
@@ -61,7 +67,9 @@ class PushReader:
         """Discards the incomplete event of the previous connection, and returns the request that resumes."""
         self._node, self._partial_line, self._fields = self._cluster.node, b"", {}
         headers = self._headers if self._after is None else {**self._headers, "Last-Event-ID": str(self._after)}
-        self._request = self._cluster.build_request("GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT)
+        self._request = self._cluster.build_request(
+            "GET", f"{self._node}{self._path}/pushes", headers, b"", _SILENCE_TIMEOUT
+        )
         return self._request
 
     def note_admission(self, response: httpx.Response) -> None:

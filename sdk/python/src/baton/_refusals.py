@@ -51,27 +51,40 @@ class Comparison:
         if any(isinstance(value, kind) and isinstance(back, kind) for kind in SEQUENCES) and len(value) == len(back):
             for index, (part, other) in enumerate(zip(value, back)):
                 self.check(part, other, f"{path}.{index}")
-        elif not (_equal(value, back) or _is_same_odd_value(value, back) or self._is_same_set(value, back) or self.allows_changes):
+        elif not (
+            _equal(value, back)
+            or _is_same_odd_value(value, back)
+            or self._is_same_set(value, back)
+            or self.allows_changes
+        ):
             raise ValueError(f"{path}: {_explain(value, back)}")
 
     def _check_behaviour(self, value: Any, back: Any, path: str) -> None:
         """Compares what == ignores."""
         if isinstance(value, deque) and isinstance(back, deque) and value.maxlen != back.maxlen:
-            raise ValueError(f"{path}: the deque would come back with another maxlen: set it in an AfterValidator, or trim a list")
+            raise ValueError(
+                f"{path}: the deque would come back with another maxlen: set it in an AfterValidator, or trim a list"
+            )
         if isinstance(value, time) and isinstance(back, time) and value.tzinfo and not back.tzinfo:
-            raise ValueError(f"{path}: the time would come back without its zone: use a fixed offset, or keep the zone in a field of its own")
+            raise ValueError(
+                f"{path}: the time would come back without its zone: use a fixed offset, or keep the zone in a field of its own"
+            )
         if isinstance(value, defaultdict) and isinstance(back, defaultdict):
             factory = value.default_factory
             other = back.default_factory
             if factory is not other and not (factory and other and self._is_same(factory(), other())):
-                raise ValueError(f"{path}: the defaultdict would come back with another factory: annotate its values with Field(default_factory=...)")
+                raise ValueError(
+                    f"{path}: the defaultdict would come back with another factory: annotate its values with Field(default_factory=...)"
+                )
 
     def _check_record(self, value: Any, back: Any, path: str) -> None:
         if _origin(value) is not _origin(back):
             if self.allows_changes and not isinstance(value, type(back)):
                 return
-            raise ValueError(f"{path}: {_name(value)} would come back as {_name(back)}: name the class in the annotation,"
-                             " and tell the members of a union apart by a Literal field")
+            raise ValueError(
+                f"{path}: {_name(value)} would come back as {_name(back)}: name the class in the annotation,"
+                " and tell the members of a union apart by a Literal field"
+            )
         layout = self.schema.layout(value)
         fields = fields_of(self.schema, value) or {}
         others = fields_of(self.schema, back) or {}
@@ -95,8 +108,12 @@ class Comparison:
                 continue
             factory = getattr(model.__private_attributes__.get(name), "default_factory", None)
             initial = initial_value(model, name)
-            if not (self._is_made_anew(factory, others.get(name)) and (value is initial or self._is_same(value, initial))):
-                raise ValueError(f"{path}.{name}: a private attribute is not stored: make it a field, which may have exclude=True, or a property")
+            if not (
+                self._is_made_anew(factory, others.get(name)) and (value is initial or self._is_same(value, initial))
+            ):
+                raise ValueError(
+                    f"{path}.{name}: a private attribute is not stored: make it a field, which may have exclude=True, or a property"
+                )
 
     def _is_made_anew(self, factory: Callable[[], Any] | None, made: Any) -> bool:
         """Returns whether a factory gives each instance another value, such as a lock."""
@@ -115,7 +132,11 @@ class Comparison:
             if key in back:
                 self.check(part, back[key], f"{path}.{key}")
             elif not self._may_lack(key):
-                advice = "declare it, and do not exclude it" if type(key) is str else f"annotate the keys as {_name(key)}, or use strings"
+                advice = (
+                    "declare it, and do not exclude it"
+                    if type(key) is str
+                    else f"annotate the keys as {_name(key)}, or use strings"
+                )
                 raise ValueError(f"{path}.{key}: the key would not come back: {advice}")
         if len(back) > len(value) and not self.allows_changes:
             raise ValueError(f"{path}: the dict would come back with more keys: set those that have defaults")
@@ -161,7 +182,9 @@ def _is_same_odd_value(value: Any, back: Any) -> bool:
     """NaN does not equal itself. Nor does a time in the hour that a zone repeats equal any time of another zone."""
     if isinstance(value, datetime) and isinstance(back, datetime) and value.tzinfo and back.tzinfo:
         return value.astimezone(timezone.utc) == back.astimezone(timezone.utc)
-    return type(value) is type(back) and not _equal(value, value) and not _equal(back, back) and repr(value) == repr(back)
+    return (
+        type(value) is type(back) and not _equal(value, value) and not _equal(back, back) and repr(value) == repr(back)
+    )
 
 
 def _is_json_form(value: Any, back: Any) -> bool:
@@ -199,14 +222,18 @@ def describe_invalid(error: ValueError, subject: str, schema: Schema | None = No
             if schema and step in schema.hidden_keys:
                 break
         may_quote = schema and schema.hides and problem["type"] != "missing"
-        problems.append(f"{'.'.join(path)}: {'the value is invalid (' + problem['type'] + ')' if may_quote else problem['msg']}")
+        problems.append(
+            f"{'.'.join(path)}: {'the value is invalid (' + problem['type'] + ')' if may_quote else problem['msg']}"
+        )
     return "; ".join(problems)
 
 
 def describe_unwritable(schema: Schema, value: Any, path: str) -> str:
     """Finds the part for which a value has no JSON."""
     for _ in range(_DEPTH_MAX):
-        found = next(((name, part) for name, part in named_parts(schema, value) if not _has_json(value, name, part)), None)
+        found = next(
+            ((name, part) for name, part in named_parts(schema, value) if not _has_json(value, name, part)), None
+        )
         if not found:
             break
         layout = schema.layout(value)
@@ -220,7 +247,9 @@ def describe_unwritable(schema: Schema, value: Any, path: str) -> str:
     if isinstance(value, float) and value - value != 0:
         return f"{path}: JSON has no NaN and no infinity: use None or a string"
     if isinstance(value, (bytes, bytearray)):
-        return f'{path}: the bytes are not UTF-8: set ser_json_bytes and val_json_bytes to "base64" in the model\'s config'
+        return (
+            f'{path}: the bytes are not UTF-8: set ser_json_bytes and val_json_bytes to "base64" in the model\'s config'
+        )
     if type(value) is str:
         return f"{path}: this str does not have the annotated type, or is not valid Unicode: convert it, as with SecretStr(...), also in a default"
     if hasattr(value, "__await__"):

@@ -13,14 +13,20 @@ from ._state import State
 LOGIN_KINDS = ("authorize", "authorize_open")
 
 
-async def run_handler(definition: Definition, run: Message, exchange: Exchange, base: State) -> tuple[bytes, State | None]:
+async def run_handler(
+    definition: Definition, run: Message, exchange: Exchange, base: State
+) -> tuple[bytes, State | None]:
     """Returns the message result, and the new state if the handler has changed it."""
     kind = run["kind"]
-    tx: Tx[Any] | None = None if kind == "query" else (Migration if kind == "migrate" else Tx)(definition, run, exchange, base)
+    tx: Tx[Any] | None = (
+        None if kind == "query" else (Migration if kind == "migrate" else Tx)(definition, run, exchange, base)
+    )
     fields = b""
     if tx is None or kind == "call":
         handler = definition.find(kind, run["name"])
-        reply = await handler.start(tx or View(definition, run, exchange, base), run.get("input"), is_stored=bool(run.get("sender")))
+        reply = await handler.start(
+            tx or View(definition, run, exchange, base), run.get("input"), is_stored=bool(run.get("sender"))
+        )
         exchange.check_awaited()
         if reply is not None:
             fields = b',"reply":' + handler.reply.encode_reply(reply)
@@ -42,7 +48,9 @@ async def _run_without_reply(definition: Definition, run: Message, tx: Tx[Any]) 
     elif kind == "migrate":
         hook = definition.hooks.get(kind)
         if hook and await hook(tx, run["input"]) is not None:
-            raise TypeError("migrate has returned a value, which would be ignored: change tx.state in place, and return None")
+            raise TypeError(
+                "migrate has returned a value, which would be ignored: change tx.state in place, and return None"
+            )
     elif kind not in definition.hooks:
         raise LookupError(f"the session type has no hook for {kind}")
     elif kind == "failure":
@@ -61,7 +69,15 @@ def _failure(run: Message) -> Failure:
     key, task, error = run.get("key", ""), run.get("task"), _error(run)
     assert error
     outcome = None if task is None else Outcome(key, task.get("result"), _error(task))
-    return Failure("message" if "to" in run else "task" if outcome else "alarm", run["name"], key, run.get("input"), error, outcome, run.get("to"))
+    return Failure(
+        "message" if "to" in run else "task" if outcome else "alarm",
+        run["name"],
+        key,
+        run.get("input"),
+        error,
+        outcome,
+        run.get("to"),
+    )
 
 
 async def run_attempt(definition: Definition, task: Message, exchange: Exchange) -> bytes:

@@ -12,10 +12,28 @@ from ._private import trace_private
 
 Node = Mapping[str, Any]
 
-_INNER = ("schema", "items_schema", "keys_schema", "values_schema", "extras_schema", "arguments_schema", "lax_schema", "json_schema",
-          "steps", "definitions", "choices", "fields")
+_INNER = (
+    "schema",
+    "items_schema",
+    "keys_schema",
+    "values_schema",
+    "extras_schema",
+    "arguments_schema",
+    "lax_schema",
+    "json_schema",
+    "steps",
+    "definitions",
+    "choices",
+    "fields",
+)
 _NOT_PARSED = frozenset(["is-instance", "is-subclass", "callable", "generator"])
-_LOOSELY_COMPARED = ("time", "deque", "default-dict", "defaultdict", "lax-or-strict")  # the last wraps the containers in some releases
+_LOOSELY_COMPARED = (
+    "time",
+    "deque",
+    "default-dict",
+    "defaultdict",
+    "lax-or-strict",
+)  # the last wraps the containers in some releases
 _SCALAR_KINDS = frozenset("none bool int float decimal str date time datetime timedelta uuid literal".split())
 _EMPTY_FACTORIES = (list, dict, set, frozenset, tuple, str, int, float, bool, bytes)
 
@@ -77,7 +95,12 @@ class Layout:
     def shared_keys(self) -> list[tuple[Field, Field]]:
         """Returns the pairs of fields of which the first reads the key that the second writes."""
         writers = {field.key: field for field in self.fields.values()}
-        return [(field, writers[key]) for field in self.fields.values() for key in sorted(field.accepted) if writers.get(key, field) is not field]
+        return [
+            (field, writers[key])
+            for field in self.fields.values()
+            for key in sorted(field.accepted)
+            if writers.get(key, field) is not field
+        ]
 
 
 class Schema:
@@ -94,34 +117,60 @@ class Schema:
         self.typed_dicts = [layout_of(node) for node in nodes if node.get("type") == "typed-dict"]
         self.layouts = [*self._records.values(), *self.typed_dicts]
         fields = [field for layout in self.layouts for field in layout.fields.values()]
-        self.has_any = "any" in kinds or any(node.get("config", {}).get("extra_fields_behavior") == "allow" for node in nodes)
+        self.has_any = "any" in kinds or any(
+            node.get("config", {}).get("extra_fields_behavior") == "allow" for node in nodes
+        )
         #: The dataclasses that Pydantic copies when it validates them.
-        self.revalidated: set[type] = {node["cls"] for node in nodes if node.get("type") == "dataclass" and _revalidates(node)}
+        self.revalidated: set[type] = {
+            node["cls"] for node in nodes if node.get("type") == "dataclass" and _revalidates(node)
+        }
         self.has_records = bool(self._records)
         self.has_json = "json" in kinds
         self.has_sets = bool(kinds & {"set", "frozenset"})
         self.has_factories = any(field.has_factory for field in fields)
-        self.has_validators = any(kind.startswith("function-") for kind in kinds) or any(node.get("post_init") or node.get("custom_init") for node in nodes)
+        self.has_validators = any(kind.startswith("function-") for kind in kinds) or any(
+            node.get("post_init") or node.get("custom_init") for node in nodes
+        )
         self.has_secrets = any(map(_is_secret, nodes))
         #: It has secrets or excluded fields, which callers do not get.
         self.hides = self.has_secrets or any(field.excluded for field in fields)
         #: The keys below which an error message must not go.
         self.hidden_keys = {key for field in fields if field.excluded for key in (field.key, *field.accepted)}
         #: The fields that are written under a key from which they are not read.
-        self.misnamed = [f"{cls.__name__}.{field.name}" for cls, layout in self._records.items() for field in layout.fields.values()
-                         if field.key not in field.accepted and not field.excluded]
+        self.misnamed = [
+            f"{cls.__name__}.{field.name}"
+            for cls, layout in self._records.items()
+            for field in layout.fields.values()
+            if field.key not in field.accepted and not field.excluded
+        ]
         #: The fields that declare another name beside the one that is written. The attribute's name, by populate_by_name, does not count.
-        self.renamed = [f"{layout.cls.__name__}.{field.name}" for layout in self.layouts for field in layout.fields.values() if field.has_former_name]
+        self.renamed = [
+            f"{layout.cls.__name__}.{field.name}"
+            for layout in self.layouts
+            for field in layout.fields.values()
+            if field.has_former_name
+        ]
         #: The fields that are read from the key of another field, each with that field.
-        self.shadowed = [(f"{layout.cls.__name__}.{field.name}", other.name) for layout in self.layouts for field, other in layout.shared_keys()]
+        self.shadowed = [
+            (f"{layout.cls.__name__}.{field.name}", other.name)
+            for layout in self.layouts
+            for field, other in layout.shared_keys()
+        ]
         #: What it reads from the JSON of another version may differ between two runs, or from what was stored.
-        self.may_misread = self.has_factories or self.has_validators or any(layout.former_keys for layout in self.layouts)
+        self.may_misread = (
+            self.has_factories or self.has_validators or any(layout.former_keys for layout in self.layouts)
+        )
         self.has_serializers = any(map(has_own_serializer, nodes))
         #: A serializer may move models, so that their places in the JSON are not those in the value. A plain validator may hide one.
-        self.may_rearrange = "function-plain" in kinds or any(has_own_serializer(node) and node["type"] not in _SCALAR_KINDS for node in nodes)
+        self.may_rearrange = "function-plain" in kinds or any(
+            has_own_serializer(node) and node["type"] not in _SCALAR_KINDS for node in nodes
+        )
         #: Code of the application makes parts of its JSON, and may return any object.
         self.runs_code = self.has_serializers or any(
-            field["return_schema"]["type"] not in _SCALAR_KINDS for node in nodes for field in node.get("computed_fields", ()))
+            field["return_schema"]["type"] not in _SCALAR_KINDS
+            for node in nodes
+            for field in node.get("computed_fields", ())
+        )
         #: A part is written by its own class, whatever its annotation.
         self.writes_as_any = any(map(_writes_as_any, nodes))
         #: It skips the elements that it cannot parse.
@@ -129,18 +178,29 @@ class Schema:
         #: It rejects a time once that has passed.
         self.expires = any(map(_expires, nodes))
         #: Its author has chosen a JSON form for callers, which need not parse as the same value.
-        self.presents = bool(self.has_serializers or self.misnamed or kinds & _NOT_PARSED or any(node.get("init") is False for node in nodes))
+        self.presents = bool(
+            self.has_serializers
+            or self.misnamed
+            or kinds & _NOT_PARSED
+            or any(node.get("init") is False for node in nodes)
+        )
         #: The operator == looks at all that counts. It ignores the bound of a deque, the factory of a defaultdict and some zones.
         self.compares_all = all(map(_compares_all, self._records)) and kinds.isdisjoint(_LOOSELY_COMPARED)
 
     def has_subclasses(self) -> bool:
         """Returns whether a record below the root may be of a class that the type does not name."""
-        return (len(self._records) > 1 or self.root["type"] == "definitions") and any(type.__subclasses__(cls) for cls in self._records)
+        return (len(self._records) > 1 or self.root["type"] == "definitions") and any(
+            type.__subclasses__(cls) for cls in self._records
+        )
 
     def expiring_field(self) -> str:
         """Names the field for which the type `expires`."""
-        names = (f"{layout.cls.__name__}.{field.name}" for layout in self.layouts[::-1] for field in layout.fields.values()
-                 if any(map(_expires, _walk(field.node))))
+        names = (
+            f"{layout.cls.__name__}.{field.name}"
+            for layout in self.layouts[::-1]
+            for field in layout.fields.values()
+            if any(map(_expires, _walk(field.node)))
+        )
         return next(names, "the value")
 
     def layout(self, value: object) -> Layout | None:
@@ -170,8 +230,16 @@ def own_layout(cls: Any) -> Layout:
     if issubclass(cls, BaseModel):
         marks = {name: [info] for name, info in cls.model_fields.items()}
     else:
-        marks = {field.name: [field.default, *getattr(field.type, "__metadata__", ())] for field in dataclasses.fields(cls)}
-    return Layout(cls, [Field(name, name, ((name,),), any(getattr(mark, "exclude", None) is True for mark in marks[name]), {}) for name in marks])
+        marks = {
+            field.name: [field.default, *getattr(field.type, "__metadata__", ())] for field in dataclasses.fields(cls)
+        }
+    return Layout(
+        cls,
+        [
+            Field(name, name, ((name,),), any(getattr(mark, "exclude", None) is True for mark in marks[name]), {})
+            for name in marks
+        ],
+    )
 
 
 def without(stored: dict[str, Any], paths: Iterable[tuple[Any, ...]]) -> dict[str, Any]:
@@ -214,9 +282,18 @@ def layout_of(node: Node) -> Layout:
             return Layout(cls, [])
         node = node["schema"]
     fields = node["fields"]
-    named = fields.items() if isinstance(fields, dict) else [(field["name"], field) for field in fields if not field.get("init_only")]
+    named = (
+        fields.items()
+        if isinstance(fields, dict)
+        else [(field["name"], field) for field in fields if not field.get("init_only")]
+    )
     is_open = "allow" in (node.get("extra_behavior"), config.get("extra_fields_behavior"))
-    return Layout(cls, [_field(name, field, config) for name, field in named], is_open=is_open, bytes_mode=config.get("ser_json_bytes", "utf8"))
+    return Layout(
+        cls,
+        [_field(name, field, config) for name, field in named],
+        is_open=is_open,
+        bytes_mode=config.get("ser_json_bytes", "utf8"),
+    )
 
 
 def _field(name: str, node: Node, config: Node) -> Field:
@@ -235,7 +312,9 @@ def _expires(node: Node) -> bool:
 
 def _writes_as_any(node: Node) -> bool:
     function = node.get("serialization", {}).get("function")
-    return node.get("serialization", {}).get("type") == "any" or "SerializeAsAny" in getattr(function, "__qualname__", "")
+    return node.get("serialization", {}).get("type") == "any" or "SerializeAsAny" in getattr(
+        function, "__qualname__", ""
+    )
 
 
 def _revalidates(node: Node) -> bool:
@@ -259,5 +338,9 @@ def has_own_serializer(node: Node) -> bool:
 def _compares_all(cls: Any) -> bool:
     if issubclass(cls, BaseModel):
         return bool(cls.__eq__ is BaseModel.__eq__)
-    is_generated = cls.__dataclass_params__.eq and hasattr(cls.__eq__, "__code__") and cls.__eq__.__code__.co_filename.startswith("<string")
+    is_generated = (
+        cls.__dataclass_params__.eq
+        and hasattr(cls.__eq__, "__code__")
+        and cls.__eq__.__code__.co_filename.startswith("<string")
+    )
     return is_generated and all(field.compare for field in dataclasses.fields(cls))

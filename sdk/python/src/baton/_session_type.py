@@ -38,20 +38,28 @@ class SessionType(Generic[S]):
     """
 
     @overload
-    def __init__(self: "SessionType[NoState]", name: str, *, relay: Sequence[str] = (), state_version: int = 0) -> None: ...
+    def __init__(
+        self: "SessionType[NoState]", name: str, *, relay: Sequence[str] = (), state_version: int = 0
+    ) -> None: ...
     @overload
     def __init__(self, name: str, *, state: type[S], relay: Sequence[str] = (), state_version: int = 0) -> None: ...
-    def __init__(self, name: str, *, state: type[Any] = NoState, relay: Sequence[str] = (), state_version: int = 0) -> None:
+    def __init__(
+        self, name: str, *, state: type[Any] = NoState, relay: Sequence[str] = (), state_version: int = 0
+    ) -> None:
         check_name("session type", name)
         if type(state_version) is not int or not 0 <= state_version < 1 << 32:
             raise ValueError(f"state_version must be an integer from 0 to 4294967295, not {state_version!r}")
         self.name = name
-        self._definition = Definition(Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay), state_version=state_version)
+        self._definition = Definition(
+            Shape(state), relayed=[relay] if isinstance(relay, str) else list(relay), state_version=state_version
+        )
         for signal in self._definition.relayed:
             check_name("signal", signal)
 
     @overload
-    def call(self, function: Callable[Concatenate[Tx[S], P], Async[R]], /) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
+    def call(
+        self, function: Callable[Concatenate[Tx[S], P], Async[R]], /
+    ) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
     @overload
     def call(self, /, *, name: str | None = None, internal: bool = False) -> Decorator[Tx[S]]: ...
     def call(self, function: Function | None = None, /, *, name: str | None = None, internal: bool = False) -> Any:
@@ -59,7 +67,9 @@ class SessionType(Generic[S]):
         return self._declare("call", function, name, {"internal": internal or None})
 
     @overload
-    def query(self, function: Callable[Concatenate[View[S], P], Async[R]], /) -> Callable[Concatenate[View[S], P], Async[R]]: ...
+    def query(
+        self, function: Callable[Concatenate[View[S], P], Async[R]], /
+    ) -> Callable[Concatenate[View[S], P], Async[R]]: ...
     @overload
     def query(self, /, *, name: str | None = None, internal: bool = False) -> Decorator[View[S]]: ...
     def query(self, function: Function | None = None, /, *, name: str | None = None, internal: bool = False) -> Any:
@@ -67,7 +77,9 @@ class SessionType(Generic[S]):
         return self._declare("query", function, name, {"internal": internal or None})
 
     @overload
-    def alarm(self, function: Callable[Concatenate[Tx[S], P], Async[R]], /) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
+    def alarm(
+        self, function: Callable[Concatenate[Tx[S], P], Async[R]], /
+    ) -> Callable[Concatenate[Tx[S], P], Async[R]]: ...
     @overload
     def alarm(self, /, *, name: str | None = None) -> Decorator[Tx[S]]: ...
     def alarm(self, function: Function | None = None, /, *, name: str | None = None) -> Any:
@@ -75,20 +87,44 @@ class SessionType(Generic[S]):
         return self._declare("alarm", function, name, {})
 
     @overload
-    def task(self, function: Callable[Concatenate[Task[S], P], Async[R]], /) -> Callable[Concatenate[Task[S], P], Async[R]]: ...
+    def task(
+        self, function: Callable[Concatenate[Task[S], P], Async[R]], /
+    ) -> Callable[Concatenate[Task[S], P], Async[R]]: ...
     @overload
-    def task(self, /, *, name: str | None = None, attempts: int | None = None, timeout: float | None = None,
-             backoff: float | None = None) -> Decorator[Task[S]]: ...
-    def task(self, function: Function | None = None, /, *, name: str | None = None, attempts: int | None = None,
-             timeout: float | None = None, backoff: float | None = None) -> Any:
+    def task(
+        self,
+        /,
+        *,
+        name: str | None = None,
+        attempts: int | None = None,
+        timeout: float | None = None,
+        backoff: float | None = None,
+    ) -> Decorator[Task[S]]: ...
+    def task(
+        self,
+        function: Function | None = None,
+        /,
+        *,
+        name: str | None = None,
+        attempts: int | None = None,
+        timeout: float | None = None,
+        backoff: float | None = None,
+    ) -> Any:
         """Declares slow work for `tx.start_task`. It runs at least once.
 
         By default it has 5 `attempts`, each with a `timeout` of 600 seconds, and a `backoff` that grows from 1 second.
         Even with one attempt, the task runs again if its app is lost.
         """
-        return self._declare("task", function, name, {"attempts": attempts, "timeout_ms": timeout and timeout * 1000, "backoff_ms": backoff and backoff * 1000})
+        return self._declare(
+            "task",
+            function,
+            name,
+            {"attempts": attempts, "timeout_ms": timeout and timeout * 1000, "backoff_ms": backoff and backoff * 1000},
+        )
 
-    def done(self, task: Callable[..., Async[R]]) -> Callable[[Callable[[Tx[S], Outcome[R]], Async[None]]], Callable[[Tx[S], Outcome[R]], Async[None]]]:
+    def done(
+        self, task: Callable[..., Async[R]]
+    ) -> Callable[[Callable[[Tx[S], Outcome[R]], Async[None]]], Callable[[Tx[S], Outcome[R]], Async[None]]]:
         """Declares the handler that applies the outcome of a task, exactly once. If it raises, it is retried like an alarm."""
         handler = self._definition.find("task", task)
 
@@ -101,7 +137,9 @@ class SessionType(Generic[S]):
 
         return declare
 
-    def migrate(self, hook: Callable[[Tx[dict[str, Any]], int], Async[None]]) -> Callable[[Tx[dict[str, Any]], int], Async[None]]:
+    def migrate(
+        self, hook: Callable[[Tx[dict[str, Any]], int], Async[None]]
+    ) -> Callable[[Tx[dict[str, Any]], int], Async[None]]:
         """Converts a session of a lower version, which it gets, once and in one commit, before any other handler gets it.
 
         `tx.state` is a dict with the JSON of the stored fields, without defaults. If the hook raises, or the state's class
@@ -130,14 +168,18 @@ class SessionType(Generic[S]):
         """
         return self._hook("failure", hook)
 
-    def authorize(self, hook: Callable[[Login[S]], Async[Permission | None]]) -> Callable[[Login[S]], Async[Permission | None]]:
+    def authorize(
+        self, hook: Callable[[Login[S]], Async[Permission | None]]
+    ) -> Callable[[Login[S]], Async[Permission | None]]:
         """Returns what a logged-in user without a ticket may do in an existing session, or None.
 
         Without this hook a login gives nothing. It must change nothing, may run several times, and has two seconds.
         """
         return self._hook("authorize", hook)
 
-    def authorize_open(self, hook: Callable[[Applicant], Async[int | Literal["never"]]]) -> Callable[[Applicant], Async[int | Literal["never"]]]:
+    def authorize_open(
+        self, hook: Callable[[Applicant], Async[int | Literal["never"]]]
+    ) -> Callable[[Applicant], Async[int | Literal["never"]]]:
         """Returns whether a user may open a session that does not exist. The user becomes its opener, and then `authorize` runs.
 
         With True the session expires after an hour without use. Return a number of seconds, up to 90 days, or "never" for another TTL.

@@ -48,15 +48,24 @@ class Shape(Generic[S]):
         self.names = {key: name for name, key in self.keys.items()}
         self._written = {*self.defaults, *self.keys.values()}
         #: The other paths from which fields are read, such as their former names, by the key that is written.
-        self._aliases = {field.key: paths for field in layout.fields.values() if (paths := [path for path in field.paths if path[0] not in self._written])}
-        self._labels = {key: encode_plain(key) + b":" for key in [*self.defaults, *self.keys.values(), *sorted(layout.keys)]}
+        self._aliases = {
+            field.key: paths
+            for field in layout.fields.values()
+            if (paths := [path for path in field.paths if path[0] not in self._written])
+        }
+        self._labels = {
+            key: encode_plain(key) + b":" for key in [*self.defaults, *self.keys.values(), *sorted(layout.keys)]
+        }
         #: A validator sees the stored keys, and may read any of them.
         self.parses = self.codec.root.parses
         self.is_model = isinstance(default, BaseModel)
         self._takes_any_key = isinstance(default, RootModel) or getattr(default, "__pydantic_extra__", None) is not None
         #: The assignments within the defaults that have parts, by the name of their field.
-        self.nested = {name: assignments(self.schema, default, name) for name in self.keys
-                       if inner_values(self.schema, getattr(default, name, None)) and self._can_store_default(default, name)}
+        self.nested = {
+            name: assignments(self.schema, default, name)
+            for name in self.keys
+            if inner_values(self.schema, getattr(default, name, None)) and self._can_store_default(default, name)
+        }
         #: A validator may set fields, which then look assigned.
         self.presets = self.is_model and self.schema.has_validators
         if not self.is_model:
@@ -64,7 +73,9 @@ class Shape(Generic[S]):
 
     def load(self, state: State) -> S:
         """Returns a new object. Raises ValueError if the class rejects the state."""
-        labels = {key: encode_plain(key) + b":" for key in state} if self._takes_any_key or self.parses else self._labels
+        labels = (
+            {key: encode_plain(key) + b":" for key in state} if self._takes_any_key or self.parses else self._labels
+        )
         members = []
         for key, label in labels.items():
             if key in state:
@@ -91,9 +102,15 @@ class Shape(Generic[S]):
         if not has_aliases and all(text == (state.get(key) or self.defaults.get(key)) for key, text in dump.items()):
             state.is_exact = all(key in dump for key in self._labels if key in state or key in self.defaults)
             return dump, set()
-        stored = {key: plain[key] if text == dump.get(key) else json.loads(text) for key, text in state.items() if self.parses or key in dump or key in self._labels}
+        stored = {
+            key: plain[key] if text == dump.get(key) else json.loads(text)
+            for key, text in state.items()
+            if self.parses or key in dump or key in self._labels
+        }
         root = self.codec.root
-        survey = Survey(root, STATE, unknown, lambda: self.codec.dump_loaded(stored), stores_defaults=unknown is not None)
+        survey = Survey(
+            root, STATE, unknown, lambda: self.codec.dump_loaded(stored), stores_defaults=unknown is not None
+        )
         incomplete = survey.visit_fields(root, unwrap(value), self._layout, plain, stored, (_SUBJECT,))
         if unknown is None:
             return dump, incomplete
@@ -107,7 +124,9 @@ class Shape(Generic[S]):
             plain = self.codec.dump(value)
             found = self.codec.restore(value, plain, unknown)
             plain |= keep_forms(forms, plain, (_SUBJECT,), fills=False)
-            incomplete -= {path[1] for path in lost_paths(found) if len(path) > 1}  # only a change of the handler's is worth a refusal
+            incomplete -= {
+                path[1] for path in lost_paths(found) if len(path) > 1
+            }  # only a change of the handler's is worth a refusal
             incomplete -= {key for key in incomplete if key in state and plain[key] == json.loads(state[key])}
             dump = self.to_state(value, plain)
         return dump, incomplete
@@ -126,7 +145,9 @@ class Shape(Generic[S]):
 
     def to_state(self, value: S, plain: Any) -> State:
         if type(plain) is not dict:
-            raise TypeError(f"the JSON of {type(value).__name__} must be an object, because each of its keys is stored apart")
+            raise TypeError(
+                f"the JSON of {type(value).__name__} must be an object, because each of its keys is stored apart"
+            )
         try:
             return to_state(plain)
         except ValueError:
@@ -140,7 +161,11 @@ class Shape(Generic[S]):
         paths = [path for key in keys for path in self._aliases.get(key, ()) if path[0] in base]
         stored = {path[0]: json.loads(base[path[0]]) for path in paths}
         rest = without(stored, paths)
-        return {key: encode_plain(rest[key]) if key in rest else None for key in stored if key not in rest or rest[key] != stored[key]}
+        return {
+            key: encode_plain(rest[key]) if key in rest else None
+            for key in stored
+            if key not in rest or rest[key] != stored[key]
+        }
 
     def drop_converted(self, value: S, state: State) -> Changes:
         """Returns the changes that remove the keys which a validator would read instead of a value's fields."""
@@ -173,7 +198,9 @@ class Shape(Generic[S]):
         if self.schema.has_validators:
             complete = encode_plain(self.codec.dump(default))
             try:
-                _defaults.check_made(self.schema, default, lambda: self.codec.load(b"{}"), lambda: self.codec.load(complete), _SUBJECT)
+                _defaults.check_made(
+                    self.schema, default, lambda: self.codec.load(b"{}"), lambda: self.codec.load(complete), _SUBJECT
+                )
             except ValueError as error:
                 raise TypeError(str(error)) from None
 
@@ -207,7 +234,9 @@ class Draft(Generic[S_co]):
             except ValueError:
                 raise refusal from None
 
-    def _write(self, deleted: list[str], unknown: UnknownFields | None, is_fallback: bool) -> tuple[Changes, State | None]:
+    def _write(
+        self, deleted: list[str], unknown: UnknownFields | None, is_fallback: bool
+    ) -> tuple[Changes, State | None]:
         shape = self._shape
         base = self._base
         plain = shape.codec.dump(self.value, reveals=not is_fallback or shape.schema.has_secrets)
@@ -222,7 +251,9 @@ class Draft(Generic[S_co]):
                 is_changed = text != self._loaded.get(key) or key in self._incomplete
             elif unknown and (_SUBJECT, key) in unknown.former_names.get(STATE, ()):
                 is_changed = text != self._loaded.get(key)
-            elif text != shape.defaults.get(key) and (is_fallback or text != self._loaded.get(key) or not self._is_foreign(unknown)):
+            elif text != shape.defaults.get(key) and (
+                is_fallback or text != self._loaded.get(key) or not self._is_foreign(unknown)
+            ):
                 is_changed = True
             else:
                 is_changed = self._may_be_assigned(key, unknown)
@@ -233,20 +264,32 @@ class Draft(Generic[S_co]):
                 changes[key] = None
         if is_fallback:
             back = shape.dump(shape.load(apply_changes(base, changes)))
-            changes |= {key: text for key, text in dump.items() if key not in base and key not in deleted and text != back.get(key)}
+            changes |= {
+                key: text
+                for key, text in dump.items()
+                if key not in base and key not in deleted and text != back.get(key)
+            }
         if not base.is_exact:
-            changes |= {key: text for key, text in shape.drop_aliases(base, [*changes, *deleted]).items() if key not in dump}
-        converted = shape.drop_converted(self.value, apply_changes(base, changes)) if is_fallback and shape.parses else {}
+            changes |= {
+                key: text for key, text in shape.drop_aliases(base, [*changes, *deleted]).items() if key not in dump
+            }
+        converted = (
+            shape.drop_converted(self.value, apply_changes(base, changes)) if is_fallback and shape.parses else {}
+        )
         changes |= converted
         state = apply_changes(base, changes) if changes else base
         shape.comparison.check(self.value, shape.load(state), _SUBJECT)
         if unknown is not None:
             unknown.renames += [(_SUBJECT, key) for key in converted]
         if unknown and found:
-            unknown.note_write(shape.codec.root, STATE, found, lambda path: path[1] in changes if len(path) > 1 else bool(changes))
+            unknown.note_write(
+                shape.codec.root, STATE, found, lambda path: path[1] in changes if len(path) > 1 else bool(changes)
+            )
         if not changes:
             return changes, None
-        state.is_exact = base.is_exact and not (unknown or is_fallback or shape.schema.has_sets)  # the order of a set may change
+        state.is_exact = base.is_exact and not (
+            unknown or is_fallback or shape.schema.has_sets
+        )  # the order of a set may change
         return changes, state
 
     def _is_foreign(self, unknown: UnknownFields | None) -> bool:

@@ -40,7 +40,9 @@ class Starts:
 
     async def wait_async(self, id: str, timeout: float) -> None:
         await asyncio.sleep(0)  # lets a task that was just created begin its stream
-        if (starts := self._of(id)) and (await asyncio.wait([asyncio.wrap_future(start) for start in starts], timeout=timeout))[1]:
+        if (starts := self._of(id)) and (
+            await asyncio.wait([asyncio.wrap_future(start) for start in starts], timeout=timeout)
+        )[1]:
             raise _late()
 
     def _of(self, id: str) -> list[Start]:
@@ -48,4 +50,7 @@ class Starts:
 
 
 def _late() -> RetryableError:
-    return RetryableError("deadline_exceeded", "the request was not sent, because a stream of the session's pushes has not connected in time")
+    return RetryableError(
+        "deadline_exceeded",
+        "the request was not sent, because a stream of the session's pushes has not connected in time",
+    )

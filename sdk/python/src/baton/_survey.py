@@ -36,7 +36,15 @@ class _Object(NamedTuple):
 class Survey:
     """Finds where the stored JSON of one state or item differs from its dump. It changes both."""
 
-    def __init__(self, root: Slot, source: Source, unknown: UnknownFields | None, reload: Reload, *, stores_defaults: bool = False) -> None:
+    def __init__(
+        self,
+        root: Slot,
+        source: Source,
+        unknown: UnknownFields | None,
+        reload: Reload,
+        *,
+        stores_defaults: bool = False,
+    ) -> None:
         """Unless the run `stores_defaults`, a missing field whose default differs each time raises ValueError."""
         self._reload = reload
         self._root = root
@@ -83,9 +91,14 @@ class Survey:
                 continue
             forms = find_forms(plain, found)
             if forms or absent:
-                origin = self._unknown.add(self._source, value, {}, untraceable_classes(self._root, slot, value) if forms else set())
+                origin = self._unknown.add(
+                    self._source, value, {}, untraceable_classes(self._root, slot, value) if forms else set()
+                )
                 origin.forms = forms
-                origin.defaults = {key: (name, encode_plain(plain[key]), assignments(self._schema, value, name)) for key, name in absent.items()}
+                origin.defaults = {
+                    key: (name, encode_plain(plain[key]), assignments(self._schema, value, name))
+                    for key, name in absent.items()
+                }
             restore_object(Part(value, plain, slot, path))
             stored.clear()
             stored.update(plain)
@@ -95,18 +108,28 @@ class Survey:
         absent = {}
         origin = origin_of(visited.value)
         for field in _missing_fields(visited.layout, visited.plain, visited.stored):
-            if field.name in getattr(visited.value, "__pydantic_fields_set__", ()) or not _defaults.varies(self._schema, field, visited.value):
+            if field.name in getattr(visited.value, "__pydantic_fields_set__", ()) or not _defaults.varies(
+                self._schema, field, visited.value
+            ):
                 absent[field.key] = field.name
             elif origin and origin.fields and not field.excluded:
-                raise ValueError(f"{format_path(visited.path)}.{field.name}: the stored value lacks this field and has fields of another version of the"
-                                 " app, and the default differs each time: use a fixed default, or convert the value in a migration")
+                raise ValueError(
+                    f"{format_path(visited.path)}.{field.name}: the stored value lacks this field and has fields of another version of the"
+                    " app, and the default differs each time: use a fixed default, or convert the value in a migration"
+                )
         return absent
 
-    def visit_fields(self, slot: Slot, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path) -> set[str]:
+    def visit_fields(
+        self, slot: Slot, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path
+    ) -> set[str]:
         """Visits the values of an object's fields, and returns the keys of those in which a default has filled in."""
         check_one_name(layout, plain, stored, path, self._reload if slot.parses else None)
         found = _by_key(layout, stored)
-        unset = {field.key for field in layout.fields.values() if isinstance(value, BaseModel) and field.name not in value.model_fields_set}
+        unset = {
+            field.key
+            for field in layout.fields.values()
+            if isinstance(value, BaseModel) and field.name not in value.model_fields_set
+        }
         for field in layout.fields.values() if layout.former_keys else ():
             if self._unknown is not None and not stored.keys().isdisjoint(field.accepted & layout.former_keys):
                 self._unknown.former_names[self._source].append((*path, field.key))
@@ -116,7 +139,9 @@ class Survey:
                 if self.visit(slot.inner(value, key), part, plain[key], found[key], (*path, key)):
                     incomplete.add(key)
             elif slot.parses and key not in unset:  # a validator may have made it from other keys
-                self._note_untraced(part, plain[key], [other for name, other in stored.items() if name not in layout.keys])
+                self._note_untraced(
+                    part, plain[key], [other for name, other in stored.items() if name not in layout.keys]
+                )
         return incomplete
 
     def _visit_elements(self, slot: Slot, value: Any, plain: list[Any], stored: list[Any], path: Path) -> bool:
@@ -131,11 +156,20 @@ class Survey:
             if matched is None:
                 self._note_untraced(value, plain, elements)
                 merged = {key: part for element in elements if type(element) is dict for key, part in element.items()}
-                return any([self._lacks_fields(part, layout, plain[index], merged, (*path, index))
-                            for index, part in parts(self._schema, value, plain) if type(plain[index]) is dict and (layout := self._schema.layout(part))])
+                return any(
+                    [
+                        self._lacks_fields(part, layout, plain[index], merged, (*path, index))
+                        for index, part in parts(self._schema, value, plain)
+                        if type(plain[index]) is dict and (layout := self._schema.layout(part))
+                    ]
+                )
             stored = matched
-        return any([self.visit(slot.inner(value, index), part, plain[index], stored[index], (*path, index))
-                    for index, part in parts(self._schema, value, plain)])
+        return any(
+            [
+                self.visit(slot.inner(value, index), part, plain[index], stored[index], (*path, index))
+                for index, part in parts(self._schema, value, plain)
+            ]
+        )
 
     def _visit_entries(self, slot: Slot, value: Any, plain: dict[str, Any], stored: dict[str, Any], path: Path) -> bool:
         if len(plain) == len(stored) and not slot.may_reshape:
@@ -156,25 +190,38 @@ class Survey:
         """Returns whether a validator has removed elements after they were parsed. This version has then understood them."""
         return len(plain) < len(stored) and slot.may_reshape and not slot.parses and not self._schema.omits
 
-    def _note_unknown(self, slot: Slot, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], is_own: bool) -> None:
+    def _note_unknown(
+        self, slot: Slot, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], is_own: bool
+    ) -> None:
         if self._unknown is None:
             return
-        kept = plain if isinstance(value, (BaseModel, dict)) or slot.is_serialized else ()  # the copy of a dataclass loses what extra="allow" has kept
+        kept = (
+            plain if isinstance(value, (BaseModel, dict)) or slot.is_serialized else ()
+        )  # the copy of a dataclass loses what extra="allow" has kept
         rest = without(stored, [path for field in layout.fields.values() for path in (*field.paths, (field.key,))])
         if rest:
             self._unknown.foreign.add(self._source)
         if fields := {key: part for key, part in rest.items() if key not in kept}:
-            self._unknown.add(self._source, value, fields if is_own else None, untraceable_classes(self._root, slot, value))
+            self._unknown.add(
+                self._source, value, fields if is_own else None, untraceable_classes(self._root, slot, value)
+            )
 
     def _note_untraced(self, value: Any, plain: Any, stored: Any) -> None:
         """Marks all objects of a value that cannot be paired with its stored JSON, if that has fields that none of them has."""
         if self._unknown is None:
             return
-        objects = [part for part in descendants(self._schema, value) if self._schema.layout(part) or untraceable_classes(self._root, None, part)]
+        objects = [
+            part
+            for part in descendants(self._schema, value)
+            if self._schema.layout(part) or untraceable_classes(self._root, None, part)
+        ]
         if not objects:
             return
         shapes = {layout.keys for part in objects if (layout := self._schema.layout(part))} | set(self._key_sets(plain))
-        if any(any(keys & shape for shape in shapes) and not any(keys <= shape for shape in shapes) for keys in set(self._key_sets(stored))):
+        if any(
+            any(keys & shape for shape in shapes) and not any(keys <= shape for shape in shapes)
+            for keys in set(self._key_sets(stored))
+        ):
             self._unknown.foreign.add(self._source)
             for part in objects:
                 self._unknown.add(self._source, part, None, untraceable_classes(self._root, None, part))
@@ -189,11 +236,17 @@ class Survey:
         for part in plain.values() if type(plain) is dict else plain if type(plain) is list else ():
             yield from self._key_sets(part)
 
-    def _lacks_fields(self, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path) -> bool:
+    def _lacks_fields(
+        self, value: Any, layout: Layout, plain: dict[str, Any], stored: dict[str, Any], path: Path
+    ) -> bool:
         missing = _missing_fields(layout, plain, stored)
         for field in () if self._stores_defaults else missing:
-            if not field.excluded and _defaults.varies(self._schema, field, value):  # release 0.2 stored no excluded field
-                raise ValueError(f"{format_path(path)}.{field.name}: the stored value lacks this field, and {_defaults.ADVICE}")
+            if not field.excluded and _defaults.varies(
+                self._schema, field, value
+            ):  # release 0.2 stored no excluded field
+                raise ValueError(
+                    f"{format_path(path)}.{field.name}: the stored value lacks this field, and {_defaults.ADVICE}"
+                )
         return bool(missing)
 
 
@@ -203,10 +256,18 @@ def _by_key(layout: Layout, stored: dict[str, Any]) -> dict[str, Any]:
 
 
 def _missing_fields(layout: Layout, plain: dict[str, Any], stored: dict[str, Any]) -> list[Field]:
-    return [field for field in layout.fields.values() if field.key in plain and field.key not in stored and not field.find(stored)]
+    return [
+        field
+        for field in layout.fields.values()
+        if field.key in plain and field.key not in stored and not field.find(stored)
+    ]
 
 
 def _present_fields(slot: Slot, value: Any) -> Layout | None:
     """Returns the fields that a TypedDict has, or None for another value."""
     layouts = slot.typed_dicts(value)
-    return Layout(dict, [field for layout in layouts for field in layout.fields.values() if field.name in value]) if layouts else None
+    return (
+        Layout(dict, [field for layout in layouts for field in layout.fields.values() if field.name in value])
+        if layouts
+        else None
+    )

@@ -22,8 +22,10 @@ Path = tuple[Any, ...]
 Source = tuple[str, Any]
 STATE: Source = ("", None)
 
-RENAME_ADVICE = ("and an older app would not see this one's changes, nor this one its changes: keep the stored name with `alias`,"
-                 " or raise state_version, which keeps older apps away, and rename the field in `migrate`")
+RENAME_ADVICE = (
+    "and an older app would not see this one's changes, nor this one its changes: keep the stored name with `alias`,"
+    " or raise state_version, which keeps older apps away, and rename the field in `migrate`"
+)
 
 
 class Part(NamedTuple):
@@ -90,11 +92,15 @@ class UnknownFields:
             restore_object(part, check)
         return found
 
-    def note_write(self, root: Slot, source: Source, found: list[Part], is_changed: Callable[[Path], bool] = lambda path: True) -> None:
+    def note_write(
+        self, root: Slot, source: Source, found: list[Part], is_changed: Callable[[Path], bool] = lambda path: True
+    ) -> None:
         """Takes the result of restore for the value that replaces `source`. Raises ValueError if it has lost unknown fields."""
         for path in filter(is_changed, lost_paths(found)):
-            raise ValueError(f"{format_path(path)}: the value has fields of another version of the app, and a validator, a serializer or a set"
-                             " hides whose they are: leave this change to that version, or remove the fields in a migration")
+            raise ValueError(
+                f"{format_path(path)}: the value has fields of another version of the app, and a validator, a serializer or a set"
+                " hides whose they are: leave this change to that version, or remove the fields in a migration"
+            )
         self.renames += filter(is_changed, self.former_names.get(source, ()))
         for part in found:
             if origin := origin_of(part.value):
@@ -111,14 +117,18 @@ class UnknownFields:
     def check_no_rename(self) -> None:
         """Raises ValueError if a write has moved a field to another name."""
         for path in self.renames:
-            raise ValueError(f"{format_path(path)}: this write would move a stored field to a new name, {RENAME_ADVICE}")
+            raise ValueError(
+                f"{format_path(path)}: this write would move a stored field to a new name, {RENAME_ADVICE}"
+            )
 
     def check_copies(self) -> None:
         """Raises ValueError if an object with unknown fields is gone, and a new one may be its copy."""
         for origin in self._replaced - self._written:
             for cls in self._reads[origin].untraceable & self._strangers.keys():
-                raise ValueError(f"{format_path(self._strangers[cls])}: this {cls.__name__} may be new, or a copy of a removed one that has fields of"
-                                 " another version of the app: change the original in place, or remove it in a call of its own")
+                raise ValueError(
+                    f"{format_path(self._strangers[cls])}: this {cls.__name__} may be new, or a copy of a removed one that has fields of"
+                    " another version of the app: change the original in place, or remove it in a call of its own"
+                )
 
 
 def restore_object(part: Part, check: Check | None = None) -> None:
@@ -132,12 +142,19 @@ def restore_object(part: Part, check: Check | None = None) -> None:
         return
     unknown = {key: stored for key, stored in origin.fields.items() if key not in dump}
     forms = keep_forms(origin.forms, dump, part.path, fills=check is not None)
-    absent = {key for key, (name, text, assigned) in origin.defaults.items()
-              if key in dump and encode_plain(dump[key]) == text and assignments(part.slot.schema, part.value, name) == assigned}
+    absent = {
+        key
+        for key, (name, text, assigned) in origin.defaults.items()
+        if key in dump
+        and encode_plain(dump[key]) == text
+        and assignments(part.slot.schema, part.value, name) == assigned
+    }
     restored = {key: field for key, field in (dump | forms | unknown).items() if key not in absent}
     if check and (part.slot.parses or forms or absent) and not _passes(lambda: check(part.value, restored)):
         fixed = dump if part.slot.parses else dump | unknown
-        restored = fixed | harmless(forms | unknown if part.slot.parses else forms, lambda added: check(part.value, fixed | added))
+        restored = fixed | harmless(
+            forms | unknown if part.slot.parses else forms, lambda added: check(part.value, fixed | added)
+        )
     dump.clear()
     dump.update(restored)
 
@@ -164,7 +181,11 @@ def _passes(check: Callable[[], None]) -> bool:
 def lost_paths(found: list[Part]) -> list[Path]:
     """Returns where a value has objects whose unknown fields are not in its dump."""
     traced = [(origin, part) for part in found if (origin := origin_of(part.value))]
-    restored = {origin for origin, part in traced if origin.fields is not None and (part.plain is not None or not (origin.fields or origin.forms))}
+    restored = {
+        origin
+        for origin, part in traced
+        if origin.fields is not None and (part.plain is not None or not (origin.fields or origin.forms))
+    }
     return [part.path for origin, part in traced if origin not in restored]
 
 

@@ -37,7 +37,10 @@ class UnsetFields:
 
     def is_same_in(self, back: Any) -> bool:
         """Returns whether the same fields are unset in what has come back."""
-        return all(model.model_fields_set == other.model_fields_set for model, other in _equal_models(self._schema, self._value, back))
+        return all(
+            model.model_fields_set == other.model_fields_set
+            for model, other in _equal_models(self._schema, self._value, back)
+        )
 
     def check(self, back: Any, full: Any, path: str) -> None:
         """Raises ValueError if `omit` has taken one model for another.
@@ -45,8 +48,10 @@ class UnsetFields:
         `back` is what its result parses as, and `full` what the dump with all fields does.
         """
         if self._has_exchanged_twins(back) or self._count_lost(back) > self._count_lost(full):
-            raise ValueError(f"{path}: a serializer moves models so that their unset fields would not come back: let it keep their"
-                             " order, or leave their JSON as it is and give each model a field that tells it from the others")
+            raise ValueError(
+                f"{path}: a serializer moves models so that their unset fields would not come back: let it keep their"
+                " order, or leave their JSON as it is and give each model a field that tells it from the others"
+            )
 
     def _find_models(self) -> None:
         dumps = {}
@@ -61,14 +66,18 @@ class UnsetFields:
 
     def _dump(self, model: BaseModel) -> Any:
         with contextlib.suppress(ValueError, TypeError):  # it may need the serializer of what contains it
-            plain = model.__pydantic_serializer__.to_python(model, mode="json", by_alias=True, round_trip=True, warnings=False)
+            plain = model.__pydantic_serializer__.to_python(
+                model, mode="json", by_alias=True, round_trip=True, warnings=False
+            )
             return reveal(self._schema, model, plain) if self._reveals and self._schema.hides else plain
         return None
 
     def _omit(self, value: Any, plain: Any) -> None:
         value = self._identify(unwrap(value), plain)
         keys = self._keys(value, plain)
-        if keys and self._models and repr(plain) not in self._models:  # a serializer has changed it, so only its place is known
+        if (
+            keys and self._models and repr(plain) not in self._models
+        ):  # a serializer has changed it, so only its place is known
             self.needs_check = True
         for key in keys:
             del plain[key]
@@ -90,22 +99,36 @@ class UnsetFields:
         """
         if not (isinstance(value, BaseModel) and type(plain) is dict and (layout := self._schema.layout(value))):
             return frozenset()
-        unset = [(layout.fields[name], getattr(value, name, ABSENT)) for name in layout.fields.keys() - value.model_fields_set]
-        return frozenset(field.key for field, part in unset
-                         if field.key in plain and (part is None or not self._only_none) and _is_fixed_default(field, part))
+        unset = [
+            (layout.fields[name], getattr(value, name, ABSENT))
+            for name in layout.fields.keys() - value.model_fields_set
+        ]
+        return frozenset(
+            field.key
+            for field, part in unset
+            if field.key in plain and (part is None or not self._only_none) and _is_fixed_default(field, part)
+        )
 
     def _has_exchanged_twins(self, back: Any) -> bool:
-        return any(self._keys(model, plain) != self._keys(other, plain)
-                   for model, other in _equal_models(self._schema, self._value, back) if (plain := self._twins.get(id(model))))
+        return any(
+            self._keys(model, plain) != self._keys(other, plain)
+            for model, other in _equal_models(self._schema, self._value, back)
+            if (plain := self._twins.get(id(model)))
+        )
 
     def _count_lost(self, back: Any) -> int:
         """Counts the fields that are set in the value, and unset in what has come back."""
-        return sum(len(model.model_fields_set - other.model_fields_set) for model, other in _equal_models(self._schema, self._value, back))
+        return sum(
+            len(model.model_fields_set - other.model_fields_set)
+            for model, other in _equal_models(self._schema, self._value, back)
+        )
 
 
 def _inner_places(plain: Any) -> list[Any]:
     """Returns the keys or indexes at which some JSON has an object or a list."""
-    placed: Iterable[tuple[Any, Any]] = plain.items() if type(plain) is dict else enumerate(plain) if type(plain) is list else ()
+    placed: Iterable[tuple[Any, Any]] = (
+        plain.items() if type(plain) is dict else enumerate(plain) if type(plain) is list else ()
+    )
     return [place for place, part in placed if type(part) in (dict, list)]
 
 

@@ -24,8 +24,11 @@ class Usage:
 
     def start(self, account: int, run: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Starts a task for `run`. Its steps count for an account, and so do those of its child tasks until it ends."""
+
         def add(seconds: float) -> None:
-            if not task.done():  # a task that a handler has left behind, such as the loop of a library, may serve other users
+            if (
+                not task.done()
+            ):  # a task that a handler has left behind, such as the loop of a library, may serve other users
                 self._add(account, seconds)
 
         task = asyncio.Task(_Measured(run, add))

@@ -61,7 +61,9 @@ class Plain:
     async def edit(self, message):
         await self.graph.aupdate_state(CONFIG, remove(message), "model" if "model" in self.graph.nodes else "agent")
         if self.script.nesting == "stateful":
-            await self.graph.aupdate_state({"configurable": {"thread_id": "main", "checkpoint_ns": "agent"}}, remove(message), "model")
+            await self.graph.aupdate_state(
+                {"configurable": {"thread_id": "main", "checkpoint_ns": "agent"}}, remove(message), "model"
+            )
 
     async def prune(self):
         pass
@@ -130,7 +132,11 @@ class Baton:
     async def answer(self, answers):
         ids = {self.questions[question]: answer for question, answer in answers.items()}
         if self.script.commands:
-            await self._call(lambda tx: asyncio.sleep(0, tx.start_task(self.command, {id.partition(".")[0]: answer for id, answer in ids.items()})))
+            await self._call(
+                lambda tx: asyncio.sleep(
+                    0, tx.start_task(self.command, {id.partition(".")[0]: answer for id, answer in ids.items()})
+                )
+            )
         else:  # in one transaction, as LangGraph takes them in one run
             await self._call(lambda tx: self._answer_all(tx, ids))
         await self._run()
@@ -150,7 +156,9 @@ class Baton:
         await self._call(lambda tx: self.agent.edit(tx, remove(message)))
         await self._maintain()
         if message.type == "tool":
-            assert not any(message.id.encode() in piece for piece in self.session.items(_store.pieces).values()), "the edit has left the message"
+            assert not any(message.id.encode() in piece for piece in self.session.items(_store.pieces).values()), (
+                "the edit has left the message"
+            )
             assert len(await self.read(list_checkpoints)) == 1, "the edit has left a checkpoint"
 
     async def fail_to_edit(self):
@@ -163,12 +171,18 @@ class Baton:
     async def prune(self):
         await self._call(self.agent.prune)
         await self._maintain()
-        assert len({record.ns for record in self.session.items(_store.checkpoints).values()}) <= 2, "finished subgraphs are left"
+        assert len({record.ns for record in self.session.items(_store.checkpoints).values()}) <= 2, (
+            "finished subgraphs are left"
+        )
 
     async def delete(self):
         await self._call(self.agent.delete)
         await self._run()
-        left = [key for collection in (_store.checkpoints, _store.entries, _store.pieces) for key in self.session.items(collection)]
+        left = [
+            key
+            for collection in (_store.checkpoints, _store.entries, _store.pieces)
+            for key in self.session.items(collection)
+        ]
         assert left in ([], ["commits"]), left
 
     async def _answer_all(self, tx, ids):
@@ -236,8 +250,15 @@ async def list_checkpoints(graph):
 
 async def observe(side):
     messages = await side.read(list_messages)
-    texts = [(message.type, message.text[:60], hashlib.sha256(message.text.encode()).hexdigest()[:8]) for message in messages]
-    return {"messages": texts, "questions": sorted(side.questions), "error": side.error, "paid": sorted(side.world.keys)}
+    texts = [
+        (message.type, message.text[:60], hashlib.sha256(message.text.encode()).hexdigest()[:8]) for message in messages
+    ]
+    return {
+        "messages": texts,
+        "questions": sorted(side.questions),
+        "error": side.error,
+        "paid": sorted(side.world.keys),
+    }
 
 
 async def perform(script, plain, ours, kind, argument):
@@ -263,7 +284,11 @@ async def perform(script, plain, ours, kind, argument):
         for side in sides:
             await side.edit((await side.read(list_messages))[index])
     elif kind == "fork" and script.nesting != "stateful":  # LangGraph does not take such a subgraph back reliably
-        ends = [index for index, state in enumerate(await ours.read(list_checkpoints)) if state.created_at and not state.tasks]
+        ends = [
+            index
+            for index, state in enumerate(await ours.read(list_checkpoints))
+            if state.created_at and not state.tasks
+        ]
         for side in sides if ends else ():
             state = (await side.read(list_checkpoints))[ends[-1]]
             await side.say('{"rounds": []}', state.config["configurable"]["checkpoint_id"])
@@ -281,9 +306,13 @@ async def compare(seed):
         expected = await observe(plain)
         seen = await observe(ours)
         for name in expected:
-            assert seen[name] == expected[name], f"{name} after action {number}, {kind}:\nBaton: {seen[name]}\nplain: {expected[name]}\n{script}"
+            assert seen[name] == expected[name], (
+                f"{name} after action {number}, {kind}:\nBaton: {seen[name]}\nplain: {expected[name]}\n{script}"
+            )
     keys = ours.world.keys
-    assert {order: len(keys[order]) for order in keys} == {order: plain.world.calls[order] for order in keys}, f"keys of effects: {dict(keys)}"
+    assert {order: len(keys[order]) for order in keys} == {order: plain.world.calls[order] for order in keys}, (
+        f"keys of effects: {dict(keys)}"
+    )
     assert len(set().union(*keys.values())) == sum(map(len, keys.values())), "two effects share a key"
 
 

@@ -1,6 +1,6 @@
 """Takes each fix out of a copy of the package, and checks that the differential test then fails.
 
-    python faults.py [NAME...]
+python faults.py [NAME...]
 """
 
 import os
@@ -18,21 +18,39 @@ FAULTS = {
     "permanent-failure-retried": ("_failures.py", "return isinstance(error, _FAULTS_OF_CODE)", "return False"),
     "transient-failure-final": ("_failures.py", "return isinstance(error, _FAULTS_OF_CODE)", "return True"),
     "steps-per-attempt": ("_runs.py", "int(self) - used", "int(self)"),
-    "steps-per-attempt-in-subgraphs": ("_checkpoints.py", "(not record.ns or selected.get(_RESUMING))", "not record.ns"),
+    "steps-per-attempt-in-subgraphs": (
+        "_checkpoints.py",
+        "(not record.ns or selected.get(_RESUMING))",
+        "not record.ns",
+    ),
     "stateful-subgraph-drops-input": ("_checkpoints.py", "selected[_RESUMING] = False", "pass"),
-    "input-taken-twice": ("_saver.py", "if progress.run.advanced:\n            return None", "if False:\n            return None"),
+    "input-taken-twice": (
+        "_saver.py",
+        "if progress.run.advanced:\n            return None",
+        "if False:\n            return None",
+    ),
     "answers-not-saved-first": ("_saver.py", "if questions and questions.were_asked:", "if False:"),
-    "answered-question-listed": ("_questions.py", "if ASKED not in slots or RESULT in slots:\n            return None\n        taken = await self._decode(slots.get(TAKEN))\n"
-                                 "        answers = max(taken, await self._decode(slots.get(GIVEN)), key=len)\n        asked = slots[ASKED]\n        if len",
-                                 "taken = answers = await self._decode(slots.get(TAKEN))\n        asked = slots[ASKED]\n        if False and len"),
+    "answered-question-listed": (
+        "_questions.py",
+        "if ASKED not in slots or RESULT in slots:\n            return None\n        taken = await self._decode(slots.get(TAKEN))\n"
+        "        answers = max(taken, await self._decode(slots.get(GIVEN)), key=len)\n        asked = slots[ASKED]\n        if len",
+        "taken = answers = await self._decode(slots.get(TAKEN))\n        asked = slots[ASKED]\n        if False and len",
+    ),
     "two-questions-share-an-id": ("_questions.py", 'f"{id}.{len(answers)}"', 'f"{id}.0"'),
-    "answer-goes-to-outer-node": ("_checkpoints.py", 'self._askers.setdefault(interrupt, (ns, id or "", task_id))', '(ns, id or "", task_id)'),
+    "answer-goes-to-outer-node": (
+        "_checkpoints.py",
+        'self._askers.setdefault(interrupt, (ns, id or "", task_id))',
+        '(ns, id or "", task_id)',
+    ),
     "tools-of-a-node-share-a-key": ("_keys.py", "state, scope.call])", "state])"),
     "equal-calls-share-a-key": ("_scopes.py", "{parent.draw(name)}", "0"),
     "retry-counts-on": ("_scopes.py", "self._spare.clear()", "self._spare.clear(); self._counts = failed.node._counts"),
     "stopped-input-lost": ("_agent.py", "await _Input.save(tx, thread, work)", "pass"),
-    "failed-edit-ends-run": ("_edits.py", "    base = await saver.aget_tuple(config)",
-                             '    await graph.copy({"checkpointer": saver}).aupdate_state(config, None, END)\n    base = await saver.aget_tuple(config)'),
+    "failed-edit-ends-run": (
+        "_edits.py",
+        "    base = await saver.aget_tuple(config)",
+        '    await graph.copy({"checkpointer": saver}).aupdate_state(config, None, END)\n    base = await saver.aget_tuple(config)',
+    ),
     "edit-skips-subgraphs": ("_edits.py", 'if ns and ":" not in ns', "if False"),
     "key-per-attempt": ("_keys.py", "[self.task.session,", "[self.task.attempt,"),
     "edit-applied-twice": ("_agent.py", "if unsaved:", "if True:"),
@@ -53,8 +71,12 @@ def is_caught(name):
         source = path.read_text()
         assert source.count(text) == 1, f"update the fault {name}: {file} must have its text once"
         path.write_text(source.replace(text, replacement))
-        result = subprocess.run([sys.executable, Path(__file__).with_name("differential.py"), str(ROUNDS)], capture_output=True, text=True,
-                                env={**os.environ, "PYTHONPATH": folder, "BATON_SEED": "1"})
+        result = subprocess.run(
+            [sys.executable, Path(__file__).with_name("differential.py"), str(ROUNDS)],
+            capture_output=True,
+            text=True,
+            env={**os.environ, "PYTHONPATH": folder, "BATON_SEED": "1"},
+        )
     seed = re.search(r"BATON_SEED=(\d+)", result.stdout)
     print(f"{name}: " + (f"caught by the seed {seed[1]}" if seed else f"NOT CAUGHT {result.stderr}"), flush=True)
     return bool(seed)

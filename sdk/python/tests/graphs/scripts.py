@@ -34,11 +34,33 @@ def make_script(seed):
     chance = random.Random(seed)
     actions = []
     for turn in range(chance.randint(2, 3)):
-        actions.append(("say", json.dumps({"turn": turn, "rounds": [_make_round(chance, f"{turn}.{n}") for n in range(chance.choice([0, 1, 1, 2, 4]))]})))
+        actions.append(
+            (
+                "say",
+                json.dumps(
+                    {
+                        "turn": turn,
+                        "rounds": [_make_round(chance, f"{turn}.{n}") for n in range(chance.choice([0, 1, 1, 2, 4]))],
+                    }
+                ),
+            )
+        )
         actions += [("answer", chance.random()) for _ in range(chance.choice([0, 2, 4, 4]))]
-        actions += [(kind, chance.random()) for kind in chance.sample(["mend", "mend", "edit", "fork", "prune", "delete"], 2) if chance.random() < 0.6]
-    return Script(chance.random() < 0.6, chance.choice(["flat", "flat", "subgraph", "stateful"]), chance.choice([5, 6, 25]), chance.random() < 0.4,
-                  chance.choice([None, None, 1, 3]), chance.random() < 0.4, actions, chance.choice([[], [], ["tools"], ["agent"], ["model", "tools"]]))
+        actions += [
+            (kind, chance.random())
+            for kind in chance.sample(["mend", "mend", "edit", "fork", "prune", "delete"], 2)
+            if chance.random() < 0.6
+        ]
+    return Script(
+        chance.random() < 0.6,
+        chance.choice(["flat", "flat", "subgraph", "stateful"]),
+        chance.choice([5, 6, 25]),
+        chance.random() < 0.4,
+        chance.choice([None, None, 1, 3]),
+        chance.random() < 0.4,
+        actions,
+        chance.choice([[], [], ["tools"], ["agent"], ["model", "tools"]]),
+    )
 
 
 def _make_round(chance, name):
@@ -47,7 +69,12 @@ def _make_round(chance, name):
         return [{"id": "call_0", "args": {"order": name, "questions": chance.randint(0, 1), "size": 0, "fails": True}}]
     calls = []
     for n in range(chance.randint(1, 3)):
-        args = {"order": f"{name}.{n}", "questions": chance.choice([0, 1, 1, 2]), "size": chance.choice([0] * 8 + [3000, 3000, 1_200_000]), "fails": False}
+        args = {
+            "order": f"{name}.{n}",
+            "questions": chance.choice([0, 1, 1, 2]),
+            "size": chance.choice([0] * 8 + [3000, 3000, 1_200_000]),
+            "fails": False,
+        }
         calls.append({"id": chance.choice(["call_0", f"call_{n}"]), "args": args})
     if not calls[0]["args"]["questions"] and chance.random() < 0.4:
         calls.append(calls[0])  # the same call twice has two effects
@@ -92,7 +119,7 @@ def make_graph(script, world):
         world.disturb()
         messages = state["messages"]
         asked = max(index for index, message in enumerate(messages) if message.type == "human")
-        rounds = json.loads(messages[asked].text)["rounds"][sum(message.type == "ai" for message in messages[asked:]):]
+        rounds = json.loads(messages[asked].text)["rounds"][sum(message.type == "ai" for message in messages[asked:]) :]
         if not rounds or (script.counts_steps and state["remaining"] < 3):
             return {"messages": [AIMessage(f"done after {len(messages)} messages")]}
         world.calls |= Counter(call["args"]["order"] for call in rounds[0])
@@ -108,7 +135,11 @@ def make_graph(script, world):
     builder.add_edge(START, "model").add_conditional_edges("model", route).add_edge("tools", "model")
     if script.nesting != "flat":
         inner = builder.compile(checkpointer=script.nesting == "stateful" or None)
-        builder = StateGraph(MessagesState).add_node("agent", inner, retry_policy=policies.get("agent")).add_edge(START, "agent")
+        builder = (
+            StateGraph(MessagesState)
+            .add_node("agent", inner, retry_policy=policies.get("agent"))
+            .add_edge(START, "agent")
+        )
     return builder.compile().with_config(recursion_limit=script.recursion_limit)
 
 

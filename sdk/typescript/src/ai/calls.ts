@@ -24,11 +24,13 @@ export function track(open: readonly OpenCall[], chunk: Chunk, at: number): read
     case 'tool-input-available':
       return [...open, { id: chunk.toolCallId, at, byProvider: chunk.providerExecuted, runsInPage: chunk.runsInPage }]
     case 'tool-approval-request':
-      return open.map(call => call.id === chunk.toolCallId ? { ...call, approvalId: chunk.approvalId, approved: undefined } : call)
+      return open.map(call =>
+        call.id === chunk.toolCallId ? { ...call, approvalId: chunk.approvalId, approved: undefined } : call,
+      )
     case 'tool-approval-response':
-      return open.map(call => call.approvalId === chunk.approvalId ? { ...call, approved: chunk.approved } : call)
+      return open.map(call => (call.approvalId === chunk.approvalId ? { ...call, approved: chunk.approved } : call))
     case 'tool-execution-start':
-      return open.map(call => call.id === chunk.toolCallId ? { ...call, started: true } : call)
+      return open.map(call => (call.id === chunk.toolCallId ? { ...call, started: true } : call))
     case 'part':
       return trackPart(open, chunk.part, at)
     default:
@@ -36,10 +38,24 @@ export function track(open: readonly OpenCall[], chunk: Chunk, at: number): read
   }
 }
 
-function trackPart(open: readonly OpenCall[], part: Extract<Chunk, { type: 'part' }>['part'], at: number): readonly OpenCall[] {
+function trackPart(
+  open: readonly OpenCall[],
+  part: Extract<Chunk, { type: 'part' }>['part'],
+  at: number,
+): readonly OpenCall[] {
   if (part.type === 'step-start') return []
-  if (!isToolUIPart(part) || !['input-available', 'approval-requested', 'approval-responded'].includes(part.state)) return open
-  return [...open, { id: part.toolCallId, at, byProvider: part.providerExecuted, approvalId: part.approval?.id, approved: part.approval?.approved }]
+  if (!isToolUIPart(part) || !['input-available', 'approval-requested', 'approval-responded'].includes(part.state))
+    return open
+  return [
+    ...open,
+    {
+      id: part.toolCallId,
+      at,
+      byProvider: part.providerExecuted,
+      approvalId: part.approval?.id,
+      approved: part.approval?.approved,
+    },
+  ]
 }
 
 /** Returns the open calls after some chunks, the first of which has the index `from`. */
@@ -56,13 +72,19 @@ export function waitsForResult(call: OpenCall): boolean {
   return call.approvalId === undefined && !call.started && !call.byProvider && call.runsInPage !== false
 }
 
-export function isWaiting(call: OpenCall): boolean { return waitsForApproval(call) || waitsForResult(call) }
+export function isWaiting(call: OpenCall): boolean {
+  return waitsForApproval(call) || waitsForResult(call)
+}
 
 /** Returns results for calls that will get no other. The model reads them. */
 export function abandon(calls: readonly OpenCall[]): Chunk[] {
-  return calls.filter(call => !call.byProvider).map(call => call.approved === false
-    ? { type: 'tool-output-denied', toolCallId: call.id }
-    : { type: 'tool-output-error', toolCallId: call.id, errorText: abandonedText(call) })
+  return calls
+    .filter(call => !call.byProvider)
+    .map(call =>
+      call.approved === false
+        ? { type: 'tool-output-denied', toolCallId: call.id }
+        : { type: 'tool-output-error', toolCallId: call.id, errorText: abandonedText(call) },
+    )
 }
 
 function abandonedText(call: OpenCall): string {
@@ -72,19 +94,34 @@ function abandonedText(call: OpenCall): string {
 }
 
 /** Returns the result of a call whose own result was refused. */
-export function unstoredText(error: Error): string { return `The tool has run, but its result was not stored: ${error.message}` }
+export function unstoredText(error: Error): string {
+  return `The tool has run, but its result was not stored: ${error.message}`
+}
 
 /** Returns the key of the call whose chunk has the index `at`. 0.2 has stored none, but has given each answer a random id. */
-export function keyOf(answerId: string, at: number, chunk: Chunk): string { return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}` }
+export function keyOf(answerId: string, at: number, chunk: Chunk): string {
+  return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}`
+}
 
 /** What a page adds to a tool call: an approval, or a result. */
-export interface ToolResponse { toolCallId: string; approved?: boolean; reason?: string | undefined; output?: unknown; errorText?: string | undefined }
+export interface ToolResponse {
+  toolCallId: string
+  approved?: boolean
+  reason?: string | undefined
+  output?: unknown
+  errorText?: string | undefined
+}
 
 /** Returns the chunk for a response, if the call waits for such a response. A page cannot change anything else of an answer. */
 export function chunkForResponse(call: OpenCall, response: ToolResponse): Chunk | undefined {
-  const text = (value: unknown) => typeof value === 'string' ? value : undefined
+  const text = (value: unknown) => (typeof value === 'string' ? value : undefined)
   if (waitsForApproval(call) && typeof response.approved === 'boolean') {
-    return { type: 'tool-approval-response', approvalId: call.approvalId!, approved: response.approved, reason: text(response.reason) }
+    return {
+      type: 'tool-approval-response',
+      approvalId: call.approvalId!,
+      approved: response.approved,
+      reason: text(response.reason),
+    }
   }
   if (!waitsForResult(call) || response.approved !== undefined) return undefined
   const errorText = text(response.errorText)

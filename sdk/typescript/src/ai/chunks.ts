@@ -32,7 +32,12 @@ export interface Content {
 }
 
 /** An output of the task that writes an answer: its chunks from the index `at` on, and data parts that are not stored. */
-export interface Progress { number: number; at: number; chunks: Chunk[]; transient?: Chunk[] }
+export interface Progress {
+  number: number
+  at: number
+  chunks: Chunk[]
+  transient?: Chunk[]
+}
 
 type ChunkOf<Type> = Extract<UIMessageChunk, { type: Type }>
 
@@ -42,20 +47,24 @@ export type CallChunk = ChunkOf<'tool-input-available'> & {
   runsInPage?: boolean | undefined
 }
 
-export type Chunk = HasFiles & (
-  | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'finish' }>
-  | CallChunk
-  /** With `to`, it takes back the chunks from that index on. */
-  | { type: 'reset-step'; to?: number }
-  | ChunkOf<'finish'> & { isAbort?: true }
-  /** The tool may have taken effect from here on. */
-  | { type: 'tool-execution-start'; toolCallId: string }
-  /** A part of an imported answer. These follow its first chunk. */
-  | { type: 'part'; part: UIMessage['parts'][number]; idempotencyKey?: string }
-)
+export type Chunk = HasFiles &
+  (
+    | Exclude<UIMessageChunk, { type: 'tool-input-available' | 'reset-step' | 'finish' }>
+    | CallChunk
+    /** With `to`, it takes back the chunks from that index on. */
+    | { type: 'reset-step'; to?: number }
+    | (ChunkOf<'finish'> & { isAbort?: true })
+    /** The tool may have taken effect from here on. */
+    | { type: 'tool-execution-start'; toolCallId: string }
+    /** A part of an imported answer. These follow its first chunk. */
+    | { type: 'part'; part: UIMessage['parts'][number]; idempotencyKey?: string }
+  )
 
 /** A chunk with its index in the answer. */
-export interface Placed { at: number; chunk: Chunk }
+export interface Placed {
+  at: number
+  chunk: Chunk
+}
 
 /** Returns the index from which a chunk takes earlier ones back, if it does. */
 export function rewindOf(chunk: Chunk): number | undefined {
@@ -87,9 +96,14 @@ export function joinDeltas(chunks: readonly Chunk[]): Chunk[] {
   const joined: any[] = []
   for (const chunk of chunks as any[]) {
     const last = joined.at(-1)
-    const isSamePart = chunk.type === last?.type && chunk.id === last.id && chunk.toolCallId === last.toolCallId && !last.providerMetadata
+    const isSamePart =
+      chunk.type === last?.type &&
+      chunk.id === last.id &&
+      chunk.toolCallId === last.toolCallId &&
+      !last.providerMetadata
     const field = chunk.type === 'tool-input-delta' ? 'inputTextDelta' : 'delta'
-    if (isSamePart && /^(text|reasoning|tool-input)-delta$/.test(chunk.type)) joined[joined.length - 1] = { ...chunk, [field]: last[field] + chunk[field] }
+    if (isSamePart && /^(text|reasoning|tool-input)-delta$/.test(chunk.type))
+      joined[joined.length - 1] = { ...chunk, [field]: last[field] + chunk[field] }
     else if (isSamePart && isPreliminary(last) && isPreliminary(chunk)) joined[joined.length - 1] = chunk
     else joined.push(chunk)
   }

@@ -14,7 +14,7 @@ export const itemBytesMax = 1000 << 10
 const fileLengthMin = 16 << 10
 /** A node takes inputs that are nested 100 levels deep. */
 const depthMax = 90
-const pieceLength = pieceBytes / 3 * 4
+const pieceLength = (pieceBytes / 3) * 4
 const dataURLPrefix = /^data:[ -+\--~]{0,200};base64,/
 
 export interface FileRef {
@@ -28,16 +28,30 @@ export interface FileRef {
 }
 
 /** An item of a message's content lists the files whose placeholders it has. */
-export interface HasFiles { batonFiles?: FileRef[] }
+export interface HasFiles {
+  batonFiles?: FileRef[]
+}
 
 /** A file that has yet to be stored. */
-export interface NewFile { ref: FileRef; value: unknown; base64: string }
+export interface NewFile {
+  ref: FileRef
+  value: unknown
+  base64: string
+}
 
 /** An item with placeholders, and the files for them. */
-export interface Split<T> { item: T & HasFiles; files: NewFile[] }
+export interface Split<T> {
+  item: T & HasFiles
+  files: NewFile[]
+}
 
 /** The input of the call `upload`. */
-export interface Piece { id: string; size: number; index: number; base64: string }
+export interface Piece {
+  id: string
+  size: number
+  index: number
+  base64: string
+}
 
 /** A file or a message exceeds a limit. A retry cannot succeed. */
 export class TooLargeError extends RangeError {
@@ -63,7 +77,11 @@ export function isFileRef(ref: any): ref is FileRef {
 function toBase64(bytes: Uint8Array): string {
   if (typeof Buffer !== 'undefined') return Buffer.from(bytes).toString('base64')
   const step = 8192
-  return btoa(Array.from({ length: Math.ceil(bytes.length / step) }, (_, i) => String.fromCharCode(...bytes.subarray(i * step, (i + 1) * step))).join(''))
+  return btoa(
+    Array.from({ length: Math.ceil(bytes.length / step) }, (_, i) =>
+      String.fromCharCode(...bytes.subarray(i * step, (i + 1) * step)),
+    ).join(''),
+  )
 }
 
 function fromBase64(base64: string): Uint8Array {
@@ -75,11 +93,16 @@ function fromBase64(base64: string): Uint8Array {
 /** Reports whether bytes encode to exactly this text. */
 function isBase64(text: string): boolean {
   const end = text.slice(-4)
-  return text.length % 4 === 0 && !/[^A-Za-z0-9+/]/.test(text.slice(0, -4)) && /^[A-Za-z0-9+/]{2,4}={0,2}$/.test(end) && btoa(atob(end)) === end
+  return (
+    text.length % 4 === 0 &&
+    !/[^A-Za-z0-9+/]/.test(text.slice(0, -4)) &&
+    /^[A-Za-z0-9+/]{2,4}={0,2}$/.test(end) &&
+    btoa(atob(end)) === end
+  )
 }
 
 function newFile(value: unknown, base64: string, form: Partial<FileRef>): NewFile {
-  const size = base64.length / 4 * 3 - (base64.endsWith('==') ? 2 : base64.endsWith('=') ? 1 : 0)
+  const size = (base64.length / 4) * 3 - (base64.endsWith('==') ? 2 : base64.endsWith('=') ? 1 : 0)
   return { ref: { id: toHex(randomBytes(16)), size, ...form }, value, base64 }
 }
 
@@ -93,25 +116,36 @@ function fileOfText(text: string): NewFile | undefined {
 function fileOfJSON(value: unknown): NewFile {
   const bytes = toBytes(JSON.stringify(value))
   checkFileSize(bytes.length)
-  const pieces = Array.from({ length: piecesIn(bytes.length) }, (_, i) => toBase64(bytes.subarray(i * pieceBytes, (i + 1) * pieceBytes)))
+  const pieces = Array.from({ length: piecesIn(bytes.length) }, (_, i) =>
+    toBase64(bytes.subarray(i * pieceBytes, (i + 1) * pieceBytes)),
+  )
   return newFile(value, pieces.join(''), { isJSON: true })
 }
 
 function checkFileSize(size: number): void {
-  if (size > fileBytesMax) throw new TooLargeError(`a file or a value has ${size} bytes, and may have ${fileBytesMax}: store it elsewhere, and pass its URL`)
+  if (size > fileBytesMax)
+    throw new TooLargeError(
+      `a file or a value has ${size} bytes, and may have ${fileBytesMax}: store it elsewhere, and pass its URL`,
+    )
 }
 
 /** Throws a TooLargeError unless one item may have these files. */
 export function checkFiles(refs: readonly FileRef[]): void {
   for (const { size } of refs) checkFileSize(size)
   if (refs.length > filesMax || refs.reduce((sum, { size }) => sum + size, 0) > filesBytesMax) {
-    throw new TooLargeError(`a message or a result has at most ${filesMax} files, with ${filesBytesMax} bytes in all: send the others later`)
+    throw new TooLargeError(
+      `a message or a result has at most ${filesMax} files, with ${filesBytesMax} bytes in all: send the others later`,
+    )
   }
 }
 
 /** Reports whether a JSON value is nested too deep for the input of a call. */
 export function isTooDeep(value: unknown, depth = 0): boolean {
-  return typeof value === 'object' && value !== null && (depth === depthMax || Object.values(value).some(member => isTooDeep(member, depth + 1)))
+  return (
+    typeof value === 'object' &&
+    value !== null &&
+    (depth === depthMax || Object.values(value).some(member => isTooDeep(member, depth + 1)))
+  )
 }
 
 /** Returns a copy of a JSON value, with `replace` of each string in it. */
@@ -149,7 +183,7 @@ export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax):
   for (const key of Object.keys(fields)) if (isTooDeep(fields[key])) moveOut(key)
   while (bytesOf(item) > maxBytes) {
     const sizes = new Map(Object.keys(fields).map(key => [key, bytesOf(fields[key] ?? null)]))
-    const [key, size] = [...sizes].reduce((largest, field) => field[1] > largest[1] ? field : largest)
+    const [key, size] = [...sizes].reduce((largest, field) => (field[1] > largest[1] ? field : largest))
     if (size < 1000) break
     moveOut(key)
   }
@@ -157,7 +191,10 @@ export function splitValue<T extends object>(value: T, maxBytes = itemBytesMax):
 }
 
 /** Takes the files out of a user's message. `find` returns the file of a URL if the chat has it already. It throws a TooLargeError. */
-export function splitMessage(message: UIMessage, find: (url: string) => FileRef | undefined = () => undefined): Split<UIMessage> {
+export function splitMessage(
+  message: UIMessage,
+  find: (url: string) => FileRef | undefined = () => undefined,
+): Split<UIMessage> {
   const files: NewFile[] = []
   const stored: FileRef[] = []
   const parts = message.parts.map(part => {
@@ -170,7 +207,10 @@ export function splitMessage(message: UIMessage, find: (url: string) => FileRef 
     return ref ? { ...part, url: placeholderOf(ref) } : part
   })
   const split = toSplit({ ...message, parts }, files, stored)
-  if (bytesOf(split.item) > itemBytesMax) throw new TooLargeError(`a message has at most ${itemBytesMax} bytes beside its files: shorten it, or attach the text as a file`)
+  if (bytesOf(split.item) > itemBytesMax)
+    throw new TooLargeError(
+      `a message has at most ${itemBytesMax} bytes beside its files: shorten it, or attach the text as a file`,
+    )
   return split
 }
 
@@ -180,25 +220,32 @@ export function withFiles<T extends HasFiles>(item: T, valueOf: (ref: FileRef) =
   const { batonFiles, ...rest } = item
   // Each reference serves one placeholder, so the limits of the list also bound the result.
   const unused = [...batonFiles]
-  const restore = (value: unknown): any => mapStrings(value, text => {
-    const index = isPlaceholder(text) ? unused.findIndex(ref => placeholderOf(ref) === text) : -1
-    if (index < 0) return text
-    const [ref] = unused.splice(index, 1)
-    const stored = valueOf(ref!) ?? text
-    return ref!.isJSON ? restore(stored) : stored
-  })
+  const restore = (value: unknown): any =>
+    mapStrings(value, text => {
+      const index = isPlaceholder(text) ? unused.findIndex(ref => placeholderOf(ref) === text) : -1
+      if (index < 0) return text
+      const [ref] = unused.splice(index, 1)
+      const stored = valueOf(ref!) ?? text
+      return ref!.isJSON ? restore(stored) : stored
+    })
   return restore(rest)
 }
 
 /** Stores a file. `send` makes the call `upload`. */
-export async function upload({ ref: { id, size }, base64 }: NewFile, send: (piece: Piece) => Promise<unknown>): Promise<void> {
+export async function upload(
+  { ref: { id, size }, base64 }: NewFile,
+  send: (piece: Piece) => Promise<unknown>,
+): Promise<void> {
   for (let index = 0; index < piecesIn(size); index++) {
     await send({ id, size, index, base64: base64.slice(index * pieceLength, (index + 1) * pieceLength) })
   }
 }
 
 /** Resolves to the value of a file, or to undefined if the file is gone or is not what its reference says. `readPiece` resolves to base64. */
-export async function download(ref: FileRef, readPiece: (index: number) => Promise<string | null | undefined>): Promise<unknown> {
+export async function download(
+  ref: FileRef,
+  readPiece: (index: number) => Promise<string | null | undefined>,
+): Promise<unknown> {
   const pieces: string[] = []
   while (pieces.length < piecesIn(ref.size)) {
     const piece = await readPiece(pieces.length)
@@ -214,9 +261,13 @@ export async function download(ref: FileRef, readPiece: (index: number) => Promi
 }
 
 /** Returns the items with the values of all their files. */
-export async function withAllFiles<T extends HasFiles>(items: readonly T[], readPiece: (id: string, index: number) => Promise<string | null | undefined>): Promise<T[]> {
+export async function withAllFiles<T extends HasFiles>(
+  items: readonly T[],
+  readPiece: (id: string, index: number) => Promise<string | null | undefined>,
+): Promise<T[]> {
   const values = new Map<string, unknown>()
-  for (const ref of items.flatMap(filesOf)) values.set(ref.id, values.get(ref.id) ?? await download(ref, index => readPiece(ref.id, index)))
+  for (const ref of items.flatMap(filesOf))
+    values.set(ref.id, values.get(ref.id) ?? (await download(ref, index => readPiece(ref.id, index))))
   return items.map(item => withFiles(item, ref => values.get(ref.id)))
 }
 
@@ -225,7 +276,8 @@ export function isAllowedURL(url: string): boolean {
   return /^[a-z][a-z0-9+.-]*:/i.test(url) && !/^(javascript|vbscript|blob|file):/i.test(url)
 }
 
-const passiveData = /^data:(image\/(png|jpeg|gif|webp|avif|heic|heif|bmp)|(audio|video)\/[\w.-]+|application\/(pdf|json)|text\/(plain|csv|markdown))[;,]/i
+const passiveData =
+  /^data:(image\/(png|jpeg|gif|webp|avif|heic|heif|bmp)|(audio|video)\/[\w.-]+|application\/(pdf|json)|text\/(plain|csv|markdown))[;,]/i
 
 /** Returns the URL of a file part for a page. A browser runs nothing that it loads from there. */
 export function toPassiveURL(url: string): string {

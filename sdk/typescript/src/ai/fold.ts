@@ -34,7 +34,7 @@ export class Fold {
       replaceMessage: ignore,
     }
     void new Folder({
-      ...schemas as {},
+      ...(schemas as {}),
       state,
       transport: { sendMessages: async () => stream, reconnectToStream: async () => null },
       onData: part => void (part.type === barrier.type && this.#reached()),

@@ -21,8 +21,9 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
   constructor(client: Pick<Client, 'session'>, id: string, options: BatonChatOptions<M> = {}) {
     super({ id, generateId: options.generateId })
     const unsupported = ['messages', 'transport'].find(name => name in options)
-    if (unsupported) throw new TypeError(`a chat of Baton has no option "${unsupported}": its messages come from the session`)
-    const controller = this.#controller = new ChatController(this, client, options)
+    if (unsupported)
+      throw new TypeError(`a chat of Baton has no option "${unsupported}": its messages come from the session`)
+    const controller = (this.#controller = new ChatController(this, client, options))
     this.loadOlder = controller.loadOlder
     this.loadFile = controller.loadFile
     this.removeMessages = controller.removeMessages
@@ -30,23 +31,39 @@ export class BatonChat<M extends UIMessage = UIMessage> extends Chat<M> {
     this.errorOf = controller.errorOf
   }
 
-  get hasOlder(): boolean { return this.#controller.hasOlder }
-  get queue(): M[] { return this.#controller.queue }
+  get hasOlder(): boolean {
+    return this.#controller.hasOlder
+  }
+  get queue(): M[] {
+    return this.#controller.queue
+  }
 
-  follow(): () => void { return this.#controller.follow() }
+  follow(): () => void {
+    return this.#controller.follow()
+  }
 }
 
 /** Returns the chat of a session for `useChat({ chat })`. It calls the callbacks of the latest render, and reads the other options once. */
-export function useBatonChat<M extends UIMessage = UIMessage>(client: Pick<Client, 'session'>, id: string, options?: BatonChatOptions<M>): BatonChat<M> {
+export function useBatonChat<M extends UIMessage = UIMessage>(
+  client: Pick<Client, 'session'>,
+  id: string,
+  options?: BatonChatOptions<M>,
+): BatonChat<M> {
   const latest = useRef(options)
-  useEffect(() => { latest.current = options })
-  const chat = useMemo(() => new BatonChat<M>(client, id, {
-    ...options,
-    onData: part => latest.current?.onData?.(part),
-    onError: error => latest.current?.onError?.(error),
-    onFinish: event => latest.current?.onFinish?.(event),
-    onToolCall: event => latest.current?.onToolCall?.(event),
-  }), [client, id])
+  useEffect(() => {
+    latest.current = options
+  })
+  const chat = useMemo(
+    () =>
+      new BatonChat<M>(client, id, {
+        ...options,
+        onData: part => latest.current?.onData?.(part),
+        onError: error => latest.current?.onError?.(error),
+        onFinish: event => latest.current?.onFinish?.(event),
+        onToolCall: event => latest.current?.onToolCall?.(event),
+      }),
+    [client, id],
+  )
   useEffect(() => chat.follow(), [chat])
   return chat
 }

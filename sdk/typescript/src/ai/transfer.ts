@@ -3,19 +3,42 @@ import { type UIMessage, validateUIMessages } from 'ai'
 import type { ChatSession } from '../ai.js'
 import type { Session } from '../client.js'
 import { type Chunk, type Content, type Entry, throughJSON } from './chunks.js'
-import { bytesOf, type HasFiles, isPlaceholder, itemBytesMax, type Split, splitMessage, splitValue, upload, withAllFiles } from './files.js'
+import {
+  bytesOf,
+  type HasFiles,
+  isPlaceholder,
+  itemBytesMax,
+  type Split,
+  splitMessage,
+  splitValue,
+  upload,
+  withAllFiles,
+} from './files.js'
 import { toMessage } from './fold.js'
 
 /** The input of the call `append`: a further message, or with `from` further chunks of the last one. */
-export interface Appendix { id: string; role: Entry['role']; from: number; items: HasFiles[] }
+export interface Appendix {
+  id: string
+  role: Entry['role']
+  from: number
+  items: HasFiles[]
+}
 
 type Chat = Pick<Session<ChatSession>, 'call' | 'query'>
 
 /** A handle of a chat, or a chat of the test kit. */
-export interface ChatHandle { call(method: any, input: any): Promise<any>; query(method: any, input: any): Promise<any> }
+export interface ChatHandle {
+  call(method: any, input: any): Promise<any>
+  query(method: any, input: any): Promise<any>
+}
 
 /** Reads a message from the index `from` on, and passes each page to `add`. It resolves to the last page. */
-export async function readRest(session: Chat, number: number, from: number, add: (items: any[]) => void): Promise<Content> {
+export async function readRest(
+  session: Chat,
+  number: number,
+  from: number,
+  add: (items: any[]) => void,
+): Promise<Content> {
   for (let at = from; ;) {
     const content = await session.query('content', { number, from: at })
     add(content.items)
@@ -54,8 +77,10 @@ export async function importChat(session: ChatHandle, messages: readonly UIMessa
   const copies = throughJSON(messages)
   const nonEmpty = copies.filter(message => message.role !== 'assistant' || message.parts?.length !== 0)
   if (nonEmpty.length > 0) await validateUIMessages({ messages: nonEmpty })
-  if (copies.some(({ parts }) => parts.some(part => 'url' in part && isPlaceholder(part.url)))) throw new TypeError('a file has a placeholder as its URL: take the messages from exportChat')
-  if (new Set(copies.map(message => message.id)).size < copies.length) throw new TypeError('each message needs an id of its own')
+  if (copies.some(({ parts }) => parts.some(part => 'url' in part && isPlaceholder(part.url))))
+    throw new TypeError('a file has a placeholder as its URL: take the messages from exportChat')
+  if (new Set(copies.map(message => message.id)).size < copies.length)
+    throw new TypeError('each message needs an id of its own')
   const entries = await listAll(session)
   const known = new Set(entries.map(entry => entry.id))
   const last = entries.at(-1)
@@ -64,14 +89,20 @@ export async function importChat(session: ChatHandle, messages: readonly UIMessa
     const pages: any[][] = []
     if (message.id === last?.id) await readRest(session, last.number, 0, items => pages.push(items))
     const stored: Chunk[] = pages.flat()
-    if (stored.length === 0 || message.role === 'assistant' && stored.at(-1)!.type !== 'finish') await append(session, message, stored.length)
+    if (stored.length === 0 || (message.role === 'assistant' && stored.at(-1)!.type !== 'finish'))
+      await append(session, message, stored.length)
   }
 }
 
 /** Stores the items of a message from the index `from` on. */
 async function append(session: Chat, message: UIMessage, from: number): Promise<void> {
   const { id, role } = message
-  const splits: Split<object>[] = role === 'assistant' ? toChunks(message).slice(from).map(chunk => splitValue(chunk)) : [splitMessage(message)]
+  const splits: Split<object>[] =
+    role === 'assistant'
+      ? toChunks(message)
+          .slice(from)
+          .map(chunk => splitValue(chunk))
+      : [splitMessage(message)]
   const batch: Appendix = { id, role, from, items: [] }
   let bytes = 0
   const flush = async () => {
@@ -90,6 +121,10 @@ async function append(session: Chat, message: UIMessage, from: number): Promise<
 }
 
 function toChunks({ id, metadata, parts }: UIMessage): Chunk[] {
-  const toChunk = (part: UIMessage['parts'][number]): Chunk => ({ type: 'part', part, idempotencyKey: 'toolCallId' in part ? crypto.randomUUID() : undefined })
+  const toChunk = (part: UIMessage['parts'][number]): Chunk => ({
+    type: 'part',
+    part,
+    idempotencyKey: 'toolCallId' in part ? crypto.randomUUID() : undefined,
+  })
   return [{ type: 'start', messageId: id, messageMetadata: metadata }, ...parts.map(toChunk), { type: 'finish' }]
 }

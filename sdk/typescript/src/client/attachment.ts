@@ -38,7 +38,11 @@ export interface Access {
 }
 
 /** A session that is yet to be opened. Without `isNamed` a node may choose another id. */
-export interface Opening { nonce: Uint8Array; isNamed: boolean; fields: Fields<'open'> }
+export interface Opening {
+  nonce: Uint8Array
+  isNamed: boolean
+  fields: Fields<'open'>
+}
 
 export interface AttachmentOptions {
   opening?: Opening
@@ -55,12 +59,24 @@ const pivotMs = 1000
 /** The nodes belong to another cluster if they all say so, for this long. */
 const strangerMs = 3000
 
-const hopelessCodes = ['session_exists', 'open_too_late', 'bad_request', 'bad_session_id', 'frame_too_large', 'wrong_version']
+const hopelessCodes = [
+  'session_exists',
+  'open_too_late',
+  'bad_request',
+  'bad_session_id',
+  'frame_too_large',
+  'wrong_version',
+]
 /** The session, the connection or the user has no place for another client. */
 export const noPlaceCodes = ['too_many', 'connection_full', 'quota_exceeded']
 
 /** A stream to the target of a move. */
-interface Warm { channel: Channel; pivot: Frame<'pivot'>; tries: number; accepted: boolean }
+interface Warm {
+  channel: Channel
+  pivot: Frame<'pivot'>
+  tries: number
+  accepted: boolean
+}
 
 /** Keeps one client instance attached to its session's owner, through moves and failovers; see docs/reference/protocol.md. */
 export abstract class Attachment implements ChannelUser, ConnectionUser {
@@ -84,7 +100,10 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #frozenAt: number | undefined
   #lostAt: number | undefined
 
-  constructor(protected readonly access: Access, { opening, ready, trustsToken }: AttachmentOptions = {}) {
+  constructor(
+    protected readonly access: Access,
+    { opening, ready, trustsToken }: AttachmentOptions = {},
+  ) {
     this.#opening = opening
     this.#token = new TokenUse(access.tokens, trustsToken)
     access.connection.add(this)
@@ -103,11 +122,17 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   protected abstract ended(error: unknown): void
 
   /** The channel for requests, if there is one at present. */
-  protected get outlet(): Channel | undefined { return this.#frozenAt === undefined ? this.#serving : this.#warm?.channel }
+  protected get outlet(): Channel | undefined {
+    return this.#frozenAt === undefined ? this.#serving : this.#warm?.channel
+  }
   /** The channel to the owner, unless the owner has frozen the session for a move. */
-  get unfrozen(): Channel | undefined { return this.#frozenAt === undefined ? this.#serving : undefined }
+  get unfrozen(): Channel | undefined {
+    return this.#frozenAt === undefined ? this.#serving : undefined
+  }
 
-  protected get isEnded(): boolean { return this.state.is === 'ended' || this.state.is === 'idle' }
+  protected get isEnded(): boolean {
+    return this.state.is === 'ended' || this.state.is === 'idle'
+  }
 
   /** Ends the attachment: with an error, or because the page no longer needs it. */
   end(error?: unknown): void {
@@ -178,7 +203,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   }
 
   #set(state: State): void {
-    if (this.isEnded || state.is === 'away' && this.state.is === 'away' && !state.error) return
+    if (this.isEnded || (state.is === 'away' && this.state.is === 'away' && !state.error)) return
     this.state = state
     this.onstate()
   }
@@ -190,7 +215,7 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     try {
       for (let round = 0, relayTo; !this.#serving && !this.isEnded; round++) {
         this.#set({ is: 'away' })
-        if (!await this.#getToken()) {
+        if (!(await this.#getToken())) {
           if (!this.#serving && !this.isEnded) await this.#pause.wait(roundDelayMs(round))
           continue
         }
@@ -202,10 +227,16 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
         if (relayTo) this.#opening = undefined // the session is open
         if (last?.kind === 'bye') this.#onRefusal(socket, last)
         // A node sends the first `retry` after a crash when it has learned of the fence, so the next owner is at hand.
-        if (this.isEnded || relayTo && round < 4 || round === 0 && last?.kind === 'bye' && errorOf(last).code === 'retry') continue
+        if (
+          this.isEnded ||
+          (relayTo && round < 4) ||
+          (round === 0 && last?.kind === 'bye' && errorOf(last).code === 'retry')
+        )
+          continue
         await this.#pause.wait(Math.max(roundDelayMs(round), last?.kind === 'bye' ? last.retryAfterUs / 1000 : 0))
       }
-    } catch (error) { // the user has logged out, or the platform has no WebSocket
+    } catch (error) {
+      // the user has logged out, or the platform has no WebSocket
       this.end(error)
     }
     this.#isHunting = false
@@ -225,9 +256,16 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** Sends a first frame, and resolves when it has succeeded or failed: to the node's last frame, if there is one. */
   #try(socket: Socket, relayTo: string | undefined, timeoutMs: number): Promise<Frame | undefined> {
-    const opening = this.#opening, { secret, open, known } = this.access
+    const opening = this.#opening,
+      { secret, open, known } = this.access
     const channel = opening
-      ? socket.open(this, 'open', { ...this.#commonFields(), ...opening.fields, secret, nonce: opening.nonce, again: this.#openCopies++ > 0 })
+      ? socket.open(this, 'open', {
+          ...this.#commonFields(),
+          ...opening.fields,
+          secret,
+          nonce: opening.nonce,
+          again: this.#openCopies++ > 0,
+        })
       : socket.open(this, 'attach', { ...this.#commonFields(), secret, relayTo, login: !secret, open, known })
     return new Promise(resolve => {
       const settle = (last?: Frame) => {
@@ -244,22 +282,37 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #commonFields(): Fields<'attach'> {
     const { clusterId, recovery, pass } = this.attached ?? {}
     return {
-      version: 1, session: this.access.id, instance: this.#instance, tab: this.access.tab, credentials: this.#token.value, relay: true,
-      identityTag: this.access.tokens.login.identityTag, fresh: !this.attached, epoch: this.epoch, clusterId, recovery, pass, ...this.role(),
+      version: 1,
+      session: this.access.id,
+      instance: this.#instance,
+      tab: this.access.tab,
+      credentials: this.#token.value,
+      relay: true,
+      identityTag: this.access.tokens.login.identityTag,
+      fresh: !this.attached,
+      epoch: this.epoch,
+      clusterId,
+      recovery,
+      pass,
+      ...this.role(),
     }
   }
 
   #onRefusal(socket: Socket, bye: Frame<'bye'>): void {
-    const error = errorOf(bye), { code } = error, opening = this.#opening, { attached } = this
+    const error = errorOf(bye),
+      { code } = error,
+      opening = this.#opening,
+      { attached } = this
     this.#strangers = code === 'wrong_cluster' ? this.#strangers + 1 : 0
     if (this.handleFinal(error)) return
     if (refusalCodes.includes(code)) {
       if (!this.#token.renews(error)) this.end(error)
-    } else if (hopelessCodes.includes(code) || !attached && this.#givesUpAt(code)) {
+    } else if (hopelessCodes.includes(code) || (!attached && this.#givesUpAt(code))) {
       this.end(error)
     } else if (code === 'wrong_cluster') {
       this.#onStranger(socket, error, bye.clusterId)
-    } else if (opening && !opening.isNamed && bye.otherSession) { // the id belongs to a cell that is down
+    } else if (opening && !opening.isNamed && bye.otherSession) {
+      // the id belongs to a cell that is down
       this.access.id = bye.otherSession
       opening.nonce = bye.otherNonce
       this.access.tokens.forget()
@@ -271,14 +324,16 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
 
   /** Reports whether a refusal ends the first attempt to attach. */
   #givesUpAt(code: string): boolean {
-    return noPlaceCodes.includes(code) || this.#opening !== undefined && code === 'budget_exceeded'
+    return noPlaceCodes.includes(code) || (this.#opening !== undefined && code === 'budget_exceeded')
   }
 
   /** A cluster that was restored from a backup has the first half of its id in common with the former cluster. */
   #onStranger(socket: Socket, error: BatonError, clusterId: Uint8Array): void {
     const { connection } = this.access
     if (clusterId.length > 0 && this.attached?.clusterId.subarray(0, 8).every((byte, i) => byte === clusterId[i])) {
-      this.#replaceInstance(new BatonError('client_gone', 'the cluster was restored from a backup, and may have lost the latest calls'))
+      this.#replaceInstance(
+        new BatonError('client_gone', 'the cluster was restored from a backup, and may have lost the latest calls'),
+      )
     } else if (this.#strangers > connection.nodeCount && now() - (this.#lostAt ?? 0) > strangerMs) this.end(error)
     else connection.leave(socket)
   }
@@ -342,7 +397,12 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
   #warmUp(pivot: Frame<'pivot'>, tries: number): void {
     this.#dropWarm()
     const { token, migration, target } = pivot
-    const channel = this.#serving!.socket.open(this, 'attach', { ...this.#commonFields(), token, migration, relayTo: target.id })
+    const channel = this.#serving!.socket.open(this, 'attach', {
+      ...this.#commonFields(),
+      token,
+      migration,
+      relayTo: target.id,
+    })
     this.#warm = { channel, pivot, tries, accepted: false }
     if (this.#frozenAt !== undefined) this.resume()
   }
@@ -351,7 +411,8 @@ export abstract class Attachment implements ChannelUser, ConnectionUser {
     if (frame.kind === 'warm') warm.accepted = true
     else if (frame.kind === 'response') this.receive(frame)
     // The relay may have had a connection to the target's former process.
-    else if (frame.kind === 'bye' && this.#serving && !warm.accepted && warm.tries < 3 && errorOf(frame).retryable) this.#warmUp(warm.pivot, warm.tries + 1)
+    else if (frame.kind === 'bye' && this.#serving && !warm.accepted && warm.tries < 3 && errorOf(frame).retryable)
+      this.#warmUp(warm.pivot, warm.tries + 1)
     else this.#dropWarm()
   }
 

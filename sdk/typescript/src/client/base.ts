@@ -20,17 +20,29 @@ export abstract class BaseClient {
 
   /** `who` has a user's credentials, or a back end's API token. */
   constructor(
-    nodes: string | readonly string[], who: { credentials: Credentials | undefined; token?: never } | { token: string; credentials?: never },
+    nodes: string | readonly string[],
+    who: { credentials: Credentials | undefined; token?: never } | { token: string; credentials?: never },
     { timeoutMs = 15_000, attemptTimeoutMs = 1000 }: ClientOptions,
   ) {
-    const urls = (typeof nodes === 'string' ? nodes.split(',') : nodes).map(url => url.trim().replace(/\/+$/, '')).filter(Boolean)
-    if (urls.length === 0 || !urls.every(url => /^https?:\/\/./.test(url))) throw new TypeError('set nodes to URLs such as http://127.0.0.1:7400')
+    const urls = (typeof nodes === 'string' ? nodes.split(',') : nodes)
+      .map(url => url.trim().replace(/\/+$/, ''))
+      .filter(Boolean)
+    if (urls.length === 0 || !urls.every(url => /^https?:\/\/./.test(url)))
+      throw new TypeError('set nodes to URLs such as http://127.0.0.1:7400')
     const http = new HTTPTransport(urls, attemptTimeoutMs)
-    this.shared = { http, connection: new Connection(urls, url => http.prefer(url)), timeoutMs, starts: new Starts(), login: new Login(who.credentials) }
+    this.shared = {
+      http,
+      connection: new Connection(urls, url => http.prefer(url)),
+      timeoutMs,
+      starts: new Starts(),
+      login: new Login(who.credentials),
+    }
     this.#token = who.token
   }
 
-  get [Symbol.toStringTag](): string { return 'Client' }
+  get [Symbol.toStringTag](): string {
+    return 'Client'
+  }
 
   /**
    * Returns a handle of a session, without a request. `T` is `typeof` a result of `defineSession`.
@@ -39,19 +51,28 @@ export abstract class BaseClient {
    * opens a missing session if the type's `authorizeOpen` allows that, unless `open` is false. Once it has reached a
    * session, it never opens the id again, and never reaches a later session of that id.
    */
-  session<T extends AnyType = AnyType>(id: string, { open = true } = {}): Session<T> { return new Session(this.shared, id, { token: this.#token, open }) }
+  session<T extends AnyType = AnyType>(id: string, { open = true } = {}): Session<T> {
+    return new Session(this.shared, id, { token: this.#token, open })
+  }
 
   /**
    * Yields the sessions that were opened with the user's identity or, for a back end, those that its token covers, in the
    * order of their ids. `type` is a session type, or a prefix of ids that has a colon. Only back ends may name an `identity`.
    * It throws a TypeError if that option is present and empty.
    */
-  async *list(type = '', options: RequestOptions & { identity?: string; after?: string } = {}): AsyncGenerator<{ id: string }, void> {
+  async *list(
+    type = '',
+    options: RequestOptions & { identity?: string; after?: string } = {},
+  ): AsyncGenerator<{ id: string }, void> {
     refuseEmpty(options, 'identity')
     let { identity, after = '' } = options
     const { shared } = this
     do {
-      const query = new URLSearchParams({ prefix: type.replace(/^[^:]+$/, '$&:'), after, ...identity && { identity } })
+      const query = new URLSearchParams({
+        prefix: type.replace(/^[^:]+$/, '$&:'),
+        after,
+        ...(identity && { identity }),
+      })
       const page = await Session.request(shared, this.#token, `/v1/sessions?${query}`, options)
       for (const session of page.sessions) {
         shared.login.check()
@@ -62,5 +83,7 @@ export abstract class BaseClient {
   }
 
   /** Opens a session with a generated id, as `session.open` does, and returns its handle. */
-  open<T extends AnyType = AnyType>(options: OpenOptions = {}): Promise<Session<T>> { return Session.openUnnamed(this.shared, this.#token, options) }
+  open<T extends AnyType = AnyType>(options: OpenOptions = {}): Promise<Session<T>> {
+    return Session.openUnnamed(this.shared, this.#token, options)
+  }
 }

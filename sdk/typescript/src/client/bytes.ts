@@ -1,4 +1,5 @@
-const encoder = new TextEncoder(), decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+const encoder = new TextEncoder(),
+  decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export const noBytes: Uint8Array = new Uint8Array()
 export const toBytes = (text: string): Uint8Array => encoder.encode(text)
@@ -6,8 +7,9 @@ export const randomBytes = (length: number): Uint8Array => crypto.getRandomValue
 export const toHex = (bytes: Uint8Array): string => Array.from(bytes, b => b.toString(16).padStart(2, '0')).join('')
 export const toBase64 = (bytes: Uint8Array): string => btoa(Array.from(bytes, b => String.fromCharCode(b)).join(''))
 export const fromBase64 = (text: string): Uint8Array => Uint8Array.from(atob(text), c => c.charCodeAt(0))
-export const uint32 = (n: number): number[] => [n >>> 24, n >>> 16 & 255, n >>> 8 & 255, n & 255]
-export const readUint32 = (bytes: Uint8Array, at: number): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(at)
+export const uint32 = (n: number): number[] => [n >>> 24, (n >>> 16) & 255, (n >>> 8) & 255, n & 255]
+export const readUint32 = (bytes: Uint8Array, at: number): number =>
+  new DataView(bytes.buffer, bytes.byteOffset).getUint32(at)
 
 /** Returns undefined unless the bytes are UTF-8. */
 export function toText(bytes: Uint8Array): string | undefined {
@@ -35,7 +37,7 @@ export async function sha256(purpose: string, bytes: Uint8Array): Promise<Uint8A
 
 export function varint(n: number): number[] {
   const bytes = []
-  for (; n > 127; n = Math.floor(n / 128)) bytes.push(n % 128 | 128)
+  for (; n > 127; n = Math.floor(n / 128)) bytes.push((n % 128) | 128)
   return [...bytes, n]
 }
 
@@ -44,7 +46,9 @@ export class Reader {
   #at = 0
   constructor(private readonly bytes: Uint8Array) {}
 
-  get done(): boolean { return this.#at >= this.bytes.length }
+  get done(): boolean {
+    return this.#at >= this.bytes.length
+  }
 
   varint(): number {
     for (let n = 0, unit = 1; ; unit *= 128) {
@@ -57,7 +61,7 @@ export class Reader {
 
   take(length = this.varint()): Uint8Array {
     if (this.#at + length > this.bytes.length) throw new RangeError('the frame is cut off')
-    return this.bytes.subarray(this.#at, this.#at += length)
+    return this.bytes.subarray(this.#at, (this.#at += length))
   }
 }
 

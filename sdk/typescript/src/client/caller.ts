@@ -8,8 +8,16 @@ import { after, backoff, type Limit, now, Pause, watchLimit } from './time.js'
 const inFlightMax = 32
 const detachMs = 2000
 
-export interface Request extends Limit { method: string; payload: Uint8Array; writes: boolean; traceparent?: string }
-export interface Response { payload: Uint8Array; lastPush: string }
+export interface Request extends Limit {
+  method: string
+  payload: Uint8Array
+  writes: boolean
+  traceparent?: string
+}
+export interface Response {
+  payload: Uint8Array
+  lastPush: string
+}
 
 interface Call extends Request {
   /** `seq` is 0 until the call is numbered, and `attempt` until it is sent. */
@@ -46,47 +54,77 @@ export class Caller extends Attachment {
   #stopRetry: (() => void) | undefined
 
   /** A guest joins after the listeners that have begun, so they hear its `onJoin`. */
-  constructor(access: Access, private readonly listens: boolean, options: AttachmentOptions) {
+  constructor(
+    access: Access,
+    private readonly listens: boolean,
+    options: AttachmentOptions,
+  ) {
     super(access, { ...options, ready: listens || options.opening ? undefined : access.starts.of(access.id) })
   }
 
   /** Somebody waits for an outcome. */
-  get isBusy(): boolean { return this.#outcomes.size > 0 }
+  get isBusy(): boolean {
+    return this.#outcomes.size > 0
+  }
 
-  isWaiting(): boolean { return this.#sent.size > 0 || !this.outlet }
+  isWaiting(): boolean {
+    return this.#sent.size > 0 || !this.outlet
+  }
 
   request(request: Request): Promise<Response> {
     let stopLimit: () => void, stopEarly: () => void
-    return this.#track(new Promise<Response>((resolve, reject) => {
-      const { timeoutMs, signal } = request, ownerMs = Math.min(timeoutMs - Math.min(timeoutMs / 10, 250), 2 ** 31)
-      const call: Call = { ...request, seq: 0, prev: 0, attempt: 0, dueAt: now() + ownerMs, refusals: 0, resolve, reject }
-      stopLimit = watchLimit(request, aborted => this.#giveUp(call, aborted ? signal!.reason : this.#timeoutError(timeoutMs, call)))
-      stopEarly = after(ownerMs, () => call.refusal && !call.isCancelled && this.#refuse(call))
-      this.#queue.push(call)
-      this.#holdForListeners(call)
-      this.#number()
-      call.waitsSince = now()
-    }), () => {
-      stopLimit()
-      stopEarly()
-    })
+    return this.#track(
+      new Promise<Response>((resolve, reject) => {
+        const { timeoutMs, signal } = request,
+          ownerMs = Math.min(timeoutMs - Math.min(timeoutMs / 10, 250), 2 ** 31)
+        const call: Call = {
+          ...request,
+          seq: 0,
+          prev: 0,
+          attempt: 0,
+          dueAt: now() + ownerMs,
+          refusals: 0,
+          resolve,
+          reject,
+        }
+        stopLimit = watchLimit(request, aborted =>
+          this.#giveUp(call, aborted ? signal!.reason : this.#timeoutError(timeoutMs, call)),
+        )
+        stopEarly = after(ownerMs, () => call.refusal && !call.isCancelled && this.#refuse(call))
+        this.#queue.push(call)
+        this.#holdForListeners(call)
+        this.#number()
+        call.waitsSince = now()
+      }),
+      () => {
+        stopLimit()
+        stopEarly()
+      },
+    )
   }
 
   whenAttached(limit: Limit): Promise<void> {
     let stopLimit: (() => void) | undefined, settle: (error?: unknown) => void
-    return this.#track(new Promise<void>((resolve, reject) => {
-      settle = error => error === undefined ? resolve() : reject(error)
-      if (this.attached) return settle()
-      this.#attachWaiters.add(settle)
-      stopLimit = watchLimit(limit, aborted => reject(aborted ? limit.signal!.reason : this.#timeoutError(limit.timeoutMs)))
-    }), () => {
-      stopLimit?.()
-      this.#attachWaiters.delete(settle)
-    })
+    return this.#track(
+      new Promise<void>((resolve, reject) => {
+        settle = error => (error === undefined ? resolve() : reject(error))
+        if (this.attached) return settle()
+        this.#attachWaiters.add(settle)
+        stopLimit = watchLimit(limit, aborted =>
+          reject(aborted ? limit.signal!.reason : this.#timeoutError(limit.timeoutMs)),
+        )
+      }),
+      () => {
+        stopLimit?.()
+        this.#attachWaiters.delete(settle)
+      },
+    )
   }
 
   /** Resolves when all earlier requests have an outcome. */
-  async settled(): Promise<void> { await Promise.allSettled(this.#outcomes) }
+  async settled(): Promise<void> {
+    await Promise.allSettled(this.#outcomes)
+  }
 
   /** Waits for all requests, and then leaves the session. No request may follow. */
   async leave(): Promise<void> {
@@ -129,10 +167,15 @@ export class Caller extends Attachment {
     return new BatonError('deadline_exceeded', message, { retryable: !mayHaveRun, cause })
   }
 
-  get #unanswered(): number { return this.#sent.keys().next().value ?? this.#seq + 1 }
+  get #unanswered(): number {
+    return this.#sent.keys().next().value ?? this.#seq + 1
+  }
 
   #number(): void {
-    for (let call; this.#sent.size < inFlightMax && this.outlet && !this.#queue[0]?.isHeld && (call = this.#queue.shift());) {
+    for (
+      let call;
+      this.#sent.size < inFlightMax && this.outlet && !this.#queue[0]?.isHeld && (call = this.#queue.shift());
+    ) {
       call.seq = ++this.#seq
       if (call.writes) {
         call.prev = this.#lastWrite
@@ -144,15 +187,30 @@ export class Caller extends Attachment {
   }
 
   #send(call: Call): void {
-    const { outlet } = this, { seq, prev, method, payload, writes, traceparent, waitsSince } = call, ack = this.#unanswered
+    const { outlet } = this,
+      { seq, prev, method, payload, writes, traceparent, waitsSince } = call,
+      ack = this.#unanswered
     if (!outlet) return
     call.attempt++
     if (call.isCancelled) return outlet.send('cancel', { seq, prev, ack })
-    const waitedUs = outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
+    const waitedUs =
+      outlet !== this.#reportsPauseOn && waitsSince !== undefined && Math.round((now() - waitsSince) * 1000)
     this.#reportsPauseOn = outlet
     const timeoutUs = Math.max(1, Math.round((call.dueAt - now()) * 1000))
     // The log confirms queries, because a page's clock may stop, and with it a lease.
-    outlet.send('request', { seq, attempt: call.attempt, prev, ack, readOnly: !writes, confirmed: !writes, timeoutUs, method, payload, traceparent, waitedUs })
+    outlet.send('request', {
+      seq,
+      attempt: call.attempt,
+      prev,
+      ack,
+      readOnly: !writes,
+      confirmed: !writes,
+      timeoutUs,
+      method,
+      payload,
+      traceparent,
+      waitedUs,
+    })
   }
 
   #settle(call: Call): void {
@@ -184,7 +242,9 @@ export class Caller extends Attachment {
     if (this.#sent.get(call.seq) === call) this.#send(call)
   }
 
-  protected role(): Fields<'attach'> { return { guest: true, listen: this.listens } }
+  protected role(): Fields<'attach'> {
+    return { guest: true, listen: this.listens }
+  }
 
   protected resume(): void {
     for (const settle of this.#attachWaiters) settle()
@@ -192,7 +252,9 @@ export class Caller extends Attachment {
     this.#number()
   }
 
-  protected acknowledge(channel: Channel): void { channel.send('pushAck', { ack: this.#unanswered }) }
+  protected acknowledge(channel: Channel): void {
+    channel.send('pushAck', { ack: this.#unanswered })
+  }
 
   protected receive(frame: Frame): void {
     if (frame.kind === 'signals') this.onsignals?.(frame)
@@ -200,12 +262,15 @@ export class Caller extends Attachment {
     if (!call) return
     this.epoch = frame.epoch
     if (frame.code === 0) {
-      call.resolve({ payload: frame.payload, lastPush: this.attached!.lastPush.replace(/^\d+/, String(frame.lastPush)) })
+      call.resolve({
+        payload: frame.payload,
+        lastPush: this.attached!.lastPush.replace(/^\d+/, String(frame.lastPush)),
+      })
       return this.#settle(call)
     }
     const error = errorOf(frame)
     if (frame.settled || error.code === 'reply_gone') {
-      call.reject(error.code === 'cancelled' && call.refusal || error)
+      call.reject((error.code === 'cancelled' && call.refusal) || error)
       return this.#settle(call)
     }
     if (!this.handleFinal(error)) this.#retry(call, error)
@@ -216,7 +281,12 @@ export class Caller extends Attachment {
     call.refusals++
     if (!call.isCancelled) {
       call.refusal = error
-      if (!againCodes.includes(error.code) || fullCodes.includes(error.code) && call.refusals > 3 || now() >= call.dueAt) return this.#refuse(call)
+      if (
+        !againCodes.includes(error.code) ||
+        (fullCodes.includes(error.code) && call.refusals > 3) ||
+        now() >= call.dueAt
+      )
+        return this.#refuse(call)
     }
     if (elsewhereCodes.includes(error.code)) return this.reattach(backoff(call.refusals, 2, 500))
     this.#stopRetry ??= after(backoff(call.refusals, 5, 500), () => {
@@ -230,7 +300,9 @@ export class Caller extends Attachment {
     const sent = [...this.#sent.values()]
     this.#sent.clear()
     this.#seq = this.#lastWrite = 0
-    for (const call of sent) if (call.writes) call.reject(new BatonError('client_gone', `${error.message}; the call has taken effect once or never`))
+    for (const call of sent)
+      if (call.writes)
+        call.reject(new BatonError('client_gone', `${error.message}; the call has taken effect once or never`))
     this.#queue.unshift(...sent.filter(call => !call.writes))
   }
 
@@ -242,8 +314,12 @@ export class Caller extends Attachment {
 
   #rejectAll(error: unknown): void {
     for (const settle of this.#attachWaiters) settle(error)
-    const unknown = error instanceof BatonError ? new BatonError(error.code, `${error.message}; the call has taken effect once or never`) : error
-    for (const call of [...this.#sent.values(), ...this.#queue.splice(0)]) call.reject(call.writes && call.attempt > 0 ? unknown : error)
+    const unknown =
+      error instanceof BatonError
+        ? new BatonError(error.code, `${error.message}; the call has taken effect once or never`)
+        : error
+    for (const call of [...this.#sent.values(), ...this.#queue.splice(0)])
+      call.reject(call.writes && call.attempt > 0 ? unknown : error)
     this.#sent.clear()
   }
 }

@@ -5,9 +5,11 @@ import { after, now, Pause, roundDelayMs } from './time.js'
 
 /** A node that has not accepted the WebSocket after so long gets the next node as a rival. */
 const headStartMs = 250
-const responseMsMin = 1000, firstDialMs = 2500
+const responseMsMin = 1000,
+  firstDialMs = 2500
 /** A node that responds is left at most once in a period, which doubles while doubts go on. */
-const patienceMsMin = 1000, patienceMsMax = 30_000
+const patienceMsMin = 1000,
+  patienceMsMax = 30_000
 
 export interface ConnectionUser {
   /** No node has accepted a connection in a whole round. */
@@ -31,9 +33,16 @@ export class Connection {
   #patienceMs = patienceMsMin
   #doubtedAt = -Infinity
 
-  constructor(nodes: readonly string[], private readonly onConnect: (url: string) => void) { this.#given = shuffle(nodes) }
+  constructor(
+    nodes: readonly string[],
+    private readonly onConnect: (url: string) => void,
+  ) {
+    this.#given = shuffle(nodes)
+  }
 
-  get nodeCount(): number { return this.#given.length + this.#learned.length }
+  get nodeCount(): number {
+    return this.#given.length + this.#learned.length
+  }
 
   add(user: ConnectionUser): void {
     this.#users.add(user)
@@ -67,7 +76,7 @@ export class Connection {
     if (socket !== this.#socket || this.#dialing || since < this.#patienceMs) return
     this.#patienceMs = since > 2 * patienceMsMax ? patienceMsMin : Math.min(2 * this.#patienceMs, patienceMsMax)
     this.#doubtedAt = now()
-    this.#demote(this.#last = socket.url)
+    this.#demote((this.#last = socket.url))
     void this.#startDial()
   }
 
@@ -80,20 +89,33 @@ export class Connection {
 
   #demote(url: string): void {
     if (this.#direct.includes(url)) this.#last = url
-    for (const list of [this.#given, this.#learned]) if (list.includes(url)) list.push(...list.splice(list.indexOf(url), 1))
+    for (const list of [this.#given, this.#learned])
+      if (list.includes(url)) list.push(...list.splice(list.indexOf(url), 1))
   }
 
   #startDial(): Promise<void> {
-    return this.#dialing ??= this.#dial().finally(() => { this.#dialing = undefined })
+    return (this.#dialing ??= this.#dial().finally(() => {
+      this.#dialing = undefined
+    }))
   }
 
   /** The given addresses come first: they may be a proxy's, behind which the nodes are out of reach. */
   async #dial(): Promise<void> {
-    const WebSocketClass = globalThis.WebSocket ?? await importWebSocket()
+    const WebSocketClass = globalThis.WebSocket ?? (await importWebSocket())
     for (let round = 0; this.#users.size > 0; round++) {
-      const urls = [...this.#given, ...this.#learned].sort((a, b) => Number(a === this.#last) - Number(b === this.#last))
-      if (await this.#race(WebSocketClass, [...urls], (this.#responseMs ?? firstDialMs) * 2 ** (round % 3)) || this.#users.size === 0) return
-      const error = new BatonError('unavailable', `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in --web-origin?`, { retryable: true })
+      const urls = [...this.#given, ...this.#learned].sort(
+        (a, b) => Number(a === this.#last) - Number(b === this.#last),
+      )
+      if (
+        (await this.#race(WebSocketClass, [...urls], (this.#responseMs ?? firstDialMs) * 2 ** (round % 3))) ||
+        this.#users.size === 0
+      )
+        return
+      const error = new BatonError(
+        'unavailable',
+        `cannot reach ${urls[0]}: is it down, is its certificate wrong, or is this page missing in --web-origin?`,
+        { retryable: true },
+      )
       if (!this.#socket) for (const user of [...this.#users]) user.unreachable(error)
       await this.#pause.wait(roundDelayMs(round))
     }
@@ -116,12 +138,14 @@ export class Connection {
       }
       const next = () => {
         stopHeadStart()
-        const url = urls.shift(), began = now()
+        const url = urls.shift(),
+          began = now()
         if (url === undefined) return attempts.size === 0 ? finish() : undefined
         let ws: WebSocket
         try {
           ws = new WebSocketClass(`${url.replace(/^http/, 'ws')}/baton`, 'baton.mux.1')
-        } catch { // for example, a secure page may not connect without TLS
+        } catch {
+          // for example, a secure page may not connect without TLS
           return next()
         }
         const fail = () => {
@@ -146,15 +170,19 @@ export class Connection {
   #adopt(url: string, ws: WebSocket, tookMs: number): void {
     const former = this.#socket
     this.#last = undefined
-    const socket = this.#socket = new Socket(url, ws, this.#responseMs = Math.max(responseMsMin, 1.5 * tookMs), {
+    const socket = (this.#socket = new Socket(url, ws, (this.#responseMs = Math.max(responseMsMin, 1.5 * tookMs)), {
       cutOff: socket => this.doubt(socket),
       closed: socket => {
         if (socket !== this.#socket) return
         this.#socket = undefined
         this.#demote(url)
       },
-    })
-    socket.open({ isWaiting: () => true, lost() {}, frame: (_, frame) => frame.kind === 'hello' && this.#learn(url, frame) }, 'hello', { version: 1 })
+    }))
+    socket.open(
+      { isWaiting: () => true, lost() {}, frame: (_, frame) => frame.kind === 'hello' && this.#learn(url, frame) },
+      'hello',
+      { version: 1 },
+    )
     this.onConnect(url)
     former?.close()
   }
@@ -164,9 +192,12 @@ export class Connection {
    * or it has a name and TLS where the nodes have IP addresses. Browsers would ask their users about a private network.
    */
   #learn(url: string, { self, nodes }: Frame<'hello'>): void {
-    const { protocol, hostname, port, pathname } = new URL(url), isSecure = protocol === 'https:', ip = /^[\d.]+$|:/
+    const { protocol, hostname, port, pathname } = new URL(url),
+      isSecure = protocol === 'https:',
+      ip = /^[\d.]+$|:/
     if (pathname !== '/' || Number(port || (isSecure ? 443 : 80)) !== self.port) return
-    this.#direct = nodes.filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
+    this.#direct = nodes
+      .filter(node => node.host && !(isSecure && ip.test(node.host) && !ip.test(hostname)))
       .map(({ host, port }) => `${protocol}//${host.includes(':') ? `[${host}]` : host}:${port}`)
     this.#learned = shuffle(this.#direct.filter(url => !this.#given.includes(url)))
   }

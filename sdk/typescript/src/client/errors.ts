@@ -12,7 +12,11 @@ export class BatonError extends Error {
   /** The key that the failed request had, if it went over HTTP and can change the session. */
   idempotencyKey: string | undefined
 
-  constructor(code: string, message: string, details: { appCode?: string; status?: number; retryable?: boolean; cause?: unknown } = {}) {
+  constructor(
+    code: string,
+    message: string,
+    details: { appCode?: string; status?: number; retryable?: boolean; cause?: unknown } = {},
+  ) {
     super(message, details.cause === undefined ? undefined : { cause: details.cause })
     this.code = code
     this.appCode = details.appCode
@@ -44,10 +48,20 @@ const codes: Record<number, string> = {
   400: 'no_app app_crashed',
   420: 'collections_full too_many_items',
 }
-const names = new Map(Object.entries(codes).flatMap(([first, run]) => run.split(' ').map((name, i) => [Number(first) + i, name] as const)))
+const names = new Map(
+  Object.entries(codes).flatMap(([first, run]) => run.split(' ').map((name, i) => [Number(first) + i, name] as const)),
+)
 
 /** The session has ended for the client. */
-export const endCodes = ['unknown_session', 'session_closed', 'session_expired', 'bad_secret', 'revoked', 'logged_out', 'state_too_new']
+export const endCodes = [
+  'unknown_session',
+  'session_closed',
+  'session_expired',
+  'bad_secret',
+  'revoked',
+  'logged_out',
+  'state_too_new',
+]
 /** A node does not accept the token. */
 export const tokenCodes = ['token_unknown', 'token_used', 'token_expired', 'token_wrong_session', 'not_authorised']
 /** A node or the application refuses the user. */
@@ -55,15 +69,40 @@ export const refusalCodes = [...tokenCodes, 'permission_denied', 'application_er
 /** The session no longer knows the client's instance, and so the outcome of its calls. */
 export const goneCodes = ['client_gone', 'displaced']
 /** A request needs another attachment. */
-export const elsewhereCodes = ['not_attached', 'not_owner', 'no_owner', 'stale_epoch', 'stale_incarnation', 'moved', 'unavailable', 'shutting_down']
+export const elsewhereCodes = [
+  'not_attached',
+  'not_owner',
+  'no_owner',
+  'stale_epoch',
+  'stale_incarnation',
+  'moved',
+  'unavailable',
+  'shutting_down',
+]
 /** A limit is reached, perhaps for long. */
 export const fullCodes = ['outbox_full', 'budget_exceeded', 'too_many']
 /** The same request may succeed later. */
-export const againCodes = [...elsewhereCodes, ...fullCodes, 'frozen', 'seq_mismatch', 'reply_cache_full', 'not_leader', 'retry', 'overloaded', 'deadline_exceeded', 'connection_full', 'too_many_keys', 'no_app']
+export const againCodes = [
+  ...elsewhereCodes,
+  ...fullCodes,
+  'frozen',
+  'seq_mismatch',
+  'reply_cache_full',
+  'not_leader',
+  'retry',
+  'overloaded',
+  'deadline_exceeded',
+  'connection_full',
+  'too_many_keys',
+  'no_app',
+]
 
 /** Returns the error of a frame. */
 export function errorOf(frame: { code: number; message: string }): BatonError {
   const code = names.get(frame.code) ?? `code_${frame.code}`
-  const [, appCode, text] = code === 'application_error' && /^([^:]*)(?:: (.*))?$/s.exec(frame.message) || []
-  return new BatonError(code, text ?? frame.message, { appCode, retryable: code === 'quota_exceeded' || againCodes.includes(code) })
+  const [, appCode, text] = (code === 'application_error' && /^([^:]*)(?:: (.*))?$/s.exec(frame.message)) || []
+  return new BatonError(code, text ?? frame.message, {
+    appCode,
+    retryable: code === 'quota_exceeded' || againCodes.includes(code),
+  })
 }

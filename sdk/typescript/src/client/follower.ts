@@ -10,11 +10,15 @@ const ackEvery = 64
 const unreadMax = 1024
 
 /** A position in the pushes. The beginning of any session has no life. */
-interface Position { seq: number; life?: string }
+interface Position {
+  seq: number
+  life?: string
+}
 
 function parsePosition(text: string | 0): Position {
   const [, seq, life] = /^(\d+)(-[\da-f]+-[\da-f]+)?$/.exec(String(text)) ?? []
-  if (life === undefined && seq !== '0') throw new TypeError(`invalid position ${text}: pass an event's id, a snapshot's lastPush, or 0`)
+  if (life === undefined && seq !== '0')
+    throw new TypeError(`invalid position ${text}: pass an event's id, a snapshot's lastPush, or 0`)
   return { seq: Number(seq), life }
 }
 
@@ -27,7 +31,11 @@ export class Follower extends Attachment {
   /** After the last event in #unread. It is undefined while the follower is to begin with the next push. */
   #position: Position | undefined
 
-  private constructor(access: Access, position: Position | undefined, private readonly started: () => void) {
+  private constructor(
+    access: Access,
+    position: Position | undefined,
+    private readonly started: () => void,
+  ) {
     super(access)
     this.#position = position
   }
@@ -38,9 +46,13 @@ export class Follower extends Attachment {
   }
 
   /** The position after all events that have arrived. */
-  get position(): string | undefined { return this.#position && `${this.#position.seq}${this.#position.life ?? ''}` }
+  get position(): string | undefined {
+    return this.#position && `${this.#position.seq}${this.#position.life ?? ''}`
+  }
 
-  isWaiting(): boolean { return !this.outlet }
+  isWaiting(): boolean {
+    return !this.outlet
+  }
 
   /** Resolves to the next event, or to undefined after the last event of an attachment that has ended. */
   async next(): Promise<PushEvent | undefined> {
@@ -53,38 +65,50 @@ export class Follower extends Attachment {
   }
 
   // A fresh listener would not get the history.
-  protected role(): Fields<'attach'> { return { listen: true, fresh: false, pushAck: this.#position?.seq ?? Number.MAX_SAFE_INTEGER } }
+  protected role(): Fields<'attach'> {
+    return { listen: true, fresh: false, pushAck: this.#position?.seq ?? Number.MAX_SAFE_INTEGER }
+  }
 
   protected resume(): void {
-    const last = parsePosition(this.attached!.lastPush), from = this.#position ??= last
+    const last = parsePosition(this.attached!.lastPush),
+      from = (this.#position ??= last)
     this.started()
     const firstEpoch = (position: Position) => position.life!.split('-')[1]
     if ((from.life ??= last.life) === last.life) this.#skipTo(this.attached!.pushFirst)
-    else if (firstEpoch(from) === firstEpoch(last)) { // it was recovered, and the page may have any of its pushes already
+    else if (firstEpoch(from) === firstEpoch(last)) {
+      // it was recovered, and the page may have any of its pushes already
       this.#addGap(last, 0)
       this.acknowledge(this.outlet!)
-    } else { // another session has the id
+    } else {
+      // another session has the id
       this.#addGap({ ...last, seq: 0 }, 0)
       this.reattach()
     }
   }
 
   protected acknowledge(channel: Channel): void {
-    const { seq = 0, life = '' } = this.#position ?? {}, next = this.#unread[0]
+    const { seq = 0, life = '' } = this.#position ?? {},
+      next = this.#unread[0]
     this.#readSinceAck = 0
-    channel.send('pushAck', { seq: next === undefined ? seq : next.id.endsWith(life) && Math.max(0, parseInt(next.id) - 1) })
+    channel.send('pushAck', {
+      seq: next === undefined ? seq : next.id.endsWith(life) && Math.max(0, parseInt(next.id) - 1),
+    })
   }
 
   protected receive(frame: Frame): void {
     const position = this.#position!
     if (frame.kind !== 'push' || frame.epoch < this.epoch || frame.seq <= position.seq) return
     if (this.#unread.length >= unreadMax) {
-      const dropped = this.#unread.splice(0).flatMap(event => event.type === 'gap' ? event.missed : event.type ? 1 : [])
+      const dropped = this.#unread
+        .splice(0)
+        .flatMap(event => (event.type === 'gap' ? event.missed : event.type ? 1 : []))
       if (dropped.length > 0) this.#addGap(position, dropped.includes(0) ? 0 : dropped.reduce((sum, n) => sum + n))
     }
     this.#skipTo(frame.seq + 1 - (frame.hidden || 1))
     this.#position = { ...position, seq: frame.seq }
-    this.#unread.push(frame.hidden ? { id: this.position! } : { type: 'push', id: this.position!, ...decodePush(frame.payload) })
+    this.#unread.push(
+      frame.hidden ? { id: this.position! } : { type: 'push', id: this.position!, ...decodePush(frame.payload) },
+    )
     this.#news.wake()
   }
 
@@ -102,5 +126,7 @@ export class Follower extends Attachment {
 
   protected restart(): void {} // the position's life shows whether pushes were lost
 
-  protected ended(): void { this.#news.wake() }
+  protected ended(): void {
+    this.#news.wake()
+  }
 }

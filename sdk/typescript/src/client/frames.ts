@@ -4,12 +4,67 @@ import { join, noBytes, Reader, toBytes, toText, varint } from './bytes.js'
 /** Each kind of frame has its field number in ClientFrame, and the numbers of its fields. */
 const clientFrames = {
   hello: [1, { version: 1 }],
-  open: [2, { version: 1, session: 3, secret: 4, nonce: 5, instance: 6, ttlUs: 7, shared: 8, again: 9, disposable: 19, credentials: 60, identityTag: 64, guest: 526, tab: 540 }],
-  attach: [3, {
-    version: 1, clusterId: 2, session: 3, instance: 4, secret: 5, token: 6, migration: 7, fresh: 8, epoch: 9, pushAck: 10,
-    relay: 11, relayTo: 12, recovery: 16, credentials: 60, pass: 62, identityTag: 64, listen: 130, guest: 136, login: 142, open: 143, known: 144, tab: 150,
-  }],
-  request: [4, { seq: 1, attempt: 2, prev: 3, ack: 4, readOnly: 5, timeoutUs: 6, method: 7, payload: 8, confirmed: 10, traceparent: 11, waitedUs: 250 }],
+  open: [
+    2,
+    {
+      version: 1,
+      session: 3,
+      secret: 4,
+      nonce: 5,
+      instance: 6,
+      ttlUs: 7,
+      shared: 8,
+      again: 9,
+      disposable: 19,
+      credentials: 60,
+      identityTag: 64,
+      guest: 526,
+      tab: 540,
+    },
+  ],
+  attach: [
+    3,
+    {
+      version: 1,
+      clusterId: 2,
+      session: 3,
+      instance: 4,
+      secret: 5,
+      token: 6,
+      migration: 7,
+      fresh: 8,
+      epoch: 9,
+      pushAck: 10,
+      relay: 11,
+      relayTo: 12,
+      recovery: 16,
+      credentials: 60,
+      pass: 62,
+      identityTag: 64,
+      listen: 130,
+      guest: 136,
+      login: 142,
+      open: 143,
+      known: 144,
+      tab: 150,
+    },
+  ],
+  request: [
+    4,
+    {
+      seq: 1,
+      attempt: 2,
+      prev: 3,
+      ack: 4,
+      readOnly: 5,
+      timeoutUs: 6,
+      method: 7,
+      payload: 8,
+      confirmed: 10,
+      traceparent: 11,
+      waitedUs: 250,
+    },
+  ],
   cancel: [5, { seq: 1, prev: 2, ack: 3 }],
   pushAck: [6, { seq: 1, ack: 30, query: 31 }],
   detach: [8, {}],
@@ -19,7 +74,9 @@ const clientFrames = {
 } as const
 
 export type ClientKind = keyof typeof clientFrames
-export type Fields<Kind extends ClientKind> = { [Name in keyof (typeof clientFrames)[Kind][1]]?: number | boolean | string | Uint8Array }
+export type Fields<Kind extends ClientKind> = {
+  [Name in keyof (typeof clientFrames)[Kind][1]]?: number | boolean | string | Uint8Array
+}
 
 /** Encodes a frame, without its length. */
 export function encodeFrame<Kind extends ClientKind>(kind: Kind, fields: Fields<Kind>): Uint8Array {
@@ -41,15 +98,26 @@ class Message {
 
   constructor(bytes: Uint8Array) {
     for (const reader = new Reader(bytes); !reader.done;) {
-      const tag = reader.varint(), type = tag % 8
-      ;(this.#values[tag >> 3] ??= []).push(type === 0 ? reader.varint() : reader.take(type === 2 ? undefined : type === 1 ? 8 : 4))
+      const tag = reader.varint(),
+        type = tag % 8
+      ;(this.#values[tag >> 3] ??= []).push(
+        type === 0 ? reader.varint() : reader.take(type === 2 ? undefined : type === 1 ? 8 : 4),
+      )
     }
   }
 
-  number(field: number): number { return this.#values[field]?.at(-1) as number ?? 0 }
-  bytes(field: number): Uint8Array { return this.#values[field]?.at(-1) as Uint8Array ?? noBytes }
-  text(field: number): string { return toText(this.bytes(field)) ?? '' }
-  messages(field: number): Message[] { return (this.#values[field] ?? []).map(bytes => new Message(bytes as Uint8Array)) }
+  number(field: number): number {
+    return (this.#values[field]?.at(-1) as number) ?? 0
+  }
+  bytes(field: number): Uint8Array {
+    return (this.#values[field]?.at(-1) as Uint8Array) ?? noBytes
+  }
+  text(field: number): string {
+    return toText(this.bytes(field)) ?? ''
+  }
+  messages(field: number): Message[] {
+    return (this.#values[field] ?? []).map(bytes => new Message(bytes as Uint8Array))
+  }
 }
 
 const node = (m = new Message(noBytes)) => ({ id: m.text(1), name: m.text(2), host: m.text(3), port: m.number(4) })
@@ -58,27 +126,72 @@ const node = (m = new Message(noBytes)) => ({ id: m.text(1), name: m.text(2), ho
 const serverFrames = {
   1: (m: Message) => ({ kind: 'hello' as const, self: node(m.messages(3)[0]), nodes: m.messages(4).map(n => node(n)) }),
   2: (m: Message) => ({
-    kind: 'attached' as const, epoch: m.number(2), node: node(m.messages(4)[0]), pivoted: m.number(8) > 0, clusterId: m.bytes(10),
-    gap: m.number(11) > 0, pushFirst: m.number(21), pass: m.bytes(22), permission: m.number(23), recovery: m.number(24), lastPush: m.text(30), tab: m.text(41),
+    kind: 'attached' as const,
+    epoch: m.number(2),
+    node: node(m.messages(4)[0]),
+    pivoted: m.number(8) > 0,
+    clusterId: m.bytes(10),
+    gap: m.number(11) > 0,
+    pushFirst: m.number(21),
+    pass: m.bytes(22),
+    permission: m.number(23),
+    recovery: m.number(24),
+    lastPush: m.text(30),
+    tab: m.text(41),
     identityTag: m.text(43),
   }),
   3: (m: Message) => ({ kind: 'redirect' as const, owner: node(m.messages(1)[0]) }),
   4: (m: Message) => ({
-    kind: 'response' as const, seq: m.number(1), epoch: m.number(3), code: m.number(4), message: m.text(5), payload: m.bytes(6),
-    settled: m.number(7) > 0, lastPush: m.number(15),
+    kind: 'response' as const,
+    seq: m.number(1),
+    epoch: m.number(3),
+    code: m.number(4),
+    message: m.text(5),
+    payload: m.bytes(6),
+    settled: m.number(7) > 0,
+    lastPush: m.number(15),
   }),
-  5: (m: Message) => ({ kind: 'push' as const, seq: m.number(1), epoch: m.number(2), payload: m.bytes(3), hidden: m.number(4) }),
-  6: (m: Message) => ({ kind: 'pivot' as const, migration: m.number(1), target: node(m.messages(2)[0]), token: m.bytes(3) }),
+  5: (m: Message) => ({
+    kind: 'push' as const,
+    seq: m.number(1),
+    epoch: m.number(2),
+    payload: m.bytes(3),
+    hidden: m.number(4),
+  }),
+  6: (m: Message) => ({
+    kind: 'pivot' as const,
+    migration: m.number(1),
+    target: node(m.messages(2)[0]),
+    token: m.bytes(3),
+  }),
   7: () => ({ kind: 'warm' as const }),
   8: () => ({ kind: 'frozen' as const }),
   9: () => ({ kind: 'unfrozen' as const }),
   10: () => ({ kind: 'bounced' as const }),
   11: (m: Message) => ({
-    kind: 'bye' as const, code: m.number(1), message: m.text(2), retryAfterUs: m.number(3), clusterId: m.bytes(5), otherSession: m.text(520), otherNonce: m.bytes(521),
+    kind: 'bye' as const,
+    code: m.number(1),
+    message: m.text(2),
+    retryAfterUs: m.number(3),
+    clusterId: m.bytes(5),
+    otherSession: m.text(520),
+    otherNonce: m.bytes(521),
   }),
   15: (m: Message) => ({
-    kind: 'signals' as const, epoch: m.number(1), allPresence: m.number(3) > 0, mark: m.number(4),
-    signals: m.messages(2).map(m => ({ name: m.text(1), payload: m.bytes(2), tab: m.text(3), identity: m.text(4), code: m.number(5), message: m.text(6) })),
+    kind: 'signals' as const,
+    epoch: m.number(1),
+    allPresence: m.number(3) > 0,
+    mark: m.number(4),
+    signals: m
+      .messages(2)
+      .map(m => ({
+        name: m.text(1),
+        payload: m.bytes(2),
+        tab: m.text(3),
+        identity: m.text(4),
+        code: m.number(5),
+        message: m.text(6),
+      })),
   }),
   30: () => ({ kind: 'ackWanted' as const }),
 }

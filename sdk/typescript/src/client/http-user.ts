@@ -11,16 +11,32 @@ import type { PushEvent } from './values.js'
 export class HTTPUser {
   /** `bearer` is an API token or a ticket. A back end has no `access`. */
   constructor(
-    private readonly shared: Shared, private readonly tokens: Tokens, private readonly id: string,
-    private readonly bearer: string | undefined, private readonly access: Access | undefined,
+    private readonly shared: Shared,
+    private readonly tokens: Tokens,
+    private readonly id: string,
+    private readonly bearer: string | undefined,
+    private readonly access: Access | undefined,
   ) {}
 
-  async send(path: string, request: { method: string; headers: Record<string, string>; body: Uint8Array | undefined }, limit: Limit): Promise<Answer> {
-    const { token, signal, end } = this.#begin(limit.signal), deadline = now() + limit.timeoutMs
+  async send(
+    path: string,
+    request: { method: string; headers: Record<string, string>; body: Uint8Array | undefined },
+    limit: Limit,
+  ): Promise<Answer> {
+    const { token, signal, end } = this.#begin(limit.signal),
+      deadline = now() + limit.timeoutMs
     const left = () => ({ signal, timeoutMs: Math.max(Math.round(deadline - now()), 0) })
     let failure: BatonError | undefined
-    const wait = <T>(promise: Promise<T>) => within(left(), promise, () =>
-      failure ?? new BatonError('deadline_exceeded', `no token, or no start of a listener, within ${limit.timeoutMs} ms`, { retryable: true }))
+    const wait = <T>(promise: Promise<T>) =>
+      within(
+        left(),
+        promise,
+        () =>
+          failure ??
+          new BatonError('deadline_exceeded', `no token, or no start of a listener, within ${limit.timeoutMs} ms`, {
+            retryable: true,
+          }),
+      )
     try {
       const started = this.shared.starts.of(this.id)
       if (started) await wait(started)
@@ -46,7 +62,12 @@ export class HTTPUser {
   }
 
   /** See Session.pushes. `started` is called when a node serves the stream. */
-  async *pushes(path: string, after: string | 0 | undefined, given: AbortSignal | undefined, started: () => void): AsyncGenerator<PushEvent, void> {
+  async *pushes(
+    path: string,
+    after: string | 0 | undefined,
+    given: AbortSignal | undefined,
+    started: () => void,
+  ): AsyncGenerator<PushEvent, void> {
     const { token, signal, end } = this.#begin(given)
     const owner = {
       headers: () => this.#headers(token),
@@ -76,8 +97,11 @@ export class HTTPUser {
 
   /** Returns a use of the handle's tokens, and a signal that aborts with `given` and at a logout. */
   #begin(given: AbortSignal | undefined): { token: TokenUse; signal: AbortSignal; end(): void } {
-    const { login } = this.shared, token = new TokenUse(this.tokens), stopped = new AbortController()
-    const stop = () => stopped.abort(login.ended?.error ?? given!.reason), unwatch = login.watch(stop)
+    const { login } = this.shared,
+      token = new TokenUse(this.tokens),
+      stopped = new AbortController()
+    const stop = () => stopped.abort(login.ended?.error ?? given!.reason),
+      unwatch = login.watch(stop)
     given?.addEventListener('abort', stop)
     if (given?.aborted) stop()
     const end = () => {
@@ -90,7 +114,8 @@ export class HTTPUser {
 
   async #headers(token: TokenUse, given?: Record<string, string>): Promise<Headers> {
     const { bearer, access } = this
-    const headers = new Headers(given), credentials = await token.get(this.id, !bearer)
+    const headers = new Headers(given),
+      credentials = await token.get(this.id, !bearer)
     if (bearer) headers.set('authorization', `Bearer ${bearer}`)
     if (credentials) headers.set('baton-credentials', credentials)
     const { identityTag } = this.shared.login

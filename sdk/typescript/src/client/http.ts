@@ -4,7 +4,11 @@ import { parseExactly } from './integers.js'
 import type { Limit } from './time.js'
 import type { PushEvent } from './values.js'
 
-export interface Answer { body: Uint8Array; headers: Headers; node: string }
+export interface Answer {
+  body: Uint8Array
+  headers: Headers
+  node: string
+}
 
 /** What an event stream needs from its handle. */
 export interface StreamOwner {
@@ -20,11 +24,16 @@ export class HTTPTransport {
   #preferred: number
   #hasReachedNode = false
 
-  constructor(private readonly nodes: string[], private readonly attemptTimeoutMs: number) {
+  constructor(
+    private readonly nodes: string[],
+    private readonly attemptTimeoutMs: number,
+  ) {
     this.#preferred = Math.floor(Math.random() * nodes.length)
   }
 
-  get node(): string { return this.nodes[this.#preferred]! }
+  get node(): string {
+    return this.nodes[this.#preferred]!
+  }
 
   /** Sends the next requests to a node that is known to respond. */
   prefer(node: string): void {
@@ -39,7 +48,7 @@ export class HTTPTransport {
 
   /** A proxy that is starting may have no routes yet. Its 404 means a wrong URL only if no node has ever responded. */
   #mayPass(error: BatonError): boolean {
-    return error.retryable || this.#hasReachedNode && error.code === 'bad_response' && error.status === 404
+    return error.retryable || (this.#hasReachedNode && error.code === 'bad_response' && error.status === 404)
   }
 
   /** Each node is tried at once. After that the delay grows from 20 to 500 ms, with jitter. */
@@ -49,7 +58,12 @@ export class HTTPTransport {
   }
 
   /** Yields the events of a session's stream, and reconnects as Session.pushes describes. */
-  async *pushes(path: string, owner: StreamOwner, after: string | 0 | undefined, signal: AbortSignal | undefined): AsyncGenerator<PushEvent, void> {
+  async *pushes(
+    path: string,
+    owner: StreamOwner,
+    after: string | 0 | undefined,
+    signal: AbortSignal | undefined,
+  ): AsyncGenerator<PushEvent, void> {
     const position = { after }
     for (let failures = 0; !signal?.aborted; failures++) {
       const node = this.node
@@ -71,13 +85,20 @@ export class HTTPTransport {
 
   // An attempt that times out stays open beside the next attempt. To abort it would cancel a handler that is
   // merely slow, and the idempotency key lets only one attempt take effect.
-  send(path: string, request: { method: string; headers: Headers; body: Uint8Array | undefined }, { signal, timeoutMs }: Limit): Promise<Answer> {
+  send(
+    path: string,
+    request: { method: string; headers: Headers; body: Uint8Array | undefined },
+    { signal, timeoutMs }: Limit,
+  ): Promise<Answer> {
     signal?.throwIfAborted()
     return new Promise((resolve, reject) => {
       const deadline = performance.now() + timeoutMs
       const attempts = new AbortController()
       let attemptTimeoutMs = this.attemptTimeoutMs
-      let started = 0, pending = 0, failures = 0, ended = false
+      let started = 0,
+        pending = 0,
+        failures = 0,
+        ended = false
       let lastError: BatonError | undefined
       let nextAttempt: ReturnType<typeof setTimeout>
 
@@ -90,11 +111,24 @@ export class HTTPTransport {
         settle(value)
       }
       const onAbort = () => end(reject, signal?.reason)
-      const deadlineTimer = setTimeout(() => end(reject, lastError?.status ? lastError : new BatonError('deadline_exceeded',
-        `no response within ${timeoutMs} ms${lastError ? `; ${lastError.message}` : ''}`, { retryable: true, cause: lastError })), Math.min(timeoutMs, 2 ** 31 - 1))
+      const deadlineTimer = setTimeout(
+        () =>
+          end(
+            reject,
+            lastError?.status
+              ? lastError
+              : new BatonError(
+                  'deadline_exceeded',
+                  `no response within ${timeoutMs} ms${lastError ? `; ${lastError.message}` : ''}`,
+                  { retryable: true, cause: lastError },
+                ),
+          ),
+        Math.min(timeoutMs, 2 ** 31 - 1),
+      )
 
       const attempt = () => {
-        const node = this.node, number = ++started
+        const node = this.node,
+          number = ++started
         pending++
         nextAttempt = setTimeout(() => {
           attemptTimeoutMs *= 2
@@ -103,22 +137,28 @@ export class HTTPTransport {
         }, attemptTimeoutMs)
         // The node's deadline is a little earlier, so that its reason, such as no_app, arrives in time.
         const leftMs = deadline - performance.now()
-        request.headers.set('baton-timeout-ms', String(Math.ceil(Math.min(Math.max(leftMs - Math.min(leftMs / 10, 250), 1), 60_000))))
-        fetchAnswer(node, path, { ...request, signal: attempts.signal } as RequestInit).then(answer => {
-          pending--
-          if (ended) return
-          this.prefer(node)
-          end(resolve, answer)
-        }, (error: BatonError) => {
-          pending--
-          if (ended) return
-          if (!this.#mayPass(error)) return end(reject, error)
-          if (!lastError?.status || (error.status && error.code !== 'deadline_exceeded')) lastError = error
-          if (number < started) return // A later attempt has replaced this attempt.
-          this.avoid(node)
-          clearTimeout(nextAttempt)
-          nextAttempt = setTimeout(attempt, this.retryDelayMs(failures++))
-        })
+        request.headers.set(
+          'baton-timeout-ms',
+          String(Math.ceil(Math.min(Math.max(leftMs - Math.min(leftMs / 10, 250), 1), 60_000))),
+        )
+        fetchAnswer(node, path, { ...request, signal: attempts.signal } as RequestInit).then(
+          answer => {
+            pending--
+            if (ended) return
+            this.prefer(node)
+            end(resolve, answer)
+          },
+          (error: BatonError) => {
+            pending--
+            if (ended) return
+            if (!this.#mayPass(error)) return end(reject, error)
+            if (!lastError?.status || (error.status && error.code !== 'deadline_exceeded')) lastError = error
+            if (number < started) return // A later attempt has replaced this attempt.
+            this.avoid(node)
+            clearTimeout(nextAttempt)
+            nextAttempt = setTimeout(attempt, this.retryDelayMs(failures++))
+          },
+        )
       }
       signal?.addEventListener('abort', onAbort)
       attempt()
@@ -130,7 +170,8 @@ async function fetchAnswer(node: string, path: string, request: RequestInit): Pr
   try {
     const response = await fetch(node + path, { ...request, redirect: 'manual' }) // a redirect could lead from https to http
     if (!response.ok) throw await readError(response)
-    if (response.headers.get('content-type')?.startsWith('text/html')) throw new BatonError('bad_response', 'the response is a page: check the URLs of the nodes')
+    if (response.headers.get('content-type')?.startsWith('text/html'))
+      throw new BatonError('bad_response', 'the response is a page: check the URLs of the nodes')
     return { body: new Uint8Array(await response.arrayBuffer()), headers: response.headers, node }
   } catch (error) {
     throw toBatonError(error, node)
@@ -142,11 +183,18 @@ async function readError(response: Response): Promise<BatonError> {
   const text = await response.text()
   try {
     const { code, message, app_code, retryable } = JSON.parse(text)
-    if (typeof code === 'string') return new BatonError(code, message, { status, appCode: app_code, retryable: retryable === true })
-  } catch { /* The response is from a proxy. */ }
+    if (typeof code === 'string')
+      return new BatonError(code, message, { status, appCode: app_code, retryable: retryable === true })
+  } catch {
+    /* The response is from a proxy. */
+  }
   // Traefik sends 500 for requests that reached no node. A retry is safe in any case, because each write has a key.
   const retryable = status === 429 || status >= 500
-  return new BatonError(retryable ? 'unavailable' : 'bad_response', `HTTP status ${status} from ${response.url}, which is not Baton's response`, { status, retryable })
+  return new BatonError(
+    retryable ? 'unavailable' : 'bad_response',
+    `HTTP status ${status} from ${response.url}, which is not Baton's response`,
+    { status, retryable },
+  )
 }
 
 function parseJSON(text: string): any {
@@ -169,7 +217,13 @@ const streamOpenTimeoutMs = 5000
 const streamSilenceMs = 10_000
 
 // Reads one stream of server-sent events (WHATWG HTML, section 9.2), and advances `position`.
-async function* readPushes(sessionURL: string, headers: Headers, position: { after: string | 0 | undefined }, signal: AbortSignal | undefined, started: StreamOwner['started']): AsyncGenerator<PushEvent, void> {
+async function* readPushes(
+  sessionURL: string,
+  headers: Headers,
+  position: { after: string | 0 | undefined },
+  signal: AbortSignal | undefined,
+  started: StreamOwner['started'],
+): AsyncGenerator<PushEvent, void> {
   const stream = new AbortController()
   const abort = () => stream.abort()
   const within = <V>(ms: number, promise: Promise<V>) => {
@@ -180,12 +234,16 @@ async function* readPushes(sessionURL: string, headers: Headers, position: { aft
   signal?.addEventListener('abort', abort)
   try {
     const query = position.after === undefined ? '' : `?after=${encodeURIComponent(position.after)}`
-    const response = await within(streamOpenTimeoutMs, fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store', redirect: 'manual' }))
+    const response = await within(
+      streamOpenTimeoutMs,
+      fetch(`${sessionURL}/pushes${query}`, { headers, signal: stream.signal, cache: 'no-store', redirect: 'manual' }),
+    )
     if (!response.ok) throw await within(streamOpenTimeoutMs, readError(response))
     if (!response.body || !response.headers.get('content-type')?.startsWith('text/event-stream')) {
       throw new BatonError('bad_response', 'the response is not an event stream: check the URLs of the nodes')
     }
-    const reader = response.body.getReader(), decoder = new TextDecoder()
+    const reader = response.body.getReader(),
+      decoder = new TextDecoder()
     for (let rest = ''; ;) {
       const chunk = await within(streamSilenceMs, reader.read())
       if (chunk.done) return

@@ -7,11 +7,17 @@ export function parseExactly(text: string): any {
   const value = JSON.parse(text)
   if (!/(^|[^\d."])\d{16}/.test(text)) return value
   const mark = `bigint${Math.random()}:`
-  const marked = text.replace(stringOrNumber, token => /^-?\d{16,}$/.test(token) && String(Number(token)) !== token ? `"${mark}${token}"` : token)
-  return marked === text ? value : JSON.parse(marked, (_, part) => typeof part === 'string' && part.startsWith(mark) ? BigInt(part.slice(mark.length)) : part)
+  const marked = text.replace(stringOrNumber, token =>
+    /^-?\d{16,}$/.test(token) && String(Number(token)) !== token ? `"${mark}${token}"` : token,
+  )
+  return marked === text
+    ? value
+    : JSON.parse(marked, (_, part) =>
+        typeof part === 'string' && part.startsWith(mark) ? BigInt(part.slice(mark.length)) : part,
+      )
 }
 
 /** Returns a text by which results of `parseExactly` can be compared. */
 export function fingerprint(value: unknown): string | undefined {
-  return JSON.stringify(value, (_, part) => typeof part === 'bigint' ? { bigint: String(part) } : part)
+  return JSON.stringify(value, (_, part) => (typeof part === 'bigint' ? { bigint: String(part) } : part))
 }

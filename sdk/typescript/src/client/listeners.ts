@@ -8,7 +8,9 @@ export function notify<L>(listeners: ReadonlySet<L>, call: (listener: L) => void
 
 /** The listeners of a handle's signals and presence. */
 export class Listeners extends Set<Listener> {
-  constructor(private readonly login: Login) { super() }
+  constructor(private readonly login: Login) {
+    super()
+  }
 
   /** Calls all listeners, or `only` one. After a logout it drops even what has already arrived. */
   emit(name: string, value: unknown, from?: Sender, only?: Listener): void {
@@ -16,5 +18,7 @@ export class Listeners extends Set<Listener> {
   }
 
   /** Tells the listeners that they see nobody. */
-  blind(): void { notify(this, listener => listener('', [])) }
+  blind(): void {
+    notify(this, listener => listener('', []))
+  }
 }

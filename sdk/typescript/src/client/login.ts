@@ -2,10 +2,14 @@ import { BatonError } from './errors.js'
 import { now } from './time.js'
 
 /** A user's token, or a function that gets a session's id and returns a token. Null and '' mean an anonymous user. */
-export type Credentials = string | null | ((session: string) => string | null | undefined | Promise<string | null | undefined>)
+export type Credentials =
+  string | null | ((session: string) => string | null | undefined | Promise<string | null | undefined>)
 
 /** A result of the function for credentials, and the id with which the function was called. */
-export interface Answer { value: unknown; id: string }
+export interface Answer {
+  value: unknown
+  id: string
+}
 
 /** A call of the function that takes longer may never return, so the function is called again. */
 export const answerMs = 5000
@@ -40,7 +44,9 @@ export class Login {
     if (tag && tag !== (this.identityTag ??= tag)) this.endForOtherUser()
   }
 
-  endForOtherUser(): void { void this.end('the credentials name another user than before') }
+  endForOtherUser(): void {
+    void this.end('the credentials name another user than before')
+  }
 
   /** Calls the watchers at once, and resolves when their promises have. */
   async end(why = 'the user has logged out'): Promise<void> {

@@ -41,7 +41,10 @@ type Role = 'guest' | 'reader'
 export class Page {
   readonly #login: Login
   readonly #listeners: Listeners
-  readonly #sender = new SignalSender(() => this.#callers.guest, () => this.access.starts.of(this.access.id) !== undefined)
+  readonly #sender = new SignalSender(
+    () => this.#callers.guest,
+    () => this.access.starts.of(this.access.id) !== undefined,
+  )
   /** The reasons to be a member, beside a presence: `attach`, each `join`, and each call or `attach` that is under way. */
   readonly #reasons = new Set<object>()
   #detaches = 0
@@ -62,18 +65,24 @@ export class Page {
   #stopTimer = (): void => {}
   #unwatchLogin = (): void => {}
 
-  constructor(public access: Access, private readonly owner: PageOwner) {
+  constructor(
+    public access: Access,
+    private readonly owner: PageOwner,
+  ) {
     this.#login = access.tokens.login
     this.#listeners = new Listeners(this.#login)
   }
 
-  get membership(): Membership { return { isMember: this.#callers.guest?.hasBeenLive ?? false, error: this.#refusal?.error as Error | undefined } }
+  get membership(): Membership {
+    return { isMember: this.#callers.guest?.hasBeenLive ?? false, error: this.#refusal?.error as Error | undefined }
+  }
 
   /** Resolves to undefined, and the request has had no effect, if there is no place for the page. */
   async request(request: Request): Promise<Response | undefined> {
-    const role = request.writes || this.#callers.guest && this.#wantsGuest ? 'guest' : 'reader' // a query follows the calls before it
+    const role = request.writes || (this.#callers.guest && this.#wantsGuest) ? 'guest' : 'reader' // a query follows the calls before it
     if (!this.#callers[role] && now() - this.#noPlaceAt[role] < noPlaceMs) return undefined
-    const caller = this.#caller(role), detaches = this.#detaches
+    const caller = this.#caller(role),
+      detaches = this.#detaches
     if (request.writes) this.#reasons.add(request)
     try {
       return await caller.request(request)
@@ -106,7 +115,7 @@ export class Page {
 
   /** Opens a session, and goes on as its member with this access. */
   async open(access: Access, limit: Limit, opening: Opening): Promise<void> {
-    const guest = this.#add(this.#opener = new Caller(access, false, { opening }))
+    const guest = this.#add((this.#opener = new Caller(access, false, { opening })))
     try {
       await guest.whenAttached(limit)
     } catch (error) {
@@ -156,7 +165,9 @@ export class Page {
     await Promise.all(this.#leaving)
   }
 
-  async settled(): Promise<void> { await this.#callers.guest?.settled() }
+  async settled(): Promise<void> {
+    await this.#callers.guest?.settled()
+  }
 
   /** Sends a signal or, with an empty name, a presence. */
   sendSignal(name: string, payload: Uint8Array): void {
@@ -189,8 +200,13 @@ export class Page {
    * Yields the pushes, and calls `started` when a node serves them. If the connection has no place for them, it returns the
    * position from which HTTP must go on.
    */
-  async *pushes(after: string | 0 | undefined, signal: AbortSignal | undefined, started: () => void): AsyncGenerator<PushEvent, { after: string | undefined } | undefined> {
-    const follower = Follower.start(this.access, after, started), stop = () => follower.end()
+  async *pushes(
+    after: string | 0 | undefined,
+    signal: AbortSignal | undefined,
+    started: () => void,
+  ): AsyncGenerator<PushEvent, { after: string | undefined } | undefined> {
+    const follower = Follower.start(this.access, after, started),
+      stop = () => follower.end()
     this.#followers.add(follower)
     this.#add(follower)
     signal?.addEventListener('abort', stop)
@@ -200,7 +216,8 @@ export class Page {
       const state = this.#login.ended ?? follower.state
       if (state.is !== 'ended' || hasCode(state.error, 'session_closed')) return undefined
       // An event stream would meet the same quota.
-      if (hasCode(state.error, ...noPlaceCodes) && !hasCode(state.error, 'quota_exceeded')) return { after: follower.position }
+      if (hasCode(state.error, ...noPlaceCodes) && !hasCode(state.error, 'quota_exceeded'))
+        return { after: follower.position }
       throw state.error
     } finally {
       signal?.removeEventListener('abort', stop)
@@ -208,7 +225,9 @@ export class Page {
     }
   }
 
-  get #wantsGuest(): boolean { return this.#reasons.size > 0 || this.#sender.hasPresence || now() < this.#usedUntil.guest }
+  get #wantsGuest(): boolean {
+    return this.#reasons.size > 0 || this.#sender.hasPresence || now() < this.#usedUntil.guest
+  }
 
   /** Lets the attachments that were refused try again at once. */
   #revive(): void {
@@ -232,7 +251,9 @@ export class Page {
     const retryAt = this.#retryAt
     if (this.#login.ended) return
     if (!this.#receiver && this.#listeners.size > 0 && now() >= retryAt.receiver) {
-      this.#add(this.#receiver = new SignalReceiver(this.access, this.#listeners, () => this.#callers.guest?.epoch ?? 0))
+      this.#add(
+        (this.#receiver = new SignalReceiver(this.access, this.#listeners, () => this.#callers.guest?.epoch ?? 0)),
+      )
     }
     if (this.#wantsGuest && now() >= retryAt.guest) this.#caller('guest', retryAt.guest > 0)
   }
@@ -241,19 +262,23 @@ export class Page {
   #reconcile(): void {
     this.#stopTimer()
     if (this.#login.ended) return
-    const time = now(), usedUntil = this.#usedUntil, { guest, reader } = this.#callers
+    const time = now(),
+      usedUntil = this.#usedUntil,
+      { guest, reader } = this.#callers
     const guestTakesQueries = guest?.hasBeenLive && this.#wantsGuest
     if (this.#listeners.size === 0) this.#receiver?.end()
     if (!this.#wantsGuest && !guest?.isBusy) this.#leave('guest')
     if (!reader?.isBusy && (time >= usedUntil.reader || guestTakesQueries)) this.#leave('reader')
     this.#beginAttachments()
     this.#sender.flush()
-    const dueAt = Math.min(...[
-      this.#listeners.size > 0 ? this.#retryAt.receiver : 0,
-      this.#wantsGuest ? this.#retryAt.guest : 0,
-      this.#callers.guest ? usedUntil.guest : 0,
-      this.#callers.reader ? usedUntil.reader : 0,
-    ].filter(dueAt => dueAt > time))
+    const dueAt = Math.min(
+      ...[
+        this.#listeners.size > 0 ? this.#retryAt.receiver : 0,
+        this.#wantsGuest ? this.#retryAt.guest : 0,
+        this.#callers.guest ? usedUntil.guest : 0,
+        this.#callers.reader ? usedUntil.reader : 0,
+      ].filter(dueAt => dueAt > time),
+    )
     if (dueAt < Infinity) this.#reconcileIn(dueAt - time)
   }
 
@@ -263,7 +288,8 @@ export class Page {
   }
 
   #caller(role: Role, trustsToken = false): Caller {
-    if (!this.#callers[role]) this.#add(this.#callers[role] = new Caller(this.access, role === 'reader', { trustsToken }))
+    if (!this.#callers[role])
+      this.#add((this.#callers[role] = new Caller(this.access, role === 'reader', { trustsToken })))
     return this.#callers[role]!
   }
 
@@ -280,7 +306,8 @@ export class Page {
     if (this.#attachments.size === 0) this.#unwatchLogin = this.#login.watch(this.#logOut)
     this.#attachments.add(attachment)
     attachment.onstate = () => this.#onState(attachment)
-    if (attachment instanceof Caller) attachment.onsignals = ({ signals: [refused] }) => refused?.code && this.owner.refused(errorOf(refused))
+    if (attachment instanceof Caller)
+      attachment.onsignals = ({ signals: [refused] }) => refused?.code && this.owner.refused(errorOf(refused))
     this.#report()
     return attachment
   }
@@ -322,7 +349,8 @@ export class Page {
       this.#usedUntil.guest = 0
       this.#refuseGuest(error, retryAt)
     }
-    if (isRevoked) { // An attachment that is away would return with a new token.
+    if (isRevoked) {
+      // An attachment that is away would return with a new token.
       for (const other of this.#attachments) other.end(error)
       this.#retryAt.guest = this.#retryAt.receiver = Infinity
       this.#refusal = { error, at: now() }
@@ -343,14 +371,23 @@ export class Page {
     this.#stopTimer()
     this.#sender.clearPresence()
     this.#sender.dropUnsent()
-    await Promise.all([...this.#attachments].map(attachment => attachment instanceof Caller ? attachment.abandon(error) : attachment.end(error)))
+    await Promise.all(
+      [...this.#attachments].map(attachment =>
+        attachment instanceof Caller ? attachment.abandon(error) : attachment.end(error),
+      ),
+    )
   }
 
   /** Reports the state of the attachment that matters most. One that is just beginning yields to one that is live. */
   #report(end?: State): void {
     const { guest, reader } = this.#callers
-    const all = [guest, ...this.#followers, this.#receiver, reader, this.#opener].filter(attachment => attachment !== undefined)
-    this.#state = (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ?? end ?? (this.#state.is === 'ended' ? this.#state : idle)
+    const all = [guest, ...this.#followers, this.#receiver, reader, this.#opener].filter(
+      attachment => attachment !== undefined,
+    )
+    this.#state =
+      (all.find(attachment => attachment.hasBeenLive) ?? all[0])?.state ??
+      end ??
+      (this.#state.is === 'ended' ? this.#state : idle)
     this.owner.changed(this.#state)
   }
 }

@@ -12,7 +12,18 @@ import type { Starts } from './starts.js'
 import type { Limit } from './time.js'
 import { Tokens } from './tokens.js'
 import type { AnyType, Arguments, Calls, EventOf, PresenceOf, Queries, Reply, Signals } from './types.js'
-import { copyBytes, decodeReply, encodeJSON, isBinary, packFields, readTicket, refuseEmpty, type Ticket, unpackValue, writeTicket } from './values.js'
+import {
+  copyBytes,
+  decodeReply,
+  encodeJSON,
+  isBinary,
+  packFields,
+  readTicket,
+  refuseEmpty,
+  type Ticket,
+  unpackValue,
+  writeTicket,
+} from './values.js'
 
 export interface RequestOptions {
   /** The time limit, with all retries. The default is the client's. */
@@ -54,7 +65,10 @@ export interface RevokeOptions extends RequestOptions {
 }
 
 /** The number of clients that were disconnected, and the nodes that have yet to learn of the revocation. */
-export interface Revoked { clients: number; unreachable: string[] }
+export interface Revoked {
+  clients: number
+  unreachable: string[]
+}
 
 /** What the handles of one client share. */
 export interface Shared {
@@ -76,9 +90,15 @@ interface Operation {
 }
 
 /** With `isRaw`, the body and the reply are bytes rather than JSON. */
-interface Route { verb: string; path: string; body?: Uint8Array; isRaw?: boolean }
+interface Route {
+  verb: string
+  path: string
+  body?: Uint8Array
+  isRaw?: boolean
+}
 
-const methodBytesMax = 256, payloadBytesMax = 1008 << 10
+const methodBytesMax = 256,
+  payloadBytesMax = 1008 << 10
 const ttlNeverUs = 7884e12
 
 /** A handle of one session. Its requests fail with a BatonError, or with the reason of their signal. */
@@ -104,11 +124,16 @@ export class Session<T extends AnyType = AnyType> {
     this.#id = id
     this.#token = access.token
     if (access.ticket) this.#useTicket(access.ticket)
-    else if (!access.token && shared.login.credentials) this.#page = this.#newPage(this.#newAccess({ id, open: access.open }))
+    else if (!access.token && shared.login.credentials)
+      this.#page = this.#newPage(this.#newAccess({ id, open: access.open }))
   }
 
   /** Opens a session whose id is derived from a nonce. No other user can rely on such an id, so each may open it. */
-  static async openUnnamed<T extends AnyType>(shared: Shared, token: string | undefined, options: OpenOptions): Promise<Session<T>> {
+  static async openUnnamed<T extends AnyType>(
+    shared: Shared,
+    token: string | undefined,
+    options: OpenOptions,
+  ): Promise<Session<T>> {
     const nonce = randomBytes(16)
     const id = toHex(crypto.subtle ? (await sha256('id', nonce)).subarray(0, 16) : nonce) // only secure pages have SHA-256
     const session = new Session<T>(shared, id, { token })
@@ -117,19 +142,33 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /** Sends a request that names no session, and returns its reply. It is a POST if it has a body. */
-  static request(shared: Shared, token: string | undefined, path: string, options: RequestOptions, body?: object): Promise<any> {
+  static request(
+    shared: Shared,
+    token: string | undefined,
+    path: string,
+    options: RequestOptions,
+    body?: object,
+  ): Promise<any> {
     const cluster = new Session(shared, '-', { token })
     cluster.#id = ''
     return cluster.#ask(path, options, body)
   }
 
   // Vue wraps untagged objects in proxies, which have no private fields.
-  get [Symbol.toStringTag](): string { return 'Session' }
-  get id(): string { return this.#id }
+  get [Symbol.toStringTag](): string {
+    return 'Session'
+  }
+  get id(): string {
+    return this.#id
+  }
   /** The ticket from `open` or `resume`. It gives access to the session: see `narrow`. */
-  get ticket(): string | undefined { return this.#ticket }
+  get ticket(): string | undefined {
+    return this.#ticket
+  }
   /** How a page is connected to the session. With an API token it is always idle. */
-  get state(): State { return this.#shared.login.ended ?? this.#state }
+  get state(): State {
+    return this.#shared.login.ended ?? this.#state
+  }
 
   get membership(): Membership {
     const { ended } = this.#shared.login
@@ -138,7 +177,8 @@ export class Session<T extends AnyType = AnyType> {
 
   /** Calls `watcher` whenever `state` or `membership` may have changed, until the returned function is called. */
   watch(watcher: () => void): () => void {
-    const own = () => watcher(), unwatchLogin = this.#shared.login.watch(() => queueMicrotask(own))
+    const own = () => watcher(),
+      unwatchLogin = this.#shared.login.watch(() => queueMicrotask(own))
     this.#watchers.add(own)
     return () => {
       this.#watchers.delete(own)
@@ -150,7 +190,9 @@ export class Session<T extends AnyType = AnyType> {
    * Creates the session, and returns its ticket. It fails with `session_exists` if the id is in use. A handle
    * without an API token uses the ticket from then on, and is attached: see `attach`.
    */
-  open(options: OpenOptions = {}): Promise<string> { return this.#open(options, randomBytes(16), true) }
+  open(options: OpenOptions = {}): Promise<string> {
+    return this.#open(options, randomBytes(16), true)
+  }
 
   /**
    * Makes the page a member of the session until `detach`: the session does not expire, and its hooks see the page join
@@ -158,19 +200,25 @@ export class Session<T extends AnyType = AnyType> {
    * or a login with the permission `call`, and fails with `too_many` if the session has 64 members. After a refusal it also
    * revives the handle's listeners and presence.
    */
-  async attach(options: RequestOptions = {}): Promise<void> { await this.#needPage().attach(this.#limit(options)) }
+  async attach(options: RequestOptions = {}): Promise<void> {
+    await this.#needPage().attach(this.#limit(options))
+  }
 
   /**
    * Makes the page a member until the returned function is called. Each `join` counts by itself, so several parts of a page
    * can share a handle. It does not wait: `membership` has the outcome.
    */
-  join(): () => void { return this.#needPage().join() }
+  join(): () => void {
+    return this.#needPage().join()
+  }
 
   /**
    * Undoes `attach` and `setPresence`, waits for the outcome of all earlier requests, and then leaves the session, unless
    * something else keeps the page a member by then. It never fails. Listeners go on, and so may later requests.
    */
-  async detach(): Promise<void> { await this.#page?.detach() }
+  async detach(): Promise<void> {
+    await this.#page?.detach()
+  }
 
   /** Deletes the session, and succeeds if there is none. Its retries never delete a later session with the same id. */
   async close(options: RequestOptions = {}): Promise<void> {
@@ -187,23 +235,41 @@ export class Session<T extends AnyType = AnyType> {
    * Runs a handler. It takes effect once, however often the request is retried. Input and reply are JSON. If the input
    * is an ArrayBuffer or a view of one, it is sent as it is, and the reply is a Uint8Array. So is a reply that is not JSON.
    */
-  async call<Name extends keyof Calls<T> & string>(method: Name, ...[input, options = {}]: Arguments<Calls<T>[Name], WriteOptions>): Promise<Reply<Calls<T>[Name]>> {
+  async call<Name extends keyof Calls<T> & string>(
+    method: Name,
+    ...[input, options = {}]: Arguments<Calls<T>[Name], WriteOptions>
+  ): Promise<Reply<Calls<T>[Name]>> {
     return (await this.#run(handlerOperation(true, method, input), options)).value
   }
 
   /** Runs a read-only handler, which sees all acknowledged calls. */
-  async query<Name extends keyof Queries<T> & string>(method: Name, ...args: Arguments<Queries<T>[Name], RequestOptions>): Promise<Reply<Queries<T>[Name]>> {
+  async query<Name extends keyof Queries<T> & string>(
+    method: Name,
+    ...args: Arguments<Queries<T>[Name], RequestOptions>
+  ): Promise<Reply<Queries<T>[Name]>> {
     return (await this.snapshot(method, ...args)).value
   }
 
   /** Like `query`, and also returns the last push that the state includes. Continue with `pushes({ after: lastPush })`. */
-  async snapshot<Name extends keyof Queries<T> & string>(method: Name, ...[input, options = {}]: Arguments<Queries<T>[Name], RequestOptions>): Promise<{ value: Reply<Queries<T>[Name]>; lastPush: string }> {
+  async snapshot<Name extends keyof Queries<T> & string>(
+    method: Name,
+    ...[input, options = {}]: Arguments<Queries<T>[Name], RequestOptions>
+  ): Promise<{ value: Reply<Queries<T>[Name]>; lastPush: string }> {
     return this.#run(handlerOperation(false, method, input), options)
   }
 
   /** Returns a token that only listens, and the URL for an EventSource. It lasts 900 seconds by default, and at most 3,600. */
-  async listenToken(options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {}): Promise<{ token: string; url: string; expiresInSeconds: number }> {
-    const { body, node } = await this.#send({ verb: 'POST', path: `/listen-tokens${options.open ? '?open' : ''}`, body: encodeJSON({ ttl_s: options.ttlSeconds }) }, options)
+  async listenToken(
+    options: RequestOptions & { ttlSeconds?: number; open?: boolean } = {},
+  ): Promise<{ token: string; url: string; expiresInSeconds: number }> {
+    const { body, node } = await this.#send(
+      {
+        verb: 'POST',
+        path: `/listen-tokens${options.open ? '?open' : ''}`,
+        body: encodeJSON({ ttl_s: options.ttlSeconds }),
+      },
+      options,
+    )
     const { token, url, expires_in_s } = decodeReply(body)
     return { token, url: node + url, expiresInSeconds: expires_in_s }
   }
@@ -212,13 +278,27 @@ export class Session<T extends AnyType = AnyType> {
    * Returns credentials for a page: they name `identity` in this session, and let the page open it once. They last 600
    * seconds by default, and at most a day. It needs an API token with the permission `close`, and at least `permission`.
    */
-  async openToken(options: RequestOptions & { identity?: string; permission?: 'listen' | 'call' | 'close' | 'internal'; ttlSeconds?: number } = {}): Promise<string> {
+  async openToken(
+    options: RequestOptions & {
+      identity?: string
+      permission?: 'listen' | 'call' | 'close' | 'internal'
+      ttlSeconds?: number
+    } = {},
+  ): Promise<string> {
     refuseEmpty(options, 'identity', 'permission')
-    return (await this.#ask('/open-tokens', options, { identity: options.identity, permission: options.permission, ttl_s: options.ttlSeconds })).token
+    return (
+      await this.#ask('/open-tokens', options, {
+        identity: options.identity,
+        permission: options.permission,
+        ttl_s: options.ttlSeconds,
+      })
+    ).token
   }
 
   /** Is the back end's `revoke` for this id alone. It needs an API token with the permission `close`. */
-  revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> { return this.#ask('/revocations', options, { identity, for_s: options.forSeconds }) }
+  revoke(identity: string, options: RevokeOptions = {}): Promise<Revoked> {
+    return this.#ask('/revocations', options, { identity, for_s: options.forSeconds })
+  }
 
   /**
    * Yields the pushes after a position, each once and in order. `after` is an event's `id`, a snapshot's `lastPush`,
@@ -227,10 +307,16 @@ export class Session<T extends AnyType = AnyType> {
    * It reconnects at any node, without a time limit. It ends when the session is closed or the
    * signal aborts, and throws a BatonError if the session expires or the access ends.
    */
-  async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<EventOf<T>, void> {
+  async *pushes({ after, signal }: { after?: string | 0; signal?: AbortSignal } = {}): AsyncGenerator<
+    EventOf<T>,
+    void
+  > {
     const started = after === undefined ? this.#shared.starts.add(this.#id) : () => {}
     try {
-      const rest = this.#page && !signal?.aborted ? yield* this.#page.pushes(after, signal, started) as AsyncGenerator<any, { after?: string } | undefined> : { after }
+      const rest =
+        this.#page && !signal?.aborted
+          ? yield* this.#page.pushes(after, signal, started) as AsyncGenerator<any, { after?: string } | undefined>
+          : { after }
       if (rest) yield* this.#httpUser().pushes(this.#path, rest.after, signal, started) as AsyncGenerator<any>
     } finally {
       started()
@@ -242,10 +328,15 @@ export class Session<T extends AnyType = AnyType> {
    * never, and under load a newer signal of this name replaces it. The page becomes a member, as with a call. It throws only for
    * invalid arguments: a node's refusal goes to `onerror`.
    */
-  sendSignal<Name extends keyof Signals<T> & string>(name: Name, value?: Signals<T>[Name]): void { this.#needPage().sendSignal(pathSegment(name), encodeJSON(value)) }
+  sendSignal<Name extends keyof Signals<T> & string>(name: Name, value?: Signals<T>[Name]): void {
+    this.#needPage().sendSignal(pathSegment(name), encodeJSON(value))
+  }
 
   /** Calls `listener` with each signal of a name, until the returned function is called. `from` is undefined if a handler has sent it. */
-  onSignal<Name extends keyof Signals<T> & string>(name: Name, listener: (value: Signals<T>[Name], from?: Sender) => void): () => void {
+  onSignal<Name extends keyof Signals<T> & string>(
+    name: Name,
+    listener: (value: Signals<T>[Name], from?: Sender) => void,
+  ): () => void {
     return this.#needPage().listen((got, value, from) => got === name && listener(value, from))
   }
 
@@ -259,12 +350,15 @@ export class Session<T extends AnyType = AnyType> {
   }
 
   /** Calls `listener` with the presence of all other tabs, soon and after each change, until the returned function is called. */
-  onPresence(listener: (others: readonly Presence<PresenceOf<T>>[]) => void): () => void { return this.onSignal('' as any, listener as any) }
+  onPresence(listener: (others: readonly Presence<PresenceOf<T>>[]) => void): () => void {
+    return this.onSignal('' as any, listener as any)
+  }
 
   /** Returns the value of a key of the built-in key-value methods, or undefined. They never reach an app's state. */
   async get<Value = unknown>(key: string, options: RequestOptions = {}): Promise<Value | undefined> {
     try {
-      return (await this.#run({ ...keyOperation('get', key, [], 'GET'), writes: false, decode: unpackValue }, options)).value
+      return (await this.#run({ ...keyOperation('get', key, [], 'GET'), writes: false, decode: unpackValue }, options))
+        .value
     } catch (error) {
       if (hasCode(error, 'key_not_found')) return undefined
       throw error
@@ -283,34 +377,61 @@ export class Session<T extends AnyType = AnyType> {
 
   /** Adds an integer to a key, which starts at 0, and returns the sum. A sum that a number would round is a bigint. */
   async incr(key: string, by = 1, options: WriteOptions = {}): Promise<number> {
-    if (Math.abs(by) > Number.MAX_SAFE_INTEGER) throw new TypeError(`${by} may have been rounded: add at most 2 ** 53 - 1 at a time`)
-    return (await this.#run(keyOperation('incr', key, [String(by)], 'POST', '/incr', encodeJSON({ by })), options)).value
+    if (Math.abs(by) > Number.MAX_SAFE_INTEGER)
+      throw new TypeError(`${by} may have been rounded: add at most 2 ** 53 - 1 at a time`)
+    return (await this.#run(keyOperation('incr', key, [String(by)], 'POST', '/incr', encodeJSON({ by })), options))
+      .value
   }
 
   /** Sets a key if its value is `old`, and returns whether it did. If `old` is undefined, the key must not exist. */
   async cas(key: string, old: unknown, value: unknown, options: WriteOptions = {}): Promise<boolean> {
-    const fields = [old === undefined ? '0' : '1', encodeJSON(old), encodeJSON(value ??= null)]
-    return (await this.#run({ ...keyOperation('cas', key, fields, 'POST', '/cas', encodeJSON({ old, value })), decode: isTrue }, options)).value
+    const fields = [old === undefined ? '0' : '1', encodeJSON(old), encodeJSON((value ??= null))]
+    return (
+      await this.#run(
+        { ...keyOperation('cas', key, fields, 'POST', '/cas', encodeJSON({ old, value })), decode: isTrue },
+        options,
+      )
+    ).value
   }
 
   async #open(options: OpenOptions, nonce: Uint8Array, isNamed: boolean): Promise<string> {
     refuseEmpty(options, 'identity')
-    const { ttlSeconds, shared, identity, secret, disposable = !this.#token && !shared && ttlSeconds === undefined } = options
-    if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0)) throw new TypeError("ttlSeconds is a whole number, or 'never'")
-    if (this.#token || this.#ticket || secret || identity) { // only HTTP has these options
-      const body = encodeJSON({ ttl_s: ttlSeconds, shared, identity, secret: secret ?? toBase64(randomBytes(32)), disposable: disposable || undefined })
+    const {
+      ttlSeconds,
+      shared,
+      identity,
+      secret,
+      disposable = !this.#token && !shared && ttlSeconds === undefined,
+    } = options
+    if (ttlSeconds !== undefined && ttlSeconds !== 'never' && !(Number.isInteger(ttlSeconds) && ttlSeconds >= 0))
+      throw new TypeError("ttlSeconds is a whole number, or 'never'")
+    if (this.#token || this.#ticket || secret || identity) {
+      // only HTTP has these options
+      const body = encodeJSON({
+        ttl_s: ttlSeconds,
+        shared,
+        identity,
+        secret: secret ?? toBase64(randomBytes(32)),
+        disposable: disposable || undefined,
+      })
       const { ticket } = decodeReply((await this.#send({ verb: 'PUT', path: '', body }, options, randomKey())).body)
-      if (!ticket) throw new BatonError('session_exists', `the session ${this.id} exists: resume it with its ticket, or choose another id`, { status: 200 })
+      if (!ticket)
+        throw new BatonError(
+          'session_exists',
+          `the session ${this.id} exists: resume it with its ticket, or choose another id`,
+          { status: 200 },
+        )
       if (this.#token || !this.#ticket) this.#useTicket(ticket)
       await this.#page?.attach(this.#limit(options))
       return ticket
     }
-    const access = this.#newAccess({ id: this.#id, secret: randomBytes(32) }), page = this.#page ?? this.#newPage(access)
+    const access = this.#newAccess({ id: this.#id, secret: randomBytes(32) }),
+      page = this.#page ?? this.#newPage(access)
     const ttlUs = ttlSeconds === 'never' ? ttlNeverUs : Math.min((ttlSeconds ?? 0) * 1e6, ttlNeverUs / 2)
     await page.open(access, this.#limit(options), { nonce, isNamed, fields: { ttlUs, shared, disposable } })
     this.#page = page
     this.#id = access.id
-    return this.#ticket = writeTicket(access as Ticket)
+    return (this.#ticket = writeTicket(access as Ticket))
   }
 
   #needPage(): Page {
@@ -335,7 +456,8 @@ export class Session<T extends AnyType = AnyType> {
   #newPage(access: Access): Page {
     return new Page(access, {
       changed: pageState => {
-        const state = this.#shared.login.ended ?? pageState, { onstate } = this
+        const state = this.#shared.login.ended ?? pageState,
+          { onstate } = this
         if (state !== this.#state) queueMicrotask(() => onstate?.(state))
         this.#state = state
         notify(this.#watchers, watcher => watcher())
@@ -344,18 +466,33 @@ export class Session<T extends AnyType = AnyType> {
     })
   }
 
-  async #run({ writes, method, payload, route, decode }: Operation, options: WriteOptions): Promise<{ value: any; lastPush: string }> {
+  async #run(
+    { writes, method, payload, route, decode }: Operation,
+    options: WriteOptions,
+  ): Promise<{ value: any; lastPush: string }> {
     const decodeRoute = route.isRaw ? copyBytes : decodeReply
     if (this.#page && options.idempotencyKey === undefined && !options.open) {
       // The node would end the channel at such a request, each time that it is sent.
-      if (toBytes(method).length > methodBytesMax) throw new BatonError('bad_request', `a method has at most ${methodBytesMax} bytes`)
-      if (payload.length > payloadBytesMax + 4096) throw new BatonError('request_too_large', `an input has at most ${payloadBytesMax} bytes`)
-      const response = await this.#page.request({ ...this.#limit(options), writes, method, payload, traceparent: options.traceparent?.slice(0, 55) })
+      if (toBytes(method).length > methodBytesMax)
+        throw new BatonError('bad_request', `a method has at most ${methodBytesMax} bytes`)
+      if (payload.length > payloadBytesMax + 4096)
+        throw new BatonError('request_too_large', `an input has at most ${payloadBytesMax} bytes`)
+      const response = await this.#page.request({
+        ...this.#limit(options),
+        writes,
+        method,
+        payload,
+        traceparent: options.traceparent?.slice(0, 55),
+      })
       if (response) return { value: (decode ?? decodeRoute)(response.payload), lastPush: response.lastPush }
     }
-    const key = writes ? options.idempotencyKey ?? randomKey() : undefined
+    const key = writes ? (options.idempotencyKey ?? randomKey()) : undefined
     try {
-      const { body, headers } = await this.#send(writes && (options.open || this.#page?.access.open) ? { ...route, path: `${route.path}?open` } : route, options, key)
+      const { body, headers } = await this.#send(
+        writes && (options.open || this.#page?.access.open) ? { ...route, path: `${route.path}?open` } : route,
+        options,
+        key,
+      )
       return { value: decodeRoute(body), lastPush: headers.get('baton-last-push')! }
     } catch (error) {
       if (error instanceof BatonError) error.idempotencyKey = key
@@ -372,12 +509,18 @@ export class Session<T extends AnyType = AnyType> {
     if (key !== undefined) headers['idempotency-key'] = key
     if (options.traceparent) headers.traceparent = options.traceparent
     if (isRaw || body.length > 0) headers['content-type'] = isRaw ? 'application/octet-stream' : 'application/json'
-    const answer = await this.#httpUser().send(this.#path + path, { method: verb, headers, body: body.length > 0 ? body : undefined }, this.#limit(options))
+    const answer = await this.#httpUser().send(
+      this.#path + path,
+      { method: verb, headers, body: body.length > 0 ? body : undefined },
+      this.#limit(options),
+    )
     if (this.#page) this.#page.access.known ??= answer.headers.get('baton-life') ?? undefined
     return answer
   }
 
-  #httpUser(): HTTPUser { return new HTTPUser(this.#shared, this.#tokens, this.#id, this.#token ?? this.#ticket, this.#page?.access) }
+  #httpUser(): HTTPUser {
+    return new HTTPUser(this.#shared, this.#tokens, this.#id, this.#token ?? this.#ticket, this.#page?.access)
+  }
 
   #limit({ timeoutMs = this.#shared.timeoutMs, signal }: RequestOptions): Limit {
     if (typeof timeoutMs !== 'number' || !(timeoutMs >= 0)) throw new TypeError('timeoutMs is a number of milliseconds')
@@ -386,15 +529,30 @@ export class Session<T extends AnyType = AnyType> {
     return { timeoutMs, signal }
   }
 
-  get #path(): string { return this.#id && `/v1/sessions/${pathSegment(this.#id)}` }
+  get #path(): string {
+    return this.#id && `/v1/sessions/${pathSegment(this.#id)}`
+  }
 }
 
 function handlerOperation(writes: boolean, method: string, input: unknown): Operation {
-  const isRaw = isBinary(input), payload = isRaw ? copyBytes(input) : encodeJSON(input)
-  return { writes, method, payload, route: { verb: 'POST', path: `/${writes ? 'calls' : 'queries'}/${pathSegment(method)}`, body: payload, isRaw } }
+  const isRaw = isBinary(input),
+    payload = isRaw ? copyBytes(input) : encodeJSON(input)
+  return {
+    writes,
+    method,
+    payload,
+    route: { verb: 'POST', path: `/${writes ? 'calls' : 'queries'}/${pathSegment(method)}`, body: payload, isRaw },
+  }
 }
 
-function keyOperation(name: string, key: string, fields: (string | Uint8Array)[], verb: string, suffix = '', body?: Uint8Array): Operation {
+function keyOperation(
+  name: string,
+  key: string,
+  fields: (string | Uint8Array)[],
+  verb: string,
+  suffix = '',
+  body?: Uint8Array,
+): Operation {
   const route = { verb, path: `/keys/${pathSegment(key)}${suffix}`, body }
   return { writes: true, method: `kv.${name}`, payload: packFields(key, ...fields), route }
 }
@@ -404,6 +562,7 @@ const randomKey = () => toHex(randomBytes(16))
 
 // fetch resolves the segments "." and "..", also if they are escaped, and would request another resource.
 function pathSegment(text: string): string {
-  if (typeof text !== 'string' || /^\.{0,2}$/.test(text)) throw new TypeError(`invalid id, method or key ${JSON.stringify(text)}`)
+  if (typeof text !== 'string' || /^\.{0,2}$/.test(text))
+    throw new TypeError(`invalid id, method or key ${JSON.stringify(text)}`)
   return encodeURIComponent(text)
 }

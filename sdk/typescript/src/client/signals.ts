@@ -7,10 +7,16 @@ import { after } from './time.js'
 import { decodeReply } from './values.js'
 
 /** The tab that has sent a signal, as the node has authenticated it. `id` is that of its member. */
-export interface Sender { readonly id: string; readonly identity: string; readonly tab: string }
+export interface Sender {
+  readonly id: string
+  readonly identity: string
+  readonly tab: string
+}
 
 /** The latest value of another tab. */
-export interface Presence<Value = any> extends Sender { readonly value: Value }
+export interface Presence<Value = any> extends Sender {
+  readonly value: Value
+}
 
 /** Gets each signal or, with an empty name, the presence of all other tabs after each change. */
 export type Listener = (name: string, value: any, from?: Sender) => void
@@ -25,16 +31,26 @@ export class SignalReceiver extends Attachment {
   #stopTimer: (() => void) | undefined
 
   /** `knownEpoch` returns the highest epoch that the handle has seen elsewhere. */
-  constructor(access: Access, private readonly listeners: Listeners, private readonly knownEpoch: () => number) {
+  constructor(
+    access: Access,
+    private readonly listeners: Listeners,
+    private readonly knownEpoch: () => number,
+  ) {
     super(access)
     this.#started = access.starts.add(access.id)
   }
 
-  isWaiting(): boolean { return !this.outlet }
+  isWaiting(): boolean {
+    return !this.outlet
+  }
 
-  get others(): Presence[] { return [...this.#others.values()] }
+  get others(): Presence[] {
+    return [...this.#others.values()]
+  }
 
-  protected role(): Fields<'attach'> { return { guest: true, listen: true } }
+  protected role(): Fields<'attach'> {
+    return { guest: true, listen: true }
+  }
 
   protected resume(): void {
     this.outlet?.send('signalsWanted', {})
@@ -49,7 +65,8 @@ export class SignalReceiver extends Attachment {
     let changed = frame.allPresence
     if (changed) this.#others.clear()
     for (const { name, payload, tab, identity } of frame.signals) {
-      const from = { id: identity.replace(/^~/, '~~') || tab, identity, tab }, value = decodeReply(payload)
+      const from = { id: identity.replace(/^~/, '~~') || tab, identity, tab },
+        value = decodeReply(payload)
       if (name) this.listeners.emit(name, value, tab ? from : undefined)
       else if (payload.length > 0) this.#others.set(tab, { ...from, value })
       else this.#others.delete(tab)
@@ -68,7 +85,8 @@ export class SignalReceiver extends Attachment {
 }
 
 /** So many signals leave in a period. Of the others, and of those that find no owner, the newest of each name waits. */
-const periodMs = 20, perPeriod = 16
+const periodMs = 20,
+  perPeriod = 16
 
 /** Sends each signal once or never, over the attachment of a member. A presence is a signal with an empty name. */
 export class SignalSender {
@@ -78,9 +96,14 @@ export class SignalSender {
   #isTiming = false
 
   /** `member` returns the page's present attachment as a member. While `isHeld`, nothing leaves. */
-  constructor(private readonly member: () => Attachment | undefined, private readonly isHeld: () => boolean) {}
+  constructor(
+    private readonly member: () => Attachment | undefined,
+    private readonly isHeld: () => boolean,
+  ) {}
 
-  get hasPresence(): boolean { return this.#presence !== undefined }
+  get hasPresence(): boolean {
+    return this.#presence !== undefined
+  }
 
   send(name: string, payload: Uint8Array): void {
     if (payload.length > 4096) throw new BatonError('value_too_large', 'a signal or a presence has at most 4096 bytes')

@@ -3,15 +3,21 @@ import { join, noBytes, readUint32, Splitter, uint32 } from './bytes.js'
 import { type ClientKind, decodeFrame, encodeFrame, type Fields, type Frame } from './frames.js'
 import { after, now } from './time.js'
 
-const data = 0, end = 1, credit = 2, ping = 3 // the kinds of records
+const data = 0,
+  end = 1,
+  credit = 2,
+  ping = 3 // the kinds of records
 const recordDataMax = 16_000
-const sendWindow = 64 << 10, receiveWindow = 256 << 10
+const sendWindow = 64 << 10,
+  receiveWindow = 256 << 10
 
 const checkEveryMs = 250
 // The node is pinged after so long a silence. It sends a heartbeat on each channel every four seconds.
-const waitingSilenceMs = 1000, idleSilenceMs = 4500
+const waitingSilenceMs = 1000,
+  idleSilenceMs = 4500
 // A slow network sends so many bytes in a millisecond. A ping waits behind up to uploadMsMax of them.
-const slowBytesPerMs = 32, uploadMsMax = 4000
+const slowBytesPerMs = 32,
+  uploadMsMax = 4000
 
 export interface ChannelUser {
   frame(channel: Channel, frame: Frame): void
@@ -27,9 +33,15 @@ export class Channel {
   #credit = sendWindow
   #received = 0
 
-  constructor(readonly socket: Socket, readonly id: number, readonly user: ChannelUser) {}
+  constructor(
+    readonly socket: Socket,
+    readonly id: number,
+    readonly user: ChannelUser,
+  ) {}
 
-  get isOpen(): boolean { return this.socket.channels.has(this.id) }
+  get isOpen(): boolean {
+    return this.socket.channels.has(this.id)
+  }
 
   send<Kind extends ClientKind>(kind: Kind, fields: Fields<Kind>): void {
     const frame = encodeFrame(kind, fields)
@@ -54,7 +66,8 @@ export class Channel {
         this.socket.write(credit, this.id, uint32(this.#received))
         this.#received = 0
       }
-      for (const frame of this.#frames.add(payload).map(decodeFrame)) if (frame && this.isOpen) this.user.frame(this, frame)
+      for (const frame of this.#frames.add(payload).map(decodeFrame))
+        if (frame && this.isOpen) this.user.frame(this, frame)
     }
   }
 
@@ -88,14 +101,21 @@ export class Socket {
   #stopChecks: (() => void) | undefined
 
   /** `responseMs` is how long the node may take to respond to a ping. */
-  constructor(readonly url: string, private readonly ws: WebSocket, private readonly responseMs: number, private readonly owner: SocketOwner) {
+  constructor(
+    readonly url: string,
+    private readonly ws: WebSocket,
+    private readonly responseMs: number,
+    private readonly owner: SocketOwner,
+  ) {
     ws.binaryType = 'arraybuffer'
     ws.onmessage = message => this.#receive(new Uint8Array(message.data))
     ws.onclose = ws.onerror = () => this.close()
     this.#check()
   }
 
-  get isOpen(): boolean { return this.#stopChecks !== undefined }
+  get isOpen(): boolean {
+    return this.#stopChecks !== undefined
+  }
 
   /** Opens a channel with its first frame. */
   open<Kind extends ClientKind>(user: ChannelUser, kind: Kind, fields: Fields<Kind>): Channel {
@@ -123,7 +143,8 @@ export class Socket {
   }
 
   #flush(): void {
-    const message = join(this.#batch.splice(0)), time = now()
+    const message = join(this.#batch.splice(0)),
+      time = now()
     this.#uploadedAt = Math.min(Math.max(this.#uploadedAt, time) + message.length / slowBytesPerMs, time + uploadMsMax)
     if (this.isOpen) this.ws.send(message)
   }
@@ -141,9 +162,12 @@ export class Socket {
   // A ping gets two checks at least: after a sleep of the page, a timer may run before the messages are read.
   #check(): void {
     this.#stopChecks = after(checkEveryMs, () => this.#check())
-    const time = now(), isWaiting = [...this.channels.values()].some(channel => channel.user.isWaiting())
+    const time = now(),
+      isWaiting = [...this.channels.values()].some(channel => channel.user.isWaiting())
     if (this.#ping) {
-      const dueAt = Math.max(this.#ping.at, Math.min(this.#uploadedAt, this.#ping.at + uploadMsMax)) + this.responseMs * (isWaiting ? 1 : 3)
+      const dueAt =
+        Math.max(this.#ping.at, Math.min(this.#uploadedAt, this.#ping.at + uploadMsMax)) +
+        this.responseMs * (isWaiting ? 1 : 3)
       if (++this.#ping.checks > 1 && time >= dueAt) this.close()
     } else if (time - this.#heardAt >= (isWaiting ? waitingSilenceMs : idleSilenceMs)) {
       this.#ping = { at: time, checks: 0 }
@@ -156,6 +180,7 @@ export class Socket {
 export function hangUp(ws: WebSocket & { terminate?(): void }): void {
   ws.onopen = ws.onclose = ws.onmessage = null
   ws.onerror = () => {} // the package ws throws an error that has no listener
-  if (ws.terminate) ws.terminate() // its close would keep the process alive until a lost node responds
+  if (ws.terminate)
+    ws.terminate() // its close would keep the process alive until a lost node responds
   else ws.close()
 }

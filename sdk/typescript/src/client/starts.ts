@@ -5,7 +5,12 @@ export class Starts {
   /** Adds a listener of a session. Call the returned function when the listener hears, or has ended. */
   add(id: string): () => void {
     let started!: () => void
-    const all: Promise<void> = Promise.all([this.of(id), new Promise<void>(resolve => { started = resolve })]).then(() => {
+    const all: Promise<void> = Promise.all([
+      this.of(id),
+      new Promise<void>(resolve => {
+        started = resolve
+      }),
+    ]).then(() => {
       if (this.of(id) === all) this.#pending.delete(id)
     })
     this.#pending.set(id, all)
@@ -13,5 +18,7 @@ export class Starts {
   }
 
   /** Returns what a request must wait for, if anything. */
-  of(id: string): Promise<void> | undefined { return this.#pending.get(id) }
+  of(id: string): Promise<void> | undefined {
+    return this.#pending.get(id)
+  }
 }

@@ -1,7 +1,8 @@
 export const now = (): number => performance.now()
 
 /** Returns the delay after some failures: it doubles from `leastMs` to `mostMs`, with jitter. */
-export const backoff = (failures: number, leastMs: number, mostMs: number): number => Math.min(mostMs, leastMs * 2 ** failures) * (1 + Math.random()) / 2
+export const backoff = (failures: number, leastMs: number, mostMs: number): number =>
+  (Math.min(mostMs, leastMs * 2 ** failures) * (1 + Math.random())) / 2
 
 /** A delay between rounds of reconnects, which slowly grows to five seconds. */
 export const roundDelayMs = (round: number): number => backoff(round, 10, Math.min(5000, 400 + 50 * round))
@@ -21,13 +22,15 @@ export function after(ms: number, callback: () => void): () => void {
     cancel()
     callback()
   }
-  const timer = setTimeout(fire, ms = Math.min(ms, 2 ** 31 - 1))
+  const timer = setTimeout(fire, (ms = Math.min(ms, 2 ** 31 - 1)))
   if (globalThis.document?.hidden && ms < 10_000) {
     try {
       const channel = new MessageChannel()
       ;(worker ??= new Worker(URL.createObjectURL(new Blob([workerSource])))).postMessage(ms, [channel.port2])
       ;(port = channel.port1).onmessage = fire
-    } catch { /* The Content-Security-Policy forbids the worker, so the timer has to do. */ }
+    } catch {
+      /* The Content-Security-Policy forbids the worker, so the timer has to do. */
+    }
   }
   return cancel
 }
@@ -47,7 +50,10 @@ export class Pause {
   }
 }
 
-export interface Limit { timeoutMs: number; signal?: AbortSignal }
+export interface Limit {
+  timeoutMs: number
+  signal?: AbortSignal
+}
 
 /** Returns the outcome of a promise, unless the limit is reached first. Then it throws `timeoutError()`, or the signal's reason. */
 export function within<T>(limit: Limit, promise: Promise<T>, timeoutError: () => unknown): Promise<T> {
@@ -63,7 +69,8 @@ export function within<T>(limit: Limit, promise: Promise<T>, timeoutError: () =>
 
 /** Calls `giveUp` at the timeout, or with `aborted` when the signal aborts. It returns a function that cancels both. */
 export function watchLimit({ timeoutMs, signal }: Limit, giveUp: (aborted: boolean) => void): () => void {
-  const onAbort = () => giveUp(true), cancel = after(timeoutMs, () => giveUp(false))
+  const onAbort = () => giveUp(true),
+    cancel = after(timeoutMs, () => giveUp(false))
   signal?.addEventListener('abort', onAbort)
   return () => {
     cancel()

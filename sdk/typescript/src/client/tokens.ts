@@ -28,7 +28,9 @@ export class Tokens {
 
   constructor(readonly login: Login) {}
 
-  get canRenew(): boolean { return typeof this.login.credentials === 'function' }
+  get canRenew(): boolean {
+    return typeof this.login.credentials === 'function'
+  }
 
   /** Keeps the token until the returned function is called. */
   hold(): () => void {
@@ -48,9 +50,14 @@ export class Tokens {
   async get(id: string, isRequired: boolean): Promise<Token> {
     const { login } = this
     login.check()
-    if (!this.canRenew) return { value: login.credentials as string || undefined, id, serial: 0, isSecondTry: true }
+    if (!this.canRenew) return { value: (login.credentials as string) || undefined, id, serial: 0, isSecondTry: true }
     try {
-      return this.#token ?? await (this.#fetching ??= this.#fetch(id, isRequired).finally(() => { this.#fetching = undefined }))
+      return (
+        this.#token ??
+        (await (this.#fetching ??= this.#fetch(id, isRequired).finally(() => {
+          this.#fetching = undefined
+        })))
+      )
     } finally {
       login.check()
     }
@@ -74,23 +81,34 @@ export class Tokens {
   async #fetch(id: string, isRequired: boolean): Promise<Token> {
     if (this.#failure && now() < this.#failure.until) throw this.#failure.error
     const isSecondTry = this.#isSecondTry
-    let cause: unknown, hasAnswered = false
+    let cause: unknown,
+      hasAnswered = false
     const take = ({ value, id }: Answer) => {
       const isMissing = value == null || value === '' ? isRequired || this.#hadValue : typeof value !== 'string'
       if (isMissing) throw new TypeError('it has returned no token')
       this.#hadValue = Boolean(value)
-      this.#token ??= { value: value as string || undefined, id, serial: ++this.serial, isSecondTry }
+      this.#token ??= { value: (value as string) || undefined, id, serial: ++this.serial, isSecondTry }
     }
     // An answer that comes late serves whoever waits then.
-    void this.login.ask(id, this.#needsOwn).then(take).catch(error => { cause = error }).then(() => {
-      hasAnswered = true
-      this.#answered.wake()
-    })
+    void this.login
+      .ask(id, this.#needsOwn)
+      .then(take)
+      .catch(error => {
+        cause = error
+      })
+      .then(() => {
+        hasAnswered = true
+        this.#answered.wake()
+      })
     await this.#answered.wait(this.#patienceMs)
     if (this.#token) return this.#token
     this.#patienceMs = hasAnswered ? answerMs : Math.min(2 * this.#patienceMs, 60_000)
     this.#failures++
-    throw this.#pause('no_credentials', `the function for credentials has failed: ${hasAnswered ? (cause as Error)?.message : 'it does not return'}`, cause)
+    throw this.#pause(
+      'no_credentials',
+      `the function for credentials has failed: ${hasAnswered ? (cause as Error)?.message : 'it does not return'}`,
+      cause,
+    )
   }
 
   /** Keeps the function from being called for a while, and returns the error of that time. */
@@ -111,13 +129,18 @@ export class TokenUse {
   #wasAccepted = false
 
   /** With `trustsToken`, a lack of permission is no reason to ask for another token. */
-  constructor(private readonly tokens: Tokens, trustsToken = false) {
+  constructor(
+    private readonly tokens: Tokens,
+    trustsToken = false,
+  ) {
     this.end = tokens.hold()
     this.#since = trustsToken ? 0 : tokens.serial
   }
 
   /** The result of the last `get`. */
-  get value(): string | undefined { return this.#token?.value }
+  get value(): string | undefined {
+    return this.#token?.value
+  }
 
   /** See Tokens.get. */
   async get(id: string, isRequired: boolean): Promise<string | undefined> {
@@ -134,12 +157,13 @@ export class TokenUse {
 
   /** Handles a node's error, and reports whether another token may help. An expired token is renewed for ever, and any other once. */
   renews(error: unknown): boolean {
-    const { tokens } = this, token = this.#token
+    const { tokens } = this,
+      token = this.#token
     if (hasCode(error, 'revoked')) tokens.forget()
     if (!token || !tokens.canRenew || !hasCode(error, ...refusalCodes)) return false
     const isInvalid = hasCode(error, ...tokenCodes)
     const isOld = token.serial <= this.#since || token.id !== this.#id
-    const renews = isOld || hasCode(error, 'token_expired') || !token.isSecondTry && (isInvalid || this.#wasAccepted)
+    const renews = isOld || hasCode(error, 'token_expired') || (!token.isSecondTry && (isInvalid || this.#wasAccepted))
     if (renews || isInvalid) tokens.drop(token, this.#id, error as BatonError)
     return renews
   }

@@ -2,29 +2,53 @@
 import type { PushEvent } from './values.js'
 
 export type AnyType = { types: { calls: any; queries: any; topics?: any; tasks?: any; signals?: any; presence?: any } }
-type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer Input } | undefined } } } ? Input
-  : H extends (context: any, ...input: infer Input) => any ? (Input extends [] ? void : Input[0]) : unknown
+type InputOf<H> = H extends { schema: { '~standard': { types?: { input: infer Input } | undefined } } }
+  ? Input
+  : H extends (context: any, ...input: infer Input) => any
+    ? Input extends []
+      ? void
+      : Input[0]
+    : unknown
 
 /** The handlers that `call` accepts: calls and queries. */
 export type Calls<T extends AnyType> = T['types']['calls'] & T['types']['queries']
 export type Queries<T extends AnyType> = T['types']['queries']
 /** The arguments after a method's name: the handler's input, which is optional if it may be undefined. */
-export type Arguments<H, Options> = undefined extends InputOf<H> ? [input?: InputOf<H>, options?: Options] : [input: InputOf<H>, options?: Options]
+export type Arguments<H, Options> =
+  undefined extends InputOf<H> ? [input?: InputOf<H>, options?: Options] : [input: InputOf<H>, options?: Options]
 /** A handler's reply. Undefined arrives as null. */
 export type Reply<H> = 0 extends 1 & H ? any : H extends (...args: any) => infer R ? NullIfVoid<Awaited<R>> : unknown
 type NullIfVoid<R> = R extends void ? null : R
 
 /** A push of a task: its value number `index`, or with `discard` the notice that the values from `index` on are void. */
-export interface TaskOutput { key?: string; attempt: number; index: number; discard?: true; value?: any }
+export interface TaskOutput {
+  key?: string
+  attempt: number
+  index: number
+  discard?: true
+  value?: any
+}
 
 type Push<Topic, Value> = { type: 'push'; id: string; topic: Topic; value: Value }
-type PushOf<Topics, Tasks> = { [Name in keyof Topics]: Push<Name, NullIfVoid<Topics[Name]>> }[keyof Topics] | (Tasks extends string ? Push<Tasks, TaskOutput> : never)
+type PushOf<Topics, Tasks> =
+  | { [Name in keyof Topics]: Push<Name, NullIfVoid<Topics[Name]>> }[keyof Topics]
+  | (Tasks extends string ? Push<Tasks, TaskOutput> : never)
 
 /** The events of `pushes`. If the session type declares `topics`, a check of `topic` gives `value` its type. */
-export type EventOf<T extends AnyType> = string extends keyof T['types']['topics'] ? PushEvent : unknown extends T['types']['topics'] ? PushEvent
-  : PushOf<T['types']['topics'], T['types']['tasks']> | Extract<PushEvent, { type: 'gap' }>
+export type EventOf<T extends AnyType> = string extends keyof T['types']['topics']
+  ? PushEvent
+  : unknown extends T['types']['topics']
+    ? PushEvent
+    : PushOf<T['types']['topics'], T['types']['tasks']> | Extract<PushEvent, { type: 'gap' }>
 
 /** The values of a session type's signals, by name, and of its presence. */
-export type Signals<T extends AnyType> = 0 extends 1 & T['types']['signals'] ? Record<string, any>
-  : { [Name in keyof T['types']['signals']]: T['types']['signals'][Name] extends { '~standard': { types?: { input: infer Value } | undefined } } ? Value : never }
+export type Signals<T extends AnyType> = 0 extends 1 & T['types']['signals']
+  ? Record<string, any>
+  : {
+      [Name in keyof T['types']['signals']]: T['types']['signals'][Name] extends {
+        '~standard': { types?: { input: infer Value } | undefined }
+      }
+        ? Value
+        : never
+    }
 export type PresenceOf<T extends AnyType> = T['types']['presence']

@@ -15,23 +15,42 @@ const negativeZero = `-0 ${Math.random()}`
 
 /** Returns the JSON of a value, or no bytes for undefined. It throws a TypeError if JSON would change the value. */
 export function encodeJSON(input: unknown): Uint8Array {
-  return toBytes(JSON.stringify(input, function (this: Record<string, any>, key: string) {
-    const value = this[key], prototype = value && Object.getPrototypeOf(value) // as it was before its toJSON
-    const isJSON = typeof value === 'number' ? isFinite(value) : value === undefined ? !Array.isArray(this)
-      : !prototype || Array.isArray(value) || typeof value === 'string' || value === true || !Object.getPrototypeOf(prototype)
-    if (!isJSON) throw new TypeError(`the input contains ${value && typeof value !== 'number' ? `a ${value.constructor.name}` : value}, which is not JSON`)
-    return Object.is(value, -0) ? negativeZero : value
-  })?.replaceAll(`"${negativeZero}"`, '-0') ?? '')
+  return toBytes(
+    JSON.stringify(input, function (this: Record<string, any>, key: string) {
+      const value = this[key],
+        prototype = value && Object.getPrototypeOf(value) // as it was before its toJSON
+      const isJSON =
+        typeof value === 'number'
+          ? isFinite(value)
+          : value === undefined
+            ? !Array.isArray(this)
+            : !prototype ||
+              Array.isArray(value) ||
+              typeof value === 'string' ||
+              value === true ||
+              !Object.getPrototypeOf(prototype)
+      if (!isJSON)
+        throw new TypeError(
+          `the input contains ${value && typeof value !== 'number' ? `a ${value.constructor.name}` : value}, which is not JSON`,
+        )
+      return Object.is(value, -0) ? negativeZero : value
+    })?.replaceAll(`"${negativeZero}"`, '-0') ?? '',
+  )
 }
 
 // Unlike instanceof, a tag also matches the values of other realms.
 export function isBinary(value: unknown): value is ArrayBufferLike | ArrayBufferView {
-  return typeof value === 'object' && (ArrayBuffer.isView(value) || /ArrayBuffer$/.test((value as ArrayBuffer)?.[Symbol.toStringTag]))
+  return (
+    typeof value === 'object' &&
+    (ArrayBuffer.isView(value) || /ArrayBuffer$/.test((value as ArrayBuffer)?.[Symbol.toStringTag]))
+  )
 }
 
 /** Returns a copy, because a call may be sent again after the application has reused its memory. */
 export function copyBytes(value: ArrayBufferLike | ArrayBufferView): Uint8Array {
-  return (ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value)).slice()
+  return (
+    ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : new Uint8Array(value)
+  ).slice()
 }
 
 function tryJSON(text: string | undefined): { value: any } | undefined {
@@ -53,12 +72,16 @@ export function decodePush(bytes: Uint8Array): { topic?: string; value?: any; te
   if (text === undefined) return { base64: toBase64(bytes) }
   const [, topic, rest] = /^([\w.-]{1,64})\n(.*)$/s.exec(text) ?? []
   const typed = topic && tryJSON(rest)
-  return typed ? { topic, ...typed } : tryJSON(text) ?? { text }
+  return typed ? { topic, ...typed } : (tryJSON(text) ?? { text })
 }
 
 /** Packs the arguments of a built-in key-value method, each after its length. */
 export function packFields(...fields: (string | Uint8Array)[]): Uint8Array {
-  return join(fields.map(field => typeof field === 'string' ? toBytes(field) : field).flatMap(bytes => [varint(bytes.length), bytes]))
+  return join(
+    fields
+      .map(field => (typeof field === 'string' ? toBytes(field) : field))
+      .flatMap(bytes => [varint(bytes.length), bytes]),
+  )
 }
 
 /** Returns the value in the reply of kv.get, or undefined. */
@@ -67,9 +90,13 @@ export function unpackValue(reply: Uint8Array): any {
   return toText(reader.take()) === '1' ? decodeReply(reader.done ? noBytes : reader.take()) : undefined
 }
 
-export interface Ticket { id: string; secret: Uint8Array }
+export interface Ticket {
+  id: string
+  secret: Uint8Array
+}
 
-export const writeTicket = ({ id, secret }: Ticket): string => toBase64(toBytes(JSON.stringify({ id, secret: toBase64(secret) })))
+export const writeTicket = ({ id, secret }: Ticket): string =>
+  toBase64(toBytes(JSON.stringify({ id, secret: toBase64(secret) })))
 
 export function readTicket(ticket: string): Ticket {
   try {
@@ -88,11 +115,14 @@ export async function narrow(ticket: string, permission: 'listen' | 'call' | 'cl
   const want = ['listen', 'call', 'close'].indexOf(permission) + 1
   if (want === 0) throw new TypeError('a permission is listen, call or close')
   let { id, secret } = readTicket(ticket)
-  for (let has = secret.length > 32 ? secret[0]! : 3; has > want; has--) secret = join([[has - 1], await sha256('narrow', secret)])
+  for (let has = secret.length > 32 ? secret[0]! : 3; has > want; has--)
+    secret = join([[has - 1], await sha256('narrow', secret)])
   return writeTicket({ id, secret })
 }
 
 /** Throws a TypeError if an option that narrows a right is present, but empty. A missing value must not lift the restriction. */
 export function refuseEmpty<Options extends object>(options: Options, ...names: (keyof Options & string)[]): void {
-  for (const name of names) if (name in options && !options[name]) throw new TypeError(`${name} is empty: pass a value, or leave the option out`)
+  for (const name of names)
+    if (name in options && !options[name])
+      throw new TypeError(`${name} is empty: pass a value, or leave the option out`)
 }

@@ -16,24 +16,35 @@ export interface Attached extends Caller {
 export class Audience {
   readonly #all = new Set<Attached>()
 
-  get all(): Attached[] { return [...this.#all] }
+  get all(): Attached[] {
+    return [...this.#all]
+  }
 
   /** The tabs of the members. */
-  get callers(): Caller[] { return this.all.filter(client => client.permission !== 'listen').map(callerOf) }
+  get callers(): Caller[] {
+    return this.all.filter(client => client.permission !== 'listen').map(callerOf)
+  }
 
   /** The ids of the members, sorted. */
-  get members(): string[] { return [...new Set(this.callers.map(caller => caller.id))].sort() }
+  get members(): string[] {
+    return [...new Set(this.callers.map(caller => caller.id))].sort()
+  }
 
   attach(identity: string, permission: Permission, login?: Claims): Attached {
-    const tab = `~${randomBytes(12).toString('hex')}`, id = identity.startsWith('~') ? `~${identity}` : identity || tab
+    const tab = `~${randomBytes(12).toString('hex')}`,
+      id = identity.startsWith('~') ? `~${identity}` : identity || tab
     const client: Attached = { id, identity, tab, permission, login, pushes: [], signals: [] }
     this.#all.add(client)
     return client
   }
 
-  detach(client: Attached): void { this.#all.delete(client) }
+  detach(client: Attached): void {
+    this.#all.delete(client)
+  }
 
-  has(client: Attached): boolean { return this.#all.has(client) }
+  has(client: Attached): boolean {
+    return this.#all.has(client)
+  }
 
   /** Returns the clients of a member or a tab, or all for undefined. */
   of(recipient: string | undefined): Attached[] {
@@ -41,4 +52,6 @@ export class Audience {
   }
 }
 
-export function callerOf({ id, identity, tab }: Caller): Caller { return { id, identity, tab } }
+export function callerOf({ id, identity, tab }: Caller): Caller {
+  return { id, identity, tab }
+}

@@ -11,7 +11,9 @@ export class Background {
   }
 
   /** Takes an error that a node or an app would only log or keep. */
-  fail(thrown: unknown): void { this.#errors.push(thrown) }
+  fail(thrown: unknown): void {
+    this.#errors.push(thrown)
+  }
 
   /** Runs `work`, and then waits for all that it has caused. */
   async step<T>(work: () => T | Promise<T>): Promise<T> {

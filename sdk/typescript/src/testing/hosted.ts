@@ -18,12 +18,22 @@ export interface TestOptions<S> {
 }
 
 /** `to` is the id of a member or tab, if the push is private. */
-export interface TestPush { topic: string; value: any; to?: string }
+export interface TestPush {
+  topic: string
+  value: any
+  to?: string
+}
 
-export interface TestMessage { to: string; name: string; input: any }
+export interface TestMessage {
+  to: string
+  name: string
+  input: any
+}
 
 /** A message as an app passes it to its node. */
-export interface Outgoing extends TestMessage { open?: { identity?: string } }
+export interface Outgoing extends TestMessage {
+  open?: { identity?: string }
+}
 
 /** What the sessions of a test share. */
 export interface Host {
@@ -43,7 +53,12 @@ export class HostedSession {
   #roomSinceMs = 0
   #ticks = 0
 
-  constructor(type: SessionType, id: string, options: TestOptions<object>, private readonly host: Host) {
+  constructor(
+    type: SessionType,
+    id: string,
+    options: TestOptions<object>,
+    private readonly host: Host,
+  ) {
     this.stored = new StoredSession(type, id, options.identity ?? '', options.state ?? {}, {
       nowMs: () => host.nowMs,
       members: () => this.audience.members,
@@ -57,11 +72,13 @@ export class HostedSession {
   }
 
   /** The time of the next alarm or tick. */
-  get dueMs(): number { return Math.min(this.stored.alarms[0]?.dueMs ?? Infinity, this.#tickDueMs) }
+  get dueMs(): number {
+    return Math.min(this.stored.alarms[0]?.dueMs ?? Infinity, this.#tickDueMs)
+  }
 
   get #tickDueMs(): number {
     const { tick } = this.stored.type
-    return tick && this.room ? this.#roomSinceMs + (this.#ticks + 1) * 1000 / tick.hz : Infinity
+    return tick && this.room ? this.#roomSinceMs + ((this.#ticks + 1) * 1000) / tick.hz : Infinity
   }
 
   /** Runs the next alarm or tick. */
@@ -72,7 +89,8 @@ export class HostedSession {
   }
 
   attach(identity: string, permission: Permission, login?: Claims): Attached {
-    const before = this.audience.members, client = this.audience.attach(identity, permission, login)
+    const before = this.audience.members,
+      client = this.audience.attach(identity, permission, login)
     this.host.background.start(this.#followMembers(before, client))
     return client
   }
@@ -85,20 +103,26 @@ export class HostedSession {
 
   /** Runs the hooks, and updates the room, after a client has changed the members. */
   async #followMembers(before: string[], { id: member, identity }: Attached): Promise<void> {
-    const { stored } = this, { hooks } = stored.type, { length } = this.audience.members
-    const joined = hooks.onJoin && length > before.length && stored.run({ kind: 'join', name: 'onJoin', member, identity })
+    const { stored } = this,
+      { hooks } = stored.type,
+      { length } = this.audience.members
+    const joined =
+      hooks.onJoin && length > before.length && stored.run({ kind: 'join', name: 'onJoin', member, identity })
     if (length > 0) this.#updateRoom()
     await (length > 0 ? joined : this.#stopRoom())
     if (length >= before.length) return
     await stored.idle // the member's join may still be running
     const hasJoined = !stored.failedJoins.delete(member)
-    if (hooks.onLeave && hasJoined && !stored.closed) await stored.run({ kind: 'leave', name: 'onLeave', member, identity })
+    if (hooks.onLeave && hasJoined && !stored.closed)
+      await stored.run({ kind: 'leave', name: 'onLeave', member, identity })
   }
 
   /** An expelled client keeps what has arrived since only if it is admitted again. */
   async #authorizeAgain(client: Attached): Promise<void> {
-    const pushes = client.pushes.length, signals = client.signals.length
-    const permission = await authorize(this.stored, client.identity, client.login).catch(() => undefined), before = this.audience.members
+    const pushes = client.pushes.length,
+      signals = client.signals.length
+    const permission = await authorize(this.stored, client.identity, client.login).catch(() => undefined),
+      before = this.audience.members
     if (permission) {
       client.permission = permission
       return this.#followMembers(before, client)
@@ -110,7 +134,8 @@ export class HostedSession {
 
   push(push: TestPush): void {
     this.pushes.push(push)
-    for (const client of this.audience.of(push.to)) client.pushes.push({ topic: push.topic, value: structuredClone(push.value) })
+    for (const client of this.audience.of(push.to))
+      client.pushes.push({ topic: push.topic, value: structuredClone(push.value) })
   }
 
   /** Hands the session to a new app, which has no memory of it. The former app saves its memory unless it has crashed. */
@@ -125,8 +150,10 @@ export class HostedSession {
   }
 
   async expire(): Promise<void> {
-    const { stored } = this, isBusy = () => stored.alarms.length > 0 || stored.tasks.length > 0
-    if (isBusy() || this.audience.members.length > 0) throw new TypeError('a session does not expire while it has members, alarms or tasks')
+    const { stored } = this,
+      isBusy = () => stored.alarms.length > 0 || stored.tasks.length > 0
+    if (isBusy() || this.audience.members.length > 0)
+      throw new TypeError('a session does not expire while it has members, alarms or tasks')
     try {
       if (stored.type.hooks.onExpiry) await stored.run({ kind: 'expiry', name: 'onExpiry' })
     } finally {
@@ -137,7 +164,8 @@ export class HostedSession {
 
   #passOn({ expel = [], pushes = [], signals = [], messages = [] }: Effects): void {
     for (const client of this.audience.all) {
-      if (client.login && expel.includes(JSON.stringify(client.identity))) this.host.background.start(this.#authorizeAgain(client))
+      if (client.login && expel.includes(JSON.stringify(client.identity)))
+        this.host.background.start(this.#authorizeAgain(client))
     }
     for (const text of pushes) this.push(JSON.parse(text))
     this.#sendSignals(signals)
@@ -167,7 +195,10 @@ export class HostedSession {
   }
 
   #newRoom(): Room {
-    const { stored, host: { background, nowMs } } = this
+    const {
+      stored,
+      host: { background, nowMs },
+    } = this
     this.#roomSinceMs = nowMs
     this.#ticks = 0
     return new Room(stored.type, stored.id, stored.memory, {
@@ -188,8 +219,12 @@ export class HostedSession {
 
   // A room is told no versions, so that it needs no timer.
   #loadMemory(): void {
-    if (this.room && this.stored.lacksMemory) this.host.background.start(this.stored.idle.then(() =>
-      this.room && this.stored.lacksMemory && this.stored.run({ kind: 'load', name: 'memory' })))
+    if (this.room && this.stored.lacksMemory)
+      this.host.background.start(
+        this.stored.idle.then(
+          () => this.room && this.stored.lacksMemory && this.stored.run({ kind: 'load', name: 'memory' }),
+        ),
+      )
   }
 
   async #stopRoom(): Promise<void> {

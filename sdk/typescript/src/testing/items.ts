@@ -8,7 +8,10 @@ const maxPageBytes = 512 << 10
 /** Returns the name of the list with a task's output. */
 export const outputList = (name: string, key = ''): string => `output:${name}/${key}`
 
-interface Stored { items: Map<number | string, PageItem>; last: number }
+interface Stored {
+  items: Map<number | string, PageItem>
+  last: number
+}
 
 /** The collections of a session in memory. It applies edits and serves reads as a node does. */
 export class TestItems {
@@ -16,18 +19,26 @@ export class TestItems {
   readonly #own = new Set<string>() // the collections that no other TestItems shares
 
   /** Begins as a copy of `base`, which must not change afterwards. */
-  constructor(base?: TestItems) { this.#collections = new Map(base && base.#collections) }
+  constructor(base?: TestItems) {
+    this.#collections = new Map(base && base.#collections)
+  }
 
   /** The number of the last item of each list. */
-  get lists(): Record<string, number> { return Object.fromEntries([...this.#collections].map(([name, { last }]) => [name, last])) }
+  get lists(): Record<string, number> {
+    return Object.fromEntries([...this.#collections].map(([name, { last }]) => [name, last]))
+  }
 
-  get isEmpty(): boolean { return this.#collections.size === 0 }
+  get isEmpty(): boolean {
+    return this.#collections.size === 0
+  }
 
   apply(edits: readonly string[]): void {
     for (const { op, list, map, number, key, ...value } of edits.map(text => JSON.parse(text))) {
-      const stored = this.#edit(list ?? map), { items } = stored
+      const stored = this.#edit(list ?? map),
+        { items } = stored
       if (op === 'append') items.set(++stored.last, { number: stored.last, ...value })
-      else if (op === 'set' && list && !items.has(number)) throw new BatonError('bad_key', `the list "${list}" has no item ${number}`)
+      else if (op === 'set' && list && !items.has(number))
+        throw new BatonError('bad_key', `the list "${list}" has no item ${number}`)
       else if (op === 'set') items.set(number ?? key, list ? { number, ...value } : { key, ...value })
       else if (op === 'delete') items.delete(key)
       else if (op === 'clear') Object.assign(stored, { items: new Map(), last: 0 })
@@ -37,25 +48,42 @@ export class TestItems {
 
   /** Returns all items of a collection, in order. */
   all(name: string): PageItem[] {
-    const items = [...this.#collections.get(name)?.items.values() ?? []]
+    const items = [...(this.#collections.get(name)?.items.values() ?? [])]
     return items[0]?.key === undefined ? items : items.sort((a, b) => compareKeys(a.key!, b.key!))
   }
 
-  read({ output, list = output && outputList(output.name, output.key), map, number, key, prefix = '', after, before = Infinity, reverse, limit }: Selection): Page {
-    const name = (list ?? map)!, stored = this.#collections.get(name)
+  read({
+    output,
+    list = output && outputList(output.name, output.key),
+    map,
+    number,
+    key,
+    prefix = '',
+    after,
+    before = Infinity,
+    reverse,
+    limit,
+  }: Selection): Page {
+    const name = (list ?? map)!,
+      stored = this.#collections.get(name)
     if (number !== undefined || key !== undefined) {
       const item = stored?.items.get((number ?? key)!)
       return { items: item ? [structuredClone(item)] : [] }
     }
     if (!limit) return { count: stored?.items.size ?? 0, last: stored?.last ?? 0 }
-    const selected = this.all(name).filter(item => list
-      ? item.number! > Number(after ?? 0) && item.number! < before
-      : item.key!.startsWith(prefix) && compareKeys(item.key!, String(after ?? '')) > 0)
+    const selected = this.all(name).filter(item =>
+      list
+        ? item.number! > Number(after ?? 0) && item.number! < before
+        : item.key!.startsWith(prefix) && compareKeys(item.key!, String(after ?? '')) > 0,
+    )
     const items: PageItem[] = []
     let bytes = 0
     for (const item of reverse ? selected.reverse() : selected) {
       bytes += Buffer.byteLength(item.key ?? `a${item.number}`)
-      bytes += item.bytes === undefined ? Buffer.byteLength(JSON.stringify(item.value)) : Buffer.byteLength(item.bytes, 'base64')
+      bytes +=
+        item.bytes === undefined
+          ? Buffer.byteLength(JSON.stringify(item.value))
+          : Buffer.byteLength(item.bytes, 'base64')
       if (items.length > 0 && (items.length >= limit || bytes > maxPageBytes)) break
       items.push(structuredClone(item))
     }
@@ -72,4 +100,6 @@ export class TestItems {
   }
 }
 
-function compareKeys(a: string, b: string): number { return Buffer.compare(Buffer.from(a), Buffer.from(b)) }
+function compareKeys(a: string, b: string): number {
+  return Buffer.compare(Buffer.from(a), Buffer.from(b))
+}

@@ -14,12 +14,28 @@ import { Draft } from '../state.js'
 import type { Effects } from '../transaction.js'
 import { outputList, TestItems } from './items.js'
 
-export interface TestAlarm { name: string; key?: string; dueMs: number; everyMs?: number; input?: unknown }
+export interface TestAlarm {
+  name: string
+  key?: string
+  dueMs: number
+  everyMs?: number
+  input?: unknown
+}
 
-export interface TestTask { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown }
+export interface TestTask {
+  name: string
+  key: string
+  input?: unknown
+  attempts: number
+  outputs: number
+  checkpoint?: unknown
+}
 
 /** An alarm or a task. `kept` is the error with which its failure is kept. */
-interface Work { request: string; kept?: Failure }
+interface Work {
+  request: string
+  kept?: Failure
+}
 
 export interface AlarmRecord extends TestAlarm, Work {}
 
@@ -32,7 +48,22 @@ export interface TaskRecord extends TestTask, Work {
   ended?: RunMessage['task']
 }
 
-export type Request = Pick<RunMessage, 'kind' | 'name' | 'input' | 'null_input' | 'identity' | 'key' | 'error' | 'task' | 'request' | 'member' | 'tab' | 'sender' | 'to'>
+export type Request = Pick<
+  RunMessage,
+  | 'kind'
+  | 'name'
+  | 'input'
+  | 'null_input'
+  | 'identity'
+  | 'key'
+  | 'error'
+  | 'task'
+  | 'request'
+  | 'member'
+  | 'tab'
+  | 'sender'
+  | 'to'
+>
 
 /** What surrounds a session. */
 export interface Surroundings {
@@ -73,20 +104,35 @@ export class StoredSession {
   #version = newKey()
   stateVersion: number
 
-  constructor(public type: SessionType, readonly id: string, readonly opener: string, state: object, private readonly around: Surroundings) {
+  constructor(
+    public type: SessionType,
+    readonly id: string,
+    readonly opener: string,
+    state: object,
+    private readonly around: Surroundings,
+  ) {
     this.stateVersion = type.stateVersion
-    this.#state = applyChanges(new Map(), new Map(Object.entries(state).map(([key, value]) => [key, encode(value, `state.${key}`)])))
+    this.#state = applyChanges(
+      new Map(),
+      new Map(Object.entries(state).map(([key, value]) => [key, encode(value, `state.${key}`)])),
+    )
   }
 
-  get state(): Record<string, unknown> { return { ...this.type.shape.createObject(new Draft(this.#state)) } }
+  get state(): Record<string, unknown> {
+    return { ...this.type.shape.createObject(new Draft(this.#state)) }
+  }
 
-  get closed(): boolean { return this.#end !== undefined }
+  get closed(): boolean {
+    return this.#end !== undefined
+  }
 
   checkOpen(): void {
     if (this.#end) throw new BatonError(this.#end, 'the session has ended')
   }
 
-  get lacksMemory(): boolean { return this.type.memory !== undefined && !(this.memory.isReadyForRoom && this.memory.isValidFor(this.#version)) }
+  get lacksMemory(): boolean {
+    return this.type.memory !== undefined && !(this.memory.isReadyForRoom && this.memory.isValidFor(this.#version))
+  }
 
   /** Resolves to a handler's reply. `beforeCommit` runs if the handler has succeeded. */
   run(request: Request, beforeCommit?: () => void): Promise<any> {
@@ -97,7 +143,11 @@ export class StoredSession {
       await this.#migrate(attached)
       let effects: Effects | undefined
       try {
-        const outcome = await this.#transact({ ...request, input: input ?? null, null_input: input === null }, attached.filter(id => !this.failedJoins.has(id)), beforeCommit)
+        const outcome = await this.#transact(
+          { ...request, input: input ?? null, null_input: input === null },
+          attached.filter(id => !this.failedJoins.has(id)),
+          beforeCommit,
+        )
         effects = outcome.effects
         return decode(outcome.reply) ?? null
       } finally {
@@ -113,7 +163,12 @@ export class StoredSession {
    * Runs an alarm or a `done` handler with its retries, and then `onFailure`, whose request also has the fields in `failure`.
    * If the failure is kept already, the handler runs once, as in an operator's retry.
    */
-  async runUntilApplied(work: Work, request: Request, failure: Partial<Request>, beforeCommit?: () => void): Promise<void> {
+  async runUntilApplied(
+    work: Work,
+    request: Request,
+    failure: Partial<Request>,
+    beforeCommit?: () => void,
+  ): Promise<void> {
     for (let runs = 1; ; runs++) {
       try {
         return await this.run(request, beforeCommit)
@@ -121,15 +176,20 @@ export class StoredSession {
         if (runs < maxRuns && !work.kept && !isPermanent(failureOf(thrown))) continue
         work.kept ??= storedFailureOf(thrown)
         if (!this.type.hooks.onFailure) throw thrown
-        return this.run({ ...request, ...failure, kind: 'failure', error: work.kept, request: `failure-of-${request.request}` }, beforeCommit)
+        return this.run(
+          { ...request, ...failure, kind: 'failure', error: work.kept, request: `failure-of-${request.request}` },
+          beforeCommit,
+        )
       }
     }
   }
 
   runAlarm(alarm: AlarmRecord): Promise<void> {
-    const { request, kept, ...plan } = alarm, { name, key, input, dueMs, everyMs } = plan
+    const { request, kept, ...plan } = alarm,
+      { name, key, input, dueMs, everyMs } = plan
     return this.runUntilApplied(alarm, { kind: 'alarm', name, key, input, request }, {}, () =>
-      this.#setAlarm(alarm, everyMs ? { ...plan, dueMs: dueMs + everyMs } : undefined))
+      this.#setAlarm(alarm, everyMs ? { ...plan, dueMs: dueMs + everyMs } : undefined),
+    )
   }
 
   keepOutput(list: string, value: object): void {
@@ -152,12 +212,15 @@ export class StoredSession {
   }
 
   async #migrate(members: string[]): Promise<void> {
-    const from = this.stateVersion, to = this.type.stateVersion
+    const from = this.stateVersion,
+      to = this.type.stateVersion
     if (from > to) throw new BatonError('no_app', `the session has the state version ${from}, and the app only ${to}`)
     if (from < to && (this.#state.size > 0 || !this.items.isEmpty)) {
       const request: Request = { kind: 'migrate', name: 'migrate', input: from }
       const { effects } = await this.#transact(request, members).catch(cause => {
-        throw new BatonError('upgrade_failed', `the migrate of the session's type has failed: ${cause.message}`, { cause })
+        throw new BatonError('upgrade_failed', `the migrate of the session's type has failed: ${cause.message}`, {
+          cause,
+        })
       })
       this.around.ran(request, effects)
     }
@@ -165,11 +228,23 @@ export class StoredSession {
   }
 
   async #transact(request: Request, members: string[], beforeCommit?: () => void): Promise<Success> {
-    const isQuery = request.kind === 'query', items = new TestItems(this.items), next = newKey()
-    const tasks = this.tasks.map(describeTask).map(task => isQuery ? task : { ...task, checkpoint: undefined })
+    const isQuery = request.kind === 'query',
+      items = new TestItems(this.items),
+      next = newKey()
+    const tasks = this.tasks.map(describeTask).map(task => (isQuery ? task : { ...task, checkpoint: undefined }))
     const run: RunMessage = {
-      ...request, type: 'run', id: 0, session: this.id, version: this.#version, next, members, tasks, lists: items.lists,
-      identity: request.identity ?? this.opener, epoch: '1', request: request.request ?? newKey(),
+      ...request,
+      type: 'run',
+      id: 0,
+      session: this.id,
+      version: this.#version,
+      next,
+      members,
+      tasks,
+      lists: items.lists,
+      identity: request.identity ?? this.opener,
+      epoch: '1',
+      request: request.request ?? newKey(),
     }
     const outcome = await new Promise<Outcome>((resolve, reject) => {
       const fetch: Fetch = async (selection, edits) => {
@@ -181,7 +256,15 @@ export class StoredSession {
         }
         return selection.access ? this.#readAccess(selection.access) : items.read(selection)
       }
-      runHandler(this.type, run, this.#state, new Cancellation(), fetch, resolve, this.type.memory && !isQuery ? this.memory : undefined)
+      runHandler(
+        this.type,
+        run,
+        this.#state,
+        new Cancellation(),
+        fetch,
+        resolve,
+        this.type.memory && !isQuery ? this.memory : undefined,
+      )
     })
     if (!outcome.ok) throw toClientError(outcome.thrown)
     const { changes, effects } = outcome
@@ -197,7 +280,7 @@ export class StoredSession {
     if (changes.size > 0 || effects.advance) this.#version = next
     for (const text of effects.alarms ?? []) this.#changeAlarm(JSON.parse(text))
     this.#setTasks(tasksAfter)
-    this.#expelled.push(...effects.expel ?? [])
+    this.#expelled.push(...(effects.expel ?? []))
     if (effects.close) this.close('session_closed')
     return outcome
   }
@@ -209,12 +292,25 @@ export class StoredSession {
 
   #changeAlarm({ name, key, after_ms, at_ms, every_ms, input, cancel }: Record<string, any>): void {
     const dueMs = this.around.nowMs() + (after_ms ?? Math.max(0, at_ms - Date.now()))
-    this.#setAlarm({ name, key }, cancel ? undefined : { name, ...key && { key }, dueMs, ...every_ms && { everyMs: every_ms }, ...input !== undefined && { input } })
+    this.#setAlarm(
+      { name, key },
+      cancel
+        ? undefined
+        : {
+            name,
+            ...(key && { key }),
+            dueMs,
+            ...(every_ms && { everyMs: every_ms }),
+            ...(input !== undefined && { input }),
+          },
+    )
   }
 
   #setAlarm({ name, key }: Pick<TestAlarm, 'name' | 'key'>, alarm: TestAlarm | undefined): void {
-    this.alarms = this.alarms.filter(other => other.name !== name || other.key !== key)
-      .concat(alarm ? { ...alarm, request: newKey() } : []).sort((a, b) => a.dueMs - b.dueMs)
+    this.alarms = this.alarms
+      .filter(other => other.name !== name || other.key !== key)
+      .concat(alarm ? { ...alarm, request: newKey() } : [])
+      .sort((a, b) => a.dueMs - b.dueMs)
   }
 
   #setTasks(tasks: TaskRecord[]): void {
@@ -240,7 +336,9 @@ export function describeTask({ name, key, input, attempts, outputs, checkpoint }
 }
 
 /** Returns a new idempotency key, or the label of a new version. */
-function newKey(): string { return randomBytes(16).toString('hex') }
+function newKey(): string {
+  return randomBytes(16).toString('hex')
+}
 
 export function toClientError(cause: unknown): BatonError {
   const { code, message } = toFailure(cause)
@@ -257,10 +355,13 @@ export function failureOf(thrown: unknown): Failure {
 
 /** Is failureOf for `onFailure`. The stored message begins with the application's code, if it has one. */
 export function storedFailureOf(thrown: unknown): Failure {
-  const { code, message } = failureOf(thrown), { appCode } = thrown as BatonError
+  const { code, message } = failureOf(thrown),
+    { appCode } = thrown as BatonError
   const bytes = Buffer.from(message).subarray(0, maxFailureBytes - (appCode ? `${appCode}: `.length : 0))
   return { code, message: new TextDecoder().decode(bytes, { stream: true }) } // drops a partial character
 }
 
 /** Reports whether a node does not retry after a failure. */
-export function isPermanent({ code, permanent }: Failure): boolean { return permanent === true || code === 'bad_payload' }
+export function isPermanent({ code, permanent }: Failure): boolean {
+  return permanent === true || code === 'bad_payload'
+}

@@ -10,11 +10,13 @@ import { isPermanent, type StoredSession, type TaskRecord } from './stored.js'
 type Push = (topic: string, value: object) => void
 
 /** Returns a task that waits for an attempt, or for its `done` handler. */
-export function waitingTask(session: StoredSession): TaskRecord | undefined { return session.tasks.find(task => !task.cancellation) }
+export function waitingTask(session: StoredSession): TaskRecord | undefined {
+  return session.tasks.find(task => !task.cancellation)
+}
 
 /** Runs the attempts of a task and its `done` handler. It returns early if the task is cancelled, or its attempt is lost. */
 export async function runTask(session: StoredSession, task: TaskRecord, push: Push): Promise<void> {
-  const cancellation = task.cancellation = new Cancellation()
+  const cancellation = (task.cancellation = new Cancellation())
   const { attempts: maxAttempts = 5, timeoutMs = 600_000 } = session.type.tasks.get(task.name)?.options ?? {}
   while (!task.ended) {
     let result: unknown, error: Failure | undefined
@@ -26,7 +28,8 @@ export async function runTask(session: StoredSession, task: TaskRecord, push: Pu
     await session.idle // A call that is running may still cancel the task.
     if (cancellation.cancelled) return
     if (!error) task.ended = { result: result ?? null }
-    else if (isPermanent(error) || ++task.failures >= maxAttempts) task.ended = { error: { code: error.code, message: error.message } }
+    else if (isPermanent(error) || ++task.failures >= maxAttempts)
+      task.ended = { error: { code: error.code, message: error.message } }
   }
   await applyResult(session, task, task.ended)
 }
@@ -40,7 +43,11 @@ export function loseAttempts(session: StoredSession): void {
 }
 
 /** Cancels an attempt with its task, or after `timeoutMs` of real time, because the clock of the test does not run within an attempt. */
-async function withTimeout(timeoutMs: number, task: Cancellation, run: (attempt: Cancellation) => Promise<unknown>): Promise<unknown> {
+async function withTimeout(
+  timeoutMs: number,
+  task: Cancellation,
+  run: (attempt: Cancellation) => Promise<unknown>,
+): Promise<unknown> {
   const attempt = new Cancellation()
   let timer: NodeJS.Timeout | undefined
   const cancel = () => {
@@ -50,10 +57,13 @@ async function withTimeout(timeoutMs: number, task: Cancellation, run: (attempt:
   task.signal.addEventListener('abort', cancel)
   try {
     return await new Promise((resolve, reject) => {
-      timer = setTimeout(() => {
-        reject(new AppError('task_lost', 'the attempt has timed out'))
-        attempt.cancel('the attempt has timed out')
-      }, Math.min(timeoutMs, 2 ** 31 - 1))
+      timer = setTimeout(
+        () => {
+          reject(new AppError('task_lost', 'the attempt has timed out'))
+          attempt.cancel('the attempt has timed out')
+        },
+        Math.min(timeoutMs, 2 ** 31 - 1),
+      )
       // A test that leaves an attempt waiting must be able to end.
       if (timeoutMs >= 60_000) timer.unref()
       run(attempt).then(resolve, reject)
@@ -64,11 +74,18 @@ async function withTimeout(timeoutMs: number, task: Cancellation, run: (attempt:
   }
 }
 
-async function attemptTask(session: StoredSession, task: TaskRecord, cancellation: Cancellation, push: Push): Promise<unknown> {
-  const { name, key } = task, attempt = ++task.attempts
+async function attemptTask(
+  session: StoredSession,
+  task: TaskRecord,
+  cancellation: Cancellation,
+  push: Push,
+): Promise<unknown> {
+  const { name, key } = task,
+    attempt = ++task.attempts
   const output = (fields: object) => {
-    const value = { ...key && { key }, attempt, index: task.emitted, ...fields }
-    if ('value' in value || session.items.all(outputList(name, key)).length > 0) session.keepOutput(outputList(name, key), value)
+    const value = { ...(key && { key }), attempt, index: task.emitted, ...fields }
+    if ('value' in value || session.items.all(outputList(name, key)).length > 0)
+      session.keepOutput(outputList(name, key), value)
     push(name, value)
   }
   if (attempt > 1) {
@@ -76,27 +93,55 @@ async function attemptTask(session: StoredSession, task: TaskRecord, cancellatio
     output({ discard: true })
   }
   const { input, checkpoint } = structuredClone({ input: task.input, checkpoint: task.checkpoint })
-  const message = { type: 'task', id: 0, session: session.id, name, key, input, null_input: input === null, checkpoint, attempt, request: task.request, identity: session.opener } as const
-  return decode(await runAttempt(session.type, message, cancellation, {
-    async report(kind, text) {
-      await session.idle
-      cancellation.signal.throwIfAborted()
-      if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
-      output({ value: decode(text) })
-      task.emitted++
-    },
-    call: (name, input) => session.run({ kind: session.type.calls.has(name) ? 'call' : 'query', name, input: decode(input) }, () => {
-      if (cancellation.cancelled) throw new BatonError('task_superseded', 'the task was cancelled, or a later attempt has begun')
-    }).catch(thrown => { throw new AppError(thrown.appCode ?? thrown.code, thrown.message) }),
-    fetch: async selection => selection.state ? { state: session.state } : session.items.read(selection),
-  }))
+  const message = {
+    type: 'task',
+    id: 0,
+    session: session.id,
+    name,
+    key,
+    input,
+    null_input: input === null,
+    checkpoint,
+    attempt,
+    request: task.request,
+    identity: session.opener,
+  } as const
+  return decode(
+    await runAttempt(session.type, message, cancellation, {
+      async report(kind, text) {
+        await session.idle
+        cancellation.signal.throwIfAborted()
+        if (kind === 'checkpoint') return void Object.assign(task, { checkpoint: decode(text), outputs: task.emitted })
+        output({ value: decode(text) })
+        task.emitted++
+      },
+      call: (name, input) =>
+        session
+          .run({ kind: session.type.calls.has(name) ? 'call' : 'query', name, input: decode(input) }, () => {
+            if (cancellation.cancelled)
+              throw new BatonError('task_superseded', 'the task was cancelled, or a later attempt has begun')
+          })
+          .catch(thrown => {
+            throw new AppError(thrown.appCode ?? thrown.code, thrown.message)
+          }),
+      fetch: async selection => (selection.state ? { state: session.state } : session.items.read(selection)),
+    }),
+  )
 }
 
-async function applyResult(session: StoredSession, task: TaskRecord, ended: NonNullable<RunMessage['task']>): Promise<void> {
+async function applyResult(
+  session: StoredSession,
+  task: TaskRecord,
+  ended: NonNullable<RunMessage['task']>,
+): Promise<void> {
   const { name, key, input } = task
   session.tasks = session.tasks.filter(other => other !== task) // `done` may start its task again
   try {
-    await session.runUntilApplied(task, { kind: 'task_result', name, key, input: ended.result, error: ended.error, request: `result-of-${task.request}` }, { input, task: ended })
+    await session.runUntilApplied(
+      task,
+      { kind: 'task_result', name, key, input: ended.result, error: ended.error, request: `result-of-${task.request}` },
+      { input, task: ended },
+    )
   } catch (error) {
     if (!session.closed) session.tasks = [...session.tasks, { ...task, cancellation: undefined }]
     throw error

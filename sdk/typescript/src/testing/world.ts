@@ -14,7 +14,9 @@ export class World implements Host {
   /** Without `types`, the world has one session, and delivers no messages. */
   constructor(private types: Record<string, SessionType> | undefined) {}
 
-  get sessions(): HostedSession[] { return [...this.#sessions.values()].filter(session => !session.stored.closed) }
+  get sessions(): HostedSession[] {
+    return [...this.#sessions.values()].filter(session => !session.stored.closed)
+  }
 
   find(id: string): HostedSession | undefined {
     const session = this.#sessions.get(id)
@@ -23,7 +25,10 @@ export class World implements Host {
 
   typeOf(id: string): SessionType {
     const type = Object.entries(this.types ?? {}).find(([name]) => id.startsWith(`${name}:`))?.[1]
-    if (!type) throw new TypeError(`no session type for the id "${id}": an id is TYPE:NAME, with a type that testCluster was given`)
+    if (!type)
+      throw new TypeError(
+        `no session type for the id "${id}": an id is TYPE:NAME, with a type that testCluster was given`,
+      )
     return type
   }
 
@@ -51,7 +56,9 @@ export class World implements Host {
   async runTasks(): Promise<void> {
     for (let next; (next = this.sessions.find(session => waitingTask(session.stored)));) {
       const session = next
-      await this.background.step(() => runTask(session.stored, waitingTask(session.stored)!, (topic, value) => session.push({ topic, value })))
+      await this.background.step(() =>
+        runTask(session.stored, waitingTask(session.stored)!, (topic, value) => session.push({ topic, value })),
+      )
     }
   }
 
@@ -67,12 +74,16 @@ export class World implements Host {
   deploy(types = this.types): Promise<void> {
     this.types = types
     return this.background.step(async () => {
-      for (const session of this.sessions) await session.replaceApp(types ? this.typeOf(session.stored.id) : session.stored.type, false)
+      for (const session of this.sessions)
+        await session.replaceApp(types ? this.typeOf(session.stored.id) : session.stored.type, false)
     })
   }
 
   #nextDue(): HostedSession | undefined {
-    return this.sessions.reduce<HostedSession | undefined>((first, session) => first && first.dueMs <= session.dueMs ? first : session, undefined)
+    return this.sessions.reduce<HostedSession | undefined>(
+      (first, session) => (first && first.dueMs <= session.dueMs ? first : session),
+      undefined,
+    )
   }
 
   // The message is queued before the first await, and so behind the sender's earlier messages.
@@ -85,7 +96,10 @@ export class World implements Host {
     } catch (cause) {
       const { code, message } = storedFailureOf(cause)
       if (sender.closed || !sender.type.hooks.onFailure) {
-        throw new Error(`the message "${name}" of ${sender.id} to ${to} has had no effect, and no onFailure took it: ${code}: ${message}`, { cause })
+        throw new Error(
+          `the message "${name}" of ${sender.id} to ${to} has had no effect, and no onFailure took it: ${code}: ${message}`,
+          { cause },
+        )
       }
       await sender.run({ kind: 'failure', name, input, to, error: { code, message } })
     }

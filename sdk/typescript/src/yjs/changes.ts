@@ -22,7 +22,8 @@ export function storeChange(tx: DocTx, change: Change, upload?: { draft: Draft; 
 
 /** Is called before a change is stored and pushed. With `hasDebris`, more than the change is stored. */
 export function noteChange(tx: DocTx, change: Change, hasDebris = false): void {
-  const replica = tx.memory, { state } = tx
+  const replica = tx.memory,
+    { state } = tx
   leaveMarks(tx)
   const mayHaveDeleted = state.yEraseAt === null && storedBytes(tx) > 0
   if (replica.keepsDeleted) state.yEraseAt = null
@@ -45,7 +46,9 @@ export function storeRepair(tx: DocTx): void {
   if (!update) return
   tx.memory.repair = undefined
   storeChange(tx, { update, deletes: true, growth: 0 })
-  console.warn(`baton: the document ${JSON.stringify(tx.session)} is repaired. It lacked a handler's edit; later edits that were placed inside that edit are lost`)
+  console.warn(
+    `baton: the document ${JSON.stringify(tx.session)} is repaired. It lacked a handler's edit; later edits that were placed inside that edit are lost`,
+  )
 }
 
 /** Has the document compacted after a while, unless that is planned. */

@@ -2,7 +2,8 @@
 import * as Y from 'yjs'
 
 export const collisionCode = 'client_id_collision'
-export const collisionMessage = 'two Y.Docs have made different edits under one client id: copy what is unsaved, and start with a new Y.Doc'
+export const collisionMessage =
+  'two Y.Docs have made different edits under one client id: copy what is unsaved, and start with a new Y.Doc'
 
 /** Reports whether a document has other edits under the ids of an update's structs. Deleted content cannot be compared. */
 export function collides(doc: Y.Doc, structs: readonly Y.AbstractStruct[]): boolean {
@@ -18,16 +19,27 @@ export function collides(doc: Y.Doc, structs: readonly Y.AbstractStruct[]): bool
   return false
 }
 
-const hasContent = (struct: Y.AbstractStruct): struct is Y.Item => struct instanceof Y.Item && !(struct.content instanceof Y.ContentDeleted)
-const originAt = ({ id, origin }: Y.Item, clock: number) => clock > id.clock ? Y.createID(id.client, clock - 1) : origin
+const hasContent = (struct: Y.AbstractStruct): struct is Y.Item =>
+  struct instanceof Y.Item && !(struct.content instanceof Y.ContentDeleted)
+const originAt = ({ id, origin }: Y.Item, clock: number) =>
+  clock > id.clock ? Y.createID(id.client, clock - 1) : origin
 
 /** Compares the part in which two items overlap. `theirs` is decoded, so it names its parent only if it has no neighbour. */
 function differ(doc: Y.Doc, ours: Y.Item, theirs: Y.Item): boolean {
   const from = Math.max(ours.id.clock, theirs.id.clock)
   const to = Math.min(ours.id.clock + ours.length, theirs.id.clock + theirs.length)
   if (ours.content.getRef() !== theirs.content.getRef()) return true
-  if (!Y.compareIDs(originAt(ours, from), originAt(theirs, from)) || !Y.compareIDs(ours.rightOrigin, theirs.rightOrigin)) return true
-  if (typeof theirs.parent === 'string' && doc.share.get(theirs.parent) !== ours.parent && valuesDiffer(rootNameOf(doc, ours), theirs.parent)) return true
+  if (
+    !Y.compareIDs(originAt(ours, from), originAt(theirs, from)) ||
+    !Y.compareIDs(ours.rightOrigin, theirs.rightOrigin)
+  )
+    return true
+  if (
+    typeof theirs.parent === 'string' &&
+    doc.share.get(theirs.parent) !== ours.parent &&
+    valuesDiffer(rootNameOf(doc, ours), theirs.parent)
+  )
+    return true
   if (theirs.parentSub !== null && valuesDiffer(ours.parentSub, theirs.parentSub)) return true
   const valuesOf = ({ content, id }: Y.Item): unknown[] => {
     if (content instanceof Y.ContentString) return [content.str.slice(from - id.clock, to - id.clock)]

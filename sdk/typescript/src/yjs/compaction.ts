@@ -2,7 +2,17 @@ import * as Y from 'yjs'
 import { PermanentError } from '../index.js'
 import { erasureAlarm, noteChange, scheduleErasure, setErasureAlarm, storeRepair } from './changes.js'
 import { pieceBytes, topic } from './protocol.js'
-import { bytesOf, compactIfDue, discard, type DocTx, fold, newDraft, storedBytes, storedBytesMax, writePieces } from './storage.js'
+import {
+  bytesOf,
+  compactIfDue,
+  discard,
+  type DocTx,
+  fold,
+  newDraft,
+  storedBytes,
+  storedBytesMax,
+  writePieces,
+} from './storage.js'
 
 /** Edits wait for one step at most. */
 const stepBytes = 4 * pieceBytes
@@ -16,7 +26,8 @@ const attemptsMax = 3
  * it begins again.
  */
 export function compact(tx: DocTx): void {
-  const replica = tx.peekMemory(), { state } = tx
+  const replica = tx.peekMemory(),
+    { state } = tx
   storeRepair(tx)
   if (!state.yCompaction) {
     prepare(tx)
@@ -33,7 +44,8 @@ export function compact(tx: DocTx): void {
     discard(tx, draft)
     return end(tx)
   }
-  if (isTooLarge) throw new PermanentError(`the document cannot be compacted, because it has grown to ${draft.bytes} bytes`)
+  if (isTooLarge)
+    throw new PermanentError(`the document cannot be compacted, because it has grown to ${draft.bytes} bytes`)
   writePieces(tx, draft, bytes.subarray(draft.written, draft.written + stepBytes))
   if (draft.written < draft.bytes) return tx.setAlarm('yjs.compact', { afterMs: 0 })
   discard(tx, ...state.yBlobs.splice(0, draft.replaces, { id: draft.id, bytes: draft.bytes }))
@@ -46,7 +58,8 @@ export function compact(tx: DocTx): void {
  * storage cannot hold both. The upload takes effect in the last step; if the memory is lost before, its page sends it again.
  */
 export function compactWithUpload(tx: DocTx, upload: Uint8Array, bytes: Uint8Array): void {
-  const { state } = tx, draft = newDraft(bytes.length)
+  const { state } = tx,
+    draft = newDraft(bytes.length)
   if (state.yCompaction) discard(tx, state.yCompaction)
   tx.peekMemory().snapshot = { id: draft.id, bytes, upload }
   state.yCompaction = { ...draft, replaces: state.yBlobs.length, attempt: 1 }
@@ -66,17 +79,22 @@ function prepare(tx: DocTx): void {
 }
 
 function begin(tx: DocTx): void {
-  const replica = tx.peekMemory(), { state } = tx, lost = state.yCompaction!, attempt = lost.attempt + 1
+  const replica = tx.peekMemory(),
+    { state } = tx,
+    lost = state.yCompaction!,
+    attempt = lost.attempt + 1
   discard(tx, lost)
   state.yCompaction = null
   if (attempt > attemptsMax) return replica.keepsDeleted ? undefined : scheduleErasure(tx)
-  const bytes = replica.encode(), draft = newDraft(bytes.length)
+  const bytes = replica.encode(),
+    draft = newDraft(bytes.length)
   replica.snapshot = { id: draft.id, bytes }
   state.yCompaction = { ...draft, replaces: state.yBlobs.length, attempt }
 }
 
 function applyUpload(tx: DocTx, upload: Uint8Array, blob: Uint8Array): void {
-  const replica = tx.memory, change = replica.change(doc => Y.applyUpdate(doc, upload))
+  const replica = tx.memory,
+    change = replica.change(doc => Y.applyUpdate(doc, upload))
   replica.blobs = [blob]
   if (change) noteChange(tx, change)
   tx.push(topic, null)

@@ -22,18 +22,24 @@ export class Delivered {
     if (this.#deleteSets.length > deleteSetsMax) this.#mergeDeleteSets()
   }
 
-  clockOf(client: number): number { return this.#clocks.get(client) ?? 0 }
+  clockOf(client: number): number {
+    return this.#clocks.get(client) ?? 0
+  }
 
   /** Reports whether the session has all of an update. */
   has(update: Uint8Array): boolean {
     const { structs, ds } = Y.decodeUpdate(update)
     if (structs.some(({ id, length }) => id.clock + length > this.clockOf(id.client))) return false
     const deleted = this.#mergeDeleteSets()
-    return [...Y.mergeDeleteSets([ds]).clients].every(([client, ranges]) => covers(deleted.clients.get(client) ?? [], ranges))
+    return [...Y.mergeDeleteSets([ds]).clients].every(([client, ranges]) =>
+      covers(deleted.clients.get(client) ?? [], ranges),
+    )
   }
 
   /** Returns an update without the insertions that the session has. */
-  subtractFrom(update: Uint8Array): Uint8Array { return Y.diffUpdate(update, Y.encodeStateVector(this.#clocks)) }
+  subtractFrom(update: Uint8Array): Uint8Array {
+    return Y.diffUpdate(update, Y.encodeStateVector(this.#clocks))
+  }
 
   #mergeDeleteSets(): DeleteSet {
     const merged = Y.mergeDeleteSets(this.#deleteSets)
@@ -42,7 +48,10 @@ export class Delivered {
   }
 }
 
-interface Range { clock: number; len: number }
+interface Range {
+  clock: number
+  len: number
+}
 
 /** Both lists are sorted and merged. */
 function covers(outer: readonly Range[], inner: readonly Range[]): boolean {

@@ -34,15 +34,20 @@ export function edit(tx: DocTx, work: (doc: Y.Doc) => unknown): Promise<void> {
 function editOrRollBack(tx: DocTx, work: (doc: Y.Doc) => unknown): void {
   const replica = replicaOf(tx)
   storeRepair(tx)
-  let isIntact = false, change
+  let isIntact = false,
+    change
   try {
-    change = replica.change(doc => doc.transact(transaction => {
-      try {
-        refuseAsync(work(doc))
-      } finally {
-        isIntact = !hasChanges(transaction)
-      }
-    }), { sharesValues: true })
+    change = replica.change(
+      doc =>
+        doc.transact(transaction => {
+          try {
+            refuseAsync(work(doc))
+          } finally {
+            isIntact = !hasChanges(transaction)
+          }
+        }),
+      { sharesValues: true },
+    )
     check(tx, replica, change)
   } catch (thrown) {
     replica.resetValues()
@@ -59,7 +64,10 @@ function replicaOf(tx: DocTx): Replica {
     return tx.peekMemory()
   } catch (cause) {
     if (!(cause instanceof TypeError)) throw cause
-    throw new TypeError('editYDoc needs the tx of a call, an alarm or a hook: from a task or a tick make a call, and from migrate set an alarm', { cause })
+    throw new TypeError(
+      'editYDoc needs the tx of a call, an alarm or a hook: from a task or a tick make a call, and from migrate set an alarm',
+      { cause },
+    )
   }
 }
 
@@ -73,23 +81,34 @@ const hasEditedSubdoc = (doc: Y.Doc) => [...doc.subdocs].some(subdoc => subdoc.s
 
 /** Applies the rules for a page's update to a change that the document has already. */
 function check(tx: DocTx, replica: Replica, change: Change | undefined): void {
-  const { doc } = replica, { structs } = change ? decodeStructs(change.update) : { structs: [] }
+  const { doc } = replica,
+    { structs } = change ? decodeStructs(change.update) : { structs: [] }
   if (hasEditedSubdoc(doc)) {
-    throw new AppError('subdocument_not_stored', "a subdocument's content is not stored with its parent: edit it in a session of its own", { permanent: true })
+    throw new AppError(
+      'subdocument_not_stored',
+      "a subdocument's content is not stored with its parent: edit it in a session of its own",
+      { permanent: true },
+    )
   }
   checkStructs(structs)
   checkApplied(doc, structs)
   if (!change) return
   const bytes = (editedBytes.get(tx) ?? 0) + change.update.length
   if (bytes > editBytesMax) {
-    throw new AppError('update_too_large', `the edits of one handler have at most ${editBytesMax} bytes: spread them over several calls`, { permanent: true })
+    throw new AppError(
+      'update_too_large',
+      `the edits of one handler have at most ${editBytesMax} bytes: spread them over several calls`,
+      { permanent: true },
+    )
   }
-  const limit = limitOf(replica, structs.some(holdsContent)), mayExceed = structs.length > 0 && change.growth > 0 && replica.size + change.growth > limit
+  const limit = limitOf(replica, structs.some(holdsContent)),
+    mayExceed = structs.length > 0 && change.growth > 0 && replica.size + change.growth > limit
   if (mayExceed) {
     const size = Y.encodeStateAsUpdate(doc).length
     if (size > limit) throw documentFull(replica)
     change.growth = size - replica.size
   }
-  if (storedBytes(tx) + change.update.length > storedBytesMax) throw new AppError('document_busy', 'the document is being compacted: try again in a few seconds')
+  if (storedBytes(tx) + change.update.length > storedBytesMax)
+    throw new AppError('document_busy', 'the document is being compacted: try again in a few seconds')
   editedBytes.set(tx, bytes)
 }

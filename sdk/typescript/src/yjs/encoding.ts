@@ -6,15 +6,22 @@ export type DeleteSet = ReturnType<typeof Y.createDeleteSet>
 
 /** Returns the ids that a struct of a decoded update needs for its place. */
 export function referencesOf(struct: Y.AbstractStruct): Y.ID[] {
-  return struct instanceof Y.Item ? [struct.origin, struct.rightOrigin, struct.parent].filter(reference => reference instanceof Y.ID) : []
+  return struct instanceof Y.Item
+    ? [struct.origin, struct.rightOrigin, struct.parent].filter(reference => reference instanceof Y.ID)
+    : []
 }
 
 /** Each run has consecutive structs of one client. It begins at the client's clock in `from`, or else with its first struct. */
-export function encodeUpdate(runs: readonly (readonly Struct[])[], ds: DeleteSet, from?: ReadonlyMap<number, number>): Uint8Array {
+export function encodeUpdate(
+  runs: readonly (readonly Struct[])[],
+  ds: DeleteSet,
+  from?: ReadonlyMap<number, number>,
+): Uint8Array {
   const encoder = new Y.UpdateEncoderV1()
   encoder.writeLen(runs.length)
   for (const run of [...runs].sort((a, b) => b[0]!.id.client - a[0]!.id.client)) {
-    const { client, clock } = run[0]!.id, start = from?.get(client) ?? clock
+    const { client, clock } = run[0]!.id,
+      start = from?.get(client) ?? clock
     encoder.writeLen(run.length)
     encoder.writeClient(client)
     encoder.writeLen(start)
@@ -36,11 +43,19 @@ export function encodeUpdate(runs: readonly (readonly Struct[])[], ds: DeleteSet
  * Encodes the deletions `ds`, and what the clients in `from` have added since their clocks there. With `omitsDeleted` it leaves out
  * deleted content, also what an UndoManager or `gc: false` keeps in the document. Updates that Yjs holds back are never included.
  */
-export function encodeSince(doc: Y.Doc, from: ReadonlyMap<number, number>, ds: DeleteSet, omitsDeleted: boolean): Uint8Array {
-  const runs = [...from].filter(([client, clock]) => clock < Y.getState(doc.store, client)).map(([client, clock]) => {
-    const all = doc.store.clients.get(client)!, run = all.slice(Y.findIndexSS(all, clock))
-    return omitsDeleted ? collect(run) : run
-  })
+export function encodeSince(
+  doc: Y.Doc,
+  from: ReadonlyMap<number, number>,
+  ds: DeleteSet,
+  omitsDeleted: boolean,
+): Uint8Array {
+  const runs = [...from]
+    .filter(([client, clock]) => clock < Y.getState(doc.store, client))
+    .map(([client, clock]) => {
+      const all = doc.store.clients.get(client)!,
+        run = all.slice(Y.findIndexSS(all, clock))
+      return omitsDeleted ? collect(run) : run
+    })
   return encodeUpdate(runs, ds, from)
 }
 
@@ -48,10 +63,22 @@ export function encodeSince(doc: Y.Doc, from: ReadonlyMap<number, number>, ds: D
 function collect(run: readonly Struct[]): Struct[] {
   const collected: Struct[] = []
   for (const struct of run) {
-    const last = collected.at(-1), { id, length } = struct
+    const last = collected.at(-1),
+      { id, length } = struct
     if (!struct.deleted) collected.push(struct)
     else if (struct instanceof Y.Item && !(struct.parent as Y.AbstractType<unknown>)._item?.deleted) {
-      collected.push(new Y.Item(id, null, struct.origin, null, struct.rightOrigin, struct.parent, struct.parentSub, new Y.ContentDeleted(length)))
+      collected.push(
+        new Y.Item(
+          id,
+          null,
+          struct.origin,
+          null,
+          struct.rightOrigin,
+          struct.parent,
+          struct.parentSub,
+          new Y.ContentDeleted(length),
+        ),
+      )
     } else if (last instanceof Y.GC) last.length += length
     else collected.push(new Y.GC(id, length))
   }

@@ -9,7 +9,9 @@ import { encodeUpdate, referencesOf } from './encoding.js'
  */
 export function closeGaps(doc: Y.Doc): Uint8Array | undefined {
   const { store } = doc
-  const held = [store.pendingStructs?.update, store.pendingDs].flatMap(update => update ? Y.convertUpdateFormatV2ToV1(update) : [])
+  const held = [store.pendingStructs?.update, store.pendingDs].flatMap(update =>
+    update ? Y.convertUpdateFormatV2ToV1(update) : [],
+  )
   if (held.length === 0) return undefined
   const fillers = findGaps(doc, Y.mergeUpdates(held)).map(gap => encodeUpdate([[gap]], Y.createDeleteSet()))
   store.pendingStructs = store.pendingDs = null
@@ -19,13 +21,16 @@ export function closeGaps(doc: Y.Doc): Uint8Array | undefined {
 }
 
 function findGaps(doc: Y.Doc, held: Uint8Array): Y.GC[] {
-  const { structs, ds } = Y.decodeUpdate(held), gaps: Y.GC[] = [], clocks = new Map<number, number>()
+  const { structs, ds } = Y.decodeUpdate(held),
+    gaps: Y.GC[] = [],
+    clocks = new Map<number, number>()
   const fillUpTo = (client: number, end: number, length = 0) => {
     const clock = clocks.get(client) ?? Y.getState(doc.store, client)
     if (clock < end) gaps.push(new Y.GC(Y.createID(client, clock), end - clock))
     clocks.set(client, Math.max(clock, end + length))
   }
-  for (const struct of structs) if (!(struct instanceof Y.Skip)) fillUpTo(struct.id.client, struct.id.clock, struct.length)
+  for (const struct of structs)
+    if (!(struct instanceof Y.Skip)) fillUpTo(struct.id.client, struct.id.clock, struct.length)
   for (const { client, clock } of structs.flatMap(referencesOf)) fillUpTo(client, clock + 1)
   for (const [client, ranges] of ds.clients) for (const { clock, len } of ranges) fillUpTo(client, clock + len)
   return gaps

@@ -10,7 +10,10 @@ const depthMax = 200
 /** Sums of clocks must stay exact. */
 const clockMax = 2 ** 48
 
-export interface Decoded { structs: Struct[]; ds: DeleteSet }
+export interface Decoded {
+  structs: Struct[]
+  ds: DeleteSet
+}
 
 /**
  * Decodes an update, and changes nothing. It throws `invalid_update`, or `missing_updates` if the update builds on something that
@@ -20,7 +23,8 @@ export function inspect(doc: Y.Doc, update: Uint8Array): Decoded {
   const { structs, ds } = decodeStructs(update)
   checkStructs(structs)
   const clockOf = simulate(doc, structs)
-  for (const [client, ranges] of ds.clients) if (ranges.some(({ clock, len }) => clock + len > clockOf(client))) throw missing()
+  for (const [client, ranges] of ds.clients)
+    if (ranges.some(({ clock, len }) => clock + len > clockOf(client))) throw missing()
   return { structs, ds: Y.mergeDeleteSets([ds]) }
 }
 
@@ -31,16 +35,23 @@ export function decodeStructs(update: Uint8Array): Decoded {
 
 export function checkStructs(structs: readonly Struct[]): void {
   for (const struct of structs) {
-    if (!(struct.length > 0 && struct.id.clock + struct.length < clockMax)) throw invalid('a struct is empty or too long')
-    if (struct instanceof Y.Item && isTooDeep(valueOf(struct.content), 0)) throw invalid(`a value is nested more than ${depthMax} levels deep`)
+    if (!(struct.length > 0 && struct.id.clock + struct.length < clockMax))
+      throw invalid('a struct is empty or too long')
+    if (struct instanceof Y.Item && isTooDeep(valueOf(struct.content), 0))
+      throw invalid(`a value is nested more than ${depthMax} levels deep`)
   }
 }
 
 function valueOf(content: Y.Item['content']): unknown {
-  return content instanceof Y.ContentAny || content instanceof Y.ContentJSON ? content.arr
-    : content instanceof Y.ContentEmbed ? content.embed
-    : content instanceof Y.ContentFormat ? content.value
-    : content instanceof Y.ContentDoc ? content.opts : undefined
+  return content instanceof Y.ContentAny || content instanceof Y.ContentJSON
+    ? content.arr
+    : content instanceof Y.ContentEmbed
+      ? content.embed
+      : content instanceof Y.ContentFormat
+        ? content.value
+        : content instanceof Y.ContentDoc
+          ? content.opts
+          : undefined
 }
 
 function isTooDeep(value: unknown, depth: number): boolean {
@@ -50,10 +61,12 @@ function isTooDeep(value: unknown, depth: number): boolean {
 
 /** Finds an order in which each struct follows all that it refers to, and returns the clocks that the clients then have. */
 function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
-  const clocks = new Map<number, number>(), unplaced = new Map<number, Struct[]>()
+  const clocks = new Map<number, number>(),
+    unplaced = new Map<number, Struct[]>()
   const clockOf = (client: number) => clocks.get(client) ?? Y.getState(doc.store, client)
   const isPlaced = (id: Y.ID) => id.clock < clockOf(id.client)
-  for (const struct of structs.toReversed()) unplaced.get(struct.id.client)?.push(struct) ?? unplaced.set(struct.id.client, [struct])
+  for (const struct of structs.toReversed())
+    unplaced.get(struct.id.client)?.push(struct) ?? unplaced.set(struct.id.client, [struct])
 
   const waiting = new Set<number>() // the clients in goals
   for (const { id, length } of structs) {
@@ -63,7 +76,8 @@ function simulate(doc: Y.Doc, structs: Struct[]): (client: number) => number {
         continue
       }
       waiting.add(goal.client)
-      const queue = unplaced.get(goal.client), next = queue?.at(-1)
+      const queue = unplaced.get(goal.client),
+        next = queue?.at(-1)
       if (!next || next.id.clock > clockOf(goal.client)) throw missing()
       const needed = referencesOf(next).find(reference => !isPlaced(reference))
       if (needed && waiting.has(needed.client)) throw invalid('its structs refer to each other in a circle')
@@ -92,14 +106,17 @@ export function checkApplied(doc: Y.Doc, structs: readonly Struct[]): void {
   }
 }
 
-const invalid = (why: string, cause?: unknown) => new AppError('invalid_update', `the update is invalid: ${why}`, { cause, permanent: true })
-const missing = () => new AppError('missing_updates', 'the update builds on changes that the document lacks: send those too')
+const invalid = (why: string, cause?: unknown) =>
+  new AppError('invalid_update', `the update is invalid: ${why}`, { cause, permanent: true })
+const missing = () =>
+  new AppError('missing_updates', 'the update builds on changes that the document lacks: send those too')
 
-const sandbox: { work?: (() => unknown) | undefined } = createContext({}), callWork = new Script('work()')
+const sandbox: { work?: (() => unknown) | undefined } = createContext({}),
+  callWork = new Script('work()')
 
 /** Returns the time limit for an update. A limit costs a thread, so a key press has none: it is too short for more than a few structs. */
 export function timeLimitMs(update: Uint8Array): number | undefined {
-  return update.length <= 64 ? undefined : Math.ceil(1000 + 400 * update.length / 2 ** 20)
+  return update.length <= 64 ? undefined : Math.ceil(1000 + (400 * update.length) / 2 ** 20)
 }
 
 /** Runs synchronous work on an update, and stops it after `timeoutMs` with `update_too_slow`. All its errors become AppErrors. */
@@ -109,8 +126,12 @@ export function confine<T>(timeoutMs: number | undefined, work: () => T): T {
     return timeoutMs === undefined ? work() : callWork.runInContext(sandbox, { timeout: timeoutMs })
   } catch (thrown) {
     if (thrown instanceof AppError) throw thrown
-    if ((thrown as { code?: string }).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw invalid('Yjs cannot read it', thrown)
-    throw new AppError('update_too_slow', `the update takes more than ${timeoutMs} ms: make the change in smaller steps`)
+    if ((thrown as { code?: string }).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT')
+      throw invalid('Yjs cannot read it', thrown)
+    throw new AppError(
+      'update_too_slow',
+      `the update takes more than ${timeoutMs} ms: make the change in smaller steps`,
+    )
   } finally {
     sandbox.work = undefined
   }

@@ -11,7 +11,11 @@ export function limitOf({ rules: { maxBytes } }: Replica, hasContent: boolean): 
 }
 
 /** Throws if a change that adds and frees so many bytes makes the document larger, and too large. */
-export function checkSize(replica: Replica, added: { bytes: number; hasContent: boolean }, freedBytes: () => number): void {
+export function checkSize(
+  replica: Replica,
+  added: { bytes: number; hasContent: boolean },
+  freedBytes: () => number,
+): void {
   const limit = limitOf(replica, added.hasContent)
   if (replica.size + added.bytes <= limit) return
   const growth = added.bytes - freedBytes()
@@ -21,6 +25,10 @@ export function checkSize(replica: Replica, added: { bytes: number; hasContent: 
 }
 
 export function documentFull({ rules, keepsDeleted }: Replica): AppError {
-  const remedy = keepsDeleted ? 'remove what the change has added, or raise maxBytes; with gc: false, deleted content counts too, and an undo adds a copy of it' : 'undo the change, or delete something'
-  return new AppError('document_full', `the document would exceed ${rules.maxBytes} bytes: ${remedy}`, { permanent: true })
+  const remedy = keepsDeleted
+    ? 'remove what the change has added, or raise maxBytes; with gc: false, deleted content counts too, and an undo adds a copy of it'
+    : 'undo the change, or delete something'
+  return new AppError('document_full', `the document would exceed ${rules.maxBytes} bytes: ${remedy}`, {
+    permanent: true,
+  })
 }

@@ -14,7 +14,9 @@ export class Outbox {
 
   constructor(private readonly doc: Y.Doc) {}
 
-  get isEmpty(): boolean { return this.#entries.length === 0 }
+  get isEmpty(): boolean {
+    return this.#entries.length === 0
+  }
 
   add(update: Uint8Array): void {
     if (this.#entries.push({ update, number: ++this.#last }) > updatesMax) this.condense()
@@ -34,19 +36,25 @@ export class Outbox {
   /** Encodes the changes again from the document. With `omitsDeleted`, that leaves out content that has been deleted since. */
   condense(omitsDeleted = this.doc.gc): void {
     if (this.isEmpty) return
-    const from = new Map<number, number>(), deletions = []
+    const from = new Map<number, number>(),
+      deletions = []
     for (const { update } of this.#entries) {
       const { structs, ds } = Y.decodeUpdate(update)
       for (const { id } of structs) from.set(id.client, Math.min(id.clock, from.get(id.client) ?? Infinity))
       deletions.push(ds)
     }
-    this.#entries = [{ update: encodeSince(this.doc, from, Y.mergeDeleteSets(deletions), omitsDeleted), number: this.#last }]
+    this.#entries = [
+      { update: encodeSince(this.doc, from, Y.mergeDeleteSets(deletions), omitsDeleted), number: this.#last },
+    ]
   }
 
   /** Replaces the changes with all that the document has beyond `stored`, which is the whole stored document. */
   reconcile(stored: Delivered): void {
-    const { doc } = this, from = new Map([...doc.store.clients.keys()].map(client => [client, stored.clockOf(client)]))
-    this.#entries = [{ update: encodeSince(doc, from, Y.createDeleteSetFromStructStore(doc.store), doc.gc), number: ++this.#last }]
+    const { doc } = this,
+      from = new Map([...doc.store.clients.keys()].map(client => [client, stored.clockOf(client)]))
+    this.#entries = [
+      { update: encodeSince(doc, from, Y.createDeleteSetFromStructStore(doc.store), doc.gc), number: ++this.#last },
+    ]
     this.confirmIfIn(stored)
   }
 
@@ -57,8 +65,11 @@ export class Outbox {
 
   /** Resolves when all changes up to now are saved. */
   async wait(): Promise<void> {
-    if (!this.isEmpty) await new Promise<void>((resolve, reject) => this.#waiters.push({ number: this.#last, resolve, reject }))
+    if (!this.isEmpty)
+      await new Promise<void>((resolve, reject) => this.#waiters.push({ number: this.#last, resolve, reject }))
   }
 
-  failWaiters(error: unknown): void { for (const waiter of this.#waiters.splice(0)) waiter.reject(error) }
+  failWaiters(error: unknown): void {
+    for (const waiter of this.#waiters.splice(0)) waiter.reject(error)
+  }
 }

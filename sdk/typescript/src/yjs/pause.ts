@@ -1,5 +1,5 @@
 /** Returns 0.1 to 10 seconds: more after each failure. */
-export const backoffMs = (failures: number): number => Math.min(200 * 2 ** failures, 10_000) * (1 + Math.random()) / 2
+export const backoffMs = (failures: number): number => (Math.min(200 * 2 ** failures, 10_000) * (1 + Math.random())) / 2
 
 /** Waits for `ms`, which may be infinite, or until one of the signals aborts. */
 export function pause(ms: number, ...signals: AbortSignal[]): Promise<void> {

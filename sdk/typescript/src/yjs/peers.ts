@@ -3,7 +3,10 @@ import type { Presence } from '../client.js'
 import { fingerprint } from '../client/integers.js'
 
 /** The presence of a tab with a provider. */
-export interface Shown { clientID: number; state: Record<string, unknown> }
+export interface Shown {
+  clientID: number
+  state: Record<string, unknown>
+}
 
 /** Yjs's own client ids have 32 bits. */
 const clientIDMax = 2 ** 32 - 1
@@ -17,21 +20,37 @@ export class Peers {
   #lastSubstitute = clientIDMax
 
   /** `origin` is that of the Awareness's events. */
-  constructor(private readonly awareness: Awareness, private readonly origin: unknown) {}
+  constructor(
+    private readonly awareness: Awareness,
+    private readonly origin: unknown,
+  ) {}
 
-  identityOf(clientID: number): string | undefined { return this.#shown.get(clientID)?.identity }
+  identityOf(clientID: number): string | undefined {
+    return this.#shown.get(clientID)?.identity
+  }
 
   show(others: readonly Presence<unknown>[]): void {
-    const { awareness } = this, valid = others.filter(hasState), before = this.#shown
-    const claims = new Map([[awareness.clientID, 1], [awareness.doc.clientID, 1]])
+    const { awareness } = this,
+      valid = others.filter(hasState),
+      before = this.#shown
+    const claims = new Map([
+      [awareness.clientID, 1],
+      [awareness.doc.clientID, 1],
+    ])
     for (const { value } of valid) claims.set(value.clientID, (claims.get(value.clientID) ?? 0) + 1)
     const substitutes = new Map([...before].filter(([id]) => id > clientIDMax).map(([id, { tab }]) => [tab, id]))
 
-    const added = [], updated = []
+    const added = [],
+      updated = []
     this.#shown = new Map()
-    for (const { identity, tab, value: { clientID, state } } of valid) {
-      const id = claims.get(clientID) === 1 ? clientID : substitutes.get(tab) ?? ++this.#lastSubstitute
-      const text = fingerprint(state)!, former = before.get(id)
+    for (const {
+      identity,
+      tab,
+      value: { clientID, state },
+    } of valid) {
+      const id = claims.get(clientID) === 1 ? clientID : (substitutes.get(tab) ?? ++this.#lastSubstitute)
+      const text = fingerprint(state)!,
+        former = before.get(id)
       this.#shown.set(id, { identity, tab, text })
       if (former?.text === text && former.tab === tab) continue
       if (former) updated.push(id)
@@ -51,5 +70,11 @@ export class Peers {
 
 function hasState(presence: Presence<any>): presence is Presence<Shown> {
   const { clientID, state } = presence.value ?? {}
-  return Number.isInteger(clientID) && clientID >= 0 && clientID <= clientIDMax && typeof state === 'object' && state !== null
+  return (
+    Number.isInteger(clientID) &&
+    clientID >= 0 &&
+    clientID <= clientIDMax &&
+    typeof state === 'object' &&
+    state !== null
+  )
 }

@@ -18,9 +18,13 @@ export class Places {
   #requests = 0
   readonly #waiting = { write: [] as (() => void)[], read: [] as (() => void)[] }
 
-  static of(client: object): Places { return all.get(client) ?? all.set(client, new Places()).get(client)! }
+  static of(client: object): Places {
+    return all.get(client) ?? all.set(client, new Places()).get(client)!
+  }
 
-  get hasFree(): boolean { return this.#taken < placesMax }
+  get hasFree(): boolean {
+    return this.#taken < placesMax
+  }
 
   /** Returns the function that gives the place back, or undefined if none is free. */
   take(): (() => void) | undefined {

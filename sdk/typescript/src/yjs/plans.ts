@@ -12,7 +12,8 @@ export function setUploadAlarm(tx: DocTx, upload: Upload): void {
 
 /** Sets the alarms of the planned work again, once for each memory: a restored session has a new one. Each write ends with it. */
 export function resumePlans(tx: DocTx): void {
-  const replica = tx.peekMemory(), { state } = tx
+  const replica = tx.peekMemory(),
+    { state } = tx
   if (replica.hasResumedPlans) return
   if (dueTimesOf(state).length > 0) void tx.memory // unless the alarms are committed, the memory is dropped
   replica.hasResumedPlans = true

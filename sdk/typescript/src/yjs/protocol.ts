@@ -7,10 +7,15 @@ export const pieceBytes = 256 << 10
 export const topic = 'yjs'
 
 /** The next piece that a reader wants. It has all pieces and blobs before it. */
-export interface Cursor { blob: string; piece: number }
+export interface Cursor {
+  blob: string
+  piece: number
+}
 
 /** With `isProbe` the reply has no pieces and no tail. An app of 0.2 ignores that. */
-export interface ReadRequest extends Partial<Cursor> { isProbe?: true }
+export interface ReadRequest extends Partial<Cursor> {
+  isProbe?: true
+}
 
 /** What a page must know of the app's rules. An app of 0.2 sends none of it. */
 export interface Terms {
@@ -30,10 +35,19 @@ export interface Part extends Terms {
 export type Write = string | { update: string; schemaVersion: number }
 
 /** A piece of an update of `bytes`. The first has no `id`, and the others have that of its reply. */
-export interface UploadPiece { id?: string; bytes: number; offset: number; data: string; schemaVersion?: number }
+export interface UploadPiece {
+  id?: string
+  bytes: number
+  offset: number
+  data: string
+  schemaVersion?: number
+}
 
 /** With `later` the call has stored nothing, and must be repeated. */
-export interface Receipt { id?: string; later?: true }
+export interface Receipt {
+  id?: string
+  later?: true
+}
 
 export interface Protocol {
   types: {
@@ -44,13 +58,15 @@ export interface Protocol {
 
 export function toBase64(bytes: Uint8Array): string {
   let text = ''
-  for (let at = 0; at < bytes.length; at += 8192) text += String.fromCharCode.apply(null, bytes.subarray(at, at + 8192) as unknown as number[])
+  for (let at = 0; at < bytes.length; at += 8192)
+    text += String.fromCharCode.apply(null, bytes.subarray(at, at + 8192) as unknown as number[])
   return btoa(text)
 }
 
 /** The result has a buffer of its own, so a decoder that reads beyond its end finds no other data. */
 export function fromBase64(text: string): Uint8Array {
-  const binary = atob(text), bytes = new Uint8Array(binary.length)
+  const binary = atob(text),
+    bytes = new Uint8Array(binary.length)
   for (let i = 0; i < bytes.length; i++) bytes[i] = binary.charCodeAt(i)
   return bytes
 }

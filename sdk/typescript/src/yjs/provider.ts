@@ -42,10 +42,12 @@ export interface ProviderOptions {
 }
 
 /** The session, or the page's access to it, has ended. */
-const finalCodes = /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
+const finalCodes =
+  /^(unknown_session|session_(closed|expired)|bad_(secret|session_id)|revoked|logged_out|permission_denied|not_authorised|application_error|wrong_cluster|token_.*)$/
 
 /** A provider without a place looks for changes so often at most, and asks in each tenth round whether the user may write. */
-const pollMs = 1000, probeRounds = 10
+const pollMs = 1000,
+  probeRounds = 10
 /** After a node has refused a place, the provider polls for so long. */
 const noPlaceMs = 60_000
 
@@ -93,10 +95,16 @@ export class BatonProvider<T extends AnyType = AnyType> {
    * `session` is the id of a session, for a client with credentials, or else a ticket. It throws a TypeError for a client with an
    * API token.
    */
-  constructor(client: Client, session: string | { ticket: string }, readonly doc: Y.Doc, { awareness, connect = true, schemaVersion = 0 }: ProviderOptions = {}) {
-    if (!Number.isSafeInteger(schemaVersion) || schemaVersion < 0) throw new RangeError('schemaVersion is a whole number')
+  constructor(
+    client: Client,
+    session: string | { ticket: string },
+    readonly doc: Y.Doc,
+    { awareness, connect = true, schemaVersion = 0 }: ProviderOptions = {},
+  ) {
+    if (!Number.isSafeInteger(schemaVersion) || schemaVersion < 0)
+      throw new RangeError('schemaVersion is a whole number')
     this.#schemaVersion = schemaVersion
-    this.#newSession = () => typeof session === 'string' ? client.session(session) : client.resume(session.ticket)
+    this.#newSession = () => (typeof session === 'string' ? client.session(session) : client.resume(session.ticket))
     this.#session = this.#newSession()
     this.#places = Places.of(client)
     inheritChanges(doc)
@@ -128,24 +136,42 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   // Vue wraps untagged objects in proxies, which have no private fields.
-  get [Symbol.toStringTag](): string { return 'BatonProvider' }
+  get [Symbol.toStringTag](): string {
+    return 'BatonProvider'
+  }
 
   /** The handle for the application's own calls. Leave its `onstate`, its `onerror` and its presence to the provider. */
-  get session(): Session<T> { return this.#session as Session<any> }
+  get session(): Session<T> {
+    return this.#session as Session<any>
+  }
 
-  get status(): Status { return !this.#connection ? 'disconnected' : this.#isSynced && this.#session.state.is !== 'away' ? 'connected' : 'connecting' }
+  get status(): Status {
+    return !this.#connection
+      ? 'disconnected'
+      : this.#isSynced && this.#session.state.is !== 'away'
+        ? 'connected'
+        : 'connecting'
+  }
 
   /** The page has loaded the document, and follows its changes. */
-  get synced(): boolean { return this.#isSynced }
+  get synced(): boolean {
+    return this.#isSynced
+  }
 
   /** All changes of the page's document are committed, and those of its subdocuments. */
-  get saved(): boolean { return !this.#collision && this.#outbox.isEmpty && this.#subdocs.areSaved }
+  get saved(): boolean {
+    return !this.#collision && this.#outbox.isEmpty && this.#subdocs.areSaved
+  }
 
   /** The page has only the permission `listen`, or is `outdated`. It is known once `synced` is true. */
-  get readOnly(): boolean { return (this.#outdated ?? this.#denial) !== undefined }
+  get readOnly(): boolean {
+    return (this.#outdated ?? this.#denial) !== undefined
+  }
 
   /** The page's `schemaVersion` is lower than the document allows. The page follows the document, but writes no more. */
-  get outdated(): boolean { return this.#outdated !== undefined }
+  get outdated(): boolean {
+    return this.#outdated !== undefined
+  }
 
   /**
    * Resolves when all changes up to now are committed, however long the page is offline. It rejects if the page may not write,
@@ -159,13 +185,17 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   /** Returns the user of another tab in `awareness`, as the node has verified it. It is empty for an anonymous tab. */
-  identityOf(clientID: number): string | undefined { return this.#peers.identityOf(clientID) }
+  identityOf(clientID: number): string | undefined {
+    return this.#peers.identityOf(clientID)
+  }
 
   on<Name extends keyof ProviderEvents>(name: Name, listener: ProviderEvents[Name]): void {
     this.#listeners.set(name, (this.#listeners.get(name) ?? new Set()).add(listener))
   }
 
-  off<Name extends keyof ProviderEvents>(name: Name, listener: ProviderEvents[Name]): void { this.#listeners.get(name)?.delete(listener) }
+  off<Name extends keyof ProviderEvents>(name: Name, listener: ProviderEvents[Name]): void {
+    this.#listeners.get(name)?.delete(listener)
+  }
 
   once<Name extends keyof ProviderEvents>(name: Name, listener: ProviderEvents[Name]): void {
     const first = (value?: any) => {
@@ -208,7 +238,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     if (this.#connection && this.#position && !this.readOnly && !this.#outbox.isEmpty) void this.#sendLast()
     this.disconnect()
     this.#subdocs.destroy()
-    this.#outbox.failWaiters(this.#end = new Error('the provider was destroyed before the changes were saved'))
+    this.#outbox.failWaiters((this.#end = new Error('the provider was destroyed before the changes were saved')))
     this.doc.off('update', this.#onUpdate)
     this.doc.once('update', this.#onUpdate) // a later edit is not saved
     this.doc.off('afterTransaction', this.#afterTransaction)
@@ -234,7 +264,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   async #stayConnected(connection: AbortSignal): Promise<void> {
     for (let failures = 0; !connection.aborted;) {
-      const { signal } = this.#following = new AbortController()
+      const { signal } = (this.#following = new AbortController())
       try {
         await this.#follow(signal)
       } catch (error) {
@@ -340,7 +370,9 @@ export class BatonProvider<T extends AnyType = AnyType> {
     }
   }
 
-  get #transfer(): Transfer { return new Transfer(this.#session, this.#schemaVersion, this.#route === 'http' ? this.#places : undefined) }
+  get #transfer(): Transfer {
+    return new Transfer(this.#session, this.#schemaVersion, this.#route === 'http' ? this.#places : undefined)
+  }
 
   async #sync(signal: AbortSignal): Promise<{ lastPush: string }> {
     const position = await this.#catchUp(signal)
@@ -363,7 +395,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#receive(updates)
     if (mustReconcile) this.#outbox.reconcile(this.#delivered)
     if (wantsWrite && !this.#position && !this.readOnly) this.#transfer.send(emptyUpdate, signal).catch(() => {}) // the next write does as well
-    return Object.assign(this.#position ??= { cursor, lastPush }, { cursor })
+    return Object.assign((this.#position ??= { cursor, lastPush }), { cursor })
   }
 
   /** Applies updates of the session. Yjs applies with them what it has held back for lack of them, which may come from elsewhere. */
@@ -388,16 +420,25 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   #accept({ minSchemaVersion = 0, keepsDeleted }: Terms): void {
     if (keepsDeleted === false && !this.doc.gc) {
-      throw refusal('versions_not_kept', 'the Y.Doc has gc: false, but the app removes deleted content, so snapshots would turn empty: add gc: false to defineYDoc', true)
+      throw refusal(
+        'versions_not_kept',
+        'the Y.Doc has gc: false, but the app removes deleted content, so snapshots would turn empty: add gc: false to defineYDoc',
+        true,
+      )
     }
     if (minSchemaVersion <= this.#schemaVersion) return
-    this.#outdate(refusal('schema_outdated', `the page has the schema version ${this.#schemaVersion}, and the document needs ${minSchemaVersion}: reload the page`))
+    this.#outdate(
+      refusal(
+        'schema_outdated',
+        `the page has the schema version ${this.#schemaVersion}, and the document needs ${minSchemaVersion}: reload the page`,
+      ),
+    )
   }
 
   /** This is for good, because the editor may have deleted from the page's document what it did not know. */
   #outdate(error: unknown): void {
     if (this.#outdated) return
-    this.#outbox.failWaiters(this.#outdated = error)
+    this.#outbox.failWaiters((this.#outdated = error))
     this.#report()
     this.#emit('outdated', undefined)
     this.#emit('error', error)
@@ -424,7 +465,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
   }
 
   #endWith(error: unknown): void {
-    this.#outbox.failWaiters(this.#end = error)
+    this.#outbox.failWaiters((this.#end = error))
     this.disconnect()
     this.#emit('error', error)
   }
@@ -448,7 +489,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   /** A viewer's edit is tried once, since the permission may have risen unnoticed. */
   #permitSending(): AbortSignal | undefined {
-    if (!this.#isSynced || this.#outdated || this.#denial && !this.#hasUntriedEdit) return undefined
+    if (!this.#isSynced || this.#outdated || (this.#denial && !this.#hasUntriedEdit)) return undefined
     this.#hasUntriedEdit = false
     return this.#connection!.signal
   }
@@ -461,7 +502,7 @@ export class BatonProvider<T extends AnyType = AnyType> {
 
   #onFailedSend(error: unknown): void {
     const isDenied = codeOf(error) === 'permission_denied'
-    if (appCodeOf(error) === collisionCode) return this.#endWith(this.#collision = error)
+    if (appCodeOf(error) === collisionCode) return this.#endWith((this.#collision = error))
     if (appCodeOf(error) === 'missing_updates') return this.#startOver()
     if (appCodeOf(error) === 'schema_outdated') return this.#outdate(error)
     if (!isDenied || !this.#denial) this.#emit('error', error)
@@ -471,37 +512,43 @@ export class BatonProvider<T extends AnyType = AnyType> {
   readonly #showPresence = (): void => {
     if (this.#route !== 'socket' || this.#denial) return
     try {
-      const state = this.awareness.getLocalState(), text = state ? JSON.stringify({ clientID: this.awareness.clientID, state }) : undefined
+      const state = this.awareness.getLocalState(),
+        text = state ? JSON.stringify({ clientID: this.awareness.clientID, state }) : undefined
       if (text === this.#presence) return
       this.#session.setPresence(text && JSON.parse(text)) // bindings put instances of classes into the state
       this.#presence = text
-    } catch (error) { // It must not reach the editor that has moved its cursor.
+    } catch (error) {
+      // It must not reach the editor that has moved its cursor.
       this.#onFailedPresence(error)
     }
   }
 
   /** The end of the access is reported when the pushes end. */
   #onFailedPresence(error: unknown): void {
-    if (!finalCodes.test(codeOf(error)) && !['too_many', 'connection_full'].includes(codeOf(error))) this.#emit('error', error)
+    if (!finalCodes.test(codeOf(error)) && !['too_many', 'connection_full'].includes(codeOf(error)))
+      this.#emit('error', error)
   }
 
   /** Emits the events of the properties that have changed. */
   #report(): void {
     const reported = this.#reported
-    if (reported.status !== this.status) this.#emit('status', { status: reported.status = this.status })
+    if (reported.status !== this.status) this.#emit('status', { status: (reported.status = this.status) })
     if (reported.saved !== this.saved) {
-      this.#emit('saved', reported.saved = this.saved)
+      this.#emit('saved', (reported.saved = this.saved))
       this.#subdocs.tellParent()
       if (this.#isUnloaded && this.saved) queueMicrotask(this.destroy) // after the listeners
     }
-    if (this.synced && reported.readOnly !== this.readOnly) this.#emit('readOnly', reported.readOnly = this.readOnly)
+    if (this.synced && reported.readOnly !== this.readOnly) this.#emit('readOnly', (reported.readOnly = this.readOnly))
     if (reported.synced === this.synced) return
-    this.#emit('synced', reported.synced = this.synced)
+    this.#emit('synced', (reported.synced = this.synced))
     this.#emit('sync', reported.synced)
   }
 
   // Listeners run later, so the provider goes on if one throws, and no listener runs inside a transaction of the document.
-  #emit<Name extends keyof ProviderEvents>(name: Name, value: Name extends 'error' ? unknown : Parameters<ProviderEvents[Name]>[0]): void {
+  #emit<Name extends keyof ProviderEvents>(
+    name: Name,
+    value: Name extends 'error' ? unknown : Parameters<ProviderEvents[Name]>[0],
+  ): void {
     queueMicrotask(() => {
       const listeners = this.#listeners.get(name) ?? new Set<(value: any) => void>()
       if (name === 'error' && listeners.size === 0 && appCodeOf(value)) console.warn(value)

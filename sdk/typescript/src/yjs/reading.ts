@@ -18,29 +18,41 @@ const snapshots = new Snapshots()
 const toBase64 = (bytes: Uint8Array) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64')
 
 export async function read(view: DocView, request: ReadRequest | undefined, rules: Rules): Promise<Part> {
-  const { state } = view, terms = { minSchemaVersion: minSchemaOf(rules, state), keepsDeleted: keepsDeleted(rules, state) }
+  const { state } = view,
+    terms = { minSchemaVersion: minSchemaOf(rules, state), keepsDeleted: keepsDeleted(rules, state) }
   if (request?.isProbe) return { ...terms, pieces: [] }
   const mayHaveDeleted = !terms.keepsDeleted && (state.yEraseAt !== 0 || state.yCompaction !== null)
   const part = mayHaveDeleted && bytesOf(state.yBlobs) <= partBytes ? await readWithoutDeleted(view) : undefined
-  return { ...terms, ...hasDueWork(state) && { wantsWrite: true }, ...part ?? await readPart(view, request) }
+  return { ...terms, ...(hasDueWork(state) && { wantsWrite: true }), ...(part ?? (await readPart(view, request))) }
 }
 
 /** Returns a small document as a compaction would store it now. No blob has the id, so the reader's next read begins anew. */
 async function readWithoutDeleted(view: DocView): Promise<Part | undefined> {
   const update = await snapshots.read(view)
   if (update.length <= emptyUpdateBytes) return { pieces: [], tail: [] }
-  return update.length > 1.25 * partBytes ? undefined : { pieces: [{ blob: 'whole', piece: 0, isLast: true, data: toBase64(update) }], tail: [] }
+  return update.length > 1.25 * partBytes
+    ? undefined
+    : { pieces: [{ blob: 'whole', piece: 0, isLast: true, data: toBase64(update) }], tail: [] }
 }
 
 /** Returns the part of the document from a cursor on, or from its beginning if the cursor's blob is gone. */
 async function readPart(view: DocView, cursor: Partial<Cursor> | undefined): Promise<Part> {
-  const blobs = view.state.yBlobs, known = blobs.findIndex(blob => blob.id === cursor?.blob), pieces: Part['pieces'] = []
-  let piece = known < 0 ? 0 : cursor!.piece!, room = partBytes
-  if (!Number.isSafeInteger(piece) || piece < 0) throw new AppError('bad_payload', 'the piece of a cursor is a whole number')
+  const blobs = view.state.yBlobs,
+    known = blobs.findIndex(blob => blob.id === cursor?.blob),
+    pieces: Part['pieces'] = []
+  let piece = known < 0 ? 0 : cursor!.piece!,
+    room = partBytes
+  if (!Number.isSafeInteger(piece) || piece < 0)
+    throw new AppError('bad_payload', 'the piece of a cursor is a whole number')
   for (const { id, bytes } of blobs.slice(Math.max(known, 0))) {
     for (const count = pieceCount(bytes); piece < count; piece++) {
       if ((room -= Math.min(pieceBytes, bytes - piece * pieceBytes)) < 0) return { pieces }
-      pieces.push({ blob: id, piece, isLast: piece === count - 1, data: toBase64((await view.yPieces.get(keyOf(id, piece)))!) })
+      pieces.push({
+        blob: id,
+        piece,
+        isLast: piece === count - 1,
+        data: toBase64((await view.yPieces.get(keyOf(id, piece)))!),
+      })
     }
     piece = 0
   }

@@ -39,17 +39,28 @@ export class Replica {
   #isMeasured = false
 
   /** `blobs` and `tail` are the stored updates. Whoever stores an update adds it to one of them. */
-  constructor(readonly rules: Rules, readonly keepsDeleted: boolean, public blobs: Uint8Array[], public tail: Uint8Array[]) {
+  constructor(
+    readonly rules: Rules,
+    readonly keepsDeleted: boolean,
+    public blobs: Uint8Array[],
+    public tail: Uint8Array[],
+  ) {
     this.size = lengthOf(blobs) + lengthOf(tail)
     this.#doc = this.#build()
   }
 
-  get doc(): Y.Doc { return this.#doc }
+  get doc(): Y.Doc {
+    return this.#doc
+  }
 
-  [beforeUse](): void { this.resetValues() }
+  [beforeUse](): void {
+    this.resetValues()
+  }
 
   /** Takes back what handlers have done in place to the plain values that they have read. */
-  resetValues(): void { this.#values.reset() }
+  resetValues(): void {
+    this.#values.reset()
+  }
 
   /** Returns the whole document as one update. */
   encode(): Uint8Array {
@@ -71,8 +82,10 @@ export class Replica {
    * `sharesValues`, the application may keep the values that `work` inserts.
    */
   change(work: (doc: Y.Doc) => void, { sharesValues = false } = {}): Change | undefined {
-    const doc = this.#doc, updates: Uint8Array[] = []
-    let deletes = false, growth = 0
+    const doc = this.#doc,
+      updates: Uint8Array[] = []
+    let deletes = false,
+      growth = 0
     const onUpdate = (update: Uint8Array) => void updates.push(update)
     const beforeCollection = ({ deleteSet, beforeState, _mergeStructs }: Y.Transaction) => {
       this.#values.protectSince(doc, beforeState, sharesValues)
@@ -101,7 +114,9 @@ export class Replica {
   }
 
   /** Replaces the document with what is stored. */
-  rollBack(): void { this.#doc = this.#build() }
+  rollBack(): void {
+    this.#doc = this.#build()
+  }
 
   #build(): Y.Doc {
     const doc = buildDoc(this.blobs, this.tail, this.keepsDeleted)
@@ -109,7 +124,7 @@ export class Replica {
     this.#values.protectSince(doc, new Map(), false)
     doc.on('beforeObserverCalls', transaction => {
       const isPresent = doc === this.#doc
-      if (isPresent && this.#isChanging || !hasChanges(transaction)) return
+      if ((isPresent && this.#isChanging) || !hasChanges(transaction)) return
       if (isPresent) this.rollBack()
       throw new TypeError('change the document only within editYDoc, and through the document that its function gets')
     })
@@ -120,7 +135,9 @@ export class Replica {
 /** Returns a document that has the given updates, and nothing else. */
 export function buildDoc(blobs: readonly Uint8Array[], tail: readonly Uint8Array[], keepsDeleted: boolean): Y.Doc {
   const doc = new Y.Doc({ gc: !keepsDeleted })
-  doc.on('afterTransaction', transaction => { transaction._needFormattingCleanup = false }) // Yjs would delete marks; pages do that
+  doc.on('afterTransaction', transaction => {
+    transaction._needFormattingCleanup = false
+  }) // Yjs would delete marks; pages do that
   for (const update of blobs) Y.applyUpdate(doc, update)
   applyAll(doc, tail)
   return doc
@@ -132,7 +149,11 @@ export function applyAll(doc: Y.Doc, updates: readonly Uint8Array[]): void {
 }
 
 export function hasChanges({ doc, deleteSet, beforeState }: Y.Transaction): boolean {
-  return deleteSet.clients.size > 0 || [...doc.store.clients.keys()].some(client => Y.getState(doc.store, client) !== beforeState.get(client))
+  return (
+    deleteSet.clients.size > 0 ||
+    [...doc.store.clients.keys()].some(client => Y.getState(doc.store, client) !== beforeState.get(client))
+  )
 }
 
-export const lengthOf = (updates: readonly Uint8Array[]): number => updates.reduce((sum, update) => sum + update.length, 0)
+export const lengthOf = (updates: readonly Uint8Array[]): number =>
+  updates.reduce((sum, update) => sum + update.length, 0)

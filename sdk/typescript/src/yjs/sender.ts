@@ -6,7 +6,8 @@ import { backoffMs, pause } from './pause.js'
 const refusalCodes = ['document_full', 'invalid_update', 'update_too_slow']
 
 /** Each attempt writes a large update to the log. So a refused update is sent again at this rate, or faster after the user's deletions. */
-const retryBytesPerMs = 128, hurriedBytesPerMs = 2048
+const retryBytesPerMs = 128,
+  hurriedBytesPerMs = 2048
 
 export interface SenderOwner {
   /** Returns the signal for an attempt, or undefined if the page must not send now. */
@@ -22,12 +23,19 @@ export class Sender {
   #isRunning = false
   #hurry = new AbortController()
 
-  constructor(private readonly outbox: Outbox, private readonly owner: SenderOwner) {}
+  constructor(
+    private readonly outbox: Outbox,
+    private readonly owner: SenderOwner,
+  ) {}
 
-  start(): void { if (!this.#isRunning) void this.#run() }
+  start(): void {
+    if (!this.#isRunning) void this.#run()
+  }
 
   /** Shortens the wait after the present attempt, because its obstacle may be gone. */
-  hurry(): void { this.#hurry.abort() }
+  hurry(): void {
+    this.#hurry.abort()
+  }
 
   async #run(): Promise<void> {
     const { outbox, owner } = this

@@ -18,22 +18,26 @@ export function measureNew(doc: Y.Doc, structs: readonly Struct[]): { bytes: num
   return { bytes: encoder.toUint8Array().length, hasContent }
 }
 
-export const holdsContent = (struct: Y.AbstractStruct): struct is Y.Item => struct instanceof Y.Item && !(struct.content instanceof Y.ContentDeleted)
+export const holdsContent = (struct: Y.AbstractStruct): struct is Y.Item =>
+  struct instanceof Y.Item && !(struct.content instanceof Y.ContentDeleted)
 
 /** Returns the bytes that the garbage collection frees after the deletions `ds`, which are sorted and merged. It counts up to the clocks in `until`. */
 export function deletedBytes(doc: Y.Doc, ds: DeleteSet, until?: ReadonlyMap<number, number>): number {
   if (!doc.gc || ds.clients.size === 0) return 0
   const encoder = new Y.UpdateEncoderV1()
   for (const [client, ranges] of ds.clients) {
-    const structs = doc.store.clients.get(client)!, last = until ? until.get(client) ?? 0 : Y.getState(doc.store, client)
+    const structs = doc.store.clients.get(client)!,
+      last = until ? (until.get(client) ?? 0) : Y.getState(doc.store, client)
     for (const { clock, len } of ranges) {
       const end = Math.min(clock + len, last)
       if (clock >= end) continue
       for (let i = Y.findIndexSS(structs, clock), struct; (struct = structs[i]) && struct.id.clock < end; i++) {
         if (!(struct instanceof Y.Item)) continue
         const parent = (struct.parent as Y.AbstractType<unknown>)._item
-        const from = Math.max(clock - struct.id.clock, 0), to = Math.min(end - struct.id.clock, struct.length)
-        if (parent && to - from === struct.length && Y.isDeleted(ds, parent.id)) struct.write(encoder, 0) // nothing stays of it
+        const from = Math.max(clock - struct.id.clock, 0),
+          to = Math.min(end - struct.id.clock, struct.length)
+        if (parent && to - from === struct.length && Y.isDeleted(ds, parent.id))
+          struct.write(encoder, 0) // nothing stays of it
         else if (holdsContent(struct)) slice(struct.content, from, to).write(encoder, 0)
       }
     }
@@ -43,6 +47,7 @@ export function deletedBytes(doc: Y.Doc, ds: DeleteSet, until?: ReadonlyMap<numb
 
 function slice(content: Y.Item['content'], from: number, to: number): Y.Item['content'] {
   if (content instanceof Y.ContentString) return new Y.ContentString(content.str.slice(from, to))
-  if (content instanceof Y.ContentAny || content instanceof Y.ContentJSON) return new Y.ContentAny(content.arr.slice(from, to))
+  if (content instanceof Y.ContentAny || content instanceof Y.ContentJSON)
+    return new Y.ContentAny(content.arr.slice(from, to))
   return content
 }

@@ -43,7 +43,12 @@ export class Snapshots {
   /** Returns the update if the session's snapshot has it, or leads to it. */
   #advance(view: DocView, tail: Uint8Array[]): Uint8Array | undefined {
     const snapshot = this.#bySession.get(view.session)
-    if (!snapshot || snapshot.tailLength > tail.length || snapshot.source !== sourceOf(view, tail.slice(0, snapshot.tailLength))) return undefined
+    if (
+      !snapshot ||
+      snapshot.tailLength > tail.length ||
+      snapshot.source !== sourceOf(view, tail.slice(0, snapshot.tailLength))
+    )
+      return undefined
     this.#bySession.delete(view.session)
     if (snapshot.tailLength === tail.length) {
       this.#bySession.set(view.session, snapshot)
@@ -61,7 +66,13 @@ export class Snapshots {
     const structs = [...doc.store.clients.values()].reduce((sum, { length }) => sum + length, 0)
     const docBytes = structs * structBytes + update.length * docBytesPerByte + snapshotOverheadBytes
     this.#bySession.delete(view.session)
-    this.#bySession.set(view.session, { source: sourceOf(view, tail), tailLength: tail.length, update, doc: isRepaired ? undefined : doc, docBytes })
+    this.#bySession.set(view.session, {
+      source: sourceOf(view, tail),
+      tailLength: tail.length,
+      update,
+      doc: isRepaired ? undefined : doc,
+      docBytes,
+    })
     this.#evict()
     return update
   }
@@ -80,7 +91,9 @@ export class Snapshots {
 
 /** Identifies the content of a document, also across restores and sessions with one id: the id of a blob is random. */
 function sourceOf(view: DocView, tail: Uint8Array[]): string {
-  const hash = createHash('sha256').update(JSON.stringify([view.state.yBlobs.map(blob => blob.id), tail.map(update => update.length)]))
+  const hash = createHash('sha256').update(
+    JSON.stringify([view.state.yBlobs.map(blob => blob.id), tail.map(update => update.length)]),
+  )
   for (const update of tail) hash.update(update)
   return hash.digest('base64')
 }

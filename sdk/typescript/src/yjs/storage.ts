@@ -17,18 +17,28 @@ const compactAtBytes = 12 << 20
 const sweepBytes = 1 << 20
 
 /** The tail stays below both, so it is one page, and fits into a reply beside two pieces. */
-const tailItemsMax = 1000, tailBytesMax = 128 << 10
+const tailItemsMax = 1000,
+  tailBytesMax = 128 << 10
 
 /** A larger update would displace too much of the push history. */
 const pushBytesMax = 32 << 10
 
-export interface Blob { id: string; bytes: number }
+export interface Blob {
+  id: string
+  bytes: number
+}
 
 /** A blob that is being written. `written` counts bytes. */
-export interface Draft extends Blob { written: number }
+export interface Draft extends Blob {
+  written: number
+}
 
 /** `expiresAt` is in Unix milliseconds. An app of 0.2 does not store it. */
-export interface Upload extends Draft { member: string; tab: string; expiresAt?: number }
+export interface Upload extends Draft {
+  member: string
+  tab: string
+  expiresAt?: number
+}
 
 export const state = {
   yBlobs: [] as Blob[],
@@ -47,7 +57,11 @@ export const state = {
 export const collections = { yPieces: map.ofBytes(), yTail: list.ofBytes() }
 
 export type DocView = View<typeof state, typeof collections>
-export type DocTx = Tx<typeof state, typeof collections, { topics: any; alarms: any; tasks: any; signals: any; memory: Replica }>
+export type DocTx = Tx<
+  typeof state,
+  typeof collections,
+  { topics: any; alarms: any; tasks: any; signals: any; memory: Replica }
+>
 type Items = Pick<DocView, 'yPieces' | 'yTail'>
 
 export const newDraft = (bytes: number): Draft => ({ id: randomBytes(9).toString('base64url'), bytes, written: 0 })
@@ -58,7 +72,8 @@ export const keyOf = (id: string, piece: number): string => `${id}/${piece}`
 
 /** Adds bytes to a draft. Only its last bytes may be less than whole pieces. */
 export function writePieces(tx: DocTx, draft: Draft, bytes: Uint8Array): void {
-  for (let at = 0; at < bytes.length; at += pieceBytes) tx.yPieces.set(keyOf(draft.id, (draft.written + at) / pieceBytes), bytes.subarray(at, at + pieceBytes))
+  for (let at = 0; at < bytes.length; at += pieceBytes)
+    tx.yPieces.set(keyOf(draft.id, (draft.written + at) / pieceBytes), bytes.subarray(at, at + pieceBytes))
   draft.written += bytes.length
 }
 
@@ -73,11 +88,14 @@ export async function readBlob(items: Items, { id, bytes }: Blob): Promise<Uint8
   return join(pieces)
 }
 
-export async function readTail(items: Items): Promise<Uint8Array[]> { return (await items.yTail.read()).items.map(item => item.value) }
+export async function readTail(items: Items): Promise<Uint8Array[]> {
+  return (await items.yTail.read()).items.map(item => item.value)
+}
 
 /** Resolves to the state that a view, a transaction or a task's context has. That of `migrate` lacks the defaults. */
 async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: Blob[]; yKeepsDeleted: boolean }> {
-  const { yBlobs = [], yKeepsDeleted = false } = typeof context.state === 'function' ? await context.state() : context.state
+  const { yBlobs = [], yKeepsDeleted = false } =
+    typeof context.state === 'function' ? await context.state() : context.state
   return { yBlobs, yKeepsDeleted }
 }
 
@@ -85,10 +103,14 @@ async function stateOf(context: { readonly state: unknown }): Promise<{ yBlobs: 
  * Reads all updates of a document. The session may change between the reads, as it does for a task: the tail is read first, so
  * what is folded meanwhile is in the blobs. If a compaction has removed a blob, it begins again.
  */
-export async function readStored(context: { readonly state: unknown }): Promise<{ blobs: Uint8Array[]; tail: Uint8Array[]; keepsDeleted: boolean }> {
+export async function readStored(context: {
+  readonly state: unknown
+}): Promise<{ blobs: Uint8Array[]; tail: Uint8Array[]; keepsDeleted: boolean }> {
   const items = context as DocView
   for (let attempt = 0; attempt < 3; attempt++) {
-    const tail = await readTail(items), { yBlobs, yKeepsDeleted } = await stateOf(context), blobs = []
+    const tail = await readTail(items),
+      { yBlobs, yKeepsDeleted } = await stateOf(context),
+      blobs = []
     for (const blob of yBlobs) blobs.push(await readBlob(items, blob))
     if (blobs.every(blob => blob !== undefined)) return { blobs, tail, keepsDeleted: yKeepsDeleted }
   }
@@ -116,7 +138,9 @@ export function addBlob(tx: DocTx, { id, bytes }: Blob, update: Uint8Array): voi
 /** Makes a blob of the tail, and reports whether that had updates. */
 export function fold(tx: DocTx): boolean {
   if (tx.peekMemory().tail.length === 0) return false
-  const replica = tx.memory, merged = Y.mergeUpdates(replica.tail), draft = newDraft(merged.length)
+  const replica = tx.memory,
+    merged = Y.mergeUpdates(replica.tail),
+    draft = newDraft(merged.length)
   writePieces(tx, draft, merged)
   tx.state.yBlobs.push({ id: draft.id, bytes: draft.bytes })
   tx.yTail.clear()
@@ -131,7 +155,9 @@ export function fold(tx: DocTx): boolean {
  * Each blob costs a loader a read.
  */
 export function compactIfDue(tx: DocTx): void {
-  const [first, ...changes] = tx.state.yBlobs, firstBytes = first?.bytes ?? 0, stored = storedBytes(tx)
+  const [first, ...changes] = tx.state.yBlobs,
+    firstBytes = first?.bytes ?? 0,
+    stored = storedBytes(tx)
   const hasGrown = bytesOf(changes) >= Math.max(Math.min(firstBytes / 2, compactAtBytes - firstBytes), 64 << 10)
   const hasShrunk = stored - tx.peekMemory().size >= Math.max(stored / 4, 64 << 10)
   if (changes.length >= 128 || hasGrown || hasShrunk) tx.setAlarm('yjs.compact', { afterMs: 0 })
@@ -139,7 +165,9 @@ export function compactIfDue(tx: DocTx): void {
 
 /** Has the pieces of blobs deleted that are not, or no longer, listed. */
 export function discard(tx: DocTx, ...blobs: (Blob | Draft)[]): void {
-  const garbage = blobs.map(blob => ({ id: blob.id, bytes: 'written' in blob ? blob.written : blob.bytes })).filter(blob => blob.bytes > 0)
+  const garbage = blobs
+    .map(blob => ({ id: blob.id, bytes: 'written' in blob ? blob.written : blob.bytes }))
+    .filter(blob => blob.bytes > 0)
   if (garbage.length === 0) return
   tx.state.yGarbage.push(...garbage)
   tx.setAlarm('yjs.sweep', { afterMs: 0 })

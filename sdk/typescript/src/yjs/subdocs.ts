@@ -5,7 +5,12 @@
 import * as Y from 'yjs'
 import { refusal } from './errors.js'
 
-export interface Provider { readonly saved: boolean; readonly status: string; whenSaved(): Promise<void>; destroy(): void }
+export interface Provider {
+  readonly saved: boolean
+  readonly status: string
+  whenSaved(): Promise<void>
+  destroy(): void
+}
 
 export interface SubdocsOwner {
   /** Is called when `areSaved` may have changed. */
@@ -25,32 +30,49 @@ const reported = new WeakSet<Y.Doc>()
 
 /** Tells a provider whether the subdocuments of its document are saved, at any depth. */
 export class Subdocs {
-  constructor(private readonly doc: Y.Doc, provider: Provider, owner: SubdocsOwner) {
+  constructor(
+    private readonly doc: Y.Doc,
+    provider: Provider,
+    owner: SubdocsOwner,
+  ) {
     providers.set(doc, { provider, owner })
     watch(doc)
   }
 
-  get areSaved(): boolean { return unsavedOf(this.doc).length === 0 }
+  get areSaved(): boolean {
+    return unsavedOf(this.doc).length === 0
+  }
 
   /** The document is a subdocument, and the provider above it is in use. */
-  get hasLiveParent(): boolean { return ownerOf(parentOf(this.doc))?.isDestroyed() === false }
+  get hasLiveParent(): boolean {
+    return ownerOf(parentOf(this.doc))?.isDestroyed() === false
+  }
 
   whenSaved(): Promise<unknown> {
-    return Promise.all(unsavedOf(this.doc).map(subdoc => providers.get(subdoc)?.provider.whenSaved() ?? Promise.reject(notStored(subdoc))))
+    return Promise.all(
+      unsavedOf(this.doc).map(
+        subdoc => providers.get(subdoc)?.provider.whenSaved() ?? Promise.reject(notStored(subdoc)),
+      ),
+    )
   }
 
   /** Is called when the provider's own `saved` has changed. */
-  tellParent(): void { ownerOf(parentOf(this.doc))?.changed() }
+  tellParent(): void {
+    ownerOf(parentOf(this.doc))?.changed()
+  }
 
   /** Destroys the providers that are still saving unloaded subdocuments. */
-  destroy(): void { for (const subdoc of unloadedOf(this.doc)) providers.get(subdoc)?.provider.destroy() }
+  destroy(): void {
+    for (const subdoc of unloadedOf(this.doc)) providers.get(subdoc)?.provider.destroy()
+  }
 }
 
 /** Gives a subdocument that is loaded again the changes of its former Y.Docs that nothing is sending. Call it before it has a provider. */
 export function inheritChanges(doc: Y.Doc): void {
   watch(doc)
   if (!parentOf(doc)) return
-  for (const former of formersOf(doc)) if (former !== doc && former.guid === doc.guid && isStranded(former)) handOver(former, doc)
+  for (const former of formersOf(doc))
+    if (former !== doc && former.guid === doc.guid && isStranded(former)) handOver(former, doc)
 }
 
 /** Has the changes of each former Y.Doc follow its guid: to a Y.Doc with a provider, or else to the parent that has the guid now. */
@@ -90,14 +112,18 @@ function rootOf(doc: Y.Doc): Y.Doc {
 }
 
 function descendantsOf(doc: Y.Doc): Y.Doc[] {
-  return doc.isDestroyed ? [] : [...doc.subdocs].filter(subdoc => !subdoc.isDestroyed).flatMap(subdoc => [subdoc, ...descendantsOf(subdoc)])
+  return doc.isDestroyed
+    ? []
+    : [...doc.subdocs].filter(subdoc => !subdoc.isDestroyed).flatMap(subdoc => [subdoc, ...descendantsOf(subdoc)])
 }
 
 /** The Y.Doc was unloaded with changes that nothing is sending. */
-const isStranded = (doc: Y.Doc) => doc.isDestroyed && !isSaved(doc) && (providers.get(doc)?.provider.status ?? 'disconnected') === 'disconnected'
+const isStranded = (doc: Y.Doc) =>
+  doc.isDestroyed && !isSaved(doc) && (providers.get(doc)?.provider.status ?? 'disconnected') === 'disconnected'
 
-const parentOf = (doc: Y.Doc) => parents.get(doc) ?? (doc._item?.parent as Y.AbstractType<unknown> | undefined)?.doc ?? undefined
-const unloadedOf = (doc: Y.Doc) => [...families.get(doc) ?? []].filter(child => child.isDestroyed)
+const parentOf = (doc: Y.Doc) =>
+  parents.get(doc) ?? (doc._item?.parent as Y.AbstractType<unknown> | undefined)?.doc ?? undefined
+const unloadedOf = (doc: Y.Doc) => [...(families.get(doc) ?? [])].filter(child => child.isDestroyed)
 const isUnstored = (doc: Y.Doc) => doc.store.clients.size > 0 && !providers.has(doc)
 
 // A subdocument without a provider and without content has no subdocuments.
@@ -122,7 +148,8 @@ function watch(doc: Y.Doc): void {
   families.set(doc, children)
   keepOwnClientID(doc)
   doc.on('update', () => check(doc))
-  doc.on('afterTransactionCleanup', ({ subdocsAdded }) => { // before the application's listeners of `subdocs`
+  doc.on('afterTransactionCleanup', ({ subdocsAdded }) => {
+    // before the application's listeners of `subdocs`
     for (const subdoc of subdocsAdded) adopt(doc, subdoc)
   })
   doc.on('subdocs', ({ added, removed }) => {
@@ -156,7 +183,9 @@ function keepOwnClientID(doc: Y.Doc): void {
   let clientID = parentOf(doc) ? new Y.Doc().clientID : doc.clientID
   Object.defineProperty(doc, 'clientID', {
     get: () => clientID,
-    set(id: number) { if (id !== parentOf(doc)?.clientID) clientID = id },
+    set(id: number) {
+      if (id !== parentOf(doc)?.clientID) clientID = id
+    },
   })
 }
 
@@ -173,5 +202,8 @@ function check(doc: Y.Doc): void {
 }
 
 function notStored({ guid }: Y.Doc): Error {
-  return refusal('subdocument_not_stored', `the subdocument ${guid} has changes that nothing stores: give it a session and a provider of its own`)
+  return refusal(
+    'subdocument_not_stored',
+    `the subdocument ${guid} has changes that nothing stores: give it a session and a provider of its own`,
+  )
 }

@@ -1,6 +1,17 @@
 import type { Session, WriteOptions } from '../client.js'
 import type { Places } from './places.js'
-import { type Cursor, fromBase64, join, type Part, pieceBytes, type Protocol, type ReadRequest, type Receipt, type Terms, toBase64 } from './protocol.js'
+import {
+  type Cursor,
+  fromBase64,
+  join,
+  type Part,
+  pieceBytes,
+  type Protocol,
+  type ReadRequest,
+  type Receipt,
+  type Terms,
+  toBase64,
+} from './protocol.js'
 
 export interface Download {
   updates: Uint8Array[]
@@ -12,13 +23,18 @@ export interface Download {
 
 /** Carries updates of any size between a page and its session. With `http`, it takes no place on the WebSocket. */
 export class Transfer {
-  constructor(private readonly session: Session<Protocol>, private readonly schemaVersion: number, private readonly http: Places | undefined) {}
+  constructor(
+    private readonly session: Session<Protocol>,
+    private readonly schemaVersion: number,
+    private readonly http: Places | undefined,
+  ) {}
 
   /** Reads the document from a cursor on, or all of it. `accept` gets the terms of each reply, and may throw. */
   async download(cursor: Cursor | undefined, signal: AbortSignal, accept: (terms: Terms) => void): Promise<Download> {
     const updates: Uint8Array[] = []
     for (let pieces: Uint8Array[] = [], lastPush: string | undefined; ;) {
-      const reply = await this.#read(cursor, signal), part = reply.value
+      const reply = await this.#read(cursor, signal),
+        part = reply.value
       lastPush ??= reply.lastPush
       accept(part)
       for (const { blob, piece, isLast, data } of part.pieces) {
@@ -39,12 +55,19 @@ export class Transfer {
   async send(update: Uint8Array, signal: AbortSignal): Promise<boolean> {
     const { session, schemaVersion } = this
     if (update.length <= pieceBytes) {
-      const data = toBase64(update), write = schemaVersion > 0 ? { update: data, schemaVersion } : data
+      const data = toBase64(update),
+        write = schemaVersion > 0 ? { update: data, schemaVersion } : data
       return !(await this.#request('write', options => session.call('yjs.write', write, options))).later
     }
     for (let at = 0, receipt: Receipt = {}; at < update.length; at += pieceBytes) {
       if (signal.aborted) return false
-      const piece = { id: receipt.id, bytes: update.length, offset: at, data: toBase64(update.subarray(at, at + pieceBytes)), schemaVersion }
+      const piece = {
+        id: receipt.id,
+        bytes: update.length,
+        offset: at,
+        data: toBase64(update.subarray(at, at + pieceBytes)),
+        schemaVersion,
+      }
       receipt = await this.#request('write', options => session.call('yjs.upload', piece, options))
       if (receipt.later) return false
     }
@@ -57,6 +80,9 @@ export class Transfer {
 
   // A request with a key goes over HTTP, also a query.
   #request<T>(kind: 'write' | 'read', send: (options: WriteOptions) => Promise<T>): Promise<T> {
-    return this.http?.request(kind, () => send({ idempotencyKey: crypto.getRandomValues(new Uint32Array(4)).join('-') })) ?? send({})
+    return (
+      this.http?.request(kind, () => send({ idempotencyKey: crypto.getRandomValues(new Uint32Array(4)).join('-') })) ??
+      send({})
+    )
   }
 }

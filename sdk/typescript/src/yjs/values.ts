@@ -14,7 +14,9 @@ export class Values {
   readonly #listMethods = listMethodsOf(this)
 
   /** Forgets the copies, and so what was done to them. */
-  reset(): void { this.#copies = new WeakMap() }
+  reset(): void {
+    this.#copies = new WeakMap()
+  }
 
   copyOf(original: unknown): unknown {
     if (!isObject(original)) return original
@@ -33,7 +35,8 @@ export class Values {
     for (const [client, structs] of doc.store.clients) {
       const clock = from.get(client) ?? 0
       if (clock >= Y.getState(doc.store, client)) continue
-      for (const struct of structs.slice(Y.findIndexSS(structs, clock))) if (struct instanceof Y.Item) this.protect(struct.content, areShared)
+      for (const struct of structs.slice(Y.findIndexSS(structs, clock)))
+        if (struct instanceof Y.Item) this.protect(struct.content, areShared)
     }
   }
 
@@ -56,7 +59,9 @@ export class Values {
     const original = { ...content, [field]: detach ? detach(content[field]) : content[field] }
     const isFormat = content instanceof Y.ContentFormat
     content.write = content.write.bind(original)
-    Object.defineProperty(content, field, { get: () => isFormat ? this.#intactCopyOf(original[field]) : this.copyOf(original[field]) })
+    Object.defineProperty(content, field, {
+      get: () => (isFormat ? this.#intactCopyOf(original[field]) : this.copyOf(original[field])),
+    })
   }
 
   #protectSubdoc(content: Y.ContentDoc): void {
@@ -75,7 +80,9 @@ function listMethodsOf(values: Values): Partial<List> & ThisType<List> {
       const { arr } = this
       return new Proxy([], { get: (_, key) => values.copyOf(Reflect.get(arr, key)), has: (_, key) => key in arr })
     },
-    copy() { return new (classOf(this))([...this.getContent()]) },
+    copy() {
+      return new (classOf(this))([...this.getContent()])
+    },
     splice(offset: number) {
       const right = classOf(this).prototype.splice.call(this, offset)
       values.protect(right, false)

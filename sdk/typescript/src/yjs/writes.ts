@@ -11,12 +11,22 @@ import { fromBase64, pieceBytes, type Receipt, type UploadPiece, type Write } fr
 import { buildDoc } from './replica.js'
 import { checkSchema, type Rules } from './rules.js'
 import { deletedBytes, measureNew, splitBytes } from './size.js'
-import { discard, type DocTx, type Draft, newDraft, readBlob, storedBytes, storedBytesMax, writePieces } from './storage.js'
+import {
+  discard,
+  type DocTx,
+  type Draft,
+  newDraft,
+  readBlob,
+  storedBytes,
+  storedBytesMax,
+  writePieces,
+} from './storage.js'
 
 /** Insertions wait for a compaction beyond this. The rest of the storage is for deletions. */
 const crowdedBytes = storedBytesMax - (512 << 10)
 
-const uploadsMax = 8, uploadsOfMemberMax = 2
+const uploadsMax = 8,
+  uploadsOfMemberMax = 2
 
 /** A member whose update has failed at a high cost must wait for so long. */
 const penaltyMs = 30_000
@@ -29,7 +39,8 @@ export class Writes {
   constructor(private readonly rules: Rules) {}
 
   write(tx: DocTx, input: Write): Receipt {
-    const { update, schemaVersion } = typeof input === 'object' && input !== null ? input : { update: input, schemaVersion: 0 }
+    const { update, schemaVersion } =
+      typeof input === 'object' && input !== null ? input : { update: input, schemaVersion: 0 }
     checkSchema(tx, this.rules, schemaVersion)
     const outcome = this.#admit(tx, decodePiece(update))
     resumePlans(tx)
@@ -45,11 +56,13 @@ export class Writes {
   /** Stores a piece of a large update. Nothing refers to the pieces until the last has arrived, and the whole is valid. */
   async #storePiece(tx: DocTx, input: UploadPiece): Promise<Receipt> {
     checkSchema(tx, this.rules, input?.schemaVersion)
-    const piece = decodePiece(input?.data), id = input.id ?? this.#beginUpload(tx, input.bytes)
+    const piece = decodePiece(input?.data),
+      id = input.id ?? this.#beginUpload(tx, input.bytes)
     if (id === undefined) return { later: true }
     const upload = tx.state.yUploads.find(upload => upload.id === id && upload.member === memberOf(tx))
     if (!upload || upload.written !== input.offset) return { later: true } // it has expired, or a restore has lost pieces
-    if (piece.length !== Math.min(pieceBytes, upload.bytes - upload.written)) throw new AppError('bad_payload', `a piece has ${pieceBytes} bytes, or the rest of its update`)
+    if (piece.length !== Math.min(pieceBytes, upload.bytes - upload.written))
+      throw new AppError('bad_payload', `a piece has ${pieceBytes} bytes, or the rest of its update`)
     writePieces(tx, upload, piece)
     if (upload.written < upload.bytes) {
       upload.expiresAt = Date.now() + uploadIdleMs
@@ -64,14 +77,17 @@ export class Writes {
 
   /** Returns the id of a new upload, or undefined if there is no room at present. */
   #beginUpload(tx: DocTx, bytes: number): string | undefined {
-    if (!Number.isSafeInteger(bytes) || bytes <= pieceBytes) throw new AppError('bad_payload', `an upload has more than ${pieceBytes} bytes`)
+    if (!Number.isSafeInteger(bytes) || bytes <= pieceBytes)
+      throw new AppError('bad_payload', `an upload has more than ${pieceBytes} bytes`)
     if (bytes > limitOf(tx.peekMemory(), false)) throw documentFull(tx.peekMemory())
     if (isCompactingUpload(tx) || this.#isPenalized(tx)) return undefined
-    const member = memberOf(tx), tab = tx.member?.tab ?? ''
+    const member = memberOf(tx),
+      tab = tx.member?.tab ?? ''
     const former = tab && tx.state.yUploads.find(upload => upload.member === member && upload.tab === tab)
     if (former) abandon(tx, former.id)
     const uploads = tx.state.yUploads
-    if (uploads.length >= uploadsMax || uploads.filter(upload => upload.member === member).length >= uploadsOfMemberMax) return undefined
+    if (uploads.length >= uploadsMax || uploads.filter(upload => upload.member === member).length >= uploadsOfMemberMax)
+      return undefined
     const upload = { ...newDraft(bytes), member, tab }
     uploads.push(upload)
     return upload.id
@@ -80,12 +96,15 @@ export class Writes {
   /** Checks, applies and stores an update. `draft` has its pieces, if it was uploaded; the result `listed` means that they are now a blob. */
   #admit(tx: DocTx, update: Uint8Array, draft?: Draft): 'stored' | 'listed' | 'later' {
     if (this.#isPenalized(tx)) return 'later'
-    const replica = tx.peekMemory(), { doc } = replica, timeoutMs = timeLimitMs(update)
+    const replica = tx.peekMemory(),
+      { doc } = replica,
+      timeoutMs = timeLimitMs(update)
     let isApplying = false
     try {
       const { structs, ds } = confine(timeoutMs, () => inspect(doc, update))
       const isRepeat = structs.some(({ id }) => id.clock < Y.getState(doc.store, id.client))
-      if (isRepeat && confine(timeoutMs, () => collides(doc, structs))) throw new AppError(collisionCode, collisionMessage)
+      if (isRepeat && confine(timeoutMs, () => collides(doc, structs)))
+        throw new AppError(collisionCode, collisionMessage)
       const added = measureNew(doc, structs)
       checkSize(replica, added, () => confine(timeoutMs, () => deletedBytes(doc, ds)))
       // Little is new in an upload that is sent again. Then only that is stored.
@@ -112,7 +131,9 @@ export class Writes {
     }
   }
 
-  #isPenalized(tx: DocTx): boolean { return performance.now() < (this.#penalties.get(penaltyKeyOf(tx)) ?? 0) }
+  #isPenalized(tx: DocTx): boolean {
+    return performance.now() < (this.#penalties.get(penaltyKeyOf(tx)) ?? 0)
+  }
 
   #penalize(tx: DocTx): void {
     for (const [other, until] of this.#penalties) if (until <= performance.now()) this.#penalties.delete(other)
@@ -147,6 +168,8 @@ function decodePiece(data: unknown): Uint8Array {
   try {
     const bytes = typeof data === 'string' ? fromBase64(data) : undefined
     if (bytes && bytes.length <= pieceBytes) return bytes
-  } catch { /* It is not base64. */ }
+  } catch {
+    /* It is not base64. */
+  }
   throw new AppError('bad_payload', `expected base64 of up to ${pieceBytes} bytes`)
 }

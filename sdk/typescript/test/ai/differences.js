@@ -17,12 +17,23 @@
 //  10. An answer that the `timeout` of `streamText` has ended has an error.
 import { createHash } from 'node:crypto'
 
-const shorten = text => text.length > 200 ? `${text.length} characters, ${createHash('md5').update(text).digest('hex')}` : text
+const shorten = text =>
+  text.length > 200 ? `${text.length} characters, ${createHash('md5').update(text).digest('hex')}` : text
 
 export function comparable(messages) {
-  return messages.filter(message => message.parts.length > 0).map(({ role, metadata, parts }) => ({
-    role,
-    metadata,
-    parts: parts.map(({ approval, ...part }) => shorten(JSON.stringify(Object.entries({ ...part, approved: approval?.approved }).filter(([, value]) => value !== undefined).sort()))),
-  }))
+  return messages
+    .filter(message => message.parts.length > 0)
+    .map(({ role, metadata, parts }) => ({
+      role,
+      metadata,
+      parts: parts.map(({ approval, ...part }) =>
+        shorten(
+          JSON.stringify(
+            Object.entries({ ...part, approved: approval?.approved })
+              .filter(([, value]) => value !== undefined)
+              .sort(),
+          ),
+        ),
+      ),
+    }))
 }

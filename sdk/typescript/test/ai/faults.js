@@ -5,11 +5,19 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 
 export const faults = {
   'a key is the id of its call': ['task/step-calls.js', 'key: randomUUID()', 'key: given'],
-  'a key differs in each attempt': ['task/answer.js', 'key: keyOf(this.entry.id,', 'key: Math.random() + keyOf(this.entry.id,'],
+  'a key differs in each attempt': [
+    'task/answer.js',
+    'key: keyOf(this.entry.id,',
+    'key: Math.random() + keyOf(this.entry.id,',
+  ],
   'steps count from zero after a crash': ['task/answer.js', 'const steps = countSteps(kept);', 'const steps = 0;'],
   'a permanent failure is retried': ['task/answer.js', 'throw toPermanent(', 'throw ('],
   'a large value stays in its chunk': ['task/recorder.js', 'splitValue(chunk)', '{ item: chunk, files: [] }'],
-  'the function writes its first parts again': ['task/answer.js', 'hasPrelude: kept.chunks.length > 0', 'hasPrelude: false'],
+  'the function writes its first parts again': [
+    'task/answer.js',
+    'hasPrelude: kept.chunks.length > 0',
+    'hasPrelude: false',
+  ],
   'an interrupted step stays': ['task/answer.js', "to === undefined ? [] : [{ type: 'reset-step', to }]", '[]'],
   "the result of a provider's tool is taken back": ['task/resume.js', 'if (step.some(isOutput))', 'if (false)'],
   'half an answer counts as whole': ['task/pass.js', "chunk.finishReason === 'interrupted'", 'false'],
@@ -17,8 +25,16 @@ export const faults = {
   'a transient part is stored': ['task/recorder.js', "if ('transient' in chunk && chunk.transient)", 'if (false)'],
   'a removed message is not deleted': ['session/removal.js', 'state.removed.push([first.number, to]);', ''],
   'the files of a removed message stay': ['session/sweep.js', 'await releaseFiles(tx, items, number);', ''],
-  'a repeated id hides an approval': ['page/responses.js', 'open => open.at === at)', 'open => open.at === at && !last.items.some(chunk => chunk.toolCallId === open.id && /output/.test(chunk.type)))'],
-  "a page's tool runs only in the tab that has asked": ['page/callbacks.js', 'last && status.isOwn && !status.running', 'last && this.#unfinished.has(last) && !status.running && (this.seen ??= last) !== last'],
+  'a repeated id hides an approval': [
+    'page/responses.js',
+    'open => open.at === at)',
+    'open => open.at === at && !last.items.some(chunk => chunk.toolCallId === open.id && /output/.test(chunk.type)))',
+  ],
+  "a page's tool runs only in the tab that has asked": [
+    'page/callbacks.js',
+    'last && status.isOwn && !status.running',
+    'last && this.#unfinished.has(last) && !status.running && (this.seen ??= last) !== last',
+  ],
   'a refused message vanishes': ['page/controller.js', 'item.error = error;', 'outbox.drop([item]);'],
   'an answer cannot be continued': ['session/requests.js', "if (tx.task('answer') || !isWhole)", 'if (true)'],
 }
@@ -35,7 +51,11 @@ export function sourceWith(name) {
 
 /** Resolves to the exports of the SDK for an app and a page of a chat, with a fault if one is named. */
 export async function loadSDK(fault) {
-  const load = async folder => Object.assign({}, ...await Promise.all(['index', 'ai', 'ai/react'].map(name => import(pathToFileURL(`${folder}/${name}.js`)))))
+  const load = async folder =>
+    Object.assign(
+      {},
+      ...(await Promise.all(['index', 'ai', 'ai/react'].map(name => import(pathToFileURL(`${folder}/${name}.js`))))),
+    )
   if (!fault) return load(dist)
   const folder = mkdtempSync(`${dist}/../node_modules/.faulty-`)
   try {

@@ -37,24 +37,45 @@ function drawPlan(next, pick, n) {
     const name = usesBudget ? 'work' : pick('work', 'work', 'work', 'pay', 'pay', 'locate', 'broken')
     // Without Baton, a page's result overwrites the earlier calls with its id.
     const id = repeatsIds && name !== 'locate' ? `call_${i}` : `call_${n}_${items}`
-    return { item: items++, call: name, id, approves: next() < 0.75, result: next() < 0.15 ? pick('image', 'rows') : 'short', writes: next() < 0.3 }
+    return {
+      item: items++,
+      call: name,
+      id,
+      approves: next() < 0.75,
+      result: next() < 0.15 ? pick('image', 'rows') : 'short',
+      writes: next() < 0.3,
+    }
   }
   const drawStep = isLast => [
     { item: items++, say: true },
-    ...next() < 0.2 ? [{ item: items++, think: true }] : [],
-    ...next() < 0.2 ? [{ item: items++, mail: true }, { item: items++, say: true }] : [],
-    ...next() < 0.1 ? [{ item: items++, image: pick(2000, 1_200_000) }] : [],
-    ...isLast ? next() < 0.12 ? [{ item: items++, error: true }] : [] : Array.from({ length: pick(1, 1, 2, 3) }, (_, i) => drawCall(i)),
+    ...(next() < 0.2 ? [{ item: items++, think: true }] : []),
+    ...(next() < 0.2
+      ? [
+          { item: items++, mail: true },
+          { item: items++, say: true },
+        ]
+      : []),
+    ...(next() < 0.1 ? [{ item: items++, image: pick(2000, 1_200_000) }] : []),
+    ...(isLast
+      ? next() < 0.12
+        ? [{ item: items++, error: true }]
+        : []
+      : Array.from({ length: pick(1, 1, 2, 3) }, (_, i) => drawCall(i))),
   ]
   const count = usesBudget ? 5 : pick(1, 2, 2, 3, 4, 5)
-  return { steps: Array.from({ length: count }, (_, i) => drawStep(i === count - 1)), hasPrelude: next() < 0.5, throws: next() < 0.08 }
+  return {
+    steps: Array.from({ length: count }, (_, i) => drawStep(i === count - 1)),
+    hasPrelude: next() < 0.5,
+    throws: next() < 0.08,
+  }
 }
 
 /** Returns what a prompt says, without the details in which the AI SDK's own two ways to a prompt differ. */
 function summarize(prompt) {
   const summarizePart = part => {
-    if (part.type === 'tool-result') return `${part.toolCallId} ${part.output.type === 'json' || part.output.type === 'text' ? JSON.stringify(part.output.value) : 'failed'}`
-    return part.type === 'file' ? `file ${part.data.data.length}` : part.text ?? JSON.stringify(part.input)
+    if (part.type === 'tool-result')
+      return `${part.toolCallId} ${part.output.type === 'json' || part.output.type === 'text' ? JSON.stringify(part.output.value) : 'failed'}`
+    return part.type === 'file' ? `file ${part.data.data.length}` : (part.text ?? JSON.stringify(part.input))
   }
   return prompt.flatMap(({ content }) => content.map(summarizePart)).sort()
 }
@@ -89,7 +110,9 @@ export class Player {
   }
 
   /** Counts a run of the provider's tool, which has no key. */
-  countMail(toolCallId) { this.#effect(toolCallId, crypto.randomUUID()) }
+  countMail(toolCallId) {
+    this.#effect(toolCallId, crypto.randomUUID())
+  }
 
   /** Is the function of the app. */
   respond(turn, point) {
@@ -110,10 +133,22 @@ export class Player {
           return resultOf(result, item)
         }
         const inputSchema = z.looseObject({})
-        const tools = { work: tool({ inputSchema, execute }), broken: tool({ inputSchema, execute }), pay: tool({ inputSchema, execute }), locate: tool({ inputSchema }) }
-        const model = new MockLanguageModelV4({ doStream: async ({ prompt }) => ({ stream: ReadableStream.from(this.#play(plan, prompt, point)) }) })
+        const tools = {
+          work: tool({ inputSchema, execute }),
+          broken: tool({ inputSchema, execute }),
+          pay: tool({ inputSchema, execute }),
+          locate: tool({ inputSchema }),
+        }
+        const model = new MockLanguageModelV4({
+          doStream: async ({ prompt }) => ({ stream: ReadableStream.from(this.#play(plan, prompt, point)) }),
+        })
         const result = streamText({ ...turn, model, tools, toolApproval: { pay: 'user-approval' }, onError() {} })
-        writer.merge(result.toUIMessageStream({ messageMetadata: ({ part }) => part.type === 'finish' || part.type === 'start' ? { model: 'mock' } : undefined }))
+        writer.merge(
+          result.toUIMessageStream({
+            messageMetadata: ({ part }) =>
+              part.type === 'finish' || part.type === 'start' ? { model: 'mock' } : undefined,
+          }),
+        )
       },
     })
   }
@@ -121,17 +156,36 @@ export class Player {
   /** Goes on after the last item that the prompt has. Its first words depend on the whole prompt. */
   async *#play(plan, prompt, point) {
     this.modelRequests++
-    const answer = prompt.slice(prompt.findLastIndex(message => message.role === 'user') + 1).filter(message => message.role === 'assistant')
-    const done = Math.max(-1, ...answer.flatMap(({ content }) => content).map(part => part.input?.item ?? Number(/^item (\d+)/.exec(part.text)?.[1] ?? -1)))
-    const step = plan.steps.find(items => items.some(({ item, say }) => say && item > done)) ?? [{ item: done + 1, say: true }]
-    const finish = unified => ({ type: 'finish', finishReason: { unified }, usage: { inputTokens: { total: 1 }, outputTokens: { total: 1 } } })
-    for (const { item, say, think, mail, image, error, call, id, approves, result, writes } of step.filter(({ item }) => item > done)) {
+    const answer = prompt
+      .slice(prompt.findLastIndex(message => message.role === 'user') + 1)
+      .filter(message => message.role === 'assistant')
+    const done = Math.max(
+      -1,
+      ...answer
+        .flatMap(({ content }) => content)
+        .map(part => part.input?.item ?? Number(/^item (\d+)/.exec(part.text)?.[1] ?? -1)),
+    )
+    const step = plan.steps.find(items => items.some(({ item, say }) => say && item > done)) ?? [
+      { item: done + 1, say: true },
+    ]
+    const finish = unified => ({
+      type: 'finish',
+      finishReason: { unified },
+      usage: { inputTokens: { total: 1 }, outputTokens: { total: 1 } },
+    })
+    for (const { item, say, think, mail, image, error, call, id, approves, result, writes } of step.filter(
+      ({ item }) => item > done,
+    )) {
       const type = think ? 'reasoning' : 'text'
       if (say || think) {
         yield { type: `${type}-start`, id: `p${item}` }
         yield { type: `${type}-delta`, id: `p${item}`, delta: `item ${item} ` }
         if (await point(`word ${item}`)) return yield finish('interrupted')
-        yield { type: `${type}-delta`, id: `p${item}`, delta: item === step[0].item ? digest(summarize(prompt)).toString('hex', 0, 4) : 'more' }
+        yield {
+          type: `${type}-delta`,
+          id: `p${item}`,
+          delta: item === step[0].item ? digest(summarize(prompt)).toString('hex', 0, 4) : 'more',
+        }
         yield { type: `${type}-end`, id: `p${item}` }
       }
       if (mail) {
@@ -142,7 +196,13 @@ export class Player {
       }
       if (image) yield { type: 'file', mediaType: 'image/png', data: { type: 'data', data: bytes(image, item) } }
       if (error) yield { type: 'error', error: new Error('private') }
-      if (call) yield { type: 'tool-call', toolCallId: id, toolName: call, input: JSON.stringify({ item, name: call, approves, result, writes }) }
+      if (call)
+        yield {
+          type: 'tool-call',
+          toolCallId: id,
+          toolName: call,
+          input: JSON.stringify({ item, name: call, approves, result, writes }),
+        }
     }
     yield finish(step.some(({ error }) => error) ? 'error' : step.some(({ call }) => call) ? 'tool-calls' : 'stop')
   }
@@ -150,5 +210,7 @@ export class Player {
 
 function resultOf(kind, item) {
   if (kind === 'image') return { content: [{ type: 'image', data: bytes(1_100_000, item) }] }
-  return kind === 'rows' ? Array.from({ length: 11_000 }, (_, i) => `row ${i} of ${item} `.padEnd(100, '.')) : `result ${item}`
+  return kind === 'rows'
+    ? Array.from({ length: 11_000 }, (_, i) => `row ${i} of ${item} `.padEnd(100, '.'))
+    : `result ${item}`
 }

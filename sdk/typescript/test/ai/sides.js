@@ -7,7 +7,8 @@ import { connect } from 'baton-sdk/client'
 import { bytes, draw, Player, stopWhen } from './script.js'
 
 const isIdle = chat => chat.status === 'ready' || chat.status === 'error'
-const partsIn = (chat, state) => chat.lastMessage?.parts.filter(part => isToolUIPart(part) && part.state === state) ?? []
+const partsIn = (chat, state) =>
+  chat.lastMessage?.parts.filter(part => isToolUIPart(part) && part.state === state) ?? []
 
 /** A user who takes the actions of a script in the page `chat`. */
 class Side {
@@ -20,20 +21,29 @@ class Side {
   }
 
   async until(what, condition) {
-    for (const deadline = Date.now() + this.patienceMs; !await condition(); await sleep(25)) assert.ok(Date.now() < deadline && !this.isStopped, `timed out: ${what}`)
+    for (const deadline = Date.now() + this.patienceMs; !(await condition()); await sleep(25))
+      assert.ok(Date.now() < deadline && !this.isStopped, `timed out: ${what}`)
   }
 
   refuses(message) {
     const name = `${this.player.action} ${message.id}`
     const action = this.player.actions[this.player.action]
-    return action.isRefusedOnce && ['send', 'edit'].includes(action.type) && this.#refused.size < this.#refused.add(name).size
+    return (
+      action.isRefusedOnce &&
+      ['send', 'edit'].includes(action.type) &&
+      this.#refused.size < this.#refused.add(name).size
+    )
   }
 
   pageOptions(chat) {
     const onToolCall = ({ toolCall }) => {
       if (toolCall.toolName !== 'locate') return
       this.hasResponded = true
-      void chat().addToolOutput({ tool: 'locate', toolCallId: toolCall.toolCallId, output: this.player.locate(toolCall) })
+      void chat().addToolOutput({
+        tool: 'locate',
+        toolCallId: toolCall.toolCallId,
+        output: this.player.locate(toolCall),
+      })
     }
     return { onToolCall }
   }
@@ -43,16 +53,27 @@ class Side {
     const { chat } = this
     const pick = messages => messages[Math.floor(target * messages.length)]
     const question = pick(chat.messages.filter(message => message.role === 'user'))
-    const files = fileSize ? [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${bytes(fileSize, n)}` }] : []
+    const files = fileSize
+      ? [{ type: 'file', mediaType: 'image/png', url: `data:image/png;base64,${bytes(fileSize, n)}` }]
+      : []
     this.player.action = n
     if (type === 'send' || type === 'edit') {
-      const kept = type === 'edit' ? question?.parts.filter(part => part.type === 'file') ?? [] : []
-      await chat.sendMessage({ text: `question ${n}`, files: [...kept, ...files], messageId: type === 'edit' ? question?.id : undefined })
+      const kept = type === 'edit' ? (question?.parts.filter(part => part.type === 'file') ?? []) : []
+      await chat.sendMessage({
+        text: `question ${n}`,
+        files: [...kept, ...files],
+        messageId: type === 'edit' ? question?.id : undefined,
+      })
       if (isRefusedOnce) assert.equal(chat.lastMessage.parts.at(-1).text, `question ${n}`)
       if (isRefusedOnce) await chat.regenerate()
     } else if (type === 'regenerate' && question) {
       await chat.regenerate({ messageId: question.id })
-    } else if (type === 'continue' && question && chat.lastMessage.role === 'assistant' && chat.lastMessage.parts.length > 0) {
+    } else if (
+      type === 'continue' &&
+      question &&
+      chat.lastMessage.role === 'assistant' &&
+      chat.lastMessage.parts.length > 0
+    ) {
       await chat.sendMessage()
     } else if (type === 'remove' && question) {
       await this.remove(pick(chat.messages.filter(message => message.parts.length > 0)).id)
@@ -77,24 +98,39 @@ export class PlainSide extends Side {
     const route = async (_, { body }) => {
       const { messages } = JSON.parse(body)
       if (messages.at(-1).role === 'user') this.chat.pendingApprovalMessageId = undefined // see differences.js
-      if (messages.at(-1).role === 'user' && this.refuses(messages.at(-1))) return new Response('no credit', { status: 402 })
+      if (messages.at(-1).role === 'user' && this.refuses(messages.at(-1)))
+        return new Response('no credit', { status: 402 })
       const stream = this.player.respond({ messages: await convertToModelMessages(messages), stopWhen }, point)
       // Only an answer that goes on keeps its id.
       const messageId = messages.at(-1).role === 'assistant' ? messages.at(-1).id : crypto.randomUUID()
-      const withId = new TransformStream({ transform: (chunk, out) => out.enqueue(chunk.type === 'start' ? { ...chunk, messageId } : chunk) })
+      const withId = new TransformStream({
+        transform: (chunk, out) => out.enqueue(chunk.type === 'start' ? { ...chunk, messageId } : chunk),
+      })
       return createUIMessageStreamResponse({ stream: stream.pipeThrough(withId) })
     }
     const sendAutomaticallyWhen = () => {
-      const isDue = this.hasResponded && partsIn(this.chat, 'approval-requested').length + partsIn(this.chat, 'input-available').length === 0
+      const isDue =
+        this.hasResponded &&
+        partsIn(this.chat, 'approval-requested').length + partsIn(this.chat, 'input-available').length === 0
       if (isDue) this.hasResponded = false
       return isDue
     }
-    this.chat = new Chat({ ...this.pageOptions(() => this.chat), transport: new DefaultChatTransport({ fetch: route }), sendAutomaticallyWhen })
+    this.chat = new Chat({
+      ...this.pageOptions(() => this.chat),
+      transport: new DefaultChatTransport({ fetch: route }),
+      sendAutomaticallyWhen,
+    })
   }
 
-  remove(id) { this.chat.messages = this.chat.messages.filter(message => message.id !== id) }
-  clear() { this.chat.messages = [] }
-  rest() { return this.until('the plain chat rests', async () => isIdle(this.chat) && (await sleep(0), isIdle(this.chat))) }
+  remove(id) {
+    this.chat.messages = this.chat.messages.filter(message => message.id !== id)
+  }
+  clear() {
+    this.chat.messages = []
+  }
+  rest() {
+    return this.until('the plain chat rests', async () => isIdle(this.chat) && (await sleep(0), isIdle(this.chat)))
+  }
 }
 
 /** Each action meets at most so many faults, because a node slows a task down that loses app after app. */
@@ -126,13 +162,21 @@ export class BatonSide extends Side {
     await (await this.#app)?.close()
   }
 
-  remove(id) { return this.chat.removeMessages([id]) }
-  clear() { return this.chat.clear() }
+  remove(id) {
+    return this.chat.removeMessages([id])
+  }
+  clear() {
+    return this.chat.clear()
+  }
 
   reload() {
     this.#leave?.()
     if (this.isStopped) return
-    const client = connect({ nodes: this.world.nodes, credentials: this.world.token(this.name, 3600), timeoutMs: 60_000 })
+    const client = connect({
+      nodes: this.world.nodes,
+      credentials: this.world.token(this.name, 3600),
+      timeoutMs: 60_000,
+    })
     const chat = new this.sdk.BatonChat(client, this.id, { ...this.pageOptions(() => chat), pageSize: 100 })
     this.chat = chat
     this.#leave = chat.follow()
@@ -143,9 +187,14 @@ export class BatonSide extends Side {
     await this.until('the chat rests', async () => {
       const { chat } = this
       const shown = chat.messages
-      if (!isIdle(chat) || shown.some(({ parts }) => parts.some(part => part.url?.startsWith('baton-file:')))) return false
-      const entries = await this.session.query('entries', { limit: 100 }).catch(error => error.code === 'unknown_session' ? [] : Promise.reject(error))
-      const isRunning = entries.length > 0 && (await this.session.query('content', { number: entries.at(-1).number, from: 1e7 })).running
+      if (!isIdle(chat) || shown.some(({ parts }) => parts.some(part => part.url?.startsWith('baton-file:'))))
+        return false
+      const entries = await this.session
+        .query('entries', { limit: 100 })
+        .catch(error => (error.code === 'unknown_session' ? [] : Promise.reject(error)))
+      const isRunning =
+        entries.length > 0 &&
+        (await this.session.query('content', { number: entries.at(-1).number, from: 1e7 })).running
       const isWhole = entries.map(entry => entry.id).join() === shown.map(message => message.id).join()
       const waitsForPage = partsIn(chat, 'input-available').length > 0
       return !isRunning && isWhole && !waitsForPage && chat === this.chat && shown === chat.messages && isIdle(chat)
@@ -171,13 +220,17 @@ export class BatonSide extends Side {
     const never = new Promise(() => {})
     const crash = () => {
       life.isCrashed = true
-      this.#app = this.#app.then(app => app?.close()).then(() => this.isStopped ? undefined : this.#startApp())
+      this.#app = this.#app.then(app => app?.close()).then(() => (this.isStopped ? undefined : this.#startApp()))
       return never
     }
     // A process that has crashed does nothing more.
     const point = async (name, isMail) => {
       if (life.isCrashed) return never
-      if (isMail) return this.until('the result is saved', () => life.isCrashed || life.commits.has(name)).then(() => life.isCrashed && never, () => never)
+      if (isMail)
+        return this.until('the result is saved', () => life.isCrashed || life.commits.has(name)).then(
+          () => life.isCrashed && never,
+          () => never,
+        )
       const isWord = name.startsWith('word')
       const fault = this.#drawFault(name, ['crash', 'reload', isWord ? 'cut' : 'crash'])
       if (fault && fault !== 'reload') await sleep(150) // so that pages have the chunks before it
@@ -187,7 +240,9 @@ export class BatonSide extends Side {
     }
     // A run counts when its result is saved, also by a later attempt that has found it among the outputs. Before that, it may be repeated.
     const countMails = chunks => {
-      for (const { toolCallId } of chunks.filter(chunk => chunk.type === 'tool-output-available' && chunk.providerExecuted)) {
+      for (const { toolCallId } of chunks.filter(
+        chunk => chunk.type === 'tool-output-available' && chunk.providerExecuted,
+      )) {
         this.player.countMail(toolCallId)
         life.commits.add(toolCallId)
       }
@@ -197,32 +252,46 @@ export class BatonSide extends Side {
       onRequest: (_, { message }) => {
         if (message && this.refuses(message)) throw new AppError('no_credit')
       },
-      queries: { sizes: view => Promise.all(['content', 'queued', 'fileRecords', 'filePieces', 'looseFiles'].map(name => view[name].size())) },
-    })
-    const answer = chat.tasks.get('answer')
-    const watch = task => Object.create(task, {
-      emit: { value: async progress => life.isCrashed || task.emit(progress) },
-      call: {
-        value: async (name, input) => {
-          if (life.isCrashed) throw new Error('crashed')
-          const last = name === 'save' ? input.chunks.at(-1) : { type: name }
-          // The model's next response may have begun, and a step is not durable before a tool of it has begun or the answer has ended.
-          const fault = /^(tool-exec|tool-output|finish$|upload)/.test(last.type) ? this.#drawFault(`${last.type} ${last.toolCallId}`, ['before', 'after', 'reload']) : undefined
-          if (fault === 'before' || fault === 'after') this.repeats += last.type === 'tool-execution-start' && fault === 'after' ? 0 : 2
-          if (fault !== 'before') await task.call(name, input)
-          if (fault !== 'before' && name === 'save') countMails(input.chunks)
-          if (fault === 'before' || fault === 'after') throw (void crash(), new Error('crashed'))
-        },
+      queries: {
+        sizes: view =>
+          Promise.all(['content', 'queued', 'fileRecords', 'filePieces', 'looseFiles'].map(name => view[name].size())),
       },
     })
+    const answer = chat.tasks.get('answer')
+    const watch = task =>
+      Object.create(task, {
+        emit: { value: async progress => life.isCrashed || task.emit(progress) },
+        call: {
+          value: async (name, input) => {
+            if (life.isCrashed) throw new Error('crashed')
+            const last = name === 'save' ? input.chunks.at(-1) : { type: name }
+            // The model's next response may have begun, and a step is not durable before a tool of it has begun or the answer has ended.
+            const fault = /^(tool-exec|tool-output|finish$|upload)/.test(last.type)
+              ? this.#drawFault(`${last.type} ${last.toolCallId}`, ['before', 'after', 'reload'])
+              : undefined
+            if (fault === 'before' || fault === 'after')
+              this.repeats += last.type === 'tool-execution-start' && fault === 'after' ? 0 : 2
+            if (fault !== 'before') await task.call(name, input)
+            if (fault !== 'before' && name === 'save') countMails(input.chunks)
+            if (fault === 'before' || fault === 'after') throw (void crash(), new Error('crashed'))
+          },
+        },
+      })
     const run = async (task, input) => {
       life.commits.clear()
       const [outcome] = await Promise.allSettled([answer(watch(task), input)])
-      if (life.isCrashed) await new Promise(resolve => task.signal.aborted ? resolve() : task.signal.addEventListener('abort', resolve))
+      if (life.isCrashed)
+        await new Promise(resolve => (task.signal.aborted ? resolve() : task.signal.addEventListener('abort', resolve)))
       return outcome.status === 'fulfilled' ? outcome.value : Promise.reject(outcome.reason)
     }
     chat.tasks.set('answer', Object.assign(run, { options: { ...answer.options, backoffMs: 10 } }))
-    const options = { nodes: this.world.nodes, token: this.world.appToken, handleSignals: false, graceMs: 0, log: { info() {}, error() {} } }
-    return this.#app = serve({ [this.name]: chat }, options)
+    const options = {
+      nodes: this.world.nodes,
+      token: this.world.appToken,
+      handleSignals: false,
+      graceMs: 0,
+      log: { info() {}, error() {} },
+    }
+    return (this.#app = serve({ [this.name]: chat }, options))
   }
 }

@@ -23,13 +23,34 @@ class Wishes {
   /** Each has `got`, `want`, `stop`, and `end` after its end. */
   loops = []
 
-  get isMember() { return this.isAttached || this.joins.length > 0 || this.presence !== undefined }
+  get isMember() {
+    return this.isAttached || this.joins.length > 0 || this.presence !== undefined
+  }
 }
 
 /** The steps, with their weights. The choice depends only on the seed and the model, so a seed repeats its steps. */
 const weights = {
-  attach: 2, detach: 2, join: 2, unjoin: 2, show: 4, hide: 2, visit: 1, returnAtOnce: 2, listen: 3, unlisten: 1, follow: 3, unfollow: 1, call: 2, hear: 2,
-  failCredentials: 3, cut: 3, move: 1, deploy: 0.3, restart: 0.1, ban: 1.5, changeUser: 1.5,
+  attach: 2,
+  detach: 2,
+  join: 2,
+  unjoin: 2,
+  show: 4,
+  hide: 2,
+  visit: 1,
+  returnAtOnce: 2,
+  listen: 3,
+  unlisten: 1,
+  follow: 3,
+  unfollow: 1,
+  call: 2,
+  hear: 2,
+  failCredentials: 3,
+  cut: 3,
+  move: 1,
+  deploy: 0.3,
+  restart: 0.1,
+  ban: 1.5,
+  changeUser: 1.5,
 }
 
 export class History {
@@ -59,7 +80,9 @@ export class History {
     if (seed % 4 === 0) this.#troubles = [user => this.#expiredToken(user)]
   }
 
-  run() { return sockets.run(this.#sockets, () => this.#run()) }
+  run() {
+    return sockets.run(this.#sockets, () => this.#run())
+  }
 
   async #run() {
     const { nodes } = this.world
@@ -82,7 +105,9 @@ export class History {
     }
   }
 
-  #pick(list) { return list[Math.floor(this.#random() * list.length)] }
+  #pick(list) {
+    return list[Math.floor(this.#random() * list.length)]
+  }
 
   #chooseStep() {
     const entries = Object.entries(weights).filter(([step]) => this.restarts || step !== 'restart')
@@ -90,14 +115,20 @@ export class History {
     return entries.find(([, weight]) => (left -= weight) < 0)[0]
   }
 
-  #expiredToken(user) { return this.world.token(user, -60) }
+  #expiredToken(user) {
+    return this.world.token(user, -60)
+  }
 
-  #takeAny(list) { return list.splice(Math.floor(this.#random() * list.length), 1)[0] }
+  #takeAny(list) {
+    return list.splice(Math.floor(this.#random() * list.length), 1)[0]
+  }
 
   async #startNeighbour() {
     this.neighbour = this.#excuseLongAbsence(this.neighbours.session(this.id))
     this.neighbour.onPresence(others => {
-      const hasGone = this.#seen.some(({ tab, value }) => value > this.#lastHidden && !others.some(other => other.tab === tab))
+      const hasGone = this.#seen.some(
+        ({ tab, value }) => value > this.#lastHidden && !others.some(other => other.tab === tab),
+      )
       if (hasGone && --this.#departures < 0 && !this.#isExcused) this.#faults.push('the presence has blinked')
       this.#seen = others
     })
@@ -109,7 +140,10 @@ export class History {
     let timer
     session.onstate = ({ is, pauseMs }) => {
       if (pauseMs > excuseMs) this.#isExcused = true
-      if (is === 'away') timer ??= setTimeout(() => { this.#isExcused = true }, excuseMs)
+      if (is === 'away')
+        timer ??= setTimeout(() => {
+          this.#isExcused = true
+        }, excuseMs)
       else timer = void clearTimeout(timer)
     }
     return session
@@ -117,7 +151,8 @@ export class History {
 
   /** Logs a new user in, whose page begins as one with several hooks does. */
   async #logIn() {
-    const user = this.user = `ada${++this.#users}`, isCalm = this.#troubles.length === 0 && this.tokenSeconds > 60
+    const user = (this.user = `ada${++this.#users}`),
+      isCalm = this.#troubles.length === 0 && this.tokenSeconds > 60
     this.client.logIn(async () => {
       this.#asked++
       await sleep(10)
@@ -143,11 +178,17 @@ export class History {
     await this.session.detach()
   }
 
-  join() { this.wishes.joins.push(this.session.join()) }
+  join() {
+    this.wishes.joins.push(this.session.join())
+  }
 
-  unjoin() { this.#takeAny(this.wishes.joins)?.() }
+  unjoin() {
+    this.#takeAny(this.wishes.joins)?.()
+  }
 
-  show() { this.session.setPresence(this.wishes.presence = ++this.#number) }
+  show() {
+    this.session.setPresence((this.wishes.presence = ++this.#number))
+  }
 
   hide() {
     this.#noteHidden()
@@ -181,13 +222,19 @@ export class History {
   }
 
   listen() {
-    const { session, user } = this, listener = { others: [], wave: 0 }
+    const { session, user } = this,
+      listener = { others: [], wave: 0 }
     const note = (name, value) => {
-      if (user !== this.user && !isDeepStrictEqual(value, [])) this.#faults.push(`a listener of ${user} has got ${inspect(value)} after the logout`)
+      if (user !== this.user && !isDeepStrictEqual(value, []))
+        this.#faults.push(`a listener of ${user} has got ${inspect(value)} after the logout`)
       listener[name] = value
     }
     const stops = [
-      this.#random() < 0.3 ? session.onSignal('wave', () => { throw new ListenerBug() }) : () => {},
+      this.#random() < 0.3
+        ? session.onSignal('wave', () => {
+            throw new ListenerBug()
+          })
+        : () => {},
       session.onSignal('wave', n => note('wave', n)),
       session.onPresence(others => note('others', others)),
     ]
@@ -195,30 +242,49 @@ export class History {
     this.wishes.listeners.push(listener)
   }
 
-  unlisten() { this.#takeAny(this.wishes.listeners)?.stop() }
+  unlisten() {
+    this.#takeAny(this.wishes.listeners)?.stop()
+  }
 
   /** Begins a loop, and calls at once. */
   async follow() {
-    const { session, user } = this, stopped = new AbortController(), loop = { got: [], want: [], stop: () => stopped.abort() }
+    const { session, user } = this,
+      stopped = new AbortController(),
+      loop = { got: [], want: [], stop: () => stopped.abort() }
     const read = async () => {
       for await (const event of session.pushes({ signal: stopped.signal })) {
         if (user !== this.user) this.#faults.push(`a loop of ${user} has got ${inspect(event)} after the logout`)
         loop.got.push(event.value ?? event.type)
       }
     }
-    read().then(() => { loop.end = 'done' }, error => { loop.end = error.code })
+    read().then(
+      () => {
+        loop.end = 'done'
+      },
+      error => {
+        loop.end = error.code
+      },
+    )
     this.wishes.loops.push(loop)
     await this.call()
   }
 
-  unfollow() { this.#takeAny(this.wishes.loops)?.stop() }
+  unfollow() {
+    this.#takeAny(this.wishes.loops)?.stop()
+  }
 
   async call() {
     this.wishes.hasCalled = true
-    await this.session.call('say', this.#expectPush(), this.#random() < 0.2 ? { idempotencyKey: `key-${this.#number}` } : {})
+    await this.session.call(
+      'say',
+      this.#expectPush(),
+      this.#random() < 0.2 ? { idempotencyKey: `key-${this.#number}` } : {},
+    )
   }
 
-  async hear() { await this.backEnd.call('whisper', { user: this.user, n: this.#expectPush() }) }
+  async hear() {
+    await this.backEnd.call('whisper', { user: this.user, n: this.#expectPush() })
+  }
 
   #expectPush() {
     this.#number++
@@ -228,7 +294,13 @@ export class History {
 
   /** Lets the function fail when it is next called: at the next renewal, ban or login. */
   async failCredentials() {
-    const troubles = [() => { throw new TypeError('Failed to fetch') }, () => null, user => this.#expiredToken(user)]
+    const troubles = [
+      () => {
+        throw new TypeError('Failed to fetch')
+      },
+      () => null,
+      user => this.#expiredToken(user),
+    ]
     this.#troubles = [this.#pick(troubles), this.#pick(troubles)].slice(this.#pick([0, 1]))
     if (this.tokenSeconds > 60 || this.wishes.loops.length === 0) return
     await this.#eventually('the failures of the function that are left', () => this.#troubles.length, 0)
@@ -239,11 +311,17 @@ export class History {
     for (const socket of [...this.#sockets].slice(-count)) socket.terminate()
   }
 
-  move() { return this.world.move(this.id, this.#pick(['n1', 'n2', 'n3'])) }
+  move() {
+    return this.world.move(this.id, this.#pick(['n1', 'n2', 'n3']))
+  }
 
-  deploy() { return this.world.deploy() }
+  deploy() {
+    return this.world.deploy()
+  }
 
-  restart() { return this.world.restart(this.#pick(['n1', 'n2', 'n3'])) }
+  restart() {
+    return this.world.restart(this.#pick(['n1', 'n2', 'n3']))
+  }
 
   /** The user is put out, and invited again. */
   async ban() {
@@ -253,16 +331,22 @@ export class History {
     await this.#check()
     if (wishes.presence !== undefined) this.#departures++
     await this.backEnd.call('ban', this.user)
-    await this.#eventually('the end of the handle', () => [session.state.is, session.state.error?.code], ['ended', 'permission_denied'])
-    for (const loop of wishes.loops.splice(0)) await this.#eventually('the end of a loop', () => loop.end, 'permission_denied')
-    for (const listener of wishes.listeners) await this.#eventually('what a refused listener sees', () => listener.others, [])
+    await this.#eventually('the end of the handle', () => [session.state.is, session.state.error?.code], [
+      'ended',
+      'permission_denied',
+    ])
+    for (const loop of wishes.loops.splice(0))
+      await this.#eventually('the end of a loop', () => loop.end, 'permission_denied')
+    for (const listener of wishes.listeners)
+      await this.#eventually('what a refused listener sees', () => listener.others, [])
     await this.backEnd.call('ban', '')
     await this.attach()
     await this.#check()
   }
 
   async changeUser() {
-    const { session, wishes, user } = this, query = session.query('here').catch(error => error.code)
+    const { session, wishes, user } = this,
+      query = session.query('here').catch(error => error.code)
     this.#noteHidden()
     if (this.#random() < 0.5) void this.client.logOut()
     await this.#logIn()
@@ -289,15 +373,28 @@ export class History {
 
   /** Waits until the page, its neighbour and the room agree with the model. */
   async #check() {
-    const { wishes, user } = this, show = others => others.map(({ identity, value }) => [identity, value])
-    const members = async () => (await this.backEnd.query('here')).filter(name => name !== 'bob' && (name !== user || wishes.isMember || !wishes.hasCalled))
+    const { wishes, user } = this,
+      show = others => others.map(({ identity, value }) => [identity, value])
+    const members = async () =>
+      (await this.backEnd.query('here')).filter(
+        name => name !== 'bob' && (name !== user || wishes.isMember || !wishes.hasCalled),
+      )
     await this.#eventually('the members', members, wishes.isMember ? [user] : [])
-    await this.#eventually('what the neighbour sees', () => show(this.#seen), wishes.presence === undefined ? [] : [[user, wishes.presence]])
-    for (const loop of wishes.loops) await this.#eventually('the pushes of a loop', () => [loop.got, loop.end], [loop.want, undefined])
+    await this.#eventually(
+      'what the neighbour sees',
+      () => show(this.#seen),
+      wishes.presence === undefined ? [] : [[user, wishes.presence]],
+    )
+    for (const loop of wishes.loops)
+      await this.#eventually('the pushes of a loop', () => [loop.got, loop.end], [loop.want, undefined])
     const wave = ++this.#number
     for (const listener of wishes.listeners) {
       await this.#eventually('what a listener sees', () => show(listener.others), [['bob', 'bob']])
-      await this.#eventually('the last signal', () => listener.wave === wave || this.neighbour.sendSignal('wave', wave), true) // a signal may be dropped
+      await this.#eventually(
+        'the last signal',
+        () => listener.wave === wave || this.neighbour.sendSignal('wave', wave),
+        true,
+      ) // a signal may be dropped
     }
     assert.ok(this.#faults.length === 0, this.#faults[0])
     this.#departures = 0
@@ -307,7 +404,10 @@ export class History {
     for (const deadline = Date.now() + this.patienceMs; ; await sleep(25)) {
       const got = await read()
       if (isDeepStrictEqual(got, want)) return
-      assert.ok(Date.now() < deadline, `${what}: got ${inspect(got)}, want ${inspect(want)}; the handle is ${inspect(this.session?.state)}`)
+      assert.ok(
+        Date.now() < deadline,
+        `${what}: got ${inspect(got)}, want ${inspect(want)}; the handle is ${inspect(this.session?.state)}`,
+      )
     }
   }
 }
@@ -324,9 +424,9 @@ async function cleanUp(session, { joins, listeners, loops }) {
 /** Returns a generator of numbers from 0 to 1 (SplitMix32). */
 function newRandom(seed) {
   return () => {
-    seed = seed + 0x9e3779b9 | 0
-    let z = Math.imul(seed ^ seed >>> 16, 0x21f0aaad)
-    z = Math.imul(z ^ z >>> 15, 0x735a2d97)
-    return ((z ^ z >>> 15) >>> 0) / 2 ** 32
+    seed = (seed + 0x9e3779b9) | 0
+    let z = Math.imul(seed ^ (seed >>> 16), 0x21f0aaad)
+    z = Math.imul(z ^ (z >>> 15), 0x735a2d97)
+    return ((z ^ (z >>> 15)) >>> 0) / 2 ** 32
   }
 }

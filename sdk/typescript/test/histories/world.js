@@ -27,8 +27,12 @@ const room = defineSession({
   authorize: ({ user, state }) => user !== state.banned && 'call',
   signals: { wave: relay() },
   calls: {
-    say(tx, n) { tx.push('said', n) },
-    whisper(tx, { user, n }) { tx.to(user).push('said', n) },
+    say(tx, n) {
+      tx.push('said', n)
+    },
+    whisper(tx, { user, n }) {
+      tx.to(user).push('said', n)
+    },
     ban(tx, user) {
       tx.state.banned = user
       if (user) tx.expel(user)
@@ -50,7 +54,9 @@ export class World {
   async start(...args) {
     const keys = join(this.#dir, 'keys.pem')
     writeFileSync(keys, this.#keys.publicKey.export({ type: 'spki', format: 'pem' }))
-    this.cluster = await Cluster.start(3, { args: ['--auth', keys, '--auth-audience', 'test', '--auth-sessions', '{generated}', ...args] })
+    this.cluster = await Cluster.start(3, {
+      args: ['--auth', keys, '--auth-audience', 'test', '--auth-sessions', '{generated}', ...args],
+    })
     this.nodes = this.cluster.urls()
     const createToken = role => this.cluster.baton('token', 'create', role, '--role', role, '-q')
     this.backEnd = backEnd({ nodes: this.nodes, token: await createToken('backend'), timeoutMs: 60_000 })
@@ -67,7 +73,8 @@ export class World {
 
   /** Returns a token that nodes accept for so many seconds, or for up to one less. */
   token(user, seconds) {
-    const now = Math.floor(Date.now() / 1000), part = value => Buffer.from(JSON.stringify(value)).toString('base64url')
+    const now = Math.floor(Date.now() / 1000),
+      part = value => Buffer.from(JSON.stringify(value)).toString('base64url')
     const text = `${part({ alg: 'ES256', typ: 'JWT' })}.${part({ sub: user, aud: 'test', iat: now - 3600, exp: now + seconds - leewaySeconds })}`
     return `${text}.${sign('sha256', Buffer.from(text), { key: this.#keys.privateKey, dsaEncoding: 'ieee-p1363' }).toString('base64url')}`
   }
@@ -75,15 +82,24 @@ export class World {
   deploy() {
     return this.#change(async () => {
       const former = this.#app
-      this.#app = await serve({ room }, { nodes: this.nodes, token: this.appToken, handleSignals: false, log: { info() {}, error() {} } })
+      this.#app = await serve(
+        { room },
+        { nodes: this.nodes, token: this.appToken, handleSignals: false, log: { info() {}, error() {} } },
+      )
       await former?.close()
     })
   }
 
-  restart(node) { return this.#change(() => this.cluster.restart(node, 'SIGTERM')) }
+  restart(node) {
+    return this.#change(() => this.cluster.restart(node, 'SIGTERM'))
+  }
 
   /** The cluster refuses a move to the owner, or to a node that restarts. That is no fault. */
-  async move(id, node) { await this.cluster.baton('migrate', id, '--to', node).catch(() => {}) }
+  async move(id, node) {
+    await this.cluster.baton('migrate', id, '--to', node).catch(() => {})
+  }
 
-  #change(change) { return this.#changes = this.#changes.then(() => sockets.exit(change)) }
+  #change(change) {
+    return (this.#changes = this.#changes.then(() => sockets.exit(change)))
+  }
 }

@@ -19,11 +19,12 @@ function spoil(doc) {
 }
 
 const assertUnspoiled = tx => assert.doesNotMatch(JSON.stringify(tx.peekMemory().doc.getMap('fields')), /spoiled/)
-const nest = depth => depth ? [nest(depth - 1)] : []
-const failAfter = last => (tx, lost) => editYDoc(tx, doc => {
-  applyAll(doc, lost)
-  last(doc, tx)
-})
+const nest = depth => (depth ? [nest(depth - 1)] : [])
+const failAfter = last => (tx, lost) =>
+  editYDoc(tx, doc => {
+    applyAll(doc, lost)
+    last(doc, tx)
+  })
 
 const failingEdits = {
   throws: failAfter(() => JSON.parse('not JSON')),
@@ -36,9 +37,15 @@ const failingEdits = {
 }
 
 async function handle(tx, { failure, lost, edits }) {
-  const hasFailed = await failingEdits[failure]?.(tx, lost).then(() => false, () => true)
+  const hasFailed = await failingEdits[failure]?.(tx, lost).then(
+    () => false,
+    () => true,
+  )
   assertUnspoiled(tx)
-  await assert.rejects(editYDoc(tx, doc => JSON.parse(spoil(doc))), SyntaxError)
+  await assert.rejects(
+    editYDoc(tx, doc => JSON.parse(spoil(doc))),
+    SyntaxError,
+  )
   assertUnspoiled(tx)
   const results = []
   await Promise.all(edits.map(edit => editYDoc(tx, doc => results.push(...applyAll(doc, [edit])))))
@@ -52,9 +59,11 @@ async function handle(tx, { failure, lost, edits }) {
 export function defineApp({ keepsDeleted, isRollback, losesCommit }) {
   const type = defineYDoc({
     maxBytes,
-    ...!isRollback && { minSchemaVersion: 1, gc: !keepsDeleted },
+    ...(!isRollback && { minSchemaVersion: 1, gc: !keepsDeleted }),
     state: { index: '' },
-    onChange(tx) { tx.state.index = tx.peekMemory().doc.getText('text').toString() },
+    onChange(tx) {
+      tx.state.index = tx.peekMemory().doc.getText('text').toString()
+    },
     calls: { handle, compact: tx => tx.setAlarm('yjs.compact', { afterMs: 0 }) },
     queries: { content: async view => ({ ...contentOf(await readYDoc(view)), fields: undefined }) },
   })

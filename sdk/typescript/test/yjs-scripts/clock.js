@@ -22,16 +22,22 @@ export class Clock {
 
   /** Runs the next timer, or else lets the time pass, up to `untilMs`. */
   advance(untilMs) {
-    const next = [...this.#timers].reduce((first, timer) => first.dueMs <= timer.dueMs ? first : timer, { dueMs: untilMs + 1 })
+    const next = [...this.#timers].reduce((first, timer) => (first.dueMs <= timer.dueMs ? first : timer), {
+      dueMs: untilMs + 1,
+    })
     this.nowMs = Math.max(this.nowMs, Math.min(next.dueMs, untilMs))
     if (this.#timers.delete(next)) next.run()
   }
 
-  restore() { for (const restore of this.#restores) restore() }
+  restore() {
+    for (const restore of this.#restores) restore()
+  }
 
   #replace(object, name, value) {
     const original = object[name]
     object[name] = value
-    this.#restores.push(() => { object[name] = original })
+    this.#restores.push(() => {
+      object[name] = original
+    })
   }
 }

@@ -10,12 +10,20 @@ import { applyEdit, contentOf, users } from './script.js'
 const minuteMs = 60_000
 /** The uploads of a user's former tabs may hold up the next for two minutes. */
 const patienceMs = 5 * minuteMs
-const expectedErrors = ['the commit is lost', 'no response', 'the tab may only listen', 'document_full', 'schema_outdated', 'subdocument_not_stored']
+const expectedErrors = [
+  'the commit is lost',
+  'no response',
+  'the tab may only listen',
+  'document_full',
+  'schema_outdated',
+  'subdocument_not_stored',
+]
 const secretsIn = text => text.match(/secret<\d+>/g) ?? []
 
 /** Resolves to the counts of the faults, and the final content. */
 export async function compare(script) {
-  const clock = new Clock(script.seed), comparison = new Comparison(script, clock)
+  const clock = new Clock(script.seed),
+    comparison = new Comparison(script, clock)
   let done = 0
   try {
     await comparison.begin()
@@ -78,8 +86,12 @@ class Comparison {
     this.baton.network.permit('eve', mayWrite ? 'call' : 'listen')
   }
 
-  wait({ ms }) { return this.baton.run(ms) }
-  deploy({ isRollback }) { return this.baton.deploy(isRollback) }
+  wait({ ms }) {
+    return this.baton.run(ms)
+  }
+  deploy({ isRollback }) {
+    return this.baton.deploy(isRollback)
+  }
 
   /** Pastes more than fits. The author then undoes the paste, or deletes an earlier one. */
   async overfill({ user, wayOut }) {
@@ -110,7 +122,11 @@ class Comparison {
     this.#inBoth(user, ({ doc }) => doc.getMap('subdocs').get(key).getText().insert(0, 'not stored'))
     assert.equal(this.baton.pages.get(user).provider.saved, false, 'an edit in a subdocument is reported as saved')
     this.#inBoth(user, ({ doc }) => doc.getMap('subdocs').get(key).destroy())
-    assert.equal(this.baton.pages.get(user).provider.saved, false, 'an edit in an unloaded subdocument is reported as saved')
+    assert.equal(
+      this.baton.pages.get(user).provider.saved,
+      false,
+      'an edit in an unloaded subdocument is reported as saved',
+    )
     this.#inBoth(user, ({ doc }) => doc.getMap('subdocs').delete(key))
   }
 
@@ -119,14 +135,20 @@ class Comparison {
     this.plain.settle(refusedUser)
     const expected = { contents: this.plain.contents, states: this.#expectedStates(refusedUser) }
     const actual = () => ({ contents: this.#mapPages(({ doc }) => contentOf(doc)), states: this.#states(refusedUser) })
-    const isDone = () => isDeepStrictEqual(this.#states(refusedUser), expected.states) && isDeepStrictEqual(actual(), expected)
-    if (!await this.baton.run(patienceMs, isDone)) assert.deepEqual(abridge(actual()), abridge(expected))
-    for (const { errors } of this.baton.pages.values()) assert.deepEqual(errors.filter(error => !expectedErrors.includes(error)), [])
+    const isDone = () =>
+      isDeepStrictEqual(this.#states(refusedUser), expected.states) && isDeepStrictEqual(actual(), expected)
+    if (!(await this.baton.run(patienceMs, isDone))) assert.deepEqual(abridge(actual()), abridge(expected))
+    for (const { errors } of this.baton.pages.values())
+      assert.deepEqual(
+        errors.filter(error => !expectedErrors.includes(error)),
+        [],
+      )
     await this.#checkStored()
   }
 
   async end() {
-    const { baton, plain } = this, { session } = baton
+    const { baton, plain } = this,
+      { session } = baton
     for (const user of users) this.connect({ user, isOnline: true })
     await this.settle()
     await this.#checkOldPage()
@@ -137,48 +159,84 @@ class Comparison {
     await this.settle()
 
     assert.equal(session.state.index, plain.hub.getText('text').toString(), 'onChange has missed a change')
-    assert.deepEqual([session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction], [[], [], [], null])
-    const versionIn = ({ pages }, snapshot) => abridge(contentOf(Y.createDocFromSnapshot(pages.get('ada').doc, snapshot)))
-    for (const [actual, expected] of this.#versions) assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected))
-    this.#checkErased([...session.items('yPieces'), ...session.items('yTail')].map(item => Buffer.from(item.value)), 'the storage')
+    assert.deepEqual(
+      [session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction],
+      [[], [], [], null],
+    )
+    const versionIn = ({ pages }, snapshot) =>
+      abridge(contentOf(Y.createDocFromSnapshot(pages.get('ada').doc, snapshot)))
+    for (const [actual, expected] of this.#versions)
+      assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected))
+    this.#checkErased(
+      [...session.items('yPieces'), ...session.items('yTail')].map(item => Buffer.from(item.value)),
+      'the storage',
+    )
   }
 
   /** The provider of release 0.2 would send this. */
   async #checkOldPage() {
     const update = new Y.Doc()
     update.getText('text').insert(0, 'damage')
-    await assert.rejects(this.baton.call('yjs.write', Buffer.from(Y.encodeStateAsUpdate(update)).toString('base64')), { appCode: 'schema_outdated' })
+    await assert.rejects(this.baton.call('yjs.write', Buffer.from(Y.encodeStateAsUpdate(update)).toString('base64')), {
+      appCode: 'schema_outdated',
+    })
   }
 
   async #checkStored() {
-    const { session } = this.baton, { fields, ...expected } = contentOf(this.plain.hub)
+    const { session } = this.baton,
+      { fields, ...expected } = contentOf(this.plain.hub)
     const stored = await session.query('content')
     if (!isDeepStrictEqual(stored, expected)) assert.deepEqual(abridge(stored), abridge(expected))
     if (session.state.yBlobs.reduce((sum, blob) => sum + blob.bytes, 0) > 512 << 10) return
     const { pieces, tail } = await session.query('yjs.read')
-    this.#checkErased([...pieces.map(piece => piece.data), ...tail].map(data => Buffer.from(data, 'base64')), 'a reader')
+    this.#checkErased(
+      [...pieces.map(piece => piece.data), ...tail].map(data => Buffer.from(data, 'base64')),
+      'a reader',
+    )
   }
 
   #checkErased(buffers, place) {
     if (this.script.keepsDeleted) return
     const present = secretsIn(JSON.stringify(contentOf(this.plain.hub)))
-    assert.deepEqual(secretsIn(Buffer.concat(buffers).toString('latin1')).filter(secret => !present.includes(secret)), [], `${place} has deleted content`)
+    assert.deepEqual(
+      secretsIn(Buffer.concat(buffers).toString('latin1')).filter(secret => !present.includes(secret)),
+      [],
+      `${place} has deleted content`,
+    )
   }
 
   #expectedStates(refusedUser) {
-    return Object.fromEntries([...this.plain.pages].map(([user, { isOnline, mayWrite }]) => [user, isOnline && {
-      readOnly: !mayWrite, outdated: user === 'old', isRefused: user === refusedUser, isWaiting: user === refusedUser,
-    }]))
+    return Object.fromEntries(
+      [...this.plain.pages].map(([user, { isOnline, mayWrite }]) => [
+        user,
+        isOnline && {
+          readOnly: !mayWrite,
+          outdated: user === 'old',
+          isRefused: user === refusedUser,
+          isWaiting: user === refusedUser,
+        },
+      ]),
+    )
   }
 
   #states(refusedUser) {
-    return this.#mapPages(({ provider: { synced, readOnly, outdated, saved }, errors }, user) => synced && {
-      readOnly, outdated, isRefused: user === refusedUser && errors.includes('document_full'), isWaiting: !readOnly && !saved,
-    })
+    return this.#mapPages(
+      ({ provider: { synced, readOnly, outdated, saved }, errors }, user) =>
+        synced && {
+          readOnly,
+          outdated,
+          isRefused: user === refusedUser && errors.includes('document_full'),
+          isWaiting: !readOnly && !saved,
+        },
+    )
   }
 
-  #mapPages(convert) { return Object.fromEntries([...this.baton.pages].map(([user, page]) => [user, convert(page, user)])) }
-  #inBoth(user, change) { for (const { pages } of [this.plain, this.baton]) change(pages.get(user)) }
+  #mapPages(convert) {
+    return Object.fromEntries([...this.baton.pages].map(([user, page]) => [user, convert(page, user)]))
+  }
+  #inBoth(user, change) {
+    for (const { pages } of [this.plain, this.baton]) change(pages.get(user))
+  }
 
   #bringOnline(user) {
     this.connect({ user, isOnline: true })
@@ -188,5 +246,9 @@ class Comparison {
 
 /** Shortens the large values, for a report. */
 function abridge(value) {
-  return JSON.parse(JSON.stringify(value, (_, part) => typeof part === 'string' && part.length > 1000 ? `${part.slice(0, 20)}… ${part.length}` : part))
+  return JSON.parse(
+    JSON.stringify(value, (_, part) =>
+      typeof part === 'string' && part.length > 1000 ? `${part.slice(0, 20)}… ${part.length}` : part,
+    ),
+  )
 }

@@ -35,12 +35,20 @@ export class Crashing {
   }
 
   async open(user, clientID, keepsDoc) {
-    const former = this.pages.get(user), { provider, isOnline = true } = former ?? {}
-    this.pages.set(user, { ...newPage(clientID, this.keepsDeleted, keepsDoc && former.doc), provider, isOnline, errors: [] })
+    const former = this.pages.get(user),
+      { provider, isOnline = true } = former ?? {}
+    this.pages.set(user, {
+      ...newPage(clientID, this.keepsDeleted, keepsDoc && former.doc),
+      provider,
+      isOnline,
+      errors: [],
+    })
     await this.#replaceProvider(user)
   }
 
-  polls(user) { return user === 'far' || user === 'eve' && this.seed % 4 === 2 }
+  polls(user) {
+    return user === 'far' || (user === 'eve' && this.seed % 4 === 2)
+  }
 
   setOnline(user, isOnline) {
     const page = this.pages.get(user)
@@ -62,12 +70,15 @@ export class Crashing {
     }
   }
 
-  deploy(isRollback) { return this.#world.background.step(() => this.#hosted.replaceApp(this.#defineApp(isRollback), false)) }
+  deploy(isRollback) {
+    return this.#world.background.step(() => this.#hosted.replaceApp(this.#defineApp(isRollback), false))
+  }
 
   /** Lets everything run until `isDone` holds, and reports whether that has happened within `ms`. Due alarms may be left for later. */
   async run(ms, isDone = () => false) {
     for (const endMs = this.clock.nowMs + ms; ; this.#world.nowMs = this.clock.nowMs) {
-      do await setImmediate(); while (this.network.pending > 0)
+      do await setImmediate()
+      while (this.network.pending > 0)
       if (isDone()) return true
       if (await this.#runAlarm()) continue
       if (this.clock.nowMs >= endMs) return false
@@ -83,15 +94,19 @@ export class Crashing {
     } while (this.network.pending > 0 || this.#cleanUps.length > 0)
   }
 
-  #strikes(fault, probability) { return this.random.chance(probability) && ++this.faults[fault] > 0 }
+  #strikes(fault, probability) {
+    return this.random.chance(probability) && ++this.faults[fault] > 0
+  }
 
   // No two commits in a row are lost, so an alarm never runs out of attempts.
   #defineApp(isRollback) {
-    const losesCommit = () => this.#hasLostCommit = !this.#hasLostCommit && this.#strikes('lostCommit', 0.04)
+    const losesCommit = () => (this.#hasLostCommit = !this.#hasLostCommit && this.#strikes('lostCommit', 0.04))
     return defineApp({ keepsDeleted: this.keepsDeleted, isRollback, losesCommit })
   }
 
-  async #crashAtRandom() { if (this.#strikes('crash', 0.06)) await this.session.crash() }
+  async #crashAtRandom() {
+    if (this.#strikes('crash', 0.06)) await this.session.crash()
+  }
 
   async #runAlarm() {
     if (this.#isRunningAlarm || this.#hosted.dueMs > this.clock.nowMs) return false
@@ -106,7 +121,12 @@ export class Crashing {
   async #replaceProvider(user) {
     const page = this.pages.get(user)
     const places = { hasPlace: !this.polls(user), isCrowded: this.polls(user) && this.seed % 2 === 0 }
-    const provider = await this.network.open(user, { ...places, doc: page.doc, connect: false, schemaVersion: user === 'old' ? 0 : 1 })
+    const provider = await this.network.open(user, {
+      ...places,
+      doc: page.doc,
+      connect: false,
+      schemaVersion: user === 'old' ? 0 : 1,
+    })
     page.provider?.destroy()
     page.provider = provider
     provider.on('error', error => page.errors.push(error.appCode ?? error.message))

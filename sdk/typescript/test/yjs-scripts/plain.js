@@ -22,7 +22,8 @@ export class Plain {
   }
 
   open(user, clientID, keepsDoc) {
-    const former = this.pages.get(user), { isOnline = true, mayWrite = !['eve', 'old'].includes(user) } = former ?? {}
+    const former = this.pages.get(user),
+      { isOnline = true, mayWrite = !['eve', 'old'].includes(user) } = former ?? {}
     this.pages.set(user, { ...newPage(clientID, this.keepsDeleted, keepsDoc && former.doc), isOnline, mayWrite })
   }
 
@@ -38,5 +39,7 @@ export class Plain {
     for (const [, { doc }] of online) send(this.hub, doc)
   }
 
-  get contents() { return Object.fromEntries([...this.pages].map(([user, { doc }]) => [user, contentOf(doc)])) }
+  get contents() {
+    return Object.fromEntries([...this.pages].map(([user, { doc }]) => [user, contentOf(doc)]))
+  }
 }

@@ -6,4 +6,13 @@ from ._questions import Question
 from ._saver import BatonSaver
 from ._store import keep_checkpoints
 
-__all__ = ["Agent", "BatonSaver", "Ended", "Question", "Status", "idempotency_key", "idempotency_key_blocking", "keep_checkpoints"]
+__all__ = [
+    "Agent",
+    "BatonSaver",
+    "Ended",
+    "Question",
+    "Status",
+    "idempotency_key",
+    "idempotency_key_blocking",
+    "keep_checkpoints",
+]

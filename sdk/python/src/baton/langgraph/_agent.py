@@ -83,7 +83,9 @@ class _Note:
     has_input: bool = False
 
     def save(self, tx: Tx[Any], thread: str) -> None:
-        store.entries.set(tx, store.agent_key(thread), f"{self.work:8}{self.error:64}{self.upkeep_error:64}{self.has_input:d}")
+        store.entries.set(
+            tx, store.agent_key(thread), f"{self.work:8}{self.error:64}{self.upkeep_error:64}{self.has_input:d}"
+        )
 
     @staticmethod
     async def read(source: Reader, thread: str) -> "_Note | None":
@@ -96,7 +98,11 @@ class _Input:
 
     @staticmethod
     async def save(tx: Tx[Any], thread: str, work: _Work) -> None:
-        entry = {"value": list(work.value or ()), "checkpoint": work.checkpoint, "latest": await _find_latest_id(tx, thread)}
+        entry = {
+            "value": list(work.value or ()),
+            "checkpoint": work.checkpoint,
+            "latest": await _find_latest_id(tx, thread),
+        }
         store.entries.set(tx, store.input_key(thread), entry)
 
     @staticmethod
@@ -122,10 +128,19 @@ class Agent:
     context of a run. `show` returns what clients get of a message or a token, or None. `attempts` and `timeout` are the task's.
     """
 
-    def __init__(self, type: SessionType[Any], graph: Graph, *, history: int | None = None,
-                 context: Callable[[Task[Any]], Awaitable[Any]] | None = None, show: Callable[[BaseMessage], Any] = show_message,
-                 serde: SerializerProtocol | None = None, max_bytes: int | None = STATE_BYTES_MAX, attempts: int | None = None,
-                 timeout: float | None = None) -> None:
+    def __init__(
+        self,
+        type: SessionType[Any],
+        graph: Graph,
+        *,
+        history: int | None = None,
+        context: Callable[[Task[Any]], Awaitable[Any]] | None = None,
+        show: Callable[[BaseMessage], Any] = show_message,
+        serde: SerializerProtocol | None = None,
+        max_bytes: int | None = STATE_BYTES_MAX,
+        attempts: int | None = None,
+        timeout: float | None = None,
+    ) -> None:
         if not isinstance(graph, Pregel) or graph.checkpointer:
             raise TypeError("pass a graph that is compiled without a checkpointer, such as builder.compile()")
         if has_breakpoints(graph):
@@ -147,7 +162,9 @@ class Agent:
             return work.kind
 
         async def done(tx: Tx[Any], outcome: Outcome[str]) -> None:
-            await self._end(tx, outcome.key, outcome.error.code if outcome.error else None, has_edited=outcome.result == "edit")
+            await self._end(
+                tx, outcome.key, outcome.error.code if outcome.error else None, has_edited=outcome.result == "edit"
+            )
 
         store.keep_checkpoints(type)
         self._task = type.task(name=_TASK, attempts=attempts, timeout=timeout)(turn)
@@ -158,12 +175,16 @@ class Agent:
         self._on_end = hook
         return hook
 
-    async def start(self, tx: Tx[Any], input: Any, *, thread: str = DEFAULT_THREAD, checkpoint: str | None = None) -> None:
+    async def start(
+        self, tx: Tx[Any], input: Any, *, thread: str = DEFAULT_THREAD, checkpoint: str | None = None
+    ) -> None:
         """Runs the graph with an input, which withdraws the open questions. With a `checkpoint` it forks the thread there."""
         await _check_checkpoint(tx, thread, checkpoint)
         work = _Work("start", self._pack(tx, input), checkpoint)
         self._begin(tx, thread, work)
-        if isinstance(input, Command) or (input is None and not checkpoint):  # these continue a run, and may take effect without a checkpoint
+        if isinstance(input, Command) or (
+            input is None and not checkpoint
+        ):  # these continue a run, and may take effect without a checkpoint
             _Input.delete(tx, thread)
         else:
             await _Input.save(tx, thread, work)
@@ -171,7 +192,11 @@ class Agent:
     async def answer(self, tx: Tx[Any], id: str, value: Any, *, thread: str = DEFAULT_THREAD) -> None:
         """Saves the answer to an open question and continues, or raises the AppError `no_question`. Other answers may still be running."""
         if not await self._takes_answers(tx, thread):
-            raise _busy() if tx.task(_TASK, key=thread) else AppError("no_question", "a new input has withdrawn this question", permanent=True)
+            raise (
+                _busy()
+                if tx.task(_TASK, key=thread)
+                else AppError("no_question", "a new input has withdrawn this question", permanent=True)
+            )
         await self._saver(tx).answer(id, value, _select(thread))
         if tx.task(_TASK, key=thread):
             _Note("again").save(tx, thread)
@@ -222,13 +247,21 @@ class Agent:
     async def status(self, view: View[Any], *, thread: str = DEFAULT_THREAD) -> Status:
         """Lists the questions that `answer` would take. It does not read the state of the graph."""
         note = await _Note.read(view, thread) or _Note()
-        questions = await self._saver(view).questions(_select(thread)) if await self._takes_answers(view, thread) else []
+        questions = (
+            await self._saver(view).questions(_select(thread)) if await self._takes_answers(view, thread) else []
+        )
         return Status(view.task(_TASK, key=thread) is not None, questions, note.upkeep_error or note.error or None)
 
-    async def messages(self, source: Reader, *, before: str | None = None, limit: int = 100, thread: str = DEFAULT_THREAD) -> list[Any]:
+    async def messages(
+        self, source: Reader, *, before: str | None = None, limit: int = 100, thread: str = DEFAULT_THREAD
+    ) -> list[Any]:
         """Returns the last messages before the one with an id, as `show` has them: up to `limit`, and as many as fit in a query's reply."""
         messages = find_messages(await read_state(self.graph(source), _select(thread)))
-        end = next((index for index, message in enumerate(messages) if message.id == before), 0) if before else len(messages)
+        end = (
+            next((index for index, message in enumerate(messages) if message.id == before), 0)
+            if before
+            else len(messages)
+        )
         page: list[Any] = []
         size = 0
         for shown in map(self._show, reversed(messages[:end])):
@@ -317,13 +350,19 @@ class Agent:
             graph = self._attach(saver)
             config = _select(t.key, checkpoint)
             options = {"context": await self._context(t)} if self._context else {}
-            async with aclosing(saver.stream_messages(graph, await close_tool_calls(graph, config, input), config, **options)) as messages:
+            async with aclosing(
+                saver.stream_messages(graph, await close_tool_calls(graph, config, input), config, **options)
+            ) as messages:
                 async for message in messages:
                     if (shown := self._show(message)) is not None:
                         await t.emit(mend_text(shown))
             # The note is read last, because an answer that closes the question changes it too.
             if await saver.is_stalled(_select(t.key)) and (await _Note.read(t, t.key) or _Note()).work != "again":
-                raise AppError("question_lost", "a node has asked a question that cannot be answered: continue with retry, or begin anew", permanent=True)
+                raise AppError(
+                    "question_lost",
+                    "a node has asked a question that cannot be answered: continue with retry, or begin anew",
+                    permanent=True,
+                )
         if self._history:
             await t.checkpoint("ran")  # keeps the outputs, which no later attempt could repeat
             await saver.aprune([t.key], keep=self._history)

@@ -158,9 +158,18 @@ class Writer:
 
     async def _can_extend(self, earlier: Version, data: bytes) -> bool:
         last = earlier.blob.last
-        if not last or earlier.length >= _CHAIN_PIECES_MAX or not data.startswith(memoryview(earlier.data)[_HEAD_BYTES:], _HEAD_BYTES):
+        if (
+            not last
+            or earlier.length >= _CHAIN_PIECES_MAX
+            or not data.startswith(memoryview(earlier.data)[_HEAD_BYTES:], _HEAD_BYTES)
+        ):
             return False
-        return earlier.is_tip or not (await pieces.read(self._loader.source, prefix=last.rpartition("/")[0] + "/", after=last, limit=1)).items
+        return (
+            earlier.is_tip
+            or not (
+                await pieces.read(self._loader.source, prefix=last.rpartition("/")[0] + "/", after=last, limit=1)
+            ).items
+        )
 
     def _cut_strings(self, blob: Blob, data: bytes) -> bytes:
         """Stores the long strings of a value, notes them in its blob, and returns the rest."""

@@ -108,12 +108,18 @@ class Calls:
         if is_free and (call.kind, number) not in self._used:
             return number
         if call.is_stateful:
-            raise PermanentError("a retry cannot call a subgraph with checkpointer=True in place of another call, or with another input:"
-                                 " make the same calls in each run, or loop with an edge")
+            raise PermanentError(
+                "a retry cannot call a subgraph with checkpointer=True in place of another call, or with another input:"
+                " make the same calls in each run, or loop with an edge"
+            )
         return len(self.answers) if call.kind == "question" else (1 << 60) + secrets.randbits(60)
 
     def _load(self) -> None:
-        writes = [value for _, channel, value in self._loop().checkpoint_pending_writes if channel == _MOVES and value[0] == self._ns]
+        writes = [
+            value
+            for _, channel, value in self._loop().checkpoint_pending_writes
+            if channel == _MOVES and value[0] == self._ns
+        ]
         for _, _, moves in sorted(writes, key=lambda value: value[1]):
             self._apply(moves)
 

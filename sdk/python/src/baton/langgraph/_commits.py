@@ -65,7 +65,9 @@ class Commits:
                 if writer.batch.record:
                     self.saved.add(writer.batch.record.id)
             except BaseException as failure:
-                self._failure = failure if isinstance(failure, Exception) else ConnectionError("an earlier write was cancelled")
+                self._failure = (
+                    failure if isinstance(failure, Exception) else ConnectionError("an earlier write was cancelled")
+                )
                 raise
 
     async def wait_until_saved(self, checkpoints: set[str]) -> None:

@@ -18,20 +18,28 @@ def has_deltas(graph: Pregel[Any, Any, Any, Any]) -> bool:
     return any(cls.__name__ == "DeltaChannel" for channel in channels for cls in type(channel).__mro__)
 
 
-async def read_history(loader: Loader, serde: SerializerProtocol, target: Record | None, channels: Sequence[str]) -> dict[str, Any]:
+async def read_history(
+    loader: Loader, serde: SerializerProtocol, target: Record | None, channels: Sequence[str]
+) -> dict[str, Any]:
     """Returns the writes of each channel since its last whole value, and that value. It reads pages, not single checkpoints."""
     history: dict[str, Any] = {channel: {"writes": []} for channel in channels}
     ancestors = await _find_ancestors(loader, target, set(channels)) if target else []
     results = await _find_results(loader, ancestors) if ancestors else {}
     waiting = set(channels)
     for record in ancestors:
-        step = [(task, channel, value) for _, task, writes in sorted(results.get(record.id, []), key=lambda result: result[:2])
-                for channel, value in await loader.decode(serde, record.thread, writes)]
+        step = [
+            (task, channel, value)
+            for _, task, writes in sorted(results.get(record.id, []), key=lambda result: result[:2])
+            for channel, value in await loader.decode(serde, record.thread, writes)
+        ]
         for channel in waiting:
             history[channel]["writes"][:0] = [write for write in step if write[1] == channel]
         for channel in waiting.intersection(record.channels):
             checkpoint, _ = await loader.decode(serde, record.thread, record.body)
-            entry = await store.entries.get(loader.source, store.value_key(record.thread, record.ns, channel, checkpoint["channel_versions"].get(channel)))
+            entry = await store.entries.get(
+                loader.source,
+                store.value_key(record.thread, record.ns, channel, checkpoint["channel_versions"].get(channel)),
+            )
             if entry:
                 history[channel]["seed"] = await loader.decode(serde, record.thread, Blob(**entry))
                 waiting.remove(channel)
@@ -44,7 +52,9 @@ async def _find_ancestors(loader: Loader, target: Record, channels: set[str]) ->
     parent = target.parent
     prefix = f"{digest(target.thread)}/{digest(target.ns)}/"
     commit = await store.find_commit(loader.source, target.thread, target.id)
-    async with aclosing(store.scan(loader.source, store.checkpoints, prefix, prefix + store.rank(commit or 0), limit=64)) as records:
+    async with aclosing(
+        store.scan(loader.source, store.checkpoints, prefix, prefix + store.rank(commit or 0), limit=64)
+    ) as records:
         async for _, record in records:
             if not (parent and channels):
                 break

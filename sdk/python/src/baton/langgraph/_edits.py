@@ -32,7 +32,11 @@ class _Draft(InMemorySaver):
     def add(self, saved: CheckpointTuple) -> None:
         self.put(saved.config, saved.checkpoint, saved.metadata, saved.checkpoint["channel_versions"])
         for task in dict.fromkeys(task for task, _, _ in saved.pending_writes or ()):
-            self.put_writes(saved.config, [(channel, value) for one, channel, value in saved.pending_writes or () if one == task], task)
+            self.put_writes(
+                saved.config,
+                [(channel, value) for one, channel, value in saved.pending_writes or () if one == task],
+                task,
+            )
 
 
 async def edit(source: Reader, saver: BatonSaver, graph: Graph, config: RunnableConfig, update: dict[str, Any]) -> None:
@@ -44,31 +48,47 @@ async def edit(source: Reader, saver: BatonSaver, graph: Graph, config: Runnable
     # As a node of the graph, the update would run that node's edges, which may fail or schedule other nodes.
     editor = NodeBuilder().write_to(**{key: operator.itemgetter(key) for key in update}).build()
     graph = graph.copy({"checkpointer": draft, "nodes": {**graph.nodes, _EDITOR: editor}})
-    ended = await graph.aupdate_state(base.config if base else config, None, END)  # applies the results of the nodes that have finished
+    ended = await graph.aupdate_state(
+        base.config if base else config, None, END
+    )  # applies the results of the nodes that have finished
     before = draft.get_tuple(ended)
     after = draft.get_tuple(await graph.aupdate_state(ended, update, _EDITOR))
     assert before and after
     kept = _index_messages(after)
     if changes := {id: kept.get(id) for id, message in _index_messages(before).items() if kept.get(id) != message}:
-        await _edit_subgraphs(source, saver, store.place(config)[0], changes)  # first, because a later attempt skips an edit that is saved
+        await _edit_subgraphs(
+            source, saver, store.place(config)[0], changes
+        )  # first, because a later attempt skips an edit that is saved
     old = base.checkpoint["channel_versions"] if base else {}
-    versions = {channel: version for channel, version in after.checkpoint["channel_versions"].items() if old.get(channel) != version}
+    versions = {
+        channel: version
+        for channel, version in after.checkpoint["channel_versions"].items()
+        if old.get(channel) != version
+    }
     await saver.aput(base.config if base else config, after.checkpoint, after.metadata, versions)
 
 
-async def _edit_subgraphs(source: Reader, saver: BatonSaver, thread: str, changes: dict[str, BaseMessage | None]) -> None:
+async def _edit_subgraphs(
+    source: Reader, saver: BatonSaver, thread: str, changes: dict[str, BaseMessage | None]
+) -> None:
     """Replaces or removes messages in the subgraphs with checkpointer=True, which would bring them back."""
     namespaces = {record.ns async for _, record in store.scan(source, store.checkpoints, store.digest(thread) + "/")}
     for ns in sorted(ns for ns in namespaces if ns and ":" not in ns):
         saved = await saver.aget_tuple({"configurable": {"thread_id": thread, "checkpoint_ns": ns}})
         assert saved
         values = saved.checkpoint["channel_values"]
-        changed = {channel: new for channel, value in values.items() if (new := _replace_messages(value, changes)) != value}
+        changed = {
+            channel: new for channel, value in values.items() if (new := _replace_messages(value, changes)) != value
+        }
         await saver.copy_checkpoint(saved, changed)  # without the pending writes, which may have the messages too
 
 
 def _index_messages(saved: CheckpointTuple) -> dict[str, BaseMessage]:
-    items = [item for value in saved.checkpoint["channel_values"].values() for item in (value if isinstance(value, list) else [value])]
+    items = [
+        item
+        for value in saved.checkpoint["channel_values"].values()
+        for item in (value if isinstance(value, list) else [value])
+    ]
     return {item.id: item for item in items if isinstance(item, BaseMessage) and item.id}
 
 

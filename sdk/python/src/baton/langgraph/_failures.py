@@ -9,8 +9,21 @@ from langgraph.types import StateSnapshot
 from baton import AppError, PermanentError
 
 # As in LangGraph's own RetryPolicy, but without OSError, which includes timeouts.
-_FAULTS_OF_CODE = (ValueError, TypeError, ArithmeticError, ImportError, LookupError, NameError, SyntaxError, RuntimeError, ReferenceError,
-                   AttributeError, AssertionError, EmptyInputError, InvalidUpdateError)
+_FAULTS_OF_CODE = (
+    ValueError,
+    TypeError,
+    ArithmeticError,
+    ImportError,
+    LookupError,
+    NameError,
+    SyntaxError,
+    RuntimeError,
+    ReferenceError,
+    AttributeError,
+    AssertionError,
+    EmptyInputError,
+    InvalidUpdateError,
+)
 _TRANSIENT_STATUSES = (408, 409, 425, 429)
 
 
@@ -53,7 +66,11 @@ def has_own_retries(graph: Pregel[Any, Any, Any, Any], state: StateSnapshot, err
 def _find_status(error: BaseException) -> int | None:
     """Returns the HTTP status in an error of httpx, requests or a provider's package, or in its cause."""
     for holder in (error, error.__cause__):
-        for status in (getattr(holder, "status_code", None), getattr(getattr(holder, "response", None), "status_code", None), getattr(holder, "code", None)):
+        for status in (
+            getattr(holder, "status_code", None),
+            getattr(getattr(holder, "response", None), "status_code", None),
+            getattr(holder, "code", None),
+        ):
             if isinstance(status, int) and 400 <= status < 600:
                 return status
     return None

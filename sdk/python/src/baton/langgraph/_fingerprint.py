@@ -20,8 +20,19 @@ from langgraph.types import Send
 from pydantic import AnyUrl, BaseModel, SecretBytes, SecretStr
 
 # The text of these has their whole value.
-_PRINTABLE = (Decimal, Fraction, complex, datetime.date, datetime.time, datetime.timedelta, UUID, PurePath, AnyUrl, ipaddress.IPv4Address,
-              ipaddress.IPv6Address)
+_PRINTABLE = (
+    Decimal,
+    Fraction,
+    complex,
+    datetime.date,
+    datetime.time,
+    datetime.timedelta,
+    UUID,
+    PurePath,
+    AnyUrl,
+    ipaddress.IPv4Address,
+    ipaddress.IPv6Address,
+)
 
 
 class Opaque(Exception):
@@ -70,7 +81,10 @@ def _describe(value: Any, opaque: Callable[[Any], str]) -> Any:
     if isinstance(value, (SecretStr, SecretBytes)):
         return _describe(value.get_secret_value(), opaque)
     if isinstance(value, AIMessage):  # its ids and its metadata differ in each run of a model
-        return [name, _describe([value.name, value.content, [[call["name"], call["args"]] for call in value.tool_calls]], opaque)]
+        return [
+            name,
+            _describe([value.name, value.content, [[call["name"], call["args"]] for call in value.tool_calls]], opaque),
+        ]
     if isinstance(value, BaseMessage):
         return [name, _describe({**dict(value), "id": None, "tool_call_id": None}, opaque)]
     if isinstance(value, Send):
@@ -78,5 +92,8 @@ def _describe(value: Any, opaque: Callable[[Any], str]) -> Any:
     if isinstance(value, BaseModel):
         return [name, _describe(dict(BaseModel.__iter__(value)), opaque)]
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return [name, _describe({field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}, opaque)]
+        return [
+            name,
+            _describe({field.name: getattr(value, field.name, None) for field in dataclasses.fields(value)}, opaque),
+        ]
     return [name, opaque(value)]

@@ -37,23 +37,35 @@ class Keys(Scopes):
         ids = set(checkpoints.values())  # a task of the functional API repeats its graph's id under another namespace
         is_saving = isinstance(commits, Commits) and selected.get("__pregel_durability") != "exit"
         if not is_saving or ids != {id for ns, id in checkpoints.items() if ns in commits.namespaces}:
-            raise PermanentError('a key needs a saved checkpoint: use the BatonSaver, and neither checkpointer=False nor durability="exit"')
+            raise PermanentError(
+                'a key needs a saved checkpoint: use the BatonSaver, and neither checkpointer=False nor durability="exit"'
+            )
         await commits.wait_until_saved(ids)
         scope = find_scope(config)
         if not scope:
-            raise PermanentError("Baton does not know this node: create the BatonSaver before the graph runs, and use a tested version of LangGraph")
+            raise PermanentError(
+                "Baton does not know this node: create the BatonSaver before the graph runs, and use a tested version of LangGraph"
+            )
         if isinstance(scope.call, Opaque):
-            raise PermanentError(f"a key stands for the arguments of its tool, and {scope.call} cannot be compared between runs:"
-                                 " pass plain data, dataclasses or Pydantic models, or annotate the argument with InjectedToolArg")
+            raise PermanentError(
+                f"a key stands for the arguments of its tool, and {scope.call} cannot be compared between runs:"
+                " pass plain data, dataclasses or Pydantic models, or annotate the argument with InjectedToolArg"
+            )
         scope.check_not_replaced()
         within = scope.node.within
         if within and within.opaque:
-            raise PermanentError(f"a key stands for the arguments of its task, and {within.opaque} cannot be compared between runs:"
-                                 " pass plain data, dataclasses or Pydantic models")
+            raise PermanentError(
+                f"a key stands for the arguments of its task, and {within.opaque} cannot be compared between runs:"
+                " pass plain data, dataclasses or Pydantic models"
+            )
         if within and within.is_ambiguous and not scope.call:
-            raise PermanentError(f"a retry has called another {within.kind} with the same names and input, which may or may not have the same effect:"
-                                 " create it once, outside the node, and give different ones different names")
-        state = next((within.states[id] for id in ids if id in within.states), None) if within and not scope.call else None
+            raise PermanentError(
+                f"a retry has called another {within.kind} with the same names and input, which may or may not have the same effect:"
+                " create it once, outside the node, and give different ones different names"
+            )
+        state = (
+            next((within.states[id] for id in ids if id in within.states), None) if within and not scope.call else None
+        )
         return fingerprint([self.task.session, scope.node.place, state, scope.call])
 
 

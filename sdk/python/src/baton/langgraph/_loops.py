@@ -25,8 +25,17 @@ def _begin_subgraph(node: NodeRun, input: Any, options: dict[str, Any]) -> dict[
     selected = options["config"]["configurable"]
     scope = node.find(getattr(options.get("manager"), "run_id", None))
     nodes = options["nodes"]
-    names = {name: _name(getattr(one.bound, "func", None) or getattr(one.bound, "afunc", None)) for name, one in nodes.items()}
-    call = Call("subgraph", scope, sketch([scope.name, names, input]), list(nodes.values()), is_stateful=":" not in selected["checkpoint_ns"])
+    names = {
+        name: _name(getattr(one.bound, "func", None) or getattr(one.bound, "afunc", None))
+        for name, one in nodes.items()
+    }
+    call = Call(
+        "subgraph",
+        scope,
+        sketch([scope.name, names, input]),
+        list(nodes.values()),
+        is_stateful=":" not in selected["checkpoint_ns"],
+    )
     node.add(call)
     if scope is not node:
         scope.performs = call
@@ -38,7 +47,13 @@ def _begin_subgraph(node: NodeRun, input: Any, options: dict[str, Any]) -> dict[
 
 def _begin_task(node: NodeRun, request: Any) -> Call:
     scope = node.find(getattr(request.callbacks, "parent_run_id", None))
-    call = Call("task", scope, sketch([_name(request.func), request.input]), request.func, opaque=node.within.opaque if node.within else None)
+    call = Call(
+        "task",
+        scope,
+        sketch([_name(request.func), request.input]),
+        request.func,
+        opaque=node.within.opaque if node.within else None,
+    )
     try:
         fingerprint(request.input)
     except Opaque as error:

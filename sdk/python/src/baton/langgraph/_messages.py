@@ -22,7 +22,11 @@ _NO_RESULT = "This call was interrupted. It may or may not have taken effect."
 def show_message(message: BaseMessage) -> dict[str, Any]:
     """Returns what clients get of a message or a token."""
     text = message.text
-    shown = {"id": message.id, "type": "ai" if isinstance(message, AIMessage) else message.type, "text": text[:_CHARACTERS_MAX]}
+    shown = {
+        "id": message.id,
+        "type": "ai" if isinstance(message, AIMessage) else message.type,
+        "text": text[:_CHARACTERS_MAX],
+    }
     return {**shown, "cut": True} if len(text) > _CHARACTERS_MAX else shown
 
 
@@ -63,7 +67,12 @@ class Retractions:
 
 def find_messages(state: StateSnapshot) -> list[BaseMessage]:
     values = state.values.values() if isinstance(state.values, dict) else [state.values]
-    return [item for value in values for item in (value if isinstance(value, list) else [value]) if isinstance(item, BaseMessage)]
+    return [
+        item
+        for value in values
+        for item in (value if isinstance(value, list) else [value])
+        if isinstance(item, BaseMessage)
+    ]
 
 
 async def read_state(graph: Graph, config: RunnableConfig) -> StateSnapshot:
@@ -86,7 +95,11 @@ async def read_added(graph: Graph, config: RunnableConfig, base: RunnableConfig 
     if before and not before.created_at:  # it was pruned
         asked = max((index for index, message in enumerate(messages) if message.type == "human"), default=0)
         known = {message.id for message in messages[:asked]}
-    return [message for message in messages + await _read_subgraphs(graph, state) if message.type in ("ai", "tool") and message.id not in known]
+    return [
+        message
+        for message in messages + await _read_subgraphs(graph, state)
+        if message.type in ("ai", "tool") and message.id not in known
+    ]
 
 
 async def _read_subgraphs(graph: Graph, state: StateSnapshot) -> list[BaseMessage]:
@@ -109,7 +122,9 @@ async def close_tool_calls(graph: Graph, config: RunnableConfig, input: Any) -> 
         return input
     saved = _list_messages(await graph.aget_state(state.config))
     ids = {message.id for message in saved}
-    results = [message for message in _list_messages(state) if message.id not in ids and isinstance(message, ToolMessage)]
+    results = [
+        message for message in _list_messages(state) if message.id not in ids and isinstance(message, ToolMessage)
+    ]
     closing = []
     for id, name in _find_open_calls(saved):
         result = next((result for result in results if result.tool_call_id == id), None)

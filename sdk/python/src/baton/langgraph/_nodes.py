@@ -39,11 +39,18 @@ class Node:
         self._runnable = task.proc
         self._scopes = scopes
         self._scratchpad = selected[SCRATCHPAD]
-        self._caller = scopes.runs.get(getattr(task.config.get("callbacks"), "parent_run_id", None)) or find_scope(task.config)
+        self._caller = scopes.runs.get(getattr(task.config.get("callbacks"), "parent_run_id", None)) or find_scope(
+            task.config
+        )
         self._within: Call | None = selected.get(CALL)
         self._place: str = ns
         if self._within:
-            self._place = fingerprint([self._within.origin, [self._scratchpad.step, task.name, task.path] if self._within.kind == "subgraph" else None])
+            self._place = fingerprint(
+                [
+                    self._within.origin,
+                    [self._scratchpad.step, task.name, task.path] if self._within.kind == "subgraph" else None,
+                ]
+            )
         self._family = self._caller.node.family if self._caller else {}
         self._calls = self._family.setdefault(ns, Calls(ns))
         self._calls.attach(selected[LOOP])
@@ -65,18 +72,24 @@ class Node:
 
     def _begin(self, config: RunnableConfig) -> RunnableConfig:
         id = uuid4()
-        run = self._scopes.runs[id] = NodeRun(self._caller, self._scopes, self._place, self._within, self._calls, self._family)
+        run = self._scopes.runs[id] = NodeRun(
+            self._caller, self._scopes, self._place, self._within, self._calls, self._family
+        )
         if self.run:
             with self._scopes.lock:
                 run.replace(self.run)
         self.run = run
 
         def number_question() -> int:
-            value = sys._getframe(1).f_locals["value"]  # interrupt() calls this, and passes its argument to nothing before it returns an answer
+            value = sys._getframe(1).f_locals[
+                "value"
+            ]  # interrupt() calls this, and passes its argument to nothing before it returns an answer
             scope = find_scope()
             call = Call("question", scope if scope and scope.node is run else run, sketch(value))
             run.add(call)
-            if 0 < len(self._scratchpad.resume) <= call.number:  # the question is saved with the number of answers before it
+            if (
+                0 < len(self._scratchpad.resume) <= call.number
+            ):  # the question is saved with the number of answers before it
                 config["configurable"]["__pregel_send"]([(RESUME, self._scratchpad.resume)])
             return call.number
 
@@ -84,7 +97,12 @@ class Node:
         selected = {**config["configurable"], NODE_RUN: run, SCRATCHPAD: scratchpad, CALL: None}
         if isinstance(selected.get(REPLAY), SuspendedReplay):
             selected[REPLAY] = selected[REPLAY].state
-        return {**config, "run_id": id, "configurable": selected, "metadata": {**config.get("metadata", {}), NODE_RUN: next(_numbers)}}
+        return {
+            **config,
+            "run_id": id,
+            "configurable": selected,
+            "metadata": {**config.get("metadata", {}), NODE_RUN: next(_numbers)},
+        }
 
 
 @dataclasses.dataclass

@@ -73,7 +73,10 @@ class Questions:
     def match(self, resume: Any) -> list[tuple[Open, Any]]:
         """Pairs the `resume` of a Command with the open questions. Raises AppError if it neither answers one nor repeats an answer."""
         if isinstance(resume, dict) and all(isinstance(id, str) and _ID.fullmatch(id) for id in resume):
-            ids = [(one, one.question.id if one.question.id in resume else one.question.id.partition(".")[0]) for one in self.open]
+            ids = [
+                (one, one.question.id if one.question.id in resume else one.question.id.partition(".")[0])
+                for one in self.open
+            ]
             pairs = [(one, resume[id]) for one, id in ids if id in resume]
             is_repeated = any(self._answered.get(id, _NONE) == answer for id, answer in resume.items())
         elif len(self.open) > 1:
@@ -82,18 +85,26 @@ class Questions:
             pairs = [(one, resume) for one in self.open]
             is_repeated = resume in self._answered.values()
         if not pairs and not is_repeated:
-            raise AppError("no_question", "this question is not open. If it has its answer and the run has failed, continue with the input None",
-                           permanent=True)
+            raise AppError(
+                "no_question",
+                "this question is not open. If it has its answer and the run has failed, continue with the input None",
+                permanent=True,
+            )
         if not all(one.prefix for one, _ in pairs):
-            raise AppError("no_question", "release 0.2 has not saved which task has asked this: continue with the input None, and answer then",
-                           permanent=True)
+            raise AppError(
+                "no_question",
+                "release 0.2 has not saved which task has asked this: continue with the input None, and answer then",
+                permanent=True,
+            )
         return pairs
 
     async def save(self, writer: Writer, pairs: list[tuple[Open, Any]]) -> None:
         for one, answer in pairs:
             version = await writer.add(self._serde.dumps_typed([[RESUME, [*one.answers, answer]]]))
             writer.batch.entries[one.prefix + GIVEN] = store.to_entry(version.blob)
-            writer.batch.entries[one.prefix + ASKED] = store.to_entry(one.asked.model_copy(update={"taken": len(one.answers)}))
+            writer.batch.entries[one.prefix + ASKED] = store.to_entry(
+                one.asked.model_copy(update={"taken": len(one.answers)})
+            )
 
     async def _find_open(self, id: str, ns: str, checkpoint: str, task: str) -> Open | None:
         slots = (await self._find_writes(ns, checkpoint)).get(task, {})
@@ -106,7 +117,11 @@ class Questions:
             self._answered[id] = answers[-1]
             return None
         prefix = f"{store.writes_prefix(self._record.thread, ns, checkpoint)}{task}/"
-        questions = [Question(f"{id}.{len(answers)}", interrupt.value) for interrupt in await self._decode(asked) if interrupt.id == id]
+        questions = [
+            Question(f"{id}.{len(answers)}", interrupt.value)
+            for interrupt in await self._decode(asked)
+            if interrupt.id == id
+        ]
         return Open(questions[0], prefix, asked, answers) if questions else None
 
     async def _search_asker(self, id: str) -> tuple[str, str, str] | None:
@@ -127,7 +142,9 @@ class Questions:
 
     async def _find_writes(self, ns: str, checkpoint: str) -> dict[str, dict[str, Writes]]:
         if (ns, checkpoint) not in self._writes:
-            self._writes[ns, checkpoint] = await store.find_writes(self._loader.source, self._record.thread, ns, checkpoint)
+            self._writes[ns, checkpoint] = await store.find_writes(
+                self._loader.source, self._record.thread, ns, checkpoint
+            )
         return self._writes[ns, checkpoint]
 
     async def _decode(self, writes: Writes | None) -> list[Any]:

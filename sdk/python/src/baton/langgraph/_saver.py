@@ -33,7 +33,9 @@ class BatonSaver(Checkpoints):
     has changed its thread meanwhile, and with `thread_too_large` if its state grows beyond `max_bytes`.
     """
 
-    def __init__(self, context: Reader, *, serde: SerializerProtocol | None = None, max_bytes: int | None = STATE_BYTES_MAX) -> None:
+    def __init__(
+        self, context: Reader, *, serde: SerializerProtocol | None = None, max_bytes: int | None = STATE_BYTES_MAX
+    ) -> None:
         super().__init__(context, serde=serde, max_bytes=max_bytes)
         #: Selects the session's default thread.
         self.config: RunnableConfig = {"configurable": {"thread_id": DEFAULT_THREAD}}
@@ -49,7 +51,9 @@ class BatonSaver(Checkpoints):
         config = self._complete(config)
         questions = await self._read_questions(config)
         if not questions or not any(one.question.id == id for one in questions.open):
-            raise AppError("no_question", "this question is not open: it has its answer, or was withdrawn", permanent=True)
+            raise AppError(
+                "no_question", "this question is not open: it has its answer, or was withdrawn", permanent=True
+            )
         pairs = questions.match({id: value})
         async with self._commits.writing(place(config)[0], claims=False) as writer:
             await questions.save(writer, pairs)
@@ -70,7 +74,9 @@ class BatonSaver(Checkpoints):
         async with self._failing(graph, config):
             return await graph.ainvoke(input, config, **{**options, "durability": "sync"})
 
-    async def stream(self, graph: Graph, input: Any, config: RunnableConfig | None = None, **options: Any) -> AsyncGenerator[Any, None]:
+    async def stream(
+        self, graph: Graph, input: Any, config: RunnableConfig | None = None, **options: Any
+    ) -> AsyncGenerator[Any, None]:
         """Is `graph.astream` for a task, in the same way. A later attempt does not repeat what earlier ones have yielded."""
         check_graph(graph, options)
         input, config = await self.begin(input, config)
@@ -78,7 +84,9 @@ class BatonSaver(Checkpoints):
             async for item in stream:
                 yield item
 
-    async def stream_messages(self, graph: Graph, input: Any, config: RunnableConfig | None = None, **options: Any) -> AsyncGenerator[BaseMessage, None]:
+    async def stream_messages(
+        self, graph: Graph, input: Any, config: RunnableConfig | None = None, **options: Any
+    ) -> AsyncGenerator[BaseMessage, None]:
         """Is `stream` for the tokens and messages of the graph's nodes and subgraphs.
 
         A later attempt first yields the messages that earlier ones have saved, each as a whole, because the clients discard
@@ -98,7 +106,9 @@ class BatonSaver(Checkpoints):
                 shown.update([message.id] if message.id else [])
                 yield message
         retractions = Retractions()
-        async with aclosing(self._stream(graph, input, config, {**options, "stream_mode": "messages", "subgraphs": True})) as stream:
+        async with aclosing(
+            self._stream(graph, input, config, {**options, "stream_mode": "messages", "subgraphs": True})
+        ) as stream:
             async for _, (message, metadata) in stream:
                 if message.id not in shown:  # the end of a subgraph repeats the messages of its earlier runs
                     for one in retractions.add(message, metadata):
@@ -171,13 +181,17 @@ class BatonSaver(Checkpoints):
         if latest and latest.id == id:  # LangGraph would begin the subgraphs anew
             del config["configurable"]["checkpoint_id"]
         questions = None if progress.run.resumed else await self._read_questions(config)
-        if questions and questions.were_asked:  # otherwise, as after update_state, the first question that comes up takes the answer
+        if (
+            questions and questions.were_asked
+        ):  # otherwise, as after update_state, the first question that comes up takes the answer
             pairs = questions.match(resume)
             async with self._commits.writing(thread) as writer:
                 await questions.save(writer, pairs)
                 progress.save(writer.batch.entries, resumed=True)
 
-    async def _stream(self, graph: Graph, input: Any, config: RunnableConfig, options: Mapping[str, Any]) -> AsyncGenerator[Any, None]:
+    async def _stream(
+        self, graph: Graph, input: Any, config: RunnableConfig, options: Mapping[str, Any]
+    ) -> AsyncGenerator[Any, None]:
         stream: Any = graph.astream(input, config, **{**options, "durability": "sync"})
         async with self._failing(graph, config), aclosing(stream):
             async for item in stream:
@@ -189,7 +203,9 @@ class BatonSaver(Checkpoints):
             yield
         except Exception as error:
             latest: RunnableConfig = {"configurable": {"thread_id": place(config)[0]}}
-            if _failures.is_permanent(error) or _failures.has_own_retries(graph, await graph.aget_state(latest, subgraphs=True), error):
+            if _failures.is_permanent(error) or _failures.has_own_retries(
+                graph, await graph.aget_state(latest, subgraphs=True), error
+            ):
                 raise _failures.make_permanent(error) from error
             raise
 
@@ -203,4 +219,6 @@ def check_graph(graph: Graph, options: Mapping[str, Any]) -> None:
 
 def has_breakpoints(graph: Graph) -> bool:
     graphs = [graph, *(inner for _, inner in graph.get_subgraphs(recurse=True))]
-    return any(getattr(one, "interrupt_before_nodes", None) or getattr(one, "interrupt_after_nodes", None) for one in graphs)
+    return any(
+        getattr(one, "interrupt_before_nodes", None) or getattr(one, "interrupt_after_nodes", None) for one in graphs
+    )

@@ -101,7 +101,15 @@ class ToolRun(Scope):
 class NodeRun(Scope):
     """One run of a node or of a task of the functional API. It counts from 0."""
 
-    def __init__(self, parent: Scope | None, scopes: "Scopes", place: str, within: Call | None, calls: Calls, family: dict[str, Calls]) -> None:
+    def __init__(
+        self,
+        parent: Scope | None,
+        scopes: "Scopes",
+        place: str,
+        within: Call | None,
+        calls: Calls,
+        family: dict[str, Calls],
+    ) -> None:
         super().__init__(parent)
         self.call = None
         self.performs = within if within and within.kind == "task" else None
@@ -145,8 +153,16 @@ class Scopes(BaseCallbackHandler):
         self.runs: dict[UUID | None, Scope] = {}
         self.lock = threading.Lock()
 
-    def on_chain_start(self, serialized: Any, inputs: Any, *, run_id: UUID, parent_run_id: UUID | None = None, tags: list[str] | None = None,
-                       **options: Any) -> None:
+    def on_chain_start(
+        self,
+        serialized: Any,
+        inputs: Any,
+        *,
+        run_id: UUID,
+        parent_run_id: UUID | None = None,
+        tags: list[str] | None = None,
+        **options: Any,
+    ) -> None:
         with self.lock:
             if run_id not in self.runs and (parent := self._find_parent(parent_run_id, tags)):
                 self.runs[run_id] = Scope(parent, options.get("name"))
@@ -155,8 +171,17 @@ class Scopes(BaseCallbackHandler):
         if (scope := self.runs.get(run_id)) and scope.performs:
             scope.performs.has_finished = True
 
-    def on_tool_start(self, serialized: dict[str, Any], input_str: str, *, run_id: UUID, parent_run_id: UUID | None = None,
-                      tags: list[str] | None = None, inputs: dict[str, Any] | None = None, **options: Any) -> None:
+    def on_tool_start(
+        self,
+        serialized: dict[str, Any],
+        input_str: str,
+        *,
+        run_id: UUID,
+        parent_run_id: UUID | None = None,
+        tags: list[str] | None = None,
+        inputs: dict[str, Any] | None = None,
+        **options: Any,
+    ) -> None:
         with self.lock:
             parent = self._find_parent(parent_run_id, tags)
             if not parent:
@@ -175,7 +200,9 @@ class Scopes(BaseCallbackHandler):
                 run.replace(failed)
                 run.call = failed.call
             else:
-                name = signature if parent.node.within else kind  # if a retry runs a subgraph anew, its model makes new ids
+                name = (
+                    signature if parent.node.within else kind
+                )  # if a retry runs a subgraph anew, its model makes new ids
                 run.call = f"{name}.{parent.draw(name)}"
             equal.append(run)
 

@@ -168,7 +168,9 @@ def to_entry(blob: Blob) -> dict[str, Any]:
     return blob.model_dump(mode="json", exclude_defaults=True)
 
 
-async def scan(source: Reader, collection: Map[T], prefix: str, after: str = "", limit: int = 1000) -> AsyncGenerator[tuple[str, T], None]:
+async def scan(
+    source: Reader, collection: Map[T], prefix: str, after: str = "", limit: int = 1000
+) -> AsyncGenerator[tuple[str, T], None]:
     """Yields the items with a prefix. The first page has up to `limit` items, and later pages more."""
     while True:
         page = await collection.read(source, prefix=prefix, after=after, limit=limit)
@@ -230,7 +232,9 @@ async def _call(source: Reader, name: str, input: object) -> Any:
     except AppError as error:
         if error.code == "unknown_method":
             raise AppError(error.code, "call baton.langgraph.keep_checkpoints with the session type") from error
-        raise AppError(error.code, error.message, permanent=error.code in ("thread_changed", "collections_full")) from error
+        raise AppError(
+            error.code, error.message, permanent=error.code in ("thread_changed", "collections_full")
+        ) from error
 
 
 async def _write(tx: Tx[Any], batch: Batch) -> None:

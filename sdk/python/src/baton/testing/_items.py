@@ -15,14 +15,19 @@ class Items:
 
     def __init__(self, base: "Items | None" = None) -> None:
         """Begins as a copy of `base`."""
-        self._collections: dict[str, dict[Any, Message]] = {name: dict(items) for name, items in base._collections.items()} if base else {}
+        self._collections: dict[str, dict[Any, Message]] = (
+            {name: dict(items) for name, items in base._collections.items()} if base else {}
+        )
         #: The number of the last item of each list.
         self.lists: dict[str, int] = dict(base.lists) if base else {}
 
     def apply(self, edits: list[Message]) -> None:
         for edit in edits:
             op, name = edit["op"], edit.get("list") or edit["map"]
-            items, item = self._collections.setdefault(name, {}), {k: v for k, v in edit.items() if k in ("number", "key", "value", "bytes")}
+            items, item = (
+                self._collections.setdefault(name, {}),
+                {k: v for k, v in edit.items() if k in ("number", "key", "value", "bytes")},
+            )
             if op == "append":
                 item["number"] = self.lists[name] = self.lists.get(name, 0) + 1
             elif op == "set" and "list" in edit and edit["number"] not in items:
@@ -51,7 +56,9 @@ class Items:
         if "limit" not in select:
             return {"count": len(items), "last": self.lists.get(name, 0)}
         if "map" in select:
-            places = [key for key in items if key.startswith(select.get("prefix", "")) and key > select.get("after", "")]
+            places = [
+                key for key in items if key.startswith(select.get("prefix", "")) and key > select.get("after", "")
+            ]
         else:
             places = [n for n in items if select.get("after", 0) < n < select.get("before", n + 1)]
         page: list[Message] = []

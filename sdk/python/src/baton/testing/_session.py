@@ -42,12 +42,17 @@ class _Requests:
     async def call(self, handler: str, input: object = None) -> Any: ...
     async def call(self, handler: Function | str, input: object = None) -> Any:
         """Runs a call or a query. Given a function it returns the reply in its declared type, and given a name as a client gets it."""
-        name, handlers = handler if isinstance(handler, str) else handler_of(handler).name, self._stored.definition.handlers
+        name, handlers = (
+            handler if isinstance(handler, str) else handler_of(handler).name,
+            self._stored.definition.handlers,
+        )
         kind = "call" if name in handlers["call"] else "query"
         if name not in handlers[kind]:
             raise InvalidRequestError("unknown_method", f"no handler {name!r}")
         with _client_errors():
-            reply = await self._stored.run(kind, name, input=dump_input(input, reveals=True), **self._admit(kind, handlers[kind][name].options))
+            reply = await self._stored.run(
+                kind, name, input=dump_input(input, reveals=True), **self._admit(kind, handlers[kind][name].options)
+            )
         return reply if isinstance(handler, str) else handler_of(handler).reply.decode(reply)
 
     def _admit(self, kind: str, options: Message) -> Message:
@@ -63,12 +68,20 @@ class TestSession(_Requests, Generic[S]):
 
     __test__ = False
 
-    def __init__(self, type: SessionType[S], *, id: str | None = None, identity: str = "", state: S | None = None) -> None:
+    def __init__(
+        self, type: SessionType[S], *, id: str | None = None, identity: str = "", state: S | None = None
+    ) -> None:
         """`id` begins with the name of the type and a colon. `identity` is the user who has opened the session."""
         if id and not id.startswith(f"{type.name}:"):
             raise ValueError(f"the id must begin with {type.name}:")
         keys = {} if state is None else type._definition.shape.encode(state)
-        self._stored = Stored(type, id or f"{type.name}:test", identity, {key: json.loads(text) for key, text in keys.items()}, int(time.time()))
+        self._stored = Stored(
+            type,
+            id or f"{type.name}:test",
+            identity,
+            {key: json.loads(text) for key, text in keys.items()},
+            int(time.time()),
+        )
         self._tabs: list[TestTab] = []
         self._stored.on_expel = self._authorize_again
 
@@ -165,7 +178,9 @@ class TestSession(_Requests, Generic[S]):
         if not user:
             raise ValueError("a login needs the name of a user")
         text = json.dumps(dict(claims or {}))
-        return await self._attach(TestTab(self._stored, self._tabs, user, await self._authorize(user, text), claims=text))
+        return await self._attach(
+            TestTab(self._stored, self._tabs, user, await self._authorize(user, text), claims=text)
+        )
 
     async def _authorize(self, user: str, claims: str | None) -> Permission:
         answer = await _run_hook(self._stored, "authorize", identity=user, claims=claims, opener=self._stored.identity)
@@ -196,7 +211,9 @@ class TestTab(_Requests):
 
     __test__ = False
 
-    def __init__(self, stored: Stored, tabs: list["TestTab"], identity: str, permission: Permission, claims: str | None) -> None:
+    def __init__(
+        self, stored: Stored, tabs: list["TestTab"], identity: str, permission: Permission, claims: str | None
+    ) -> None:
         self._stored, self._tabs = stored, tabs
         self._claims = claims  # as JSON, if the tab has come by a login
         self._hidden_pushes = list(stored.pushes)
@@ -228,7 +245,9 @@ class TestTab(_Requests):
         if self._stored.members == before:
             return
         try:
-            await _run_hook(self._stored, "leave" if self.member in before else "join", member=self.member, identity=self.identity)
+            await _run_hook(
+                self._stored, "leave" if self.member in before else "join", member=self.member, identity=self.identity
+            )
         except BatonError:
             if self.member not in before:
                 self._stored.failed_joins.add(self.member)

@@ -81,7 +81,9 @@ class HandlerFailed(Exception):
 
     def for_client(self) -> BatonError:
         code = self.error["code"]
-        return error_from_body(self.error if code in _NODE_CODES else {**self.error, "code": "application_error", "app_code": code})
+        return error_from_body(
+            self.error if code in _NODE_CODES else {**self.error, "code": "application_error", "app_code": code}
+        )
 
 
 class Stored:
@@ -117,12 +119,34 @@ class Stored:
                 items.apply(read.get("edits", []))
                 return {"type": "page", **items.read(read["select"])}
 
-            progress = [{"name": t.name, "key": t.key, "attempts": t.attempts, "outputs": t.outputs,
-                         "checkpoint": t.checkpoint if kind == "query" else None} for t in tasks.values()]
-            result = await self.app.execute({
-                "type": "run", "kind": kind, "session": self.id, "name": name, "version": "", "state": self.state, "identity": self.identity,
-                "epoch": "1", "request": new_key(), "tasks": progress, "lists": items.lists, "members": self.members, **fields,
-            }, serve_read)
+            progress = [
+                {
+                    "name": t.name,
+                    "key": t.key,
+                    "attempts": t.attempts,
+                    "outputs": t.outputs,
+                    "checkpoint": t.checkpoint if kind == "query" else None,
+                }
+                for t in tasks.values()
+            ]
+            result = await self.app.execute(
+                {
+                    "type": "run",
+                    "kind": kind,
+                    "session": self.id,
+                    "name": name,
+                    "version": "",
+                    "state": self.state,
+                    "identity": self.identity,
+                    "epoch": "1",
+                    "request": new_key(),
+                    "tasks": progress,
+                    "lists": items.lists,
+                    "members": self.members,
+                    **fields,
+                },
+                serve_read,
+            )
             if "error" in result:
                 raise HandlerFailed(result["error"])
             items.apply(result.get("edits", []))
@@ -133,7 +157,9 @@ class Stored:
             await self.on_expel(result["expel"], self.pushes[earlier_pushes:])
         return result.get("reply")
 
-    async def run_until_applied(self, kind: str, name: str, failure: Message, replaces: Alarm | StoredTask, **fields: Any) -> None:
+    async def run_until_applied(
+        self, kind: str, name: str, failure: Message, replaces: Alarm | StoredTask, **fields: Any
+    ) -> None:
         """Runs an alarm or a `done` handler with its retries, and then the failure hook, which also gets the fields in `failure`.
 
         If the failure is kept already, the handler runs once, as in an operator's retry.
@@ -151,10 +177,26 @@ class Stored:
         replaces.kept = replaces.kept or failed.for_hook()
         if "failure" not in self.definition.hooks:
             raise failed
-        await self.run("failure", name, replaces=replaces, request=f"failure-{replaces.request}", **{**fields, **failure, "error": replaces.kept})
+        await self.run(
+            "failure",
+            name,
+            replaces=replaces,
+            request=f"failure-{replaces.request}",
+            **{**fields, **failure, "error": replaces.kept},
+        )
 
-    def _commit(self, result: Message, items: Items, tasks: dict[tuple[str, str], StoredTask], replaces: Alarm | StoredTask | None) -> None:
-        self.state = {key: value for key, value in {**self.state, **result.get("put", {})}.items() if key not in result.get("delete", ())}
+    def _commit(
+        self,
+        result: Message,
+        items: Items,
+        tasks: dict[tuple[str, str], StoredTask],
+        replaces: Alarm | StoredTask | None,
+    ) -> None:
+        self.state = {
+            key: value
+            for key, value in {**self.state, **result.get("put", {})}.items()
+            if key not in result.get("delete", ())
+        }
         self.items = items
         self.pushes += [TestPush(**push) for push in result.get("pushes", ())]
         self.messages += result.get("messages", ())

@@ -14,8 +14,15 @@ async def run_tasks(stored: Stored) -> None:
         if task.ended is None:
             await _run_attempt(stored, task)
         else:
-            await stored.run_until_applied("task_result", task.name, {"input": task.input, "task": task.ended}, task,
-                                           key=task.key, input=task.ended.get("result"), error=task.ended.get("error"))
+            await stored.run_until_applied(
+                "task_result",
+                task.name,
+                {"input": task.input, "task": task.ended},
+                task,
+                key=task.key,
+                input=task.ended.get("result"),
+                error=task.ended.get("error"),
+            )
 
 
 async def _run_attempt(stored: Stored, task: StoredTask) -> None:
@@ -23,8 +30,17 @@ async def _run_attempt(stored: Stored, task: StoredTask) -> None:
     if task.attempts > 1:
         task.emitted = task.outputs
         await _output(stored, task, {"discard": True})
-    work = {"type": "task", "session": stored.id, "name": task.name, "key": task.key, "input": task.input, "attempt": task.attempts,
-            "request": task.request, "identity": stored.identity, "checkpoint": task.checkpoint}
+    work = {
+        "type": "task",
+        "session": stored.id,
+        "name": task.name,
+        "key": task.key,
+        "input": task.input,
+        "attempt": task.attempts,
+        "request": task.request,
+        "identity": stored.identity,
+        "checkpoint": task.checkpoint,
+    }
     task.attempt = attempt = asyncio.create_task(stored.app.execute(work, functools.partial(_respond, stored, task)))
     options = stored.definition.find("task", task.name).options
     try:
@@ -35,7 +51,9 @@ async def _run_attempt(stored: Stored, task: StoredTask) -> None:
         task.attempt = None
     if attempt.cancelled():  # by a handler or a crash
         return
-    error = {"code": "task_lost", "message": "the attempt has timed out"} if timed_out else attempt.result().get("error")
+    error = (
+        {"code": "task_lost", "message": "the attempt has timed out"} if timed_out else attempt.result().get("error")
+    )
     if error:
         task.failures += 1
         if is_permanent(error) or task.failures >= options.get("attempts", 5):
@@ -46,7 +64,10 @@ async def _run_attempt(stored: Stored, task: StoredTask) -> None:
 
 async def _respond(stored: Stored, task: StoredTask, message: Message) -> Message:
     if message["type"] == "read":
-        return {"type": "page", **({"state": stored.state} if "state" in message["select"] else stored.items.read(message["select"]))}
+        return {
+            "type": "page",
+            **({"state": stored.state} if "state" in message["select"] else stored.items.read(message["select"])),
+        }
     if message["type"] == "call":
         return {"type": "reply", **await _call(stored, message["name"], message["value"])}
     if message["type"] == "checkpoint":

@@ -7,11 +7,17 @@ import type { Transcript } from './transcript.js'
 
 export interface Listeners<M extends UIMessage> extends Pick<ChatInit<M>, 'onData' | 'onError' | 'onFinish'> {
   /** The key of a call is the same in all tabs, and no other call has it. */
-  onToolCall?: (event: { toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { idempotencyKey: string } }) => void | PromiseLike<void>
+  onToolCall?: (event: {
+    toolCall: Parameters<ChatOnToolCallCallback<M>>[0]['toolCall'] & { idempotencyKey: string }
+  }) => void | PromiseLike<void>
 }
 
 /** A tool call that the page's `onToolCall` has got. */
-interface Handled { transcript: Transcript; at: number; id: string }
+interface Handled {
+  transcript: Transcript
+  at: number
+  id: string
+}
 
 /** Calls the page's callbacks for what arrives in a mirror, as a chat of the AI SDK does for its stream. */
 export class Callbacks {
@@ -25,9 +31,15 @@ export class Callbacks {
   readonly #unfinished = new Set<Transcript>()
 
   /** `onhandled` is called when an `onToolCall` has ended, with its error if it has thrown. */
-  constructor(private readonly mirror: Mirror, private readonly listeners: Listeners<any>, private readonly onhandled: (error?: Error) => void) {}
+  constructor(
+    private readonly mirror: Mirror,
+    private readonly listeners: Listeners<any>,
+    private readonly onhandled: (error?: Error) => void,
+  ) {}
 
-  get isHandling(): boolean { return this.#handlersLeft > 0 }
+  get isHandling(): boolean {
+    return this.#handlersLeft > 0
+  }
 
   /** Plans the calls of `onToolCall`, and returns a function for the other callbacks, to be called once the page shows the mirror. */
   collect(): (messages: UIMessage[]) => void {
@@ -41,7 +53,8 @@ export class Callbacks {
     }
     const { last, status } = this.mirror
     // A tool of the page runs once no crash can take its call back, and also if that call has arrived while no page was open.
-    for (const call of last && status.isOwn && !status.running ? last.calls.filter(waitsForResult) : []) this.#announce(last!, call.at)
+    for (const call of last && status.isOwn && !status.running ? last.calls.filter(waitsForResult) : [])
+      this.#announce(last!, call.at)
     const finished = [...this.#unfinished].filter(transcript => transcript !== last || !status.running)
     for (const transcript of finished) this.#unfinished.delete(transcript)
     return messages => {
@@ -50,15 +63,21 @@ export class Callbacks {
     }
   }
 
-  data(chunk: Chunk): void { guard(() => this.listeners.onData?.(chunk as any)) }
+  data(chunk: Chunk): void {
+    guard(() => this.listeners.onData?.(chunk as any))
+  }
 
-  error(error: Error): void { guard(() => this.listeners.onError?.(error)) }
+  error(error: Error): void {
+    guard(() => this.listeners.onError?.(error))
+  }
 
   /** Returns the open call to which a result with an id belongs. A slow handler's result never goes to a later call with that id. */
   findCall(id: string): OpenCall | undefined {
     const { last } = this.mirror
     const { handling } = this
-    return last?.calls.findLast(call => call.id === id && (handling?.id !== id || handling.transcript === last && handling.at === call.at))
+    return last?.calls.findLast(
+      call => call.id === id && (handling?.id !== id || (handling.transcript === last && handling.at === call.at)),
+    )
   }
 
   #announce(transcript: Transcript, at: number): void {
@@ -66,18 +85,27 @@ export class Callbacks {
     if (announced.has(at) || !this.listeners.onToolCall) return
     this.#announced.set(transcript, announced.add(at))
     const chunk: any = transcript.chunkAt(at)
-    const { runsInPage, ...toolCall } = chunk.type === 'part' ? { toolName: chunk.part.type.slice('tool-'.length), ...chunk.part } : chunk
+    const { runsInPage, ...toolCall } =
+      chunk.type === 'part' ? { toolName: chunk.part.type.slice('tool-'.length), ...chunk.part } : chunk
     this.#handlersLeft++
-    void this.#handlers.run(async () => {
-      // Another tab may have responded while an earlier handler ran.
-      if (runsInPage !== false && !transcript.calls.some(call => call.at === at)) return
-      this.handling = { transcript, at, id: toolCall.toolCallId }
-      await this.listeners.onToolCall?.({ toolCall: { ...toolCall, idempotencyKey: keyOf(transcript.entry.id, at, chunk) } })
-    }).then(() => undefined, (error: Error) => error).then(error => {
-      if (this.handling?.transcript === transcript && this.handling.at === at) this.handling = undefined
-      this.#handlersLeft--
-      this.onhandled(error)
-    })
+    void this.#handlers
+      .run(async () => {
+        // Another tab may have responded while an earlier handler ran.
+        if (runsInPage !== false && !transcript.calls.some(call => call.at === at)) return
+        this.handling = { transcript, at, id: toolCall.toolCallId }
+        await this.listeners.onToolCall?.({
+          toolCall: { ...toolCall, idempotencyKey: keyOf(transcript.entry.id, at, chunk) },
+        })
+      })
+      .then(
+        () => undefined,
+        (error: Error) => error,
+      )
+      .then(error => {
+        if (this.handling?.transcript === transcript && this.handling.at === at) this.handling = undefined
+        this.#handlersLeft--
+        this.onhandled(error)
+      })
   }
 
   #finish(transcript: Transcript, messages: UIMessage[]): void {
@@ -87,7 +115,14 @@ export class Callbacks {
     const { finishReason, isAbort = false } = transcript.items.findLast(chunk => chunk.type === 'finish') ?? {}
     const isGone = !this.mirror.transcripts.includes(transcript)
     if (error && !isGone) this.error(error)
-    const event = { message: transcript.message!, messages, finishReason, isAbort: isAbort || isGone, isDisconnect: false, isError: error !== undefined }
+    const event = {
+      message: transcript.message!,
+      messages,
+      finishReason,
+      isAbort: isAbort || isGone,
+      isDisconnect: false,
+      isError: error !== undefined,
+    }
     guard(() => this.listeners.onFinish?.(event))
   }
 }

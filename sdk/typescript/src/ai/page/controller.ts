@@ -1,4 +1,12 @@
-import { type AbstractChat, type ChatRequestOptions, type ChatState, type ChatStatus, convertFileListToFileUIParts, isDeepEqualData, type UIMessage } from 'ai'
+import {
+  type AbstractChat,
+  type ChatRequestOptions,
+  type ChatState,
+  type ChatStatus,
+  convertFileListToFileUIParts,
+  isDeepEqualData,
+  type UIMessage,
+} from 'ai'
 import type { Client } from '../../client.js'
 import type { OpenCall, ToolResponse } from '../calls.js'
 import { throughJSON } from '../chunks.js'
@@ -20,7 +28,10 @@ export interface ChatControllerOptions<M extends UIMessage> extends Listeners<M>
 }
 
 /** A chat of the AI SDK, for any framework and of any copy of the package `ai`. */
-export interface StockChat { readonly id: string; readonly generateId: () => string }
+export interface StockChat {
+  readonly id: string
+  readonly generateId: () => string
+}
 
 type Methods = Pick<AbstractChat<UIMessage>, 'sendMessage' | 'regenerate' | 'addToolOutput' | 'addToolApprovalResponse'>
 
@@ -60,31 +71,47 @@ export class ChatController<M extends UIMessage = UIMessage> {
 
   constructor(chat: StockChat, client: Pick<Client, 'session'>, options: ChatControllerOptions<M> = {}) {
     const { pageSize = 20, loadFiles = true, dataPartSchemas, messageMetadataSchema } = options
-    if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= 1000)) throw new RangeError('pageSize is a number of messages, from 1 to 1000')
+    if (!(Number.isInteger(pageSize) && pageSize >= 1 && pageSize <= 1000))
+      throw new RangeError('pageSize is a number of messages, from 1 to 1000')
     this.#state = (chat as unknown as { state: ChatState<UIMessage> }).state
     this.#generateId = chat.generateId
     this.#link = new Link(client, chat.id)
     const files = new FileCache(this.#link)
     const onchange = () => this.#update()
-    this.#mirror = new Mirror(this.#link, files, { pageSize: pageSize + pageSize % 2, loadFiles, dataPartSchemas, messageMetadataSchema, onchange })
+    this.#mirror = new Mirror(this.#link, files, {
+      pageSize: pageSize + (pageSize % 2),
+      loadFiles,
+      dataPartSchemas,
+      messageMetadataSchema,
+      onchange,
+    })
     this.#outbox = new Outbox(this.#link, this.#mirror, files)
     this.#responses = new Responses(this.#link, this.#mirror, files)
-    this.#callbacks = new Callbacks(this.#mirror, options as Listeners<any>, error => error ? this.#fail(error) : this.#update())
+    this.#callbacks = new Callbacks(this.#mirror, options as Listeners<any>, error =>
+      error ? this.#fail(error) : this.#update(),
+    )
     this.#takeOver(chat)
   }
 
   /** Reports whether `loadOlder` would add messages. */
-  get hasOlder(): boolean { return this.#mirror.hasOlder }
+  get hasOlder(): boolean {
+    return this.#mirror.hasOlder
+  }
 
   /** The messages that wait for their turn, from all tabs. */
   get queue(): M[] {
-    return [...this.#mirror.queue, ...this.#outbox.items.filter(item => item.isForQueue).map(item => item.message)] as M[]
+    return [
+      ...this.#mirror.queue,
+      ...this.#outbox.items.filter(item => item.isForQueue).map(item => item.message),
+    ] as M[]
   }
 
   /** Returns why an answer has failed, also if later messages follow it. */
   errorOf = (id: string): string | undefined => {
     const transcript = this.#mirror.transcripts.findLast(({ entry }) => entry.id === id)
-    return transcript && transcript === this.#mirror.last ? this.#mirror.status.error ?? undefined : transcript?.entry.error
+    return transcript && transcript === this.#mirror.last
+      ? (this.#mirror.status.error ?? undefined)
+      : transcript?.entry.error
   }
 
   /** Adds a page of older messages to the front of the chat. */
@@ -103,9 +130,13 @@ export class ChatController<M extends UIMessage = UIMessage> {
   removeMessages = async (ids: readonly string[]): Promise<void> => {
     const unsent = this.#outbox.items.filter(item => ids.includes(item.message.id))
     // An edit that was not accepted has the id of the stored message, which stays.
-    const stored = ids.filter(id => !unsent.some(item => item.message.id === id && (item.state === 'held' || item.replaces !== undefined)))
+    const stored = ids.filter(
+      id => !unsent.some(item => item.message.id === id && (item.state === 'held' || item.replaces !== undefined)),
+    )
     this.#outbox.discard(unsent)
-    await this.#request(async () => this.#link.exists && stored.length > 0 && this.#link.session.call('remove', { ids: stored }))
+    await this.#request(
+      async () => this.#link.exists && stored.length > 0 && this.#link.session.call('remove', { ids: stored }),
+    )
   }
 
   /** Deletes all messages and files of the chat. It rejects if the chat refuses: with `chat_changed` if it has messages that the page lacks. */
@@ -137,7 +168,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   #startFollower(): void {
-    if (this.#follower && !this.#follower.isEnded || this.#followers === 0) return
+    if ((this.#follower && !this.#follower.isEnded) || this.#followers === 0) return
     this.#follower = new Follower(this.#link, this.#mirror, {
       ontransient: chunk => this.#callbacks.data(chunk),
       onerror: error => {
@@ -154,7 +185,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
       this.#respond(this.#callbacks.findCall(toolCallId), result, options)
     }
     const addToolApprovalResponse: Methods['addToolApprovalResponse'] = async ({ id, approved, reason, options }) => {
-      this.#respond(this.#mirror.last?.calls.find(call => call.approvalId === id), { approved, reason }, options)
+      this.#respond(
+        this.#mirror.last?.calls.find(call => call.approvalId === id),
+        { approved, reason },
+        options,
+      )
     }
     Object.assign(chat, {
       sendMessage: this.#sendMessage,
@@ -165,10 +200,18 @@ export class ChatController<M extends UIMessage = UIMessage> {
       stop: () => this.#stop(),
       clearError: () => this.#clearError(),
       resumeStream: async () => {}, // the follower never loses an answer
-      experimental_removeQueuedMessage: (id: string) => void (this.queue.some(message => message.id === id) && this.removeMessages([id]).catch(error => this.#callbacks.error(error))),
+      experimental_removeQueuedMessage: (id: string) =>
+        void (
+          this.queue.some(message => message.id === id) &&
+          this.removeMessages([id]).catch(error => this.#callbacks.error(error))
+        ),
       experimental_sendQueuedMessageNow: (id: string) => this.#requests.run(() => {}).then(() => this.#stop(id)),
     })
-    Object.defineProperty(chat, 'messages', { configurable: true, get: () => this.#state.messages, set: messages => this.#setMessages(messages) })
+    Object.defineProperty(chat, 'messages', {
+      configurable: true,
+      get: () => this.#state.messages,
+      set: messages => this.#setMessages(messages),
+    })
   }
 
   readonly #sendMessage: Methods['sendMessage'] = async (input, options) => {
@@ -177,10 +220,16 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const { messageId, text, files, ...rest } = input as Record<string, any>
     const isShort = 'text' in input || 'files' in input
     const stops = this.#stops
-    const fileParts = files == null || Array.isArray(files) ? files ?? [] : await convertFileListToFileUIParts(files)
+    const fileParts = files == null || Array.isArray(files) ? (files ?? []) : await convertFileListToFileUIParts(files)
     if (stops !== this.#stops) return
-    const fields = isShort ? { metadata: rest.metadata, parts: [...fileParts, ...text == null ? [] : [{ type: 'text', text }]] } : rest
-    const message = throughJSON({ ...fields, id: messageId ?? rest.id ?? this.#generateId(), role: rest.role ?? 'user' }) as UIMessage
+    const fields = isShort
+      ? { metadata: rest.metadata, parts: [...fileParts, ...(text == null ? [] : [{ type: 'text', text }])] }
+      : rest
+    const message = throughJSON({
+      ...fields,
+      id: messageId ?? rest.id ?? this.#generateId(),
+      role: rest.role ?? 'user',
+    }) as UIMessage
     if (messageId != null && this.#unsettled.size > 0) await this.#settled()
     const item: Unsent = { message, body, ...this.#mirror.seen, state: 'held' }
     if (messageId != null) this.#prepareEdit(item)
@@ -194,7 +243,10 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const held = this.#outbox.items.filter(other => other.state === 'held')
     const index = held.findIndex(other => other.message.id === id)
     const entry = this.#mirror.transcripts.findLast(transcript => transcript.entry.id === id)?.entry
-    if (index < 0 && entry?.role !== 'user') throw new RangeError(`the chat has no message of a user with the id ${id}; to change a queued one, remove it and send another`)
+    if (index < 0 && entry?.role !== 'user')
+      throw new RangeError(
+        `the chat has no message of a user with the id ${id}; to change a queued one, remove it and send another`,
+      )
     item.replaces = entry?.number
     this.#outbox.drop(entry ? held : held.slice(index)) // the edit may have their files
   }
@@ -203,37 +255,46 @@ export class ChatController<M extends UIMessage = UIMessage> {
     const outbox = this.#outbox
     const earlier = outbox.items.slice(0, outbox.items.indexOf(item)).filter(other => other.state === 'held')
     const isForQueue = item.replaces === undefined && this.#isBusy
-    const { signal } = item.sending = new AbortController()
+    const { signal } = (item.sending = new AbortController())
     for (const other of earlier) other.sending = undefined
     for (const other of [...earlier, item]) Object.assign(other, { state: 'sending', error: undefined, isForQueue })
-    await this.#ask(async () => {
-      try {
-        return await outbox.send(item, earlier, signal, error => this.#callbacks.error(error))
-      } catch (error) {
-        for (const other of [...earlier, item]) Object.assign(other, { state: 'held', isForQueue: false })
-        if (hasCode(error, 'chat_changed')) Object.assign(item, { replaces: undefined, message: { ...item.message, id: this.#generateId() } })
-        if (signal.aborted) return undefined
-        item.error = error as Error
-        throw error
-      }
-    }, isAccepted => {
-      const isQueued = this.#mirror.queue.some(message => message.id === item.message.id)
-      if (isAccepted) outbox.drop([...earlier, item])
-      return !isQueued
-    })
+    await this.#ask(
+      async () => {
+        try {
+          return await outbox.send(item, earlier, signal, error => this.#callbacks.error(error))
+        } catch (error) {
+          for (const other of [...earlier, item]) Object.assign(other, { state: 'held', isForQueue: false })
+          if (hasCode(error, 'chat_changed'))
+            Object.assign(item, { replaces: undefined, message: { ...item.message, id: this.#generateId() } })
+          if (signal.aborted) return undefined
+          item.error = error as Error
+          throw error
+        }
+      },
+      isAccepted => {
+        const isQueued = this.#mirror.queue.some(message => message.id === item.message.id)
+        if (isAccepted) outbox.drop([...earlier, item])
+        return !isQueued
+      },
+    )
   }
 
   readonly #regenerate: Methods['regenerate'] = async ({ messageId, ...options } = {}) => {
     const body = bodyOf(options)
     if (this.#unsettled.size > 0) await this.#settled()
-    const unsent = this.#outbox.items.findLast(item => !item.isForQueue && (messageId ?? item.message.id) === item.message.id)
+    const unsent = this.#outbox.items.findLast(
+      item => !item.isForQueue && (messageId ?? item.message.id) === item.message.id,
+    )
     if (unsent) return this.#send(Object.assign(unsent, { body: body ?? unsent.body }))
     const { transcripts, last } = this.#mirror
-    const entry = (messageId == null ? last : transcripts.findLast(transcript => transcript.entry.id === messageId))?.entry
+    const entry = (messageId == null ? last : transcripts.findLast(transcript => transcript.entry.id === messageId))
+      ?.entry
     if (!entry) throw new RangeError(`the chat has no message ${messageId ?? 'to answer'}`)
     this.#outbox.discard(this.#outbox.items.filter(item => item.state === 'held'))
     const input = { id: entry.id, ...this.#mirror.seen, body }
-    return this.#askWithout(entry.role === 'assistant' ? entry.number : entry.number + 1, () => this.#link.session.call('regenerate', input))
+    return this.#askWithout(entry.role === 'assistant' ? entry.number : entry.number + 1, () =>
+      this.#link.session.call('regenerate', input),
+    )
   }
 
   /** Is `sendMessage()` without a message. Programs also call that after a response, which is on its way by then. */
@@ -241,8 +302,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
     if (this.#unsettled.size > 0) await this.#settled()
     const { last } = this.#mirror
     if (this.#isBusy || this.#responses.next) return this.#untilAnswered(last?.entry.number)
-    if (this.#outbox.items.length > 0 || last?.entry.role !== 'assistant') return this.#regenerate({ body: body as object })
-    return this.#askWithout(Infinity, () => this.#link.session.call('continue', { id: last.entry.id, seen: last.length, body }))
+    if (this.#outbox.items.length > 0 || last?.entry.role !== 'assistant')
+      return this.#regenerate({ body: body as object })
+    return this.#askWithout(Infinity, () =>
+      this.#link.session.call('continue', { id: last.entry.id, seen: last.length, body }),
+    )
   }
 
   /** Makes a request for an answer, and meanwhile hides the stored messages from a number on. */
@@ -262,7 +326,9 @@ export class ChatController<M extends UIMessage = UIMessage> {
   async #ask(request: () => Promise<number | undefined>, settle: (isAccepted: boolean) => boolean): Promise<void> {
     const release = this.#wasFollowed ? undefined : this.#follow()
     let waits = false
-    const number = await this.#request(request, result => { waits = settle(result !== undefined) }).catch(error => void this.#fail(error))
+    const number = await this.#request(request, result => {
+      waits = settle(result !== undefined)
+    }).catch(error => void this.#fail(error))
     if (waits && number !== undefined) await this.#untilAnswered(number)
     release?.()
   }
@@ -271,16 +337,19 @@ export class ChatController<M extends UIMessage = UIMessage> {
   #request<T>(request: () => Promise<T>, settle?: (result: T | undefined) => void): Promise<T> {
     this.#clearError()
     this.#startFollower() // the user's access may be back
-    const outcome = this.#requests.run(request).then(async result => {
-      this.#follower?.wake()
-      await this.#refresh()
-      settle?.(result)
-      this.#update()
-      return result
-    }, error => {
-      settle?.(undefined)
-      throw error
-    })
+    const outcome = this.#requests.run(request).then(
+      async result => {
+        this.#follower?.wake()
+        await this.#refresh()
+        settle?.(result)
+        this.#update()
+        return result
+      },
+      error => {
+        settle?.(undefined)
+        throw error
+      },
+    )
     return this.#track(outcome)
   }
 
@@ -299,17 +368,23 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 
   async #untilAnswered(number: number | undefined): Promise<void> {
-    while (this.#follower && !this.#follower.isEnded && this.#mirror.last?.entry.number === number && this.#isAnswering) {
+    while (
+      this.#follower &&
+      !this.#follower.isEnded &&
+      this.#mirror.last?.entry.number === number &&
+      this.#isAnswering
+    ) {
       await new Promise<void>(resolve => this.#waiters.add(resolve))
     }
   }
 
   async #stop(next?: string): Promise<void> {
     const { last, status } = this.#mirror
-    const stop = (number: number | undefined) => this.#link.session.call('stop', { number, next }).catch(error => {
-      if (!hasCode(error, ...fullCodes)) throw error
-      return this.#link.session.call('stop', { number, isFull: true })
-    })
+    const stop = (number: number | undefined) =>
+      this.#link.session.call('stop', { number, next }).catch(error => {
+        if (!hasCode(error, ...fullCodes)) throw error
+        return this.#link.session.call('stop', { number, isFull: true })
+      })
     const report = (error: Error) => this.#callbacks.error(error)
     this.#stops++
     if (status.running && !this.#isAsking) {
@@ -321,7 +396,11 @@ export class ChatController<M extends UIMessage = UIMessage> {
     }
   }
 
-  #respond(call: OpenCall | undefined, fields: Omit<ToolResponse, 'toolCallId'>, options: ChatRequestOptions | undefined): void {
+  #respond(
+    call: OpenCall | undefined,
+    fields: Omit<ToolResponse, 'toolCallId'>,
+    options: ChatRequestOptions | undefined,
+  ): void {
     const body = bodyOf(options)
     if (!call) return
     this.#responses.add(call, { toolCallId: call.id, ...fields }, body)
@@ -352,31 +431,52 @@ export class ChatController<M extends UIMessage = UIMessage> {
   /** Is `setMessages`. It takes changes of the messages that the chat does not have, and throws a TypeError for any other. */
   #setMessages(messages: readonly UIMessage[]): void {
     const stored = this.#storedMessages()
-    const isSame = (message: UIMessage | undefined, other: UIMessage) => message?.id === other.id && (this.#shown.has(message) || isDeepEqualData(throughJSON(message), throughJSON(other)))
+    const isSame = (message: UIMessage | undefined, other: UIMessage) =>
+      message?.id === other.id &&
+      (this.#shown.has(message) || isDeepEqualData(throughJSON(message), throughJSON(other)))
     const added = messages.slice(stored.length)
     if (!stored.every((message, i) => isSame(messages[i], message)) || added.some(message => message.role !== 'user')) {
-      throw new TypeError('setMessages cannot change a stored chat: call clear or removeMessages of the Baton chat, edit with sendMessage({ messageId }), or import messages in your back end')
+      throw new TypeError(
+        'setMessages cannot change a stored chat: call clear or removeMessages of the Baton chat, edit with sendMessage({ messageId }), or import messages in your back end',
+      )
     }
     const held = this.#outbox.items.filter(item => item.state === 'held')
     this.#outbox.discard(held.filter(item => !added.some(({ id }) => id === item.message.id)))
     this.#outbox.drop(held)
     for (const message of added.filter(({ id }) => !this.#outbox.items.some(item => item.message.id === id))) {
-      this.#outbox.items.push({ body: undefined, ...this.#mirror.seen, state: 'held', ...held.find(item => item.message.id === message.id), message: throughJSON(message) })
+      this.#outbox.items.push({
+        body: undefined,
+        ...this.#mirror.seen,
+        state: 'held',
+        ...held.find(item => item.message.id === message.id),
+        message: throughJSON(message),
+      })
     }
     this.#update()
   }
 
   /** The last answer is being written, or the page is about to let it go on. */
-  get #isAnswering(): boolean { return this.#mirror.status.running || this.#callbacks.isHandling || this.#responses.areComplete }
+  get #isAnswering(): boolean {
+    return this.#mirror.status.running || this.#callbacks.isHandling || this.#responses.areComplete
+  }
 
-  get #isBusy(): boolean { return this.#isAnswering || this.#isAsking }
+  get #isBusy(): boolean {
+    return this.#isAnswering || this.#isAsking
+  }
 
-  get #isAsking(): boolean { return this.#asking.length > 0 || this.#outbox.items.some(item => item.state === 'sending' && !item.isForQueue) }
+  get #isAsking(): boolean {
+    return this.#asking.length > 0 || this.#outbox.items.some(item => item.state === 'sending' && !item.isForQueue)
+  }
 
   #storedMessages(): UIMessage[] {
-    const cuts = [...this.#asking, ...this.#outbox.items.map(({ replaces = Infinity, last }) => ({ hidesFrom: replaces, last }))]
+    const cuts = [
+      ...this.#asking,
+      ...this.#outbox.items.map(({ replaces = Infinity, last }) => ({ hidesFrom: replaces, last })),
+    ]
     const isHidden = (number: number) => cuts.some(cut => cut.hidesFrom <= number && number <= cut.last)
-    return this.#mirror.transcripts.filter(({ entry }) => !isHidden(entry.number)).map(transcript => this.#responses.show(transcript))
+    return this.#mirror.transcripts
+      .filter(({ entry }) => !isHidden(entry.number))
+      .map(transcript => this.#responses.show(transcript))
   }
 
   #fail(error: Error): void {
@@ -394,7 +494,7 @@ export class ChatController<M extends UIMessage = UIMessage> {
   /** Returns the error of the last answer. It is the same object each time, until the user dismisses it. */
   #storedError(): Error | undefined {
     const { last, status } = this.#mirror
-    if (!last || status.error === null && !last.foldError) return undefined
+    if (!last || (status.error === null && !last.foldError)) return undefined
     const key = `${last.entry.number}:${last.items.findLastIndex(chunk => chunk.type === 'start')}`
     if (this.#stored?.key !== key) this.#stored = { key, error: last.foldError ?? new Error(status.error!) }
     return this.#stored.error
@@ -435,9 +535,13 @@ export class ChatController<M extends UIMessage = UIMessage> {
   }
 }
 
-const areSame = (a: readonly unknown[], b: readonly unknown[]) => a.length === b.length && a.every((item, i) => item === b[i])
+const areSame = (a: readonly unknown[], b: readonly unknown[]) =>
+  a.length === b.length && a.every((item, i) => item === b[i])
 
 function bodyOf(options: ChatRequestOptions | undefined): unknown {
-  if (options?.headers) throw new TypeError('a chat of Baton makes no HTTP request: pass body instead of headers, and credentials to connect')
+  if (options?.headers)
+    throw new TypeError(
+      'a chat of Baton makes no HTTP request: pass body instead of headers, and credentials to connect',
+    )
   return throughJSON(options?.body)
 }

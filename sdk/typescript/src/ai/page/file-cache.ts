@@ -13,7 +13,8 @@ export class FileCache {
   /** Returns the file that a message has as a URL, or as a placeholder. */
   find = (url: string): FileRef | undefined => {
     const has = (value: unknown) => typeof value === 'string' && (value === url || toPassiveURL(value) === url)
-    return [...this.#files.values()].find(({ ref, value }) => ref.prefix && (url === placeholderOf(ref) || has(value)))?.ref
+    return [...this.#files.values()].find(({ ref, value }) => ref.prefix && (url === placeholderOf(ref) || has(value)))
+      ?.ref
   }
 
   /** Notes that a message has a file. */
@@ -29,7 +30,9 @@ export class FileCache {
       if (this.#files.get(ref.id) !== file) return
       file.value ??= await download(ref, index => this.link.session.query('file', { id: ref.id, index }))
     }
-    return file.loading ??= (isUrgent ? read() : this.#downloads.run(read)).finally(() => { file.loading = undefined })
+    return (file.loading ??= (isUrgent ? read() : this.#downloads.run(read)).finally(() => {
+      file.loading = undefined
+    }))
   }
 
   /** Stores files in the chat, or none of them. After an abort it ends with the present piece. */

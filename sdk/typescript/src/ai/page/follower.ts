@@ -24,11 +24,17 @@ export class Follower {
   #isLoadingFiles = false
   #lacksFiles = false
 
-  constructor(private readonly link: Link, private readonly mirror: Mirror, private readonly events: FollowerEvents) {
+  constructor(
+    private readonly link: Link,
+    private readonly mirror: Mirror,
+    private readonly events: FollowerEvents,
+  ) {
     void this.#run()
   }
 
-  get isEnded(): boolean { return this.#ended.signal.aborted }
+  get isEnded(): boolean {
+    return this.#ended.signal.aborted
+  }
 
   end(): void {
     this.#ended.abort()
@@ -36,7 +42,9 @@ export class Follower {
   }
 
   /** Tells that the page has opened the session. */
-  wake(): void { this.#wake.abort() }
+  wake(): void {
+    this.#wake.abort()
+  }
 
   /** Resolves when the mirror has all that the session had at this call, or when the follower has ended. It never fails. */
   async refresh(): Promise<void> {
@@ -54,7 +62,9 @@ export class Follower {
         this.#lacksFiles = false
         await this.mirror.loadMissingFiles()
       } while (this.#lacksFiles && !this.isEnded)
-    }).finally(() => { this.#isLoadingFiles = false })
+    }).finally(() => {
+      this.#isLoadingFiles = false
+    })
   }
 
   async #run(): Promise<void> {
@@ -88,7 +98,7 @@ export class Follower {
   async #addProgress(progress: Progress): Promise<void> {
     const isAdded = this.mirror.addProgress(progress)
     for (const chunk of progress.transient ?? []) this.events.ontransient(chunk)
-    if (!await isAdded) await this.refresh()
+    if (!(await isAdded)) await this.refresh()
   }
 
   /** Repeats some work until it succeeds, or until the follower ends. */

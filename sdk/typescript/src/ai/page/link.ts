@@ -7,7 +7,10 @@ export class Link {
   /** The session has responded. The handle then stays until the page has forgotten that session's messages. */
   exists = false
 
-  constructor(private readonly client: Pick<Client, 'session'>, private readonly id: string) {
+  constructor(
+    private readonly client: Pick<Client, 'session'>,
+    private readonly id: string,
+  ) {
     this.session = client.session(id, { open: false })
   }
 
@@ -40,7 +43,10 @@ export function hasCode(error: unknown, ...codes: string[]): boolean {
 
 /** Reports whether a request has failed because the network, the cluster or the app was away. It may have taken effect. */
 export function isAway(error: unknown): boolean {
-  return hasCode(error, 'client_gone') || (error as BatonError)?.retryable && !hasCode(error, 'quota_exceeded', 'budget_exceeded')
+  return (
+    hasCode(error, 'client_gone') ||
+    ((error as BatonError)?.retryable && !hasCode(error, 'quota_exceeded', 'budget_exceeded'))
+  )
 }
 
 /** Resolves after some milliseconds, or as soon as the signal aborts. */

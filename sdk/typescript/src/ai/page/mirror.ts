@@ -33,18 +33,28 @@ export class Mirror {
   #isLoaded = false
   #nextRefresh: Promise<void> | undefined
 
-  constructor(private readonly link: Link, private readonly files: FileCache, private readonly options: MirrorOptions) {}
+  constructor(
+    private readonly link: Link,
+    private readonly files: FileCache,
+    private readonly options: MirrorOptions,
+  ) {}
 
-  get last(): Transcript | undefined { return this.transcripts.at(-1) }
-  get seen(): Seen { return { last: this.last?.entry.number ?? 0, seen: this.last?.length } }
-  get hasOlder(): boolean { return (this.transcripts[0]?.entry.prev ?? 0) > 0 }
+  get last(): Transcript | undefined {
+    return this.transcripts.at(-1)
+  }
+  get seen(): Seen {
+    return { last: this.last?.entry.number ?? 0, seen: this.last?.length }
+  }
+  get hasOlder(): boolean {
+    return (this.transcripts[0]?.entry.prev ?? 0) > 0
+  }
 
   /** Resolves when the copy has all that the session had at this call. */
   refresh(): Promise<void> {
-    return this.#nextRefresh ??= this.#change(async () => {
+    return (this.#nextRefresh ??= this.#change(async () => {
       this.#nextRefresh = undefined
       await this.#read(false)
-    })
+    }))
   }
 
   /** Opens the session unless it exists. */
@@ -67,7 +77,9 @@ export class Mirror {
     return this.#change(async () => {
       const last = this.transcripts[0]?.entry.prev
       if (!last) return
-      const older = (await this.link.session.query('entries', { last, limit: this.options.pageSize })).map(entry => this.#newTranscript(entry))
+      const older = (await this.link.session.query('entries', { last, limit: this.options.pageSize })).map(entry =>
+        this.#newTranscript(entry),
+      )
       await Promise.all(older.map(transcript => this.#catchUp(transcript, false)))
       this.transcripts = [...older.filter(transcript => transcript.message), ...this.transcripts]
     })
@@ -101,36 +113,48 @@ export class Mirror {
   }
 
   async #read(open: boolean): Promise<void> {
-    while (!await this.#tryRead(open)) continue
+    while (!(await this.#tryRead(open))) continue
     this.#isLoaded = true
   }
 
   /** Reports false if a message was added or removed between its queries. */
   async #tryRead(open: boolean): Promise<boolean> {
-    const snapshot = await this.link.reach(session => session.snapshot('status', { limit: this.options.pageSize }), open)
+    const snapshot = await this.link.reach(
+      session => session.snapshot('status', { limit: this.options.pageSize }),
+      open,
+    )
     if (!snapshot) return true
     const { entries, queue, removals } = snapshot.value
     const hasRemovals = removals !== this.#removals
     const known = new Map(this.transcripts.map(transcript => [transcript.entry.number, transcript]))
     const listed = await this.#listKnown(entries, hasRemovals)
     const transcripts = listed.map(entry => known.get(entry.number) ?? this.#newTranscript(entry))
-    const contents = await Promise.all(transcripts.map(async (transcript, i) => {
-      // Only the last message can grow, and a changed entry tells that it has been the last meanwhile.
-      const isFinal = transcript.message && transcript !== this.last && i < listed.length - 1 && isDeepEqualData(transcript.entry, listed[i])
-      const content = isFinal ? undefined : await this.#catchUp(transcript, this.#isLoaded)
-      transcript.entry = listed[i]!
-      return content
-    }))
+    const contents = await Promise.all(
+      transcripts.map(async (transcript, i) => {
+        // Only the last message can grow, and a changed entry tells that it has been the last meanwhile.
+        const isFinal =
+          transcript.message &&
+          transcript !== this.last &&
+          i < listed.length - 1 &&
+          isDeepEqualData(transcript.entry, listed[i])
+        const content = isFinal ? undefined : await this.#catchUp(transcript, this.#isLoaded)
+        transcript.entry = listed[i]!
+        return content
+      }),
+    )
     const status = contents.at(-1)
     if (status && !status.isLast) return false
-    if ((transcripts.at(-1)?.length ?? 0) > (status?.length ?? Infinity)) { // a full chat has lost the end of its answer
+    if ((transcripts.at(-1)?.length ?? 0) > (status?.length ?? Infinity)) {
+      // a full chat has lost the end of its answer
       this.transcripts = this.transcripts.filter(transcript => transcript !== transcripts.at(-1))
       return false
     }
     await this.#readQueue(queue, hasRemovals)
     const before = this.#refs()
     this.transcripts = transcripts.filter(transcript => transcript.message)
-    this.status = status ? { ...status, error: status.error ?? (!status.running && this.last?.isCut ? cutText : null) } : idle
+    this.status = status
+      ? { ...status, error: status.error ?? (!status.running && this.last?.isCut ? cutText : null) }
+      : idle
     this.lastPush = snapshot.lastPush
     this.#removals = removals
     this.#showQueue()
@@ -146,7 +170,10 @@ export class Mirror {
     if (last < oldest) return latest
     const joint = known.findIndex(entry => entry.number === last)
     if (joint >= 0 && !hasRemovals) return [...known.slice(0, joint + 1), ...latest]
-    const older = await this.link.session.query('entries', { last, limit: Math.min(known.length + this.options.pageSize, entriesMax) })
+    const older = await this.link.session.query('entries', {
+      last,
+      limit: Math.min(known.length + this.options.pageSize, entriesMax),
+    })
     return [...older.filter(entry => entry.number >= oldest), ...latest]
   }
 
@@ -158,19 +185,26 @@ export class Mirror {
   /** Reads the rest of a message. `isNews` says that the page's callbacks learn of it. */
   async #catchUp(transcript: Transcript, isNews: boolean): Promise<Content> {
     const { entry, items } = transcript
-    const content = await readRest(this.link.session, entry.number, items.length, added => transcript.add(items.length, added))
+    const content = await readRest(this.link.session, entry.number, items.length, added =>
+      transcript.add(items.length, added),
+    )
     if (!isNews && !transcript.message) transcript.skipNews(content.running)
     // A message is shown without its files only if their placeholders are URLs, and the AI SDK would not have waited for them either.
     const waitsForURLs = isNews && entry.role === 'assistant'
-    const needed = items.slice(transcript.length).flatMap(filesOf).filter(ref => ref.isJSON || this.options.loadFiles && (waitsForURLs || !ref.prefix))
+    const needed = items
+      .slice(transcript.length)
+      .flatMap(filesOf)
+      .filter(ref => ref.isJSON || (this.options.loadFiles && (waitsForURLs || !ref.prefix)))
     for (const ref of needed) await this.files.load(ref, true)
     await transcript.build()
     return content
   }
 
   async #readQueue(ids: readonly string[], hasRemovals: boolean): Promise<void> {
-    const messages = await Promise.all(ids.map(async id => !hasRemovals && this.#queued.get(id) || await this.link.session.query('queued', { id })))
-    this.#queued = new Map(messages.flatMap(message => message ? [[message.id, message]] : []))
+    const messages = await Promise.all(
+      ids.map(async id => (!hasRemovals && this.#queued.get(id)) || (await this.link.session.query('queued', { id }))),
+    )
+    this.#queued = new Map(messages.flatMap(message => (message ? [[message.id, message]] : [])))
   }
 
   #showQueue(): void {
@@ -193,14 +227,16 @@ export class Mirror {
   async loadMissingFiles(): Promise<void> {
     const refs = this.#refs().reverse()
     for (const ref of refs) this.files.note(ref)
-    for (const ref of this.options.loadFiles ? refs : []) if (this.files.valueOf(ref) === undefined) await this.#loadAndShow(ref)
+    for (const ref of this.options.loadFiles ? refs : [])
+      if (this.files.valueOf(ref) === undefined) await this.#loadAndShow(ref)
   }
 
   async #loadAndShow(ref: FileRef): Promise<void> {
     await this.files.load(ref, false)
     if (this.files.valueOf(ref) === undefined) return
     await this.#change(async () => {
-      for (const transcript of this.transcripts) if (transcript.refs.some(({ id }) => id === ref.id)) await transcript.build(true)
+      for (const transcript of this.transcripts)
+        if (transcript.refs.some(({ id }) => id === ref.id)) await transcript.build(true)
       this.#showQueue()
     })
   }

@@ -26,17 +26,24 @@ export interface Unsent extends Seen {
 export class Outbox {
   items: Unsent[] = []
 
-  constructor(private readonly link: Link, private readonly mirror: Mirror, private readonly files: FileCache) {}
+  constructor(
+    private readonly link: Link,
+    private readonly mirror: Mirror,
+    private readonly files: FileCache,
+  ) {}
 
   /** Forgets the messages that the mirror has. One that seemed to fail may have arrived. */
   reconcile(): void {
     const { transcripts, queue } = this.mirror
-    const hasArrived = ({ message: { id }, last, replaces }: Unsent) => replaces === undefined && queue.some(queued => queued.id === id) ||
+    const hasArrived = ({ message: { id }, last, replaces }: Unsent) =>
+      (replaces === undefined && queue.some(queued => queued.id === id)) ||
       transcripts.some(({ entry }) => entry.id === id && entry.number > last)
     this.items = this.items.filter(item => !hasArrived(item))
   }
 
-  drop(items: readonly Unsent[]): void { this.items = this.items.filter(item => !items.includes(item)) }
+  drop(items: readonly Unsent[]): void {
+    this.items = this.items.filter(item => !items.includes(item))
+  }
 
   /** Drops messages that the user has given up, with their files. */
   discard(items: readonly Unsent[]): void {
@@ -49,7 +56,12 @@ export class Outbox {
    * Sends a message after the held ones in `earlier`, as the AI SDK sends all messages of its page. One of those that the chat refuses
    * again is left out, so that it does not block the chat, and `report` gets its error. It resolves to the number of the chat's last message.
    */
-  async send(item: Unsent, earlier: readonly Unsent[], signal: AbortSignal, report: (error: Error) => void): Promise<number> {
+  async send(
+    item: Unsent,
+    earlier: readonly Unsent[],
+    signal: AbortSignal,
+    report: (error: Error) => void,
+  ): Promise<number> {
     await this.mirror.open()
     for (const other of earlier) {
       await this.#submit(other, false, signal).catch(error => {
@@ -66,10 +78,17 @@ export class Outbox {
     for (let tries = 1; ; tries++) {
       const { item: message, files } = splitMessage(item.message, this.files.find)
       await this.files.store(files, signal)
-      item.fileIds = [...item.fileIds ?? [], ...files.map(file => file.ref.id)]
+      item.fileIds = [...(item.fileIds ?? []), ...files.map(file => file.ref.id)]
       if (!this.items.includes(item)) signal.throwIfAborted()
       try {
-        return await this.link.session.call('submit', { message, body: item.body, last, seen: item.seen, needsAnswer, waits: item.isForQueue })
+        return await this.link.session.call('submit', {
+          message,
+          body: item.body,
+          last,
+          seen: item.seen,
+          needsAnswer,
+          waits: item.isForQueue,
+        })
       } catch (error) {
         if (!hasCode(error, 'unknown_file') || tries > 1) throw error
         // The chat has deleted a file that had no message for an hour, or whose message was removed.

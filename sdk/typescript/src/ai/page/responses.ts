@@ -6,13 +6,23 @@ import { hasCode, type Link } from './link.js'
 import type { Mirror } from './mirror.js'
 import type { Transcript } from './transcript.js'
 
-interface Pending { transcript: Transcript; at: number; response: ToolResponse; body: unknown; split?: Split<ToolResponse> }
+interface Pending {
+  transcript: Transcript
+  at: number
+  response: ToolResponse
+  body: unknown
+  split?: Split<ToolResponse>
+}
 
 /** The approvals and results that a page has given, and that its chat does not have yet. They wait while the answer is running. */
 export class Responses {
   #pending: Pending[] = []
 
-  constructor(private readonly link: Link, private readonly mirror: Mirror, private readonly files: FileCache) {}
+  constructor(
+    private readonly link: Link,
+    private readonly mirror: Mirror,
+    private readonly files: FileCache,
+  ) {}
 
   /** Returns the next response to send. It forgets those that their calls no longer need. */
   get next(): Pending | undefined {
@@ -29,14 +39,18 @@ export class Responses {
     return this.next !== undefined && this.mirror.last!.calls.filter(isWaiting).every(call => this.has(call))
   }
 
-  has(call: OpenCall): boolean { return this.#pending.some(({ transcript, at }) => transcript === this.mirror.last && at === call.at) }
+  has(call: OpenCall): boolean {
+    return this.#pending.some(({ transcript, at }) => transcript === this.mirror.last && at === call.at)
+  }
 
   /** Adds a response to an open call of the last answer. The first one counts. */
   add(call: OpenCall, response: ToolResponse, body: unknown): void {
     if (!this.has(call)) this.#pending.push({ transcript: this.mirror.last!, at: call.at, response, body })
   }
 
-  drop(pending: Pending): void { this.#pending = this.#pending.filter(other => other !== pending) }
+  drop(pending: Pending): void {
+    this.#pending = this.#pending.filter(other => other !== pending)
+  }
 
   /**
    * Handles a response that was refused, and reports whether the answer goes on nevertheless. It does after a result, because the model
@@ -46,7 +60,12 @@ export class Responses {
     const { toolCallId, approved, errorText } = pending.response
     const isResult = approved === undefined && errorText === undefined
     const isReplaced = isResult && hasCode(error, 'too_large', 'bad_payload', ...fullCodes)
-    if (isReplaced) Object.assign(pending, { response: { toolCallId, errorText: unstoredText(error) }, body: undefined, split: undefined })
+    if (isReplaced)
+      Object.assign(pending, {
+        response: { toolCallId, errorText: unstoredText(error) },
+        body: undefined,
+        split: undefined,
+      })
     else this.drop(pending)
     return isReplaced
   }
@@ -59,7 +78,12 @@ export class Responses {
       pending.split = split
     }
     try {
-      await this.link.session.call('respond', { id: transcript.entry.id, seen: pending.at + 1, responses: [pending.split.item], body })
+      await this.link.session.call('respond', {
+        id: transcript.entry.id,
+        seen: pending.at + 1,
+        responses: [pending.split.item],
+        body,
+      })
     } catch (error) {
       if (!hasCode(error, 'not_last', 'not_waiting')) throw error // another tab was first
     }
@@ -71,12 +95,19 @@ export class Responses {
     const pending = this.#pending.filter(other => other.transcript === transcript)
     if (pending.length === 0) return message
     const parts = [...message.parts]
-    for (const { response: { toolCallId, approved, reason, output, errorText } } of pending) {
+    for (const {
+      response: { toolCallId, approved, reason, output, errorText },
+    } of pending) {
       const index = parts.findLastIndex(part => isToolUIPart(part) && part.toolCallId === toolCallId)
       const part: any = parts[index]
       if (!part) continue
-      if (approved !== undefined) parts[index] = { ...part, state: 'approval-responded', approval: { ...part.approval, approved, reason } }
-      else parts[index] = errorText === undefined ? { ...part, state: 'output-available', output } : { ...part, state: 'output-error', errorText }
+      if (approved !== undefined)
+        parts[index] = { ...part, state: 'approval-responded', approval: { ...part.approval, approved, reason } }
+      else
+        parts[index] =
+          errorText === undefined
+            ? { ...part, state: 'output-available', output }
+            : { ...part, state: 'output-error', errorText }
     }
     return { ...message, parts }
   }

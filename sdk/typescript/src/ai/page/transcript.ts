@@ -20,12 +20,20 @@ export class Transcript {
   #reported = 0
   #fold: Fold | undefined
 
-  constructor(public entry: Entry, private readonly files: FileCache, private readonly schemas: Schemas) {}
+  constructor(
+    public entry: Entry,
+    private readonly files: FileCache,
+    private readonly schemas: Schemas,
+  ) {}
 
-  get refs(): FileRef[] { return this.items.flatMap(filesOf) }
+  get refs(): FileRef[] {
+    return this.items.flatMap(filesOf)
+  }
 
   /** The answer lacks its end, as after a restore, and is no import that is under way. */
-  get isCut(): boolean { return this.entry.role === 'assistant' && !['finish', 'part'].includes(this.items.at(-1)?.type) }
+  get isCut(): boolean {
+    return this.entry.role === 'assistant' && !['finish', 'part'].includes(this.items.at(-1)?.type)
+  }
 
   /** Adds items from the index `at` on. It returns false, and does nothing, if earlier ones are missing. */
   add(at: number, items: readonly unknown[]): boolean {
@@ -47,12 +55,14 @@ export class Transcript {
     return this.items.slice(from, this.length).map((chunk, i) => ({ at: from + i, chunk: this.#withFiles(chunk) }))
   }
 
-  chunkAt(index: number): Chunk { return this.#withFiles(this.items[index]) }
+  chunkAt(index: number): Chunk {
+    return this.#withFiles(this.items[index])
+  }
 
   /** Brings `message` up to date. With `anew` it also does so for the earlier items, whose files have arrived. */
   async build(anew = false): Promise<void> {
     const added: Chunk[] = this.items.slice(this.length)
-    if (this.items.length === 0 || added.length === 0 && !anew) return
+    if (this.items.length === 0 || (added.length === 0 && !anew)) return
     if (this.entry.role === 'assistant') {
       await this.#foldIn(added, anew || added.some(chunk => rewindOf(chunk) !== undefined))
       this.calls = trackAll(this.calls, added, this.length)
@@ -65,16 +75,22 @@ export class Transcript {
     // As with a stored history without Baton, the page's schemas only check what it sees arrive.
     const schemas = this.#reported < this.items.length && !this.foldError ? this.schemas : undefined
     const isFirst = !this.#fold || anew
-    const fold = this.#fold = isFirst ? new Fold(this.entry.id, schemas) : this.#fold!
-    await fold.add((isFirst ? liveChunks(this.items).map(placed => placed.chunk) : added).map(chunk => this.#withFiles(chunk)))
+    const fold = (this.#fold = isFirst ? new Fold(this.entry.id, schemas) : this.#fold!)
+    await fold.add(
+      (isFirst ? liveChunks(this.items).map(placed => placed.chunk) : added).map(chunk => this.#withFiles(chunk)),
+    )
     this.foldError ??= fold.error
   }
 
-  #withFiles<T extends object>(item: T): T { return withFiles(item, this.files.valueOf) }
+  #withFiles<T extends object>(item: T): T {
+    return withFiles(item, this.files.valueOf)
+  }
 }
 
 /** Returns a copy of a message for the page, in which no file is active content. */
 export function toShown(message: UIMessage): UIMessage {
-  const parts = message.parts.map(part => part.type === 'file' || part.type === 'reasoning-file' ? { ...part, url: toPassiveURL(part.url) } : { ...part })
+  const parts = message.parts.map(part =>
+    part.type === 'file' || part.type === 'reasoning-file' ? { ...part, url: toPassiveURL(part.url) } : { ...part },
+  )
   return { ...message, parts }
 }

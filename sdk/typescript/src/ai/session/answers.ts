@@ -44,7 +44,8 @@ export async function abandonCalls(tx: ChatTx): Promise<void> {
 export async function endAnswer(tx: ChatTx, error: string | null): Promise<void> {
   const { last, length } = tx.state
   const [lastChunk] = (await readContent(tx, last, length - 1)).items
-  if (error !== null || lastChunk?.type !== 'finish') await cutAnswer(tx, { type: 'finish', finishReason: error === null ? undefined : 'error' })
+  if (error !== null || lastChunk?.type !== 'finish')
+    await cutAnswer(tx, { type: 'finish', finishReason: error === null ? undefined : 'error' })
   tx.state.error = error
 }
 
@@ -53,7 +54,9 @@ export async function stopAnswer(tx: ChatTx): Promise<void> {
 }
 
 /** Notes that the last answer has ended, without adding to the history, which may have no room. */
-export function deferEnd({ state }: ChatTx): void { state.unstoredEndAt = `${state.last}:${state.length}` }
+export function deferEnd({ state }: ChatTx): void {
+  state.unstoredEndAt = `${state.last}:${state.length}`
+}
 
 /** Stores the end that `deferEnd` has put off, if there is one. It must precede whatever lets the answer go on. */
 export async function storeDeferredEnd(tx: ChatTx): Promise<void> {

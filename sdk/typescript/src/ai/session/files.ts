@@ -1,6 +1,15 @@
 // The files of a chat. A file is loose while no message has it, and is then deleted.
 import { AppError } from '../../index.js'
-import { checkFiles, fileBytesMax, filesOf, type HasFiles, isFileRef, type Piece, pieceBytes, piecesIn } from '../files.js'
+import {
+  checkFiles,
+  fileBytesMax,
+  filesOf,
+  type HasFiles,
+  isFileRef,
+  type Piece,
+  pieceBytes,
+  piecesIn,
+} from '../files.js'
 import type { ChatReaders, ChatTx, Owner } from './schema.js'
 
 /** How long a file may wait for its message. */
@@ -15,12 +24,15 @@ export async function addPiece(tx: ChatTx, piece: Piece): Promise<void> {
   const bytes = Buffer.from(String(base64), 'base64')
   const isValid = isFileRef({ id, size }) && size <= fileBytesMax && Number.isInteger(index) && bytes.length > 0
   if (!isValid || bytes.length !== Math.min(pieceBytes, size - index * pieceBytes)) {
-    throw new AppError('bad_payload', `a file has up to ${fileBytesMax} bytes, and each piece but its last has ${pieceBytes}`)
+    throw new AppError(
+      'bad_payload',
+      `a file has up to ${fileBytesMax} bytes, and each piece but its last has ${pieceBytes}`,
+    )
   }
-  const record = await tx.fileRecords.get(id) ?? { size, pieces: 0, owners: [] }
+  const record = (await tx.fileRecords.get(id)) ?? { size, pieces: 0, owners: [] }
   if (record.size !== size || index > record.pieces) throw unknownFile()
   if (index < record.pieces) return
-  if (index === 0 && await tx.looseFiles.size() >= looseMax) {
+  if (index === 0 && (await tx.looseFiles.size()) >= looseMax) {
     throw new AppError('too_many_files', `${looseMax} files wait for their messages: try again in an hour`)
   }
   tx.filePieces.set(pieceKey(id, index), bytes)
@@ -28,7 +40,9 @@ export async function addPiece(tx: ChatTx, piece: Piece): Promise<void> {
   tx.looseFiles.set(id, Date.now() + looseMs)
 }
 
-function unknownFile(): AppError { return new AppError('unknown_file', 'the chat does not have this file, or only a part of it: upload it again') }
+function unknownFile(): AppError {
+  return new AppError('unknown_file', 'the chat does not have this file, or only a part of it: upload it again')
+}
 
 export function readPieceBytes(files: ChatReaders, id: string, index: number): Promise<Uint8Array | undefined> {
   return files.filePieces.get(pieceKey(id, index))
@@ -43,7 +57,8 @@ export async function readPiece(files: ChatReaders, id: string, index: number): 
 /** Throws unless the list of files in an item from a page is well-formed, and within the limits. */
 export function checkFileRefs(item: HasFiles): void {
   const refs = filesOf(item)
-  if (!Array.isArray(refs) || !refs.every(isFileRef)) throw new AppError('bad_payload', 'batonFiles is not a list of files')
+  if (!Array.isArray(refs) || !refs.every(isFileRef))
+    throw new AppError('bad_payload', 'batonFiles is not a list of files')
   try {
     checkFiles(refs)
   } catch (error) {
@@ -72,8 +87,9 @@ export async function releaseFiles(tx: ChatTx, items: readonly HasFiles[], owner
 
 /** Makes files due for deletion, unless a message has them. */
 export async function discardFiles(tx: ChatTx, ids: readonly string[]): Promise<void> {
-  if (!Array.isArray(ids) || ids.length > looseMax) throw new AppError('bad_payload', `pass the ids of up to ${looseMax} files`)
-  for (const id of ids) if (await tx.looseFiles.get(String(id)) !== undefined) tx.looseFiles.set(id, 0)
+  if (!Array.isArray(ids) || ids.length > looseMax)
+    throw new AppError('bad_payload', `pass the ids of up to ${looseMax} files`)
+  for (const id of ids) if ((await tx.looseFiles.get(String(id))) !== undefined) tx.looseFiles.set(id, 0)
 }
 
 /** Deletes the last piece of a loose file, and with its first piece the file. It reports whether the file is gone. */

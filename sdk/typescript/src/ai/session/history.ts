@@ -15,7 +15,12 @@ export function titleOf({ parts }: UIMessage): string {
 }
 
 /** Adds a message to the end of the chain. `first` is the whole message, or the first chunk of an answer. */
-export async function addMessage(tx: ChatTx, id: string, role: Entry['role'], first: (UIMessage | Chunk) & HasFiles): Promise<void> {
+export async function addMessage(
+  tx: ChatTx,
+  id: string,
+  role: Entry['role'],
+  first: (UIMessage | Chunk) & HasFiles,
+): Promise<void> {
   const { state } = tx
   if (state.error !== null) await changeEntry(tx, state.last, { error: state.error })
   state.last = tx.messages.append({ id, role, prev: state.last })
@@ -51,7 +56,9 @@ export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<v
   if (!areValid) tx.state.openCallsAt = ''
 }
 
-function hasOpenCalls({ state }: ChatTx): boolean { return state.openCallsAt === `${state.last}:${state.length}` }
+function hasOpenCalls({ state }: ChatTx): boolean {
+  return state.openCallsAt === `${state.last}:${state.length}`
+}
 
 export function setOpenCalls({ state }: ChatTx, calls: readonly OpenCall[]): void {
   const own = calls.filter(call => !call.byProvider)
@@ -64,7 +71,9 @@ export function setOpenCalls({ state }: ChatTx, calls: readonly OpenCall[]): voi
 /** Returns the open calls of the last answer. If an app of 0.2 has written to it, they lack their approvals and their places. */
 export function knownOpenCalls(tx: ChatTx): readonly OpenCall[] {
   const { openCalls, open, started, length } = tx.state
-  return hasOpenCalls(tx) ? openCalls : open.map(id => started.includes(id) ? { id, at: 0, started: true } : { id, at: length })
+  return hasOpenCalls(tx)
+    ? openCalls
+    : open.map(id => (started.includes(id) ? { id, at: 0, started: true } : { id, at: length }))
 }
 
 /** Resolves to the open calls of the last answer. It reads the answer's last step if an app of 0.2 has written to it. */
@@ -80,7 +89,8 @@ export async function readOpenCalls(tx: ChatTx): Promise<readonly OpenCall[]> {
 
 /** Reports whether the chain has the message with a number, or had it and its content is deleted. */
 export async function mayRead({ state, messages }: ChatView, number: number): Promise<boolean> {
-  if (!(number >= 1 && number <= state.last) || state.removed.some(([from, to]) => from <= number && number <= to)) return false
+  if (!(number >= 1 && number <= state.last) || state.removed.some(([from, to]) => from <= number && number <= to))
+    return false
   for (let after = Math.max(number, state.checked); after < state.last;) {
     const { items } = await messages.read({ after })
     if (items.some(({ value }) => value.prev < number)) return false
@@ -113,7 +123,11 @@ export async function readEntries(history: ChatReaders, last: number, limit: num
 }
 
 /** Returns a page of the content of a message, from the index `from` on. */
-export async function readContent(history: ChatReaders, number: number, from: number): Promise<{ items: any[]; more: boolean }> {
+export async function readContent(
+  history: ChatReaders,
+  number: number,
+  from: number,
+): Promise<{ items: any[]; more: boolean }> {
   const { items: pieces, more } = await history.content.read({ prefix: `${number}:`, after: contentKey(number, from) })
   const items = pieces.flatMap(piece => piece.value)
   const end = Number(pieces.at(-1)?.key.split(':')[1] ?? from)
@@ -135,7 +149,10 @@ export async function readTail(output: ListReader<TaskOutput>, from: number): Pr
   let tailAt: number | undefined
   for (let before: number | undefined, more = true; more;) {
     const page = await output.read({ before, reverse: true, limit: before === undefined ? 8 : 256 })
-    for (const { number, value: { value } } of page.items) {
+    for (const {
+      number,
+      value: { value },
+    } of page.items) {
       const progress: Progress | undefined = value
       before = number
       if (!progress) continue // a later attempt has begun, and has saved the chunks before it

@@ -14,9 +14,16 @@ export const queries = {
   title: (view: ChatView): string => view.state.title,
 
   /** Lists the latest messages, and the ids of those in the queue. */
-  async status(view: ChatView, { limit }: { limit: number }): Promise<{ entries: Entry[]; queue: string[]; removals: number }> {
+  async status(
+    view: ChatView,
+    { limit }: { limit: number },
+  ): Promise<{ entries: Entry[]; queue: string[]; removals: number }> {
     const { last, queue, removals } = view.state
-    return { entries: await readEntries(view, last, Math.min(limit, entriesMax)), queue: queue.map(item => item.id), removals }
+    return {
+      entries: await readEntries(view, last, Math.min(limit, entriesMax)),
+      queue: queue.map(item => item.id),
+      removals,
+    }
   },
 
   /** Lists up to 1,000 messages that end with the number `last`, or with the last message. */
@@ -30,12 +37,12 @@ export const queries = {
     const isLast = number === last
     const running = isLast && view.task('answer') !== undefined
     const status = { running, error: isLast ? error : null, isLast, isOwn: asker === '' || asker === view.identity }
-    if (!await mayRead(view, number)) return { items: [], more: false, ...status }
+    if (!(await mayRead(view, number))) return { items: [], more: false, ...status }
     const { items, more } = await readContent(view, number, from)
-    if (!running) return { items, more, ...status, length: isLast && view.state.length || undefined }
+    if (!running) return { items, more, ...status, length: (isLast && view.state.length) || undefined }
     if (more) return { items, more, ...status }
     if (JSON.stringify(items).length > pageLengthMax) return { items, more: true, ...status }
-    return { items: [...items, ...await readTail(view.output('answer'), from + items.length)], more, ...status }
+    return { items: [...items, ...(await readTail(view.output('answer'), from + items.length))], more, ...status }
   },
 
   async queued(view: ChatView, { id }: { id: string }): Promise<UIMessage | undefined> {
@@ -45,7 +52,8 @@ export const queries = {
   /** Returns a piece of a file as base64, if a message has the file. */
   async file(view: ChatView, { id, index }: { id: string; index: number }): Promise<string | undefined> {
     for (const owner of (await view.fileRecords.get(id))?.owners ?? []) {
-      if (typeof owner === 'string' ? isQueued(view, owner) : await mayRead(view, owner)) return readPiece(view, id, index)
+      if (typeof owner === 'string' ? isQueued(view, owner) : await mayRead(view, owner))
+        return readPiece(view, id, index)
     }
   },
 }

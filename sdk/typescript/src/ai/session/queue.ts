@@ -14,13 +14,21 @@ const userBytesMax = 1 << 20
 export async function enqueue(tx: ChatTx, submission: Submission): Promise<void> {
   const { message, identity } = submission
   const queue = [...tx.state.queue, { id: message.id, identity, bytes: bytesOf(submission) }]
-  const fits = (waiting: typeof queue, count: number, bytes: number) => waiting.length <= count && waiting.reduce((sum, item) => sum + item.bytes, 0) <= bytes
-  if (!fits(queue, messagesMax, bytesMax) || !fits(queue.filter(item => item.identity === identity), userMessagesMax, userBytesMax)) {
+  const fits = (waiting: typeof queue, count: number, bytes: number) =>
+    waiting.length <= count && waiting.reduce((sum, item) => sum + item.bytes, 0) <= bytes
+  if (
+    !fits(queue, messagesMax, bytesMax) ||
+    !fits(
+      queue.filter(item => item.identity === identity),
+      userMessagesMax,
+      userBytesMax,
+    )
+  ) {
     throw new AppError('queue_full', 'too many messages wait for their answers: send this one again later')
   }
   await attachFiles(tx, [message], message.id)
   // A back end is no member, and no user's measures apply to it.
-  tx.queued.set(message.id, { ...submission, access: tx.member && await markAccess(tx, identity) })
+  tx.queued.set(message.id, { ...submission, access: tx.member && (await markAccess(tx, identity)) })
   tx.state.queue = queue
 }
 
@@ -37,9 +45,13 @@ export async function unqueue(tx: ChatTx, id: string) {
 export async function dequeue(tx: ChatTx): Promise<Submission | undefined> {
   for (const { id } of tx.state.queue) {
     const { access, ...submission } = await unqueue(tx, id)
-    if (!access || !await hasLostAccess(tx, submission.identity, access)) return submission
-    console.warn(`baton: ${tx.session} drops a queued message of ${JSON.stringify(submission.identity)}, whose access has ended`)
+    if (!access || !(await hasLostAccess(tx, submission.identity, access))) return submission
+    console.warn(
+      `baton: ${tx.session} drops a queued message of ${JSON.stringify(submission.identity)}, whose access has ended`,
+    )
   }
 }
 
-export function isQueued({ state }: Pick<ChatTx, 'state'>, id: string): boolean { return state.queue.some(item => item.id === id) }
+export function isQueued({ state }: Pick<ChatTx, 'state'>, id: string): boolean {
+  return state.queue.some(item => item.id === id)
+}

@@ -58,8 +58,9 @@ export async function removeMessages(tx: ChatTx, ids: ReadonlySet<string>): Prom
 async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> {
   const { state } = tx
   const isInRange = first.number <= state.titleFrom && state.titleFrom <= to
-  if (isInRange || first.prev === 0) { // 0.2 has no titleFrom
-    const [source] = await tx.content.get(contentKey(isInRange ? state.titleFrom : first.number, 1)) ?? []
+  if (isInRange || first.prev === 0) {
+    // 0.2 has no titleFrom
+    const [source] = (await tx.content.get(contentKey(isInRange ? state.titleFrom : first.number, 1))) ?? []
     if (source?.parts && titleOf(source) === state.title) state.title = ''
   }
   state.removed.push([first.number, to])
@@ -73,7 +74,17 @@ export async function removeAll(tx: ChatTx): Promise<void> {
   tx.cancelAlarm('sweep')
   tx.messages.trim(checked)
   for (const items of [tx.content, tx.queued, tx.fileRecords, tx.filePieces, tx.looseFiles]) items.clear()
-  Object.assign(tx.state, { title: '', last: 0, length: 0, resumedAt: 0, body: null, error: null, queue: [], removed: [], checked })
+  Object.assign(tx.state, {
+    title: '',
+    last: 0,
+    length: 0,
+    resumedAt: 0,
+    body: null,
+    error: null,
+    queue: [],
+    removed: [],
+    checked,
+  })
   tx.state.removals++
   setOpenCalls(tx, [])
 }

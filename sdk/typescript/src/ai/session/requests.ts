@@ -4,7 +4,17 @@ import { AppError } from '../../index.js'
 import { chunkForResponse, isWaiting, type ToolResponse } from '../calls.js'
 import type { Chunk, Entry } from '../chunks.js'
 import { bytesOf, filesOf, type HasFiles, isAllowedURL, isPlaceholder, itemBytesMax, placeholderOf } from '../files.js'
-import { abandonCalls, accept, addAnswer, deferEnd, resumeAnswer, serveQueue, serveQueueUnlessWaiting, stopAnswer, storeDeferredEnd } from './answers.js'
+import {
+  abandonCalls,
+  accept,
+  addAnswer,
+  deferEnd,
+  resumeAnswer,
+  serveQueue,
+  serveQueueUnlessWaiting,
+  stopAnswer,
+  storeDeferredEnd,
+} from './answers.js'
 import { checkFileRefs } from './files.js'
 import { addChunks, changeEntry, contentKey, readContent, readEntries, readOpenCalls, setOpenCalls } from './history.js'
 import { enqueue, isQueued, unqueue } from './queue.js'
@@ -24,7 +34,10 @@ export type UserRequest =
 export type RequestHook = (tx: ChatTx, request: UserRequest) => unknown
 
 /** How much of the chat a page has: the number of the last message, and how many items of it. */
-export interface Seen { last: number; seen?: number | undefined }
+export interface Seen {
+  last: number
+  seen?: number | undefined
+}
 
 export interface SubmitInput extends Partial<Seen> {
   /** With `last`, it is an edit of the message with the same id. */
@@ -80,8 +93,11 @@ export class Requests {
   }
 
   /** Is `submit` for callers that cannot follow a queue, such as pages of 0.2. With `replaces`, it is an edit if the chat has the id. */
-  async send(tx: ChatTx, { message, replaces, body }: { message: UIMessage; replaces?: boolean; body?: unknown }): Promise<number> {
-    if (replaces && await findEntry(tx, message?.id)) return this.submit(tx, { message, body, last: tx.state.last })
+  async send(
+    tx: ChatTx,
+    { message, replaces, body }: { message: UIMessage; replaces?: boolean; body?: unknown },
+  ): Promise<number> {
+    if (replaces && (await findEntry(tx, message?.id))) return this.submit(tx, { message, body, last: tx.state.last })
     if (replaces) await stopAnswer(tx)
     if (tx.task('answer') || tx.state.queue.length > 0) throw answerRunning()
     return this.submit(tx, { message, body })
@@ -104,14 +120,17 @@ export class Requests {
     if (!Number.isSafeInteger(seen)) throw new AppError('bad_payload', 'seen is the number of chunks that the page has')
     const { last } = tx.state
     const entry = await readLastAnswer(tx, id)
-    const isWhole = await tx.content.get(contentKey(last, seen)) && (await readContent(tx, last, seen)).items.length === 0
+    const isWhole =
+      (await tx.content.get(contentKey(last, seen))) && (await readContent(tx, last, seen)).items.length === 0
     if (tx.task('answer') || !isWhole) return last
-    if (tx.state.length !== seen) { // the messages after this one were removed
+    if (tx.state.length !== seen) {
+      // the messages after this one were removed
       tx.state.length = seen
       setOpenCalls(tx, [])
     }
     await storeDeferredEnd(tx)
-    if ((await readOpenCalls(tx)).some(isWaiting)) throw new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
+    if ((await readOpenCalls(tx)).some(isWaiting))
+      throw new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
     await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
     await resumeAnswer(tx, checkBody(body))
     return this.#finish(tx, { type: 'continue', body })
@@ -124,13 +143,17 @@ export class Requests {
     if (tx.task('answer')) return last
     await storeDeferredEnd(tx)
     // A call that the page has not seen may have the id of one that it has.
-    const chunks = (await readOpenCalls(tx)).filter(call => call.at < seen).flatMap((call): Chunk[] => {
-      const response = Array.isArray(responses) ? responses.find(response => response?.toolCallId === call.id) : undefined
-      const chunk = response && chunkForResponse(call, response)
-      if (!chunk) return []
-      checkFileRefs(response)
-      return [{ ...chunk, batonFiles: response.batonFiles }]
-    })
+    const chunks = (await readOpenCalls(tx))
+      .filter(call => call.at < seen)
+      .flatMap((call): Chunk[] => {
+        const response = Array.isArray(responses)
+          ? responses.find(response => response?.toolCallId === call.id)
+          : undefined
+        const chunk = response && chunkForResponse(call, response)
+        if (!chunk) return []
+        checkFileRefs(response)
+        return [{ ...chunk, batonFiles: response.batonFiles }]
+      })
     if (chunks.length === 0 && seen < length) return last
     if (chunks.length === 0) throw new AppError('not_waiting', 'the answer waits for none of these responses')
     await addChunks(tx, chunks)
@@ -149,7 +172,10 @@ export class Requests {
       if (tx.cancelTask('answer')) deferEnd(tx)
       return last
     }
-    tx.state.queue = [...queue.filter(item => item.id === input?.next), ...queue.filter(item => item.id !== input?.next)]
+    tx.state.queue = [
+      ...queue.filter(item => item.id === input?.next),
+      ...queue.filter(item => item.id !== input?.next),
+    ]
     await stopAnswer(tx)
     if (queue.length > 0) await abandonCalls(tx)
     await serveQueue(tx)
@@ -158,7 +184,8 @@ export class Requests {
 
   /** Removes messages from the history and from the queue. */
   async remove(tx: ChatTx, { ids }: { ids: string[] }): Promise<number> {
-    if (!Array.isArray(ids) || ids.length > removedIdsMax) throw new AppError('bad_payload', `ids is a list of up to ${removedIdsMax} ids of messages`)
+    if (!Array.isArray(ids) || ids.length > removedIdsMax)
+      throw new AppError('bad_payload', `ids is a list of up to ${removedIdsMax} ids of messages`)
     const stored = new Set(ids.filter(id => !isQueued(tx, id)))
     for (const id of new Set(ids.filter(id => isQueued(tx, id)))) await unqueue(tx, id)
     tx.state.removals++
@@ -169,8 +196,9 @@ export class Requests {
   }
 
   /** Removes all messages. A page passes what it has seen, with the ids in the queue. */
-  async clear(tx: ChatTx, seen?: Seen & { queue: string[] } | null): Promise<number> {
-    if (seen && !(hasSeenAll(tx, seen) && tx.state.queue.every(({ id }) => seen.queue?.includes(id)))) throw chatChanged()
+  async clear(tx: ChatTx, seen?: (Seen & { queue: string[] }) | null): Promise<number> {
+    if (seen && !(hasSeenAll(tx, seen) && tx.state.queue.every(({ id }) => seen.queue?.includes(id))))
+      throw chatChanged()
     await removeAll(tx)
     return this.#finish(tx, { type: 'clear' })
   }
@@ -188,26 +216,34 @@ export function answerRunning(): AppError {
 }
 
 export function checkId(id: unknown): void {
-  if (typeof id !== 'string' || !/^[^\p{Surrogate}]{1,256}$/u.test(id)) throw invalidMessage('it needs an id of up to 256 characters')
+  if (typeof id !== 'string' || !/^[^\p{Surrogate}]{1,256}$/u.test(id))
+    throw invalidMessage('it needs an id of up to 256 characters')
 }
 
-function invalidMessage(why: string): AppError { return new AppError('bad_payload', `invalid message: ${why}`) }
+function invalidMessage(why: string): AppError {
+  return new AppError('bad_payload', `invalid message: ${why}`)
+}
 
 async function checkMessage(message: UIMessage & HasFiles): Promise<void> {
   if (message?.role !== 'user') throw invalidMessage('a page can only send messages with the role user')
   checkId(message.id)
   checkFileRefs(message)
-  if (!(await safeValidateUIMessages({ messages: [message] })).success) throw invalidMessage('its parts are not those of a UIMessage')
-  if (bytesOf(message) > itemBytesMax) throw new AppError('too_large', `a message has at most ${itemBytesMax} bytes beside its files`)
-  const urls = message.parts.flatMap(part => part.type === 'file' && !part.providerReference ? part.url : [])
-  if (!urls.every(url => isAllowedURL(url) && URL.canParse(url))) throw invalidMessage('a file needs a data URL, or an absolute URL that the app can read')
+  if (!(await safeValidateUIMessages({ messages: [message] })).success)
+    throw invalidMessage('its parts are not those of a UIMessage')
+  if (bytesOf(message) > itemBytesMax)
+    throw new AppError('too_large', `a message has at most ${itemBytesMax} bytes beside its files`)
+  const urls = message.parts.flatMap(part => (part.type === 'file' && !part.providerReference ? part.url : []))
+  if (!urls.every(url => isAllowedURL(url) && URL.canParse(url)))
+    throw invalidMessage('a file needs a data URL, or an absolute URL that the app can read')
   if (urls.some(url => isPlaceholder(url) && !filesOf(message).some(ref => placeholderOf(ref) === url))) {
     throw invalidMessage('it has the placeholder of a file that is not in this chat: pass the result of loadFile')
   }
   // Only the URL of a file part may be a placeholder, so the app's hook sees all text.
   const text = JSON.stringify(message)
-  const isOnlyURL = (placeholder: string) => text.split(placeholder).length - 1 === urls.filter(url => url === placeholder).length
-  if (!filesOf(message).every(ref => ref.prefix && !ref.isJSON && isOnlyURL(placeholderOf(ref)))) throw invalidMessage('only its file parts may have files')
+  const isOnlyURL = (placeholder: string) =>
+    text.split(placeholder).length - 1 === urls.filter(url => url === placeholder).length
+  if (!filesOf(message).every(ref => ref.prefix && !ref.isJSON && isOnlyURL(placeholderOf(ref))))
+    throw invalidMessage('only its file parts may have files')
 }
 
 function checkBody(body: unknown): unknown {
@@ -218,14 +254,27 @@ function checkBody(body: unknown): unknown {
 /** Reports whether a message was accepted before, as when the response to its request was lost. */
 async function hasMessage(tx: ChatTx, message: UIMessage): Promise<boolean> {
   const entry = (await readEntries(tx, tx.state.last, repeatSearchMax)).find(({ id }) => id === message.id)
-  const stored = entry ? (await tx.content.get(contentKey(entry.number, 1)))?.[0] : (await tx.queued.get(message.id))?.message
-  if (stored && !isDeepEqualData(stored, message)) throw new AppError('duplicate_id', 'another message has this id: give each message its own, or pass messageId to edit one')
+  const stored = entry
+    ? (await tx.content.get(contentKey(entry.number, 1)))?.[0]
+    : (await tx.queued.get(message.id))?.message
+  if (stored && !isDeepEqualData(stored, message))
+    throw new AppError(
+      'duplicate_id',
+      'another message has this id: give each message its own, or pass messageId to edit one',
+    )
   return stored !== undefined
 }
 
-function hasSeenAll({ state }: ChatTx, { last, seen = Infinity }: Seen): boolean { return last === state.last && seen >= state.resumedAt }
+function hasSeenAll({ state }: ChatTx, { last, seen = Infinity }: Seen): boolean {
+  return last === state.last && seen >= state.resumedAt
+}
 
-function chatChanged(): AppError { return new AppError('chat_changed', 'the chat has changed meanwhile, so nothing was removed: look at it, and try again') }
+function chatChanged(): AppError {
+  return new AppError(
+    'chat_changed',
+    'the chat has changed meanwhile, so nothing was removed: look at it, and try again',
+  )
+}
 
 /** Resolves to the entry of a message, if the page has seen all that was asked for after it. */
 async function findSeen(tx: ChatTx, id: string, seen: Seen): Promise<Entry> {

@@ -13,9 +13,13 @@ const queueCheckMs = 60_000
 class Budget {
   #left = budgetBytes
 
-  get isSpent(): boolean { return this.#left <= 0 }
+  get isSpent(): boolean {
+    return this.#left <= 0
+  }
 
-  spend(operations: number, bytes = 0): void { this.#left -= operations * operationBytes + bytes }
+  spend(operations: number, bytes = 0): void {
+    this.#left -= operations * operationBytes + bytes
+  }
 }
 
 /** Does a bounded part of the work, and sets the alarm `sweep` for the rest. */
@@ -42,9 +46,13 @@ export async function planSweep(tx: ChatTx): Promise<void> {
 async function findGaps({ state, messages }: ChatTx, budget: Budget): Promise<void> {
   if (state.checked >= state.last) return
   const { items, more } = await messages.read({ after: state.checked })
-  for (const { number, value: { prev } } of items) {
+  for (const {
+    number,
+    value: { prev },
+  } of items) {
     // A later gap begins at or before each earlier one that it overlaps.
-    if (prev < number - 1) state.removed = [...state.removed.filter(([from, to]) => from <= prev || to >= number), [prev + 1, number - 1]]
+    if (prev < number - 1)
+      state.removed = [...state.removed.filter(([from, to]) => from <= prev || to >= number), [prev + 1, number - 1]]
   }
   state.checked = items.at(-1)?.number ?? state.last
   if (more) budget.spend(0, budgetBytes)

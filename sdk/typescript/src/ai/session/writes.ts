@@ -8,7 +8,11 @@ import { answerRunning, checkId } from './requests.js'
 import type { ChatTx } from './schema.js'
 
 /** The input of the call `save`. Only tasks of 0.2 pass `started`, the id of a tool call that is about to run. */
-export interface Save { at: number; chunks: Chunk[]; started?: string }
+export interface Save {
+  at: number
+  chunks: Chunk[]
+  started?: string
+}
 
 export async function save(tx: ChatTx, { at, chunks, started }: Save): Promise<void> {
   if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
@@ -21,7 +25,8 @@ export async function append(tx: ChatTx, { id, role, from, items }: Appendix): P
   checkId(id)
   if (tx.task('answer')) throw answerRunning()
   const hasMessage = (await tx.messages.get(tx.state.last))?.id === id
-  if (from === 0 ? hasMessage : !hasMessage || from !== tx.state.length) throw new AppError('chat_changed', 'the chat has changed during the import: import again')
+  if (from === 0 ? hasMessage : !hasMessage || from !== tx.state.length)
+    throw new AppError('chat_changed', 'the chat has changed during the import: import again')
   if (from === 0) {
     await abandonCalls(tx)
     await addMessage(tx, id, role, items[0] as Chunk)

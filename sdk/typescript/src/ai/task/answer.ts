@@ -1,5 +1,12 @@
 // The task that writes the last answer of a chat.
-import { convertToModelMessages, type ModelMessage, type StopCondition, type ToolSet, type UIMessage, type UIMessageChunk } from 'ai'
+import {
+  convertToModelMessages,
+  type ModelMessage,
+  type StopCondition,
+  type ToolSet,
+  type UIMessage,
+  type UIMessageChunk,
+} from 'ai'
 import { AppError, type TaskContext } from '../../index.js'
 import { abandon, isWaiting, keyOf, type OpenCall, trackAll, waitsForApproval } from '../calls.js'
 import { type Chunk, type Entry, isResult } from '../chunks.js'
@@ -23,7 +30,10 @@ export interface Turn {
   /** Notes which tools run in pages. After a crash it keeps the model from a step that it would not have taken. */
   onStepStart(event: { tools: any }): Promise<void>
   /** Makes a tool call durable before it runs. */
-  onToolExecutionStart(event: { toolCall: { toolCallId: string; toolName: string; input: unknown }; messages: object }): Promise<void>
+  onToolExecutionStart(event: {
+    toolCall: { toolCallId: string; toolName: string; input: unknown }
+    messages: object
+  }): Promise<void>
 }
 
 /** The request that has begun an answer. */
@@ -43,11 +53,19 @@ export interface ChatRequest<S = {}> {
 }
 
 /** The result of `streamText`, or a stream of UI message chunks. */
-export type Answer = { toUIMessageStream(options: { sendSources: boolean }): ReadableStream<UIMessageChunk> } | ReadableStream<UIMessageChunk>
+export type Answer =
+  | { toUIMessageStream(options: { sendSources: boolean }): ReadableStream<UIMessageChunk> }
+  | ReadableStream<UIMessageChunk>
 
 export type Respond<S> = (turn: Turn, request: ChatRequest<S>) => Answer | PromiseLike<Answer>
 
-interface AnswerOptions { respond: Respond<any>; stopWhen: StopCondition<any, any>[]; history: number; tools: ToolSet | undefined; timeoutMs: number }
+interface AnswerOptions {
+  respond: Respond<any>
+  stopWhen: StopCondition<any, any>[]
+  history: number
+  tools: ToolSet | undefined
+  timeoutMs: number
+}
 
 export type AnswerTask = TaskContext<any, typeof state, typeof collections>
 
@@ -66,10 +84,20 @@ export async function writeAnswer(task: AnswerTask, identity: string, options: A
 }
 
 /** Waits for the memory of the prompt, for up to the answer's time limit. Each chat without a user counts as a user. */
-async function awaitBudget(task: AnswerTask, identity: string, { history, timeoutMs }: AnswerOptions): ReturnType<typeof reserveMaterial> {
+async function awaitBudget(
+  task: AnswerTask,
+  identity: string,
+  { history, timeoutMs }: AnswerOptions,
+): ReturnType<typeof reserveMaterial> {
   const waiting = new AbortController()
   const abort = () => waiting.abort(task.signal.reason)
-  const timer = setTimeout(() => waiting.abort(new AppError('app_busy', 'Too many answers are being written. Try again later.', { permanent: true })), timeoutMs).unref()
+  const timer = setTimeout(
+    () =>
+      waiting.abort(
+        new AppError('app_busy', 'Too many answers are being written. Try again later.', { permanent: true }),
+      ),
+    timeoutMs,
+  ).unref()
   task.signal.addEventListener('abort', abort)
   try {
     task.signal.throwIfAborted()
@@ -80,7 +108,12 @@ async function awaitBudget(task: AnswerTask, identity: string, { history, timeou
   }
 }
 
-async function runAttempt(task: AnswerTask, identity: string, material: Material, options: AnswerOptions): Promise<string | null> {
+async function runAttempt(
+  task: AnswerTask,
+  identity: string,
+  material: Material,
+  options: AnswerOptions,
+): Promise<string | null> {
   const { state, entry, saved, earlier } = material
   const emitted = task.attempt > 1 ? await readTail(task.output('answer'), saved.length) : []
   const recorder = new Recorder(task, entry.number, saved, emitted)
@@ -89,9 +122,16 @@ async function runAttempt(task: AnswerTask, identity: string, material: Material
     return await new Attempt(task, entry, earlier, recorder, request, options).run()
   } catch (error) {
     await recorder.save().catch(() => {}) // the text so far stays, if it can
-    const isBroken = error instanceof BrokenResponseError || !(error instanceof TransientError) && isNetworkError(error)
-    if (task.signal.aborted || (isBroken ? countRewinds(recorder.chunks) + 1 < triesMax : error instanceof TransientError)) throw error
-    throw toPermanent(isBroken ? new AppError('answer_interrupted', "The model's response was cut off.", { cause: error }) : error)
+    const isBroken =
+      error instanceof BrokenResponseError || (!(error instanceof TransientError) && isNetworkError(error))
+    if (
+      task.signal.aborted ||
+      (isBroken ? countRewinds(recorder.chunks) + 1 < triesMax : error instanceof TransientError)
+    )
+      throw error
+    throw toPermanent(
+      isBroken ? new AppError('answer_interrupted', "The model's response was cut off.", { cause: error }) : error,
+    )
   } finally {
     recorder.end()
   }
@@ -121,7 +161,7 @@ class Attempt {
     // A pass that has paused has given each resumed call a result, so the next one does not pause.
     for (let passes = 0; passes < 2; passes++) {
       const resumption = await this.#prepare()
-      if (resumption.calls.length === 0 && !await resumption.mayAskModel()) break
+      if (resumption.calls.length === 0 && !(await resumption.mayAskModel())) break
       const pass = await this.#runPass(resumption)
       if (!pass.isPaused) return this.#finish(pass.error)
     }
@@ -130,7 +170,9 @@ class Attempt {
   }
 
   #openCalls(): readonly OpenCall[] {
-    return trackAll([], this.recorder.chunks, 0).map(call => this.#hasBegunWithoutKey(call) ? { ...call, started: true } : call)
+    return trackAll([], this.recorder.chunks, 0).map(call =>
+      this.#hasBegunWithoutKey(call) ? { ...call, started: true } : call,
+    )
   }
 
   /** Reports whether an app of 0.2 has begun a call. It has noted that in the state, and the tool has chosen its own key. */
@@ -143,18 +185,28 @@ class Attempt {
   /** Takes back what will be written again, and ends the calls that can neither run nor wait. */
   async #prepare(): Promise<Resumption & { steps: number }> {
     const own = ownChunks(this.recorder.chunks)
-    const kept = keep(own, this.#openCalls().some(call => call.started))
+    const kept = keep(
+      own,
+      this.#openCalls().some(call => call.started),
+    )
     const to = own[kept.chunks.length]?.at
     await this.recorder.save(to === undefined ? [] : [{ type: 'reset-step', to }])
     const open = this.#openCalls()
-    const runs = (call: OpenCall) => !kept.isInStep && !this.#hasBegunWithoutKey(call) && (call.started || call.approved !== undefined)
+    const runs = (call: OpenCall) =>
+      !kept.isInStep && !this.#hasBegunWithoutKey(call) && (call.started || call.approved !== undefined)
     const waits = (call: OpenCall) => !kept.isInStep && (waitsForApproval(call) || call.runsInPage === true)
-    await this.recorder.save([...endOpenParts(kept.chunks), ...abandon(open.filter(call => !runs(call) && !waits(call)))])
+    await this.recorder.save([
+      ...endOpenParts(kept.chunks),
+      ...abandon(open.filter(call => !runs(call) && !waits(call))),
+    ])
     const steps = countSteps(kept)
     return {
       steps,
-      calls: open.filter(runs).map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
-      mayAskModel: async () => !this.#openCalls().some(isWaiting) && !await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps),
+      calls: open
+        .filter(runs)
+        .map(call => ({ ...call, key: keyOf(this.entry.id, call.at, this.recorder.chunks[call.at]!) })),
+      mayAskModel: async () =>
+        !this.#openCalls().some(isWaiting) && !(await this.#budget.isSpent(ownChunks(this.recorder.chunks), steps)),
       hasPrelude: kept.chunks.length > 0,
       isInStep: kept.isInStep,
       echoes: partsOfTools(kept.chunks),
@@ -176,7 +228,8 @@ class Attempt {
         onStepStart: pass.onStepStart,
         onToolExecutionStart: pass.onToolExecutionStart,
       }
-      if (this.#budget.hasConditions) turn.stopWhen = ({ steps }) => this.#budget.isSpent(ownChunks(recorder.chunks), resumption.steps, steps)
+      if (this.#budget.hasConditions)
+        turn.stopWhen = ({ steps }) => this.#budget.isSpent(ownChunks(recorder.chunks), resumption.steps, steps)
       const answer = await unlessAborted(pass.signal, options.respond(turn, { ...this.request, messages }))
       await pass.record(toStream(answer) as ReadableStream<Chunk>)
       return pass
@@ -201,7 +254,8 @@ class Attempt {
   }
 
   #timeoutError(): Error {
-    if (this.recorder.chunks.slice(this.#firstIndex).some(isResult)) return new TransientError('the answer goes on in a further attempt')
+    if (this.recorder.chunks.slice(this.#firstIndex).some(isResult))
+      return new TransientError('the answer goes on in a further attempt')
     return new AppError('answer_timeout', 'The answer has taken too long.')
   }
 
@@ -212,7 +266,8 @@ class Attempt {
     const error = streamError ?? (finishReason === 'error' ? failedText : null)
     const isRegular = error === null && [undefined, 'stop', 'tool-calls'].includes(finishReason)
     const results = abandon(this.#openCalls().filter(call => !isRegular || !isWaiting(call)))
-    if (results.length > 0 || this.recorder.chunks.at(-1)!.type !== 'finish') await this.recorder.save([...results, { type: 'finish', finishReason }])
+    if (results.length > 0 || this.recorder.chunks.at(-1)!.type !== 'finish')
+      await this.recorder.save([...results, { type: 'finish', finishReason }])
     return error
   }
 }
@@ -224,7 +279,9 @@ function countSteps({ chunks, isInStep }: Kept): number {
 function toStream(answer: Answer): ReadableStream<UIMessageChunk> {
   if (answer instanceof ReadableStream) return answer
   if (typeof answer?.toUIMessageStream === 'function') return answer.toUIMessageStream({ sendSources: true })
-  throw new TypeError('the function of a chat must return the result of streamText, or a stream of UI message chunks, and not a Response')
+  throw new TypeError(
+    'the function of a chat must return the result of streamText, or a stream of UI message chunks, and not a Response',
+  )
 }
 
 function unlessAborted<T>(signal: AbortSignal, value: T | PromiseLike<T>): Promise<T> {

@@ -8,7 +8,10 @@ export interface Lease {
   release(): void
 }
 
-interface Waiter { bytes: number; grant(): void }
+interface Waiter {
+  bytes: number
+  grant(): void
+}
 
 /** Lends bytes to users in turn. One user holds at most half of them, so the rest serves the others at once. */
 export class FairPool {
@@ -48,7 +51,8 @@ export class FairPool {
   }
 
   #serve(): void {
-    for (const [user, queue] of this.#waiting) { // also visits the users who are added again
+    for (const [user, queue] of this.#waiting) {
+      // also visits the users who are added again
       const [waiter] = queue
       if ((this.#held.get(user) ?? 0) + waiter!.bytes > this.userBytesMax) continue
       if (waiter!.bytes > this.#free) return // otherwise smaller prompts could pass it for ever
@@ -91,7 +95,9 @@ export class PromptBudget {
   }
 
   /** A larger prompt can never fit. */
-  get promptBytesMax(): number { return this.#large.userBytesMax }
+  get promptBytesMax(): number {
+    return this.#large.userBytesMax
+  }
 
   /** See FairPool.acquire. */
   acquire(user: string, bytes: number, signal: AbortSignal): Promise<Lease> {

@@ -19,8 +19,11 @@ const refusalCodes = ['bad_payload', 'value_too_large', 'request_too_large', 'to
 /** Returns the error of an attempt whose write has failed. */
 export function toWriteFailure(cause: unknown): Error {
   const { code, message } = cause as AppError
-  if (fullCodes.includes(code)) return new AppError(code, 'The chat has no room for the answer. Delete messages, or begin a new chat.', { cause })
-  return new (refusalCodes.includes(code) ? PermanentError : TransientError)(`the answer was not saved: ${message}`, { cause })
+  if (fullCodes.includes(code))
+    return new AppError(code, 'The chat has no room for the answer. Delete messages, or begin a new chat.', { cause })
+  return new (refusalCodes.includes(code) ? PermanentError : TransientError)(`the answer was not saved: ${message}`, {
+    cause,
+  })
 }
 
 export function isNetworkError(error: any): boolean {
@@ -35,7 +38,8 @@ export function isNetworkError(error: any): boolean {
 /** Returns the error with which a task ends for good. */
 export function toPermanent(cause: unknown): Error {
   if (cause instanceof AppError) return new AppError(cause.code, cause.message, { permanent: true, cause })
-  if (cause instanceof TooLargeError) return new AppError(cause.appCode, `The answer has failed, because ${cause.message}.`, { permanent: true, cause })
+  if (cause instanceof TooLargeError)
+    return new AppError(cause.appCode, `The answer has failed, because ${cause.message}.`, { permanent: true, cause })
   return new PermanentError(cause instanceof Error ? cause.message : String(cause), { cause })
 }
 

@@ -13,7 +13,10 @@ const historyBytesMax = 128 << 20
 const valueOverheadBytes = 24
 
 /** A message, with placeholders for its files. */
-export interface StoredMessage { entry: Entry; items: HasFiles[] }
+export interface StoredMessage {
+  entry: Entry
+  items: HasFiles[]
+}
 
 export interface Material {
   state: Awaited<ReturnType<AnswerTask['state']>>
@@ -28,7 +31,12 @@ export interface Material {
  * Waits until the budget has room for the prompt of the chat's last answer, with up to `count` earlier messages. The caller
  * releases the lease. It throws `prompt_too_large`, or the reason of the signal.
  */
-export async function reserveMaterial(task: AnswerTask, user: string, count: number, signal: AbortSignal): Promise<{ material: Material; lease: Lease }> {
+export async function reserveMaterial(
+  task: AnswerTask,
+  user: string,
+  count: number,
+  signal: AbortSignal,
+): Promise<{ material: Material; lease: Lease }> {
   // Most prompts are small, and are read once. Of any other prompt, the first read only learns the cost.
   for (let allowed = smallPromptBytes; ;) {
     const lease = await promptBudget.acquire(user, allowed, signal)
@@ -48,8 +56,14 @@ export async function reserveMaterial(task: AnswerTask, user: string, count: num
 }
 
 function tooLarge(session: string, cost: number): AppError {
-  console.warn(`baton: a prompt of ${JSON.stringify(session)} needs ${cost} bytes or more, and this app's heap allows ${promptBudget.promptBytesMax}: raise --max-old-space-size, or lower history`)
-  return new AppError('prompt_too_large', 'The chat is too large for an answer. Remove messages or files, or begin a new chat.', { permanent: true })
+  console.warn(
+    `baton: a prompt of ${JSON.stringify(session)} needs ${cost} bytes or more, and this app's heap allows ${promptBudget.promptBytesMax}: raise --max-old-space-size, or lower history`,
+  )
+  return new AppError(
+    'prompt_too_large',
+    'The chat is too large for an answer. Remove messages or files, or begin a new chat.',
+    { permanent: true },
+  )
 }
 
 /** Adds up the cost of a prompt, and keeps its material only while that cost is allowed. */
@@ -58,7 +72,10 @@ class MaterialReader {
   cost = 0
   readonly #fileCosts = new Map<string, number>()
 
-  constructor(private readonly task: AnswerTask, private readonly allowed: number) {}
+  constructor(
+    private readonly task: AnswerTask,
+    private readonly allowed: number,
+  ) {}
 
   /** Resolves to undefined if the cost is not allowed. */
   async read(count: number): Promise<Material | undefined> {
@@ -112,7 +129,7 @@ class MaterialReader {
     if (!this.#fileCosts.has(id)) {
       let cost = 0
       for (let index = 0; index < piecesIn(size); index++) {
-        cost += costOf(Buffer.from(await readPieceBytes(this.task, id, index) ?? []).toString('latin1'))
+        cost += costOf(Buffer.from((await readPieceBytes(this.task, id, index)) ?? []).toString('latin1'))
       }
       this.#fileCosts.set(id, cost)
     }

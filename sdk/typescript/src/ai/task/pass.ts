@@ -40,21 +40,29 @@ export class Pass {
   #isReading = false
   #drainCheck: NodeJS.Immediate | undefined
 
-  constructor(private readonly recorder: Recorder, private readonly resumption: Resumption) {
+  constructor(
+    private readonly recorder: Recorder,
+    private readonly resumption: Resumption,
+  ) {
     this.#calls = new StepCalls(resumption.calls)
     this.#isDecided = resumption.calls.length === 0
   }
 
   /** Aborts when the pass ends before its stream. */
-  get signal(): AbortSignal { return this.#ended.signal }
+  get signal(): AbortSignal {
+    return this.#ended.signal
+  }
 
-  abort(reason: unknown): void { this.#ended.abort(reason) }
+  abort(reason: unknown): void {
+    this.#ended.abort(reason)
+  }
 
   /** Resolves when the start of the tool is durable. The AI SDK ignores an error of this callback, so after a failure it never settles. */
-  onToolExecutionStart = (execution: Execution): Promise<void> => new Promise(release => {
-    this.#executions.push({ execution, release })
-    this.#checkWhenDrained()
-  })
+  onToolExecutionStart = (execution: Execution): Promise<void> =>
+    new Promise(release => {
+      this.#executions.push({ execution, release })
+      this.#checkWhenDrained()
+    })
 
   onStepStart = async ({ tools }: { tools: ToolSet | undefined }): Promise<void> => {
     this.#calls.tools = tools
@@ -87,9 +95,10 @@ export class Pass {
       this.error ??= (chunk.type === 'error' ? chunk.errorText : chunk.reason) ?? 'The answer was aborted.'
       return
     }
-    if (chunk.type === 'finish' && chunk.finishReason === 'interrupted') throw new BrokenResponseError("the model's response has ended in mid-answer")
+    if (chunk.type === 'finish' && chunk.finishReason === 'interrupted')
+      throw new BrokenResponseError("the model's response has ended in mid-answer")
     // If the app has its own onStepStart, the model has been asked by now.
-    if (chunk.type === 'start-step' && !this.#isDecided && !await this.#decide()) return
+    if (chunk.type === 'start-step' && !this.#isDecided && !(await this.#decide())) return
     const isFirstStep = chunk.type === 'start-step' && !this.#hasSteps
     this.#hasSteps ||= isFirstStep
     if (isFirstStep || chunk.type === 'finish' || chunk.type.startsWith('tool-output-')) this.#isInPrelude = false
@@ -101,12 +110,16 @@ export class Pass {
   #toStored(chunk: Chunk): Chunk | undefined {
     const { hasPrelude, echoes, calls } = this.resumption
     if (this.#isInPrelude && hasPrelude && !('transient' in chunk && chunk.transient)) return undefined
-    if (chunk.type === 'start') return chunk.messageMetadata == null ? undefined : { type: 'message-metadata', messageMetadata: chunk.messageMetadata }
+    if (chunk.type === 'start')
+      return chunk.messageMetadata == null
+        ? undefined
+        : { type: 'message-metadata', messageMetadata: chunk.messageMetadata }
     if (this.#hasSteps) return this.#calls.rewrite(chunk)
     const echo = echoes.length > 0 ? echoes.indexOf(JSON.stringify(chunk)) : -1
     if (echo >= 0) return void echoes.splice(echo, 1)
     // The AI SDK checks a resumed call again, and may refuse it. The model must not learn that such a call has not run.
-    const isRefusal = chunk.type === 'tool-output-denied' || chunk.type === 'tool-output-error' && !this.#calls.runs(chunk.toolCallId)
+    const isRefusal =
+      chunk.type === 'tool-output-denied' || (chunk.type === 'tool-output-error' && !this.#calls.runs(chunk.toolCallId))
     const lost = calls.filter(call => isRefusal && call.started && call.id === chunk.toolCallId)
     this.#hasLostCall ||= lost.length > 0
     return this.#calls.rewrite(abandon(lost)[0] ?? chunk)
@@ -146,7 +159,7 @@ export class Pass {
   async #decide(): Promise<boolean> {
     this.#isDecided = true
     await this.recorder.save()
-    this.isPaused = this.#hasLostCall || !await this.resumption.mayAskModel()
+    this.isPaused = this.#hasLostCall || !(await this.resumption.mayAskModel())
     if (this.isPaused) this.abort(new DOMException('the answer pauses', 'AbortError'))
     return !this.isPaused
   }

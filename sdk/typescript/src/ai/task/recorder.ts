@@ -29,7 +29,12 @@ export class Recorder {
   #failure: Error | undefined
 
   /** `emitted` are the chunks that an earlier attempt has not saved. They keep their indexes, because pages have them. */
-  constructor(private readonly task: Pick<TaskContext, 'emit' | 'call'>, private readonly number: number, saved: readonly Chunk[], emitted: readonly Chunk[]) {
+  constructor(
+    private readonly task: Pick<TaskContext, 'emit' | 'call'>,
+    private readonly number: number,
+    saved: readonly Chunk[],
+    emitted: readonly Chunk[],
+  ) {
     this.chunks = [...saved, ...emitted]
     this.#saved = saved.length
   }
@@ -57,7 +62,9 @@ export class Recorder {
   }
 
   /** Sends nothing more. */
-  end(): void { this.#takeWaiting() }
+  end(): void {
+    this.#takeWaiting()
+  }
 
   async #addTransient(chunk: Chunk, length: number): Promise<void> {
     if (length > plainLengthMax && Buffer.byteLength(JSON.stringify(chunk)) > transientBytesMax) {
@@ -77,7 +84,15 @@ export class Recorder {
     } catch (error) {
       if (!(error instanceof TooLargeError && chunk.type === 'tool-output-available')) throw error
       const errorText = unstoredText(error)
-      if (!chunk.preliminary) await this.save([{ type: 'tool-output-error', toolCallId: chunk.toolCallId, providerExecuted: chunk.providerExecuted, errorText }])
+      if (!chunk.preliminary)
+        await this.save([
+          {
+            type: 'tool-output-error',
+            toolCallId: chunk.toolCallId,
+            providerExecuted: chunk.providerExecuted,
+            errorText,
+          },
+        ])
     }
   }
 
@@ -86,7 +101,12 @@ export class Recorder {
       for (const file of files) await upload(file, piece => this.#call('upload', piece))
       await this.save([chunk])
     } catch (error) {
-      await this.task.call('discard', files.map(file => file.ref.id)).catch(() => {}) // otherwise they stay for an hour
+      await this.task
+        .call(
+          'discard',
+          files.map(file => file.ref.id),
+        )
+        .catch(() => {}) // otherwise they stay for an hour
       throw error
     }
   }
@@ -111,8 +131,12 @@ export class Recorder {
 
   async #call(name: string, input: unknown): Promise<void> {
     if (this.#failure) throw this.#failure
-    await this.task.call(name, input).catch(error => { throw this.#fail(error) })
+    await this.task.call(name, input).catch(error => {
+      throw this.#fail(error)
+    })
   }
 
-  #fail(error: unknown): Error { return this.#failure ??= toWriteFailure(error) }
+  #fail(error: unknown): Error {
+    return (this.#failure ??= toWriteFailure(error))
+  }
 }

@@ -18,7 +18,8 @@ export function ownChunks(chunks: readonly Chunk[]): Placed[] {
 const isStepStart = ({ chunk }: Placed) => chunk.type === 'start-step'
 const isOutput = ({ chunk }: Placed) => /^tool-output-(available|error)$/.test(chunk.type) && !isPreliminary(chunk)
 const isByProvider = ({ chunk }: Placed) => 'providerExecuted' in chunk && chunk.providerExecuted === true
-const showsRun = (placed: Placed) => placed.chunk.type === 'tool-execution-start' || isOutput(placed) && !isByProvider(placed)
+const showsRun = (placed: Placed) =>
+  placed.chunk.type === 'tool-execution-start' || (isOutput(placed) && !isByProvider(placed))
 
 /** Returns the chunk with which the model has ended its last step, if it has. */
 export function findFinish(own: readonly Placed[]): Extract<Chunk, { type: 'finish' }> | undefined {
@@ -38,7 +39,8 @@ export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
   const step = own.slice(stepAt + 1)
   const upTo = (count: number, isInStep = false) => ({ chunks: own.slice(0, count), isInStep })
   if (stepAt < 0 && !step.some(({ chunk }) => isResult(chunk))) return upTo(0)
-  if (isInterrupted) return upTo(own.findLastIndex(placed => placed.chunk.type.startsWith('tool-') && !isPreliminary(placed.chunk)) + 1)
+  if (isInterrupted)
+    return upTo(own.findLastIndex(placed => placed.chunk.type.startsWith('tool-') && !isPreliminary(placed.chunk)) + 1)
   if (stepAt < 0 || step.some(showsRun) || isRefusedStep(step)) return upTo(own.length)
   if (step.some(isOutput)) return upTo(own.findLastIndex(isOutput) + 1, true)
   // The app's function writes its first chunks again, and they may differ. So they go too, unless something else stays.
@@ -48,7 +50,11 @@ export function keep(own: readonly Placed[], isInterrupted: boolean): Kept {
 /** Reports whether a step has ended with tool calls that were all invalid or denied. The model goes on after it. */
 function isRefusedStep(step: readonly Placed[]): boolean {
   const count = (type: string) => step.filter(placed => placed.chunk.type === type && !isByProvider(placed)).length
-  return count('finish-step') > 0 && count('tool-input-error') + count('tool-output-denied') > 0 && count('tool-input-available') === count('tool-output-denied')
+  return (
+    count('finish-step') > 0 &&
+    count('tool-input-error') + count('tool-output-denied') > 0 &&
+    count('tool-input-available') === count('tool-output-denied')
+  )
 }
 
 /** Returns the chunks that end the texts which the last step has begun and not ended. */
@@ -56,7 +62,8 @@ export function endOpenParts(kept: readonly Placed[]): Chunk[] {
   const ends = new Map<string, Chunk>()
   for (const { chunk } of kept.slice(kept.findLastIndex(isStepStart) + 1)) {
     if (chunk.type === 'text-start') ends.set(`text-end ${chunk.id}`, { type: 'text-end', id: chunk.id })
-    else if (chunk.type === 'reasoning-start') ends.set(`reasoning-end ${chunk.id}`, { type: 'reasoning-end', id: chunk.id })
+    else if (chunk.type === 'reasoning-start')
+      ends.set(`reasoning-end ${chunk.id}`, { type: 'reasoning-end', id: chunk.id })
     else if ('id' in chunk) ends.delete(`${chunk.type} ${chunk.id}`)
   }
   return [...ends.values()]
@@ -67,7 +74,10 @@ export function partsOfTools(kept: readonly Placed[]): string[] {
   const step = kept.slice(kept.findLastIndex(isStepStart) + 1)
   const first = step.findIndex(({ chunk }) => chunk.type === 'tool-execution-start')
   const isAppended = (chunk: Chunk) => /^(data-|source-|file$)/.test(chunk.type) && !('id' in chunk)
-  return step.slice(first < 0 ? step.length : first).filter(({ chunk }) => isAppended(chunk)).map(({ chunk }) => JSON.stringify(chunk))
+  return step
+    .slice(first < 0 ? step.length : first)
+    .filter(({ chunk }) => isAppended(chunk))
+    .map(({ chunk }) => JSON.stringify(chunk))
 }
 
 /** Counts how often the answer was taken back since a tool has last returned, or since the task began. */

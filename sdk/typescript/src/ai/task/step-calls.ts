@@ -4,7 +4,10 @@ import { isDeepEqualData, type ToolSet } from 'ai'
 import { type Chunk, isResult, throughJSON } from '../chunks.js'
 
 /** A tool call as the AI SDK passes it to a tool. */
-export interface Execution { toolCall: { toolCallId: string; toolName: string; input: unknown }; messages: object }
+export interface Execution {
+  toolCall: { toolCallId: string; toolName: string; input: unknown }
+  messages: object
+}
 
 export interface Call {
   /** The id that the provider has given, and the one in the history. They differ if the step had the former already. */
@@ -25,7 +28,10 @@ const keys = new WeakMap<object, Map<string, string>>()
  */
 export function idempotencyKeyOf({ toolCallId, messages }: { toolCallId: string; messages: object }): string {
   const key = keys.get(messages)?.get(toolCallId)
-  if (key === undefined) throw new TypeError('this tool call has no key: pass all of turn to streamText, and await turn.onToolExecutionStart in your own')
+  if (key === undefined)
+    throw new TypeError(
+      'this tool call has no key: pass all of turn to streamText, and await turn.onToolExecutionStart in your own',
+    )
   return key
 }
 
@@ -39,26 +45,35 @@ export class StepCalls {
     this.#calls = resumed.map(({ id, key }) => ({ given: id, id, key, state: 'complete' }))
   }
 
-  get isRunning(): boolean { return this.#calls.some(call => call.state === 'running') }
+  get isRunning(): boolean {
+    return this.#calls.some(call => call.state === 'running')
+  }
 
   /** Reports whether a tool with this id has begun, and has not returned. */
-  runs(toolCallId: string): boolean { return this.#find(toolCallId, 'running') !== undefined }
+  runs(toolCallId: string): boolean {
+    return this.#find(toolCallId, 'running') !== undefined
+  }
 
   /** Returns a chunk of the stream as the history has it. */
   rewrite(chunk: Chunk): Chunk {
     if (chunk.type === 'start-step') this.#calls = []
-    if (!('toolCallId' in chunk) || 'providerExecuted' in chunk && chunk.providerExecuted) return chunk
+    if (!('toolCallId' in chunk) || ('providerExecuted' in chunk && chunk.providerExecuted)) return chunk
     const given = chunk.toolCallId
     if (chunk.type === 'tool-input-start') return { ...chunk, toolCallId: this.#add(given).id }
     if (chunk.type === 'tool-input-available' || chunk.type === 'tool-input-error') {
       const call = this.#find(given, 'streaming') ?? this.#add(given)
-      Object.assign(call, { toolName: chunk.toolName, input: chunk.input, state: isResult(chunk) ? 'ended' : 'complete' })
+      Object.assign(call, {
+        toolName: chunk.toolName,
+        input: chunk.input,
+        state: isResult(chunk) ? 'ended' : 'complete',
+      })
       if (chunk.type === 'tool-input-error') return { ...chunk, toolCallId: call.id }
       const tool = this.tools?.[chunk.toolName]
       return { ...chunk, toolCallId: call.id, idempotencyKey: call.key, runsInPage: tool && tool.execute == null }
     }
     const isOutput = chunk.type === 'tool-output-available' || chunk.type === 'tool-output-error'
-    const call = (isOutput ? this.#find(given, 'running') : undefined) ?? this.#calls.findLast(other => other.given === given)
+    const call =
+      (isOutput ? this.#find(given, 'running') : undefined) ?? this.#calls.findLast(other => other.given === given)
     if (call && isResult(chunk)) call.state = 'ended'
     return { ...chunk, toolCallId: call?.id ?? given }
   }
@@ -77,7 +92,9 @@ export class StepCalls {
     return call
   }
 
-  #find(given: string, state: Call['state']): Call | undefined { return this.#calls.find(call => call.given === given && call.state === state) }
+  #find(given: string, state: Call['state']): Call | undefined {
+    return this.#calls.find(call => call.given === given && call.state === state)
+  }
 
   #add(given: string): Call {
     let id = given

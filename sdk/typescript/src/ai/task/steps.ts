@@ -11,11 +11,16 @@ export class StepBudget {
   /** The usage of each step of the task, which its checkpoint keeps. */
   readonly #usages: (LanguageModelUsage | null)[]
 
-  constructor(private readonly task: Pick<TaskContext, 'resume' | 'checkpoint'>, private readonly conditions: readonly StopCondition<any, any>[]) {
+  constructor(
+    private readonly task: Pick<TaskContext, 'resume' | 'checkpoint'>,
+    private readonly conditions: readonly StopCondition<any, any>[],
+  ) {
     this.#usages = task.resume ?? []
   }
 
-  get hasConditions(): boolean { return this.conditions.length > 0 }
+  get hasConditions(): boolean {
+    return this.conditions.length > 0
+  }
 
   /** Reports whether the model must stop after the first `count` steps in `own`, and the further ones in `live`. */
   async isSpent(own: readonly Placed[], count: number, live: readonly Step[] = []): Promise<boolean> {
@@ -35,12 +40,21 @@ export class StepBudget {
     for (const { chunk } of own) {
       if (chunk.type === 'start-step') contents.push([])
       const content = contents.at(-1) ?? []
-      const call = content.findLast(part => part.type === 'tool-call' && 'toolCallId' in chunk && part.toolCallId === chunk.toolCallId)
+      const call = content.findLast(
+        part => part.type === 'tool-call' && 'toolCallId' in chunk && part.toolCallId === chunk.toolCallId,
+      )
       if (chunk.type === 'text-delta') content.push({ type: 'text', text: chunk.delta })
       if (chunk.type === 'tool-input-available' || chunk.type === 'tool-input-error') {
-        content.push({ type: 'tool-call', toolCallId: chunk.toolCallId, toolName: chunk.toolName, input: chunk.input, dynamic: chunk.dynamic })
+        content.push({
+          type: 'tool-call',
+          toolCallId: chunk.toolCallId,
+          toolName: chunk.toolName,
+          input: chunk.input,
+          dynamic: chunk.dynamic,
+        })
       }
-      if (chunk.type === 'tool-output-available' && !chunk.preliminary) content.push({ ...call, type: 'tool-result', output: chunk.output })
+      if (chunk.type === 'tool-output-available' && !chunk.preliminary)
+        content.push({ ...call, type: 'tool-result', output: chunk.output })
       if (chunk.type === 'tool-output-error') content.push({ ...call, type: 'tool-error', error: chunk.errorText })
     }
     return contents.map((content, stepNumber) => toStep(content, stepNumber, this.#usages[stepNumber] ?? noUsage))
@@ -48,13 +62,16 @@ export class StepBudget {
 }
 
 function toStep(content: any[], stepNumber: number, usage: object): Step {
-  const partsOf = (type: string, isDynamic?: boolean) => content.filter(part => part.type === type && (isDynamic ?? !!part.dynamic) === !!part.dynamic)
+  const partsOf = (type: string, isDynamic?: boolean) =>
+    content.filter(part => part.type === type && (isDynamic ?? !!part.dynamic) === !!part.dynamic)
   return {
     stepNumber,
     content,
     usage,
     finishReason: 'tool-calls',
-    text: partsOf('text').map(part => part.text).join(''),
+    text: partsOf('text')
+      .map(part => part.text)
+      .join(''),
     toolCalls: partsOf('tool-call'),
     staticToolCalls: partsOf('tool-call', false),
     dynamicToolCalls: partsOf('tool-call', true),
