@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	// LockFile is the file that LockDir locks.
+	// LockFile is the name of the file, in a data directory, that LockDir locks.
 	LockFile = "lock"
-	// NodeFile holds the Identity.
+	// NodeFile is the name of the file, in a data directory, that holds the node's Identity as JSON.
 	NodeFile = "node.json"
 	// dirFormat is the format version of the data directory.
 	dirFormat = 4
@@ -90,14 +90,16 @@ func makeDurableDir(dir string) error {
 	return nil
 }
 
-// RemoveIfUnused deletes the directory if it has nothing but the lock.
+// RemoveIfUnused deletes the data directory if it contains nothing but the lock file. It ignores errors.
 func (l *DirLock) RemoveIfUnused() {
 	if entries, err := os.ReadDir(l.dir); err == nil && len(entries) == 1 && entries[0].Name() == LockFile {
 		_ = os.RemoveAll(l.dir)
 	}
 }
 
-// checkFormat refuses a data directory that this build cannot read. It changes nothing.
+// checkFormat fails with WRONG_VERSION if this build cannot read the data directory, because the directory has another
+// format or a newer feature level. It changes nothing. It returns nil for missing or damaged files, which later steps
+// of the start report.
 func checkFormat(dir string) error {
 	id, found, err := ReadIdentity(dir)
 	if errors.Is(err, errNoChecksum) { // another format may have none, and must not count as damage
@@ -136,9 +138,10 @@ var idPattern = regexp.MustCompile(`^[0-9a-f]{16}$`)
 // IsNodeID reports whether id has the form of Identity.ID.
 func IsNodeID(id string) bool { return idPattern.MatchString(id) }
 
-// LoadOrCreateIdentity returns the directory's identity, and creates it if the directory is
-// new. It fails with NAME_IN_USE if the directory belongs to a node with
-// another name. If identity or record are damaged or missing, the error wraps raftlog.ErrDamaged.
+// LoadOrCreateIdentity returns the identity of the directory's node. In a new directory it creates an identity with a
+// random id and the given name. For an existing directory the name may be empty; a name that differs from the stored
+// name fails with NAME_IN_USE. If a used directory's NodeFile is damaged or missing, or its RecordFile is missing, the
+// error wraps raftlog.ErrDamaged.
 func (l *DirLock) LoadOrCreateIdentity(name string) (Identity, error) {
 	id, found, err := ReadIdentity(l.dir)
 	switch {
@@ -163,14 +166,16 @@ func (l *DirLock) LoadOrCreateIdentity(name string) (Identity, error) {
 	return CreateIdentity(l.dir, name)
 }
 
-// IsNewDir reports whether no node has used a data directory, which need not exist.
+// IsNewDir reports whether no node has used the data directory yet: it has no identity, no record of a cluster, no log
+// and no snapshots. A directory that does not exist is new.
 func IsNewDir(dir string) bool {
 	_, hasIdentity, identityErr := ReadIdentity(dir)
 	record, _, recordErr := ReadRecord(dir)
 	return !hasIdentity && identityErr == nil && record.isBlank() && recordErr == nil && !hasRaftFiles(dir)
 }
 
-// ReadIdentity reads and verifies the identity file. Its errors are those of raftlog.DamagedFileError.
+// ReadIdentity reads the directory's NodeFile and verifies its checksum. found is false if the file does not exist. If
+// the content is damaged, the error wraps raftlog.ErrDamaged.
 func ReadIdentity(dir string) (id Identity, found bool, err error) {
 	if found, err = readCheckedJSON(dir, NodeFile, &id); err != nil {
 		return Identity{}, found, err
@@ -185,7 +190,8 @@ func NewNodeID() string {
 	return hex.EncodeToString(raw[:])
 }
 
-// CreateIdentity gives a data directory an identity with a new id.
+// CreateIdentity writes an identity with a new random id and the given name to the data directory, and syncs it. It
+// replaces any existing identity.
 func CreateIdentity(dir, name string) (Identity, error) {
 	id := Identity{ID: NewNodeID(), Name: name, Format: dirFormat}
 	if err := writeCheckedJSON(dir, NodeFile, &id); err != nil {
@@ -194,7 +200,7 @@ func CreateIdentity(dir, name string) (Identity, error) {
 	return id, nil
 }
 
-// CopyIdentity gives the data directory to the identity of the data directory from.
+// CopyIdentity copies the identity file (NodeFile) from the first data directory to the second, and syncs the copy.
 func CopyIdentity(from, to string) error {
 	identity, err := os.ReadFile(filepath.Join(from, NodeFile))
 	if err != nil {
@@ -203,14 +209,14 @@ func CopyIdentity(from, to string) error {
 	return writeFileSync(to, NodeFile, identity)
 }
 
-// ReadFile fills v from a JSON file in the directory and reports whether it was there.
+// ReadFile decodes the named JSON file of the data directory into v, and reports whether the file exists.
 func (l *DirLock) ReadFile(name string, v any) (bool, error) { return readJSON(l.dir, name, v) }
 
-// WriteFile replaces a file in the directory by v as JSON, and syncs it.
+// WriteFile encodes v as JSON, and replaces the named file of the data directory atomically and durably.
 func (l *DirLock) WriteFile(name string, v any) error { return writeJSON(l.dir, name, v) }
 
-// Close releases the lock. It may be called more than once. If this process is root and the directory
-// belongs to another user, Close first gives that user the files.
+// Close releases the lock. It may be called more than once. If this process runs as root and the directory belongs to
+// another user, Close first makes that user the owner of the files in it, so that a node can still run as that user.
 func (l *DirLock) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

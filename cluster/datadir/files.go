@@ -15,8 +15,8 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 )
 
-// stateFileBytesMax bounds the size of a state file that is read. These files
-// hold little more than ids.
+// stateFileBytesMax is the size above which this package refuses to read one of its JSON files, such as NodeFile. These
+// files hold little more than ids.
 const stateFileBytesMax = 64 << 10
 
 // writeFileSync replaces dir/name atomically and durably: after a power cut the
@@ -52,7 +52,7 @@ func writeJSON(dir, name string, v any) error {
 	return writeFileSync(dir, name, append(data, '\n'))
 }
 
-// readJSON fills v from dir/name and reports whether the file was there.
+// readJSON decodes the JSON file dir/name into v, and reports whether the file exists. A missing file is no error.
 func readJSON(dir, name string, v any) (bool, error) {
 	data, found, err := readStateFile(dir, name)
 	if !found || err != nil {
@@ -79,8 +79,9 @@ func readStateFile(dir, name string) (data []byte, found bool, err error) {
 	return data, true, err
 }
 
-// A checked file is a JSON object whose last member is the checksum of the bytes before it. So a build can verify a file
-// with fields that it does not know.
+// checksumMember is the text that begins the last member, "checksum", of a JSON file that writeCheckedJSON has written.
+// The checksum covers the file's raw bytes before this text, so a build can also verify a file with fields that it does
+// not know.
 const checksumMember = ",\n  \"checksum\": \""
 
 var errNoChecksum = errors.New("it has no checksum")
@@ -89,7 +90,8 @@ func appendChecksum(body []byte) []byte {
 	return fmt.Appendf(slices.Clip(body), "%s%016x\"\n}\n", checksumMember, xxhash.Sum64(body))
 }
 
-// writeCheckedJSON is writeJSON with a checksum. v must be encoded with at least one member.
+// writeCheckedJSON replaces dir/name atomically and durably by the JSON encoding of v, with a checksum added as the
+// object's last member. v must encode as an object with at least one member.
 func writeCheckedJSON(dir, name string, v any) error {
 	data, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -98,7 +100,9 @@ func writeCheckedJSON(dir, name string, v any) error {
 	return writeFileSync(dir, name, appendChecksum(bytes.TrimSuffix(data, []byte("\n}"))))
 }
 
-// readCheckedJSON is readJSON for a file of writeCheckedJSON. Its errors are those of raftlog.DamagedFileError.
+// readCheckedJSON verifies the checksum of a file that writeCheckedJSON has written, and decodes the file into v. It
+// reports whether the file exists. If the checksum is missing or wrong, or the JSON is invalid, the error wraps
+// raftlog.ErrDamaged.
 func readCheckedJSON(dir, name string, v any) (bool, error) {
 	data, found, err := readStateFile(dir, name)
 	switch body, _, hasChecksum := bytes.Cut(data, []byte(checksumMember)); {

@@ -8,22 +8,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// placeFile remembers where the directory was last used.
+// placeFile is the name of the file that records the device and inode of the directory's lock file at the last start.
+// DirLock.WasCopied uses it to detect a directory that was copied.
 const placeFile = "place.json"
 
-// placeData is the part of a wire.Place that placeFile stores.
+// placeData is the content of placeFile. It identifies a lock file by its device and inode numbers, together with the
+// kernel's boot id at the time when they were read.
 type placeData struct {
 	Boot   string `json:"boot"`
 	Device uint64 `json:"device"`
 	Inode  uint64 `json:"inode"`
 }
 
-// Place identifies the lock file that this process holds: its device, its inode
-// and the kernel's boot id. A restarted node uses it to prove that its previous
-// process has ended, because the kernel lets only one process at a time lock a
-// file. Local is false, and nothing is proven, if the file system is not known
-// to be local or the boot id is unknown. Place returns UNAVAILABLE if the lock
-// was closed.
+// Place identifies the lock file that this process holds: its device, its inode and the kernel's boot id. The kernel
+// lets only one process at a time lock a file. So a restarted node that holds the same lock file as its previous
+// process has proof that the previous process has ended. The result's field Local is false, and nothing is proven, if
+// the file system may be shared with other machines or the boot id is unknown. Place fails with UNAVAILABLE after
+// Close.
 func (l *DirLock) Place() (*wire.Place, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -44,10 +45,10 @@ func placeOf(f *os.File) (*wire.Place, error) {
 	}, nil
 }
 
-// WasCopied reports whether the directory was last used with a different lock
-// file, which means that it was copied, moved or restored. The original may be
-// in use elsewhere. A device number may change at a reboot; an inode number may
-// not.
+// WasCopied reports whether the lock file is a different file than at the last RecordPlace, which means that the
+// directory was copied, moved or restored. The original may then still be in use elsewhere. WasCopied compares the
+// inode numbers, and also the device numbers unless the machine has rebooted, because a reboot may renumber devices. It
+// reports false if RecordPlace was never called.
 func (l *DirLock) WasCopied() (bool, error) {
 	now, err := l.Place()
 	if err != nil {
@@ -61,8 +62,8 @@ func (l *DirLock) WasCopied() (bool, error) {
 	return last.Inode != now.GetInode() || last.Boot == now.GetBoot() && last.Device != now.GetDevice(), nil
 }
 
-// RecordPlace records the directory's current place, after which WasCopied reports
-// false.
+// RecordPlace stores the device and inode of the lock file in the data directory. From then on WasCopied reports false
+// for this directory, and true for a copy of it.
 func (l *DirLock) RecordPlace() error {
 	now, err := l.Place()
 	if err != nil {

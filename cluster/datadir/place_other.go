@@ -2,8 +2,8 @@
 
 package datadir
 
-// bootID returns "": this system has no known boot id, so a restarted node
-// waits until its previous incarnation is fenced.
+// bootID returns "", because the kernel's boot id is read only on Linux. A restarted node then cannot prove that its
+// previous process has ended (see DirLock.Place), and waits until its previous incarnation is fenced.
 func bootID() string { return "" }
 
 func localFileSystem(int) bool { return false }

@@ -11,35 +11,38 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// RecordFile holds the RecordData.
+// RecordFile is the name of the file, in a data directory, that holds the RecordData as JSON.
 const RecordFile = "cluster.json"
 
-// RecordData is the content of the record file.
+// RecordData is what a node stores about its cluster outside Raft's files. It is the content of RecordFile.
 type RecordData struct {
-	// ClusterID in hexadecimal, once known.
+	// ClusterID is the cluster's id in hexadecimal. It is empty until the node has formed or joined a cluster.
 	ClusterID string `json:"cluster_id,omitempty"`
 	// Cell is the name of the node's cell; empty for the first cell.
 	Cell string `json:"cell,omitempty"`
-	// LogID mirrors wire.CellRow.log_id. It is recorded together with ClusterID.
+	// LogID distinguishes the Raft log of this node's cell from the logs of the cluster's other cells. It is recorded
+	// together with ClusterID. It is empty in the first cell, unless that cell was recovered.
 	LogID []byte `json:"log_id,omitempty"`
-	// CellRemoved: the node's cell has been removed from the cluster.
+	// CellRemoved is true if the node's cell has been removed from the cluster.
 	CellRemoved bool `json:"cell_removed,omitempty"`
 	// Member is set once this node has been in a Raft configuration. From then on
 	// an empty log means that the log was lost.
 	Member bool `json:"member"`
-	// Recovering is the hexadecimal id of the new cluster and log while Recover converts
-	// this directory. A node refuses to start while it is set.
+	// Recovering is set while an offline recovery (baton recover) converts this directory into the first node of a new
+	// Raft group. It holds the new group's id in hexadecimal, or a placeholder until that id is chosen. A node refuses
+	// to start while Recovering is set.
 	Recovering string `json:"reborn,omitempty"`
-	// Voters is the highest odd number of voters, up to cluster.VotersMin, that the
-	// cluster had while this node was in it. If the cluster has fewer, voters
-	// count as missing.
+	// Voters is the highest number of voters that the cluster has had while this node was in it, rounded down to an odd
+	// number and capped at cluster.VotersMin. If the cluster later has fewer voters, the node reports the difference as
+	// missing voters.
 	Voters int `json:"voters,omitempty"`
-	// Level is the highest feature level that the log and the snapshots may hold; see cluster.Levels.
+	// Level is the highest feature level (the version of the replicated formats) that this node's log and snapshots may
+	// contain. A build that supports only lower levels refuses the directory.
 	Level uint32 `json:"feature_level,omitempty"`
-	// Left: this node has left its cluster permanently.
+	// Left is true if this node has left its cluster permanently.
 	Left bool `json:"left,omitempty"`
-	// VoteFor is the node that holds this node's bootstrap vote, and VoteServers
-	// the ids of the servers with which that node wants to bootstrap.
+	// VoteFor is the id of the node that this node has allowed to bootstrap a new cluster, or empty; see
+	// Record.GrantBootstrapVote. VoteServers holds the ids of the servers with which that node wants to bootstrap.
 	VoteFor     string   `json:"pledged_to,omitempty"`
 	VoteServers []string `json:"pledged_servers,omitempty"`
 	// Peers holds the management addresses of the other servers.
@@ -51,7 +54,8 @@ func (d RecordData) isBlank() bool {
 	return d.ClusterID == "" && !d.Member && d.VoteFor == "" && d.Level == 0 && d.Recovering == ""
 }
 
-// ReadRecord reads and verifies the record file. Its errors are those of raftlog.DamagedFileError.
+// ReadRecord reads the directory's RecordFile and verifies its checksum. found is false if the file does not exist. If
+// the content is damaged, the error wraps raftlog.ErrDamaged.
 func ReadRecord(dir string) (d RecordData, found bool, err error) {
 	found, err = readCheckedJSON(dir, RecordFile, &d)
 	if id, hexErr := hex.DecodeString(d.ClusterID); err == nil && (hexErr != nil || len(id) != 0 && len(id) != wire.IDBytes) {
@@ -68,20 +72,22 @@ func WriteRecord(dir string, d RecordData) error {
 	return nil
 }
 
-// Record is a node's persistent knowledge of its cluster, besides Raft's own files. Each
-// change is synced before it is used.
+// Record gives access to what a node stores about its cluster outside Raft's files: the RecordData in RecordFile. Each
+// change is synced to disk before any method returns the new value. Record is safe for concurrent use.
 type Record struct {
 	dir string
 	mu  sync.Mutex
 	d   RecordData
-	id  []byte // decoded ClusterID
+	// id is d.ClusterID decoded from hexadecimal, or nil while the node belongs to no cluster.
+	id []byte
 }
 
-// NewRecord returns a blank record. Its first change replaces the record of the data directory.
+// NewRecord returns an empty Record for the data directory, without reading or writing a file. The first change to the
+// Record overwrites any existing RecordFile.
 func NewRecord(dir string) *Record { return &Record{dir: dir} }
 
-// OpenRecord reads the record of a data directory. If there is none, the first
-// change creates it.
+// OpenRecord reads the RecordFile of a data directory. If the file does not exist, the Record is empty, and its first
+// change creates the file.
 func OpenRecord(dir string) (*Record, error) {
 	d, _, err := ReadRecord(dir)
 	if err != nil {
@@ -94,7 +100,8 @@ func OpenRecord(dir string) (*Record, error) {
 	return r, nil
 }
 
-// updateAndSync applies fn and syncs; on an error nothing has changed.
+// updateAndSync lets fn change a copy of the record's data, writes and syncs the copy, and only then makes it current.
+// After an error the data in memory is unchanged. The caller holds r.mu.
 func (r *Record) updateAndSync(fn func(*RecordData)) error {
 	next := r.d
 	fn(&next)
@@ -120,7 +127,8 @@ func (r *Record) LogID() []byte {
 	return r.d.LogID
 }
 
-// GroupID identifies the node's Raft group: it is ClusterID followed by LogID, or nil.
+// GroupID returns the id of the node's Raft group: the bytes of ClusterID followed by those of LogID. It returns nil
+// until the node belongs to a cluster.
 func (r *Record) GroupID() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -177,16 +185,16 @@ func (r *Record) SetCellRemoved() error {
 	return r.updateAndSync(func(d *RecordData) { d.CellRemoved = true })
 }
 
-// HasFinalID reports whether the cluster id is final: committed, or received from
-// the leader.
+// HasFinalID reports whether SetCluster has recorded the cluster's id, which never changes afterwards. A node records
+// the id once the id is committed, or once the leader has sent it.
 func (r *Record) HasFinalID() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.id != nil
 }
 
-// SetCluster records the ids of the cluster and of the log. It refuses different ids: two logs must never
-// share a data directory.
+// SetCluster records the id of the cluster, and the id of the Raft log of the node's cell. If different ids are already
+// recorded, it fails with WRONG_CLUSTER, because two logs must never share a data directory.
 func (r *Record) SetCluster(id, logID []byte) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -231,7 +239,7 @@ func (r *Record) SetMember() error {
 	return r.updateAndSync(func(d *RecordData) { d.Member = true })
 }
 
-// VoterCount returns the highest number that RaiseVoters has recorded.
+// VoterCount returns the highest number of voters that RaiseVoters has recorded for the cluster, or 0.
 func (r *Record) VoterCount() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -265,14 +273,16 @@ func (r *Record) SetPeers(addrs []string) error {
 	return r.updateAndSync(func(d *RecordData) { d.Peers = addrs })
 }
 
-// Level returns the highest feature level that the log and the snapshots may hold.
+// Level returns the highest feature level (the version of the replicated formats) that this node's log and snapshots
+// may contain.
 func (r *Record) Level() uint32 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Level
 }
 
-// RaiseLevel records a feature level, if it is higher than before.
+// RaiseLevel records that this node's log and snapshots may contain data of the given feature level, so that older
+// builds refuse the directory. It does nothing if the recorded level is at least as high.
 func (r *Record) RaiseLevel(level uint32) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -296,15 +306,18 @@ func (r *Record) SetLeft() error {
 	return r.updateAndSync(func(d *RecordData) { d.Left = true })
 }
 
-// BootstrapVote returns the node that holds this node's bootstrap vote, and the servers that it has named.
+// BootstrapVote returns the id of the node that this node has allowed to bootstrap a new cluster, and the ids of the
+// servers that the new cluster is to have. Both are empty if there is no such node; see GrantBootstrapVote.
 func (r *Record) BootstrapVote() (to string, servers []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.VoteFor, slices.Clone(r.d.VoteServers)
 }
 
-// GrantBootstrapVote gives this node's bootstrap vote to node. If another node holds the
-// vote, it returns that holder instead.
+// GrantBootstrapVote durably records that this node allows the given node, which may be itself, to bootstrap a new
+// cluster of the given servers. A node gives this permission, its bootstrap vote, to only one node at a time, so that
+// nodes that start together cannot form two clusters. holder is the id of the node that has the vote afterwards.
+// granted is false if another node had the vote already.
 func (r *Record) GrantBootstrapVote(node string, servers []string) (granted bool, holder string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -320,7 +333,8 @@ func (r *Record) GrantBootstrapVote(node string, servers []string) (granted bool
 	return true, node, nil
 }
 
-// ReleaseBootstrapVote takes the vote for node back, if node holds it.
+// ReleaseBootstrapVote withdraws the given node's permission to bootstrap a cluster, so that GrantBootstrapVote can
+// give it to another node. It does nothing if the given node does not have the permission.
 func (r *Record) ReleaseBootstrapVote(node string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -330,21 +344,26 @@ func (r *Record) ReleaseBootstrapVote(node string) error {
 	return r.updateAndSync(func(d *RecordData) { d.VoteFor, d.VoteServers = "", nil })
 }
 
-// Recovering returns RecordData.Recovering.
+// Recovering returns the value that SetRecovering has recorded for an unfinished offline recovery of this directory, or
+// "" if there is no such recovery.
 func (r *Record) Recovering() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.d.Recovering
 }
 
-// SetRecovering keeps nodes from starting on the directory until FinishRecovery.
+// SetRecovering records that an offline recovery has begun to convert this directory. The argument is the new Raft
+// group's id in hexadecimal, or a placeholder until that id is chosen. No node starts on the directory until
+// FinishRecovery is called.
 func (r *Record) SetRecovering(id string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.updateAndSync(func(d *RecordData) { d.Recovering = id })
 }
 
-// FinishRecovery replaces the record by that of the new cluster. To read the new record, call OpenRecord.
+// FinishRecovery ends an offline recovery: it replaces the whole RecordFile by the given data, which describes the
+// recovered cluster. Do not use r afterwards, because it may still return the former cluster id; call OpenRecord
+// instead.
 func (r *Record) FinishRecovery(next RecordData) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -15,13 +15,16 @@ import (
 // setAsidePrefix begins the name of the directory, within a data directory, that holds damaged files.
 const setAsidePrefix = "damaged-"
 
-// SetAsideName returns the beginning of the name of a directory for files that are set aside now.
+// SetAsideName returns the prefix for the name of a new subdirectory in which a node keeps files that it no longer
+// trusts. The prefix contains the given time, as in "damaged-20260102T150405Z-", and the caller appends a unique
+// suffix.
 func SetAsideName(now time.Time) string {
 	return setAsidePrefix + now.UTC().Format("20060102T150405Z") + "-"
 }
 
-// SetAsideDirs returns the directories in which a node has kept its damaged files, or a database that most voters have
-// disagreed with. The oldest comes first.
+// SetAsideDirs returns the paths of the subdirectories of a data directory in which the node has kept files that it no
+// longer trusts, oldest first. Each holds either damaged files, or a database whose content differed from that of most
+// voters.
 func SetAsideDirs(dir string) (paths []string) {
 	entries, _ := os.ReadDir(dir)
 	for _, e := range entries {
@@ -32,8 +35,10 @@ func SetAsideDirs(dir string) (paths []string) {
 	return paths
 }
 
-// MakeSetAsideDir creates a directory for damaged files. If there is a log to set aside, it deletes the files of earlier
-// damage, so that they cannot fill the disk. Outvoted databases stay.
+// MakeSetAsideDir creates a subdirectory of the data directory to which damaged files can be moved, and returns its
+// path. If the data directory has a log or snapshots, MakeSetAsideDir first deletes the subdirectories from earlier
+// damage, so that they cannot fill the disk. It never deletes a database that was set aside because it differed from
+// that of most voters.
 func MakeSetAsideDir(dir string, now time.Time) (string, error) {
 	if hasRaftFiles(dir) {
 		for _, former := range slices.DeleteFunc(SetAsideDirs(dir), wire.IsOutvotedDir) {
@@ -46,7 +51,8 @@ func MakeSetAsideDir(dir string, now time.Time) (string, error) {
 	return aside, SetAsideError(err)
 }
 
-// MoveAside durably moves files or directories from dir to aside, one after the other. It skips those that are missing.
+// MoveAside moves the named files or directories out of the data directory dir into the directory whose path is the
+// second argument. It syncs each move before it begins the next, and skips names that do not exist.
 func MoveAside(dir, aside string, names ...string) error {
 	for _, name := range names {
 		err := os.Rename(filepath.Join(dir, name), filepath.Join(aside, filepath.Base(name)))
@@ -60,7 +66,8 @@ func MoveAside(dir, aside string, names ...string) error {
 	return nil
 }
 
-// SetAsideError explains an error of setting files aside. It returns nil for nil.
+// SetAsideError wraps err in an UNAVAILABLE error which says that the damaged files could not be moved away. It returns
+// nil if err is nil.
 func SetAsideError(err error) error {
 	if err == nil {
 		return nil

@@ -17,18 +17,23 @@ import (
 // are at least VoterPace apart, because no worker can be fenced while the
 // voters change.
 type autopilot struct {
-	dead map[string]time.Duration // since when gossip has not reported each voter as alive
+	// dead maps the id of each voter that seems dead to the time at which this leader first noticed that. A voter seems
+	// dead if gossip does not report it as alive, or if its disk is full.
+	dead map[string]time.Duration
 	// next is the earliest time at which another voter may be demoted.
 	next time.Duration
-	last string // the fault that was logged last
+	// last is the text of the error of the autopilot's previous round, or empty. The same error is not logged twice in
+	// a row.
+	last string
 	// yields is the earliest time of the next leadership transfer to a server
 	// with a faster disk.
 	yields time.Duration
 }
 
 const (
-	// yieldFrom is the disk slowness (see raftlog.Guard.SlowWriteFraction) at which a
-	// leader looks for a successor, whose disk must be yieldTimes as fast.
+	// A leader with a slow disk transfers its leadership. yieldFrom is the fraction of recent time spent in slow writes
+	// (raftlog.Guard.SlowWriteFraction) at which the leader tries that. The new leader's fraction must be lower by at
+	// least the factor yieldTimes.
 	yieldFrom  = 1. / 4
 	yieldTimes = 4
 )
@@ -66,7 +71,8 @@ func (v *Voters) sleepUntilAutopilotWakes(ctx context.Context, d time.Duration) 
 	return ctx.Err()
 }
 
-// WakeAutopilot starts a round of the autopilot at once.
+// WakeAutopilot makes the autopilot, the leader's loop that maintains the number of voters, check the voters now
+// instead of at its next interval. It does not block.
 func (v *Voters) WakeAutopilot() {
 	select {
 	case v.pilotWake <- struct{}{}:
@@ -74,8 +80,9 @@ func (v *Voters) WakeAutopilot() {
 	}
 }
 
-// wantedVoters returns how many servers should vote. Without a TargetVoters, a cluster
-// that has more voters than the default keeps their number.
+// wantedVoters returns how many servers should vote. That is Config.TargetVoters if Config.TargetFixed is set.
+// Otherwise a group keeps a higher number that this leader has seen: with five voters and a target of three, the result
+// is five.
 func (v *Voters) wantedVoters() int {
 	if v.g.cfg.TargetFixed {
 		return v.g.cfg.TargetVoters
@@ -83,8 +90,8 @@ func (v *Voters) wantedVoters() int {
 	return max(v.g.cfg.TargetVoters, int(v.votersSeen.Load()))
 }
 
-// observeVoters counts the voters, and records since when each dead voter has been dead. A voter whose disk is full
-// counts as dead.
+// observeVoters updates a.dead, the record of which voters seem dead and since when, and Voters.votersSeen. A voter
+// seems dead if gossip does not report it as alive, or if its disk is full.
 func (a *autopilot) observeVoters(ctx context.Context, v *Voters) {
 	full := v.findFullServers(ctx)
 	now, voters := v.g.cfg.Clock.Now(), 0
@@ -107,7 +114,8 @@ func (a *autopilot) observeVoters(ctx context.Context, v *Voters) {
 	v.votersSeen.Store(max(v.votersSeen.Load(), int64(OddVoters(voters))))
 }
 
-// findFullServers returns the ids of the servers whose disks are full. Without a spare it asks none.
+// findFullServers asks the servers for their status, and maps the id of each server whose disk is full to true. If all
+// servers are voters, it sends no request and returns an empty map, because no server could take over a vote.
 func (v *Voters) findFullServers(ctx context.Context) map[string]bool {
 	full := map[string]bool{}
 	if len(v.g.Servers()) > v.Count() {
@@ -118,13 +126,14 @@ func (v *Voters) findFullServers(ctx context.Context) map[string]bool {
 	return full
 }
 
-// OddVoters returns the odd number of voters that tolerates as many crashes as
-// n voters. During a replacement both the old and the new server vote; the
-// autopilot must not adopt that even number as its target.
+// OddVoters rounds a number of voters down to an odd number, which tolerates as many crashes: 3 and 4 both give 3.
+// During a replacement both the old and the new server vote, and the autopilot must not adopt that even number as its
+// target.
 func OddVoters(n int) int { return (n - 1) | 1 }
 
-// changeVotersIfDue makes one change of the voters if any is due, and reports whether
-// another is due soon.
+// changeVotersIfDue makes at most one change: it promotes a non-voter if voters are missing, demotes a dead voter that
+// can be replaced, or transfers a vote to another zone. pending is true if a further change is expected soon, so that
+// the autopilot should check again after a shorter pause.
 func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending bool, err error) {
 	missing, surplus := v.Count() < v.wantedVoters(), v.Count() > v.wantedVoters()
 	if !missing && (len(a.dead) == 0 || v.g.cfg.ReplaceAfter < 0) {
@@ -163,8 +172,9 @@ func (a *autopilot) changeVotersIfDue(ctx context.Context, v *Voters) (pending b
 	return true, nil
 }
 
-// replaceableVoter returns the voter that has been dead for longest, if it may be replaced:
-// after ReplaceAfter, or at once if a new server has joined (fresh).
+// replaceableVoter returns the id of the voter that has been dead for longest, or "" if no voter may be replaced yet.
+// Normally a voter must have been dead for Config.ReplaceAfter, and the last demotion must be Timings.VoterPace ago.
+// Neither wait applies if fresh is true, which means that a new server has joined, probably as the replacement.
 func (a *autopilot) replaceableVoter(v *Voters, fresh bool) (id string) {
 	now, after := v.g.cfg.Clock.Now(), v.g.cfg.ReplaceAfter
 	if fresh {
@@ -209,5 +219,6 @@ func (a *autopilot) logError(v *Voters, err error) {
 	a.last = why
 }
 
-// AutopilotRounds returns how many rounds the autopilot has begun on this node.
+// AutopilotRounds returns how many times the autopilot, the leader's loop that maintains the number of voters, has
+// begun a check on this node.
 func (v *Voters) AutopilotRounds() uint64 { return v.pilotRounds.Load() }

@@ -15,14 +15,18 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// compactor is the state of the snapshots that a server takes, and of the trimming of its log.
+// compactor holds the state with which a server schedules its Raft snapshots and the trimming of its log.
 type compactor struct {
-	turn uint64        // see LogLimits.snapshotDue
+	// turn is a hash of the server's id, from 0 to snapshotTurns-1. The higher it is, the later this server takes a
+	// snapshot, so that the servers do not all write their snapshots at once; see LogLimits.snapshotDue.
+	turn uint64
 	wake chan struct{} // signals that a snapshot is due
-	// keepers counts the calls of KeepLog that are not released.
+	// keepers counts the callers of KeepLog that have not called their release function yet. While it is above 0, a
+	// snapshot removes no entries from the log.
 	keepers atomic.Int64
-	// taking is full during a snapshot, because each snapshot sets how much of the log stays. It is also full while
-	// raft installs the snapshot of a leader.
+	// taking is a lock in the form of a channel of capacity 1. It is held while this server takes a snapshot, because
+	// each snapshot changes Raft's setting of how much log to keep. It is also held while Raft installs a snapshot from
+	// the leader.
 	taking chan struct{}
 }
 
@@ -32,7 +36,9 @@ func (c *compactor) init(id string) {
 	c.taking = make(chan struct{}, 1)
 }
 
-// pause implements transport.Config.PauseSnapshots.
+// pause keeps this server from taking a snapshot until resume is called. If a snapshot is in progress, pause does not
+// wait, and ok is false. The transport calls it before it accepts a snapshot from the leader
+// (transport.Config.PauseSnapshots).
 func (c *compactor) pause() (resume func(), ok bool) {
 	select {
 	case c.taking <- struct{}{}:
@@ -42,7 +48,8 @@ func (c *compactor) pause() (resume func(), ok bool) {
 	}
 }
 
-// logLimits returns the limits in force. They are lower while the disk is low.
+// logLimits returns the current limits on the log's length: Config.LogLimits, with lower byte limits while the disk is
+// low on free space.
 func (g *Group) logLimits() LogLimits {
 	if g.DiskState() == wire.DiskOK {
 		return g.cfg.LogLimits
@@ -81,23 +88,28 @@ func (g *Group) compactLoop(ctx context.Context) {
 	}
 }
 
-// isLogTooLong reports whether the log has files beyond its limit, which were kept for another server or for a repair.
+// isLogTooLong reports whether the log has more files than its limits allow, so that a snapshot is worthwhile just to
+// trim it. That happens after entries were kept for a lagging server or for a repair. It reports false if b shows no
+// entries since the last snapshot.
 func (g *Group) isLogTooLong(b Backlog) bool {
 	s, err := g.log.Segments()
 	return err == nil && b.Entries > 0 && s.OldestWithin(g.logLimits().bytesKept(b, false)+s.Bytes) > s.Starts[0]
 }
 
-// snapshotDue reports whether the log has grown enough for a snapshot. A snapshot writes only what has changed, so the
-// limits bound what a restart must apply. A quiet log needs less, because the node then has the time. So that the nodes do
-// not all write at once, each waits up to a quarter longer, depending on turn (less than snapshotTurns).
+// snapshotDue reports whether the log since the last snapshot, described by b, has grown enough for a new snapshot: in
+// entries, in bytes, or in the time that a restart would need to apply it. quiet means that the log is nearly idle; far
+// fewer bytes then suffice, because the node has time for a snapshot. The argument turn, from 0 to snapshotTurns-1,
+// raises the other thresholds by up to a quarter, so that the servers do not all take their snapshots at once.
 func (l LogLimits) snapshotDue(b Backlog, quiet bool, turn uint64) bool {
 	reaches := func(n, limit uint64) bool { return n >= limit+limit*turn/(4*snapshotTurns) }
 	return reaches(b.Entries, l.Entries) || reaches(b.Bytes, l.Bytes) || reaches(uint64(b.Work), uint64(backlogWorkMax)) ||
 		quiet && b.Bytes >= l.Bytes/quietDivisor
 }
 
-// bytesKept returns how much log stays after a snapshot: more if the snapshot is large, so that a follower that was
-// briefly away need not fetch it. While a follower is known to need the log, it may grow as large as the snapshot.
+// bytesKept returns how many bytes of log may stay after a snapshot. Normally that is TrailingBytes, or a tenth of the
+// snapshot's size if that is more, so that a follower that was briefly away need not fetch a large snapshot. If the
+// argument needed is true, a follower or the backup is known to need old entries. The result is then neededFactor times
+// the larger byte limit, or the whole snapshot's size if that is more.
 func (l LogLimits) bytesKept(b Backlog, needed bool) uint64 {
 	if needed {
 		return max(neededFactor*max(l.Bytes, l.TrailingBytes), b.Snapshot)
@@ -105,8 +117,9 @@ func (l LogLimits) bytesKept(b Backlog, needed bool) uint64 {
 	return max(l.TrailingBytes, b.Snapshot/10)
 }
 
-// entriesKept estimates the entries of bytesKept from the size of the newest entries. The log's files give a second
-// bound, because older entries may be far larger.
+// entriesKept returns how many entries may stay after a snapshot. It converts the byte limit of bytesKept, which has
+// the same arguments, by the average size of the entries since the last snapshot. Older entries may be far larger, so
+// the caller must also check the size of the log's files.
 func (l LogLimits) entriesKept(b Backlog, needed bool) uint64 {
 	if b.Entries == 0 {
 		return l.Trailing
@@ -118,7 +131,9 @@ func (l LogLimits) entriesKept(b Backlog, needed bool) uint64 {
 	return max(min(l.Trailing, l.TrailingBytes/entryBytes), b.Snapshot/10/entryBytes)
 }
 
-// oldestKept returns the first entry that the limits keep in a log with the given files.
+// oldestKept returns the index of the oldest entry that the limits allow to stay after a snapshot, given the log's
+// current files. If the argument needed is true, the higher limits apply that hold while a follower needs old entries;
+// see LogLimits.bytesKept.
 func (g *Group) oldestKept(files raftlog.Segments, needed bool) uint64 {
 	l, b, last := g.logLimits(), g.fsm.Backlog(), g.raft.LastIndex()
 	if g.DiskState() != wire.DiskOK {
@@ -127,10 +142,12 @@ func (g *Group) oldestKept(files raftlog.Segments, needed bool) uint64 {
 	return max(last+1-min(last, l.entriesKept(b, needed)), files.OldestWithin(l.bytesKept(b, needed)))
 }
 
-// oldestNeeded returns the oldest entry that another server needs, if this node leads. A server that installs a large
-// snapshot is behind by the entries written meanwhile. Without them it would need the next snapshot too, and in a busy
-// cluster would never catch up.
-// Servers that are away or have a full disk count only if absentToo is set.
+// oldestNeeded returns the index from which a leader should keep its log for its slowest follower, within the higher
+// limits of LogLimits.bytesKept. It asks the followers for their last index. On a follower it returns math.MaxUint64.
+// Servers that gossip reports as dead, or whose disk is full, count only if absentToo is true.
+//
+// A server that installs a large snapshot is behind by the entries written meanwhile. Without these entries it would
+// need the next snapshot too, and in a busy cluster it would never catch up.
 func (g *Group) oldestNeeded(files raftlog.Segments, absentToo bool) uint64 {
 	oldest := uint64(math.MaxUint64)
 	if g.LeaderTerm() == nil {
@@ -146,8 +163,9 @@ func (g *Group) oldestNeeded(files raftlog.Segments, absentToo bool) uint64 {
 	return max(oldest, g.oldestKept(files, true))
 }
 
-// oldestForArchive returns the oldest entry that stays for the backup. Beyond the bound the backup gets a gap, because a dead
-// target must not fill the disk.
+// oldestForArchive returns the index from which the log should be kept because the continuous backup has not uploaded
+// it yet, or math.MaxUint64 if nothing is kept for the backup. No more log is kept than for a lagging follower, and
+// none while the disk is full. The backup then gets a gap, because an unreachable backup target must not fill the disk.
 func (g *Group) oldestForArchive(files raftlog.Segments) uint64 {
 	b := g.fsm.Backlog()
 	switch g.DiskState() {
@@ -160,7 +178,7 @@ func (g *Group) oldestForArchive(files raftlog.Segments) uint64 {
 	return max(g.cfg.OldestUnarchived(), files.OldestWithin(g.logLimits().bytesKept(b, true)))
 }
 
-// KeepLog keeps all entries in the log until release is called.
+// KeepLog keeps later snapshots from trimming the log, until the returned function is called.
 func (g *Group) KeepLog() (release func()) {
 	g.compactor.keepers.Add(1)
 	return func() { g.compactor.keepers.Add(-1) }
@@ -174,7 +192,8 @@ func (g *Group) TakeSnapshot() error {
 	})
 }
 
-// ShortenLog is TakeSnapshot, but keeps only the newest files of the log, and the entries that other servers or the backup need.
+// ShortenLog takes a snapshot now, and trims the log further than TakeSnapshot does, to free disk space. It keeps at
+// most the two newest files of the log, plus the entries that other servers or the continuous backup still need.
 func (g *Group) ShortenLog() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
 		return max(
@@ -187,8 +206,10 @@ func (g *Group) ShortenLog() error {
 	})
 }
 
-// snapshotAndTrim takes a snapshot, and removes the entries that it covers. The entries from the lower of the two
-// indexes that keep returns stay, and so does the last entry.
+// snapshotAndTrim takes a snapshot, and removes old entries that the snapshot covers. The callback keep gets the log's
+// files, and returns two indexes: the oldest entry to keep in any case, and the oldest entry that a follower or the
+// backup needs. All entries from the lower index on stay, and so does the log's last entry. While KeepLog is in effect,
+// all entries stay.
 func (g *Group) snapshotAndTrim(keep func(raftlog.Segments) (oldest, needed uint64)) error {
 	g.compactor.taking <- struct{}{}
 	defer func() { <-g.compactor.taking }()
@@ -219,7 +240,8 @@ func (g *Group) snapshotAndTrim(keep func(raftlog.Segments) (oldest, needed uint
 // SnapshotEnd returns the position of the last entry that the newest snapshot covers.
 func (g *Group) SnapshotEnd() raftlog.Position { return g.boundary.Position() }
 
-// LogErased returns the index up to which the log's files hold no entry, not even a trimmed one.
+// LogErased returns the highest index up to which all entries are physically gone from the log's files, or 0 if the
+// files cannot be listed. A trimmed entry does not count as gone until its whole file is deleted.
 func (g *Group) LogErased() uint64 {
 	files, err := g.log.Segments()
 	if err != nil {
@@ -228,9 +250,13 @@ func (g *Group) LogErased() uint64 {
 	return max(files.Starts[0], 1) - 1
 }
 
-// EraseLog returns when LogErased has reached index, which this server has applied. It needs a leader. A server that still
-// lacks some of these entries after a few seconds gets a snapshot instead. The backup gets no such grace: awaitArchive is called
-// once, when all entries that will be trimmed are committed.
+// EraseLog physically removes all entries up to index from this server's log files, so that deleted data does not stay
+// on the disk. It takes snapshots and trims the log until LogErased has reached index. This server must have applied
+// that index, and the group must have a leader, because EraseLog commits no-ops to start a new file.
+//
+// Entries that a follower still lacks are spared for followerGrace; after that the follower gets a snapshot. Entries up
+// to index are not spared for the continuous backup. Instead, EraseLog calls awaitArchive once before it trims, when
+// all the entries to be removed are committed, so that the caller can wait for their upload.
 func (g *Group) EraseLog(ctx context.Context, index uint64, awaitArchive func(context.Context) error) error {
 	began, hasWaited := g.cfg.Clock.Now(), false
 	for pause := erasePauseMin; g.LogErased() < index; pause = min(2*pause, g.cfg.Timings.Compact) {

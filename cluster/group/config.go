@@ -19,37 +19,49 @@ import (
 
 // Config configures a Group. All fields are required unless a default is given.
 type Config struct {
-	ID        string // of this server
-	Advertise string // the host:port at which other servers reach this server
+	// ID is this server's id in the Raft configuration.
+	ID string
+	// Advertise is the host:port at which other servers reach this server.
+	Advertise string
 	Dir       string
 	Disk      raftlog.Disk
-	// WasMember reports that this server has been in the group before. Open then fails
-	// if the log is empty: the server may have voted.
+	// WasMember is true if this server has been in the group before. Open then fails if the disk holds no Raft state,
+	// because the server may have forgotten a vote, and could vote twice in one term.
 	WasMember bool
 	Timings   Timings
-	LogLimits LogLimits // zero: the defaults
-	Room      Room      // nil: the disk always has room
+	// LogLimits decides when a snapshot is taken, and how much log is kept. The zero value selects the defaults.
+	LogLimits LogLimits
+	// Room reports the free space of the disk. If Room is nil, the disk never counts as low or full.
+	Room Room
 
-	// TargetVoters is the number of voters to maintain while this server leads. Unless
-	// TargetFixed is set, a group that has had more voters keeps their number.
+	// TargetVoters is the number of voters that this server maintains while it leads. If the leader finds more voters
+	// than that, it maintains the higher (odd) number instead, unless TargetFixed is set.
 	TargetVoters int
 	TargetFixed  bool
-	// ReplaceAfter is how long a voter must be dead before another server gets its vote.
-	// Negative: never.
+	// ReplaceAfter is how long a voter must be dead before the leader gives its vote to another server. If ReplaceAfter
+	// is negative, dead voters are never replaced automatically.
 	ReplaceAfter time.Duration
-	// ConfirmedReads disables the leader lease: a majority confirms each leader read.
+	// ConfirmedReads disables the leader lease. Before the leader answers a read from its own replica, it then always
+	// asks a majority of the voters whether it still leads.
 	ConfirmedReads bool
 
-	Peers    *peer.Peers    // sends requests to other servers
-	Services *peer.Services // receives their requests
+	// Peers sends requests to other servers.
+	Peers *peer.Peers
+	// Services is where the group registers its handlers for the requests of other servers.
+	Services *peer.Services
 	RaftDial func(ctx context.Context, addr string) (net.Conn, error)
-	// Members returns the servers that the transport may connect to or accept.
+	// Members returns the cluster's id and the known addresses of each server. Raft's transport calls it to find a
+	// server, and to refuse connections from other clusters.
 	Members func() transport.Members
-	// Find requests the id, last log index and willingness to vote of the server at addr.
+	// Find requests the status of the server at addr: its id, its last log index, whether it is willing to vote, and
+	// the state of its disk.
 	Find func(ctx context.Context, addr string) (*wire.FindResp, error)
-	// Alive returns gossip's view of a server. nil: there is no gossip.
+	// Alive reports whether gossip considers the server with the given id alive. known is false if gossip has no
+	// information about the server. If Alive is nil, all servers count as alive.
 	Alive func(id string) (alive, known bool)
-	// Probe, if set, probes the leader's management address after ProbeAfter without a message from it. See silence.go.
+	// Probe, if set, dials addr to find out whether the machine there still responds. A voter probes the leader's
+	// management address when it has had no message from the leader for the duration that ProbeAfter returns. A lost
+	// leader is thus replaced before Raft's own timeout; see silence.go. ProbeAfter is required only if Probe is set.
 	Probe      func(ctx context.Context, addr string) probe.Finding
 	ProbeAfter func() time.Duration
 	// Zone, if set, returns a server's failure zone, or "" if it is unknown. Votes are spread over the zones.
@@ -58,22 +70,29 @@ type Config struct {
 	// Stopping, if set, reports whether this server is shutting down or leaving.
 	Stopping func() bool
 
-	// Track, if set, is called for each local or forwarded proposal before it is queued.
-	// It returns the callback to use in place of done.
+	// Track, if set, lets the caller observe which commands are pending. It is called before a proposal is queued, both
+	// for this node's proposals and for those that followers forward to it. Track returns a callback that gets the
+	// outcome in place of done, and that must call done.
 	Track func(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error)
-	// Screen, if set, is called on the leader with the commands of each entry before it is appended. It may put other
-	// commands into the slice, whose results the proposers then get.
+	// Screen, if set, is called on the leader with the commands of each batch, just before they are appended to the
+	// log. It may replace elements of cmds, for example a large write by a copy without its data while disks are nearly
+	// full. The proposer of a replaced command gets the result of the replacement.
 	Screen func(cmds []*wire.Command)
-	// OldestUnarchived, if set, returns the oldest entry that a backup still needs, or math.MaxUint64. The log keeps the entries
-	// from there on, within the bound that it has for a follower.
+	// OldestUnarchived, if set, returns the index of the oldest entry that the continuous backup has yet to upload, or
+	// math.MaxUint64 if the backup needs no entry. The log is not trimmed beyond that index, unless it would grow
+	// larger than it may for a lagging follower (see LogLimits.bytesKept).
 	OldestUnarchived func() uint64
-	// OnDiskOpen, if set, is called before Raft starts. An error is reported as a damaged disk.
+	// OnDiskOpen, if set, is called when the log and the stable store are open, before Raft starts. hadState is true if
+	// the disk held Raft state from an earlier run. If OnDiskOpen fails, Open reports the disk as damaged.
 	OnDiskOpen func(log *raftlog.Log, stable raft.StableStore, hadState bool) error
-	// OnElected, if set, is called when a new leader has applied all earlier entries, and
-	// before it accepts proposals. It may commit entries. It is retried until it succeeds.
+	// OnElected, if set, is called when this server has become leader and has applied all earlier entries, before it
+	// accepts proposals. OnElected may call commit to append commands as one entry and get their results. If OnElected
+	// fails, it is called again until it succeeds or the leadership ends.
 	OnElected func(r *Term, commit func([]*wire.Command) ([]*wire.Result, error)) error
-	// OnIsolated, if set, is called when this server takes no part in the log although others do: it has cut its
-	// connections because its disk hangs, or it is cut off (see package contact). It must not block.
+	// OnIsolated, if set, is called when this server can no longer take part in the log although the other servers can,
+	// so that its worker can give up its sessions. That happens when the server has cut its connections because its
+	// disk hangs, or when its link with the leader fails in either direction (see package contact). OnIsolated may be
+	// called repeatedly, and must not block.
 	OnIsolated func()
 	// OnFatal is called at most once, on its own goroutine, when this server must stop.
 	OnFatal func(error)

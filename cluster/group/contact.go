@@ -10,8 +10,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodPing carries the pings of package contact. It shares its connection with a follower's proposals, and is
-// immediate so that a backlog of proposals does not look like a closed port.
+// methodPing carries the pings with which servers check that they can reach each other in both directions (package
+// contact). A ping uses the same connection as a follower's proposals, so it tests the path that they take. It is
+// answered without queueing (Immediate), so that a backlog of proposals does not look like a closed port.
 var methodPing = peer.Method[contact.Ping, contact.Pong]{Name: "contact.ping", ServedBy: peer.NodeOfOwnCell, Immediate: true}
 
 func (g *Group) newContactWatch() *contact.Watch {
@@ -21,7 +22,8 @@ func (g *Group) newContactWatch() *contact.Watch {
 	})
 }
 
-// Contact returns the part that knows whether this server takes part in the log.
+// Contact returns the monitor that checks, by pings, whether this server and the leader can reach each other in both
+// directions.
 func (g *Group) Contact() *contact.Watch { return g.contact }
 
 func (g *Group) contactFacts() contact.Facts {
@@ -44,8 +46,9 @@ func (g *Group) sendPing(ctx context.Context, to string, ping contact.Ping) (pon
 	return pong, err
 }
 
-// handOver transfers the leadership to one of successors. The next leader most likely cannot connect to this server
-// either, so its worker gives up its sessions at once.
+// handOver transfers the leadership to one of the voters with the given ids. It is called when too few voters can
+// connect to this leader. The next leader most likely cannot connect to this server either, so after a transfer
+// handOver calls Config.OnIsolated, which makes this node's worker give up its sessions at once.
 func (g *Group) handOver(ctx context.Context, successors []string) error {
 	err := g.transferIf(ctx, func(s serverStatus) error {
 		if !slices.Contains(successors, s.id) {
@@ -59,8 +62,9 @@ func (g *Group) handOver(ctx context.Context, successors []string) error {
 	return err
 }
 
-// contactFaults reports a server that has lost a direction of its link with the leader. If the whole group has no
-// leader, LeaderFaults reports that. whyAlone is appended to the message.
+// contactFaults returns a cut_off fault if this server's link with a working leader is broken in either direction, and
+// otherwise nil. The text whyAlone is appended to the fault's message. If the whole group has no leader, LeaderFaults
+// reports that instead.
 func (g *Group) contactFaults(whyAlone string) []Fault {
 	status := g.contact.Status()
 	if !status.CutOff && status.Loss != contact.LostOutbound {
@@ -69,7 +73,8 @@ func (g *Group) contactFaults(whyAlone string) []Fault {
 	return []Fault{{FaultCutOff, status.Loss.String() + ", so this node serves no clients (is a firewall in the way?)" + whyAlone}}
 }
 
-// IsOutOfContact reports whether this server is cut off, and could not lead a majority either.
+// IsOutOfContact reports whether this server has lost its link with a working leader, and does not exchange pings with
+// a majority of the voters either. Such a server must not be given the leadership, because its election would fail.
 func (g *Group) IsOutOfContact() bool {
 	status := g.contact.Status()
 	return status.CutOff && !status.HasMajority

@@ -5,10 +5,13 @@
 //	Propose ─► queue ─► batch ─┬─ leader:   one Raft entry ─► apply ─► results
 //	                           └─ follower: "propose" call to the leader ─► results
 //
-// The next batch fills while the previous batch is in flight, so the disk sets the pace.
-// If the outcome of a batch is unknown, as after the loss of a leader, the same commands
-// are proposed again. This is safe because every command is idempotent, and an entry that
-// the new leader's log lacks when it commits the retry can never commit later.
+// A server is a node in its role as a member of the Raft group. A spare is a server without a vote that could be given
+// one.
+//
+// The next batch fills while the previous batch is in flight, so the disk sets the pace. If the outcome of a batch is
+// unknown, as after the loss of a leader, the same commands are proposed again. The retry is safe for two reasons:
+// every command is idempotent, and once the new leader has committed the retry, a first copy that its log lacks can
+// never commit.
 //
 // The package does not discover servers or decide when to bootstrap; package cluster does.
 package group

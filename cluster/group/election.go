@@ -19,12 +19,14 @@ import (
 // can vote for, and on a tie the lowest id. The other voters start an election
 // only if it has not been elected after a while.
 
-// electionStepDivisor divides the heartbeat timeout. A voter has that long to report its last index,
-// and as long to be elected before the next voter starts an election.
+// electionStepDivisor sets the timeouts of an early election, which voters start when they know that the leader is
+// gone. Each step may take Timings.Heartbeat/electionStepDivisor: a request to the other voters, or one candidate's
+// attempt to be elected before the next voter tries.
 const electionStepDivisor = 4
 
-// ReportServerEnded reports that the process of server id has ended. If it was the leader, this
-// node starts an election or waits for a better candidate. It does not block.
+// ReportServerEnded tells the group that the process of the server with the given id has ended. If that server was the
+// leader, the voters elect another without waiting for Raft's timeout: this node starts an election, or first gives
+// voters with longer logs the chance. ReportServerEnded does not block.
 func (g *Group) ReportServerEnded(id string) {
 	g.GoUnlessClosing(func() {
 		if leader, _ := g.Leader(); leader != id {
@@ -34,7 +36,9 @@ func (g *Group) ReportServerEnded(id string) {
 	})
 }
 
-// replaceLeader starts an election when it is this voter's turn, unless isNeeded reports false for the leader id by then.
+// replaceLeader starts an early election to replace the lost leader with the given id. To avoid a split vote, it first
+// waits a short time for each voter that is a better candidate (see electionRank). It gives up as soon as isNeeded(id)
+// returns false, for example because another voter has been elected. The string why is logged as the reason.
 func (g *Group) replaceLeader(id, why string, isNeeded func(id string) bool) {
 	// An election may fail because the leader's last entries reached this node
 	// and not the candidate. Then there is no leader, and it is the next
@@ -56,15 +60,17 @@ func (g *Group) replaceLeader(id, why string, isNeeded func(id string) bool) {
 	}
 }
 
-// NeedsElection reports whether this node is a voting follower that knows no leader other
-// than the server ended.
+// NeedsElection reports whether this node may stand for election to replace a lost leader, whose id is the argument.
+// That is so if this node is a voter in the follower state, and knows either no leader or only the lost leader.
 func (g *Group) NeedsElection(ended string) bool {
 	leader, _ := g.Leader()
 	s, err := g.Server(g.cfg.ID)
 	return (leader == "" || leader == ended) && err == nil && s.Voter && g.raft.State() == raft.Follower
 }
 
-// electionRank returns how many voters should start an election before this node.
+// electionRank asks the other voters for their last log index, and returns how many are better candidates than this
+// node: their log is longer, or as long and their id is lower. The argument is the id of the lost leader, which is not
+// asked. Voters that do not respond are not counted.
 func (g *Group) electionRank(ended string) (before int) {
 	ctx, cancel := context.WithTimeout(g.ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
 	defer cancel()

@@ -17,8 +17,9 @@ import (
 // Invariant: no copy of a command enters the log after the copy whose result its proposer gets. Two rules ensure that:
 //
 //   - A batch names the term for which it is meant, and has no effect in another term.
-//   - A batch names its sender's round, which rises before any batch is sent again. The leader refuses the batches
-//     of earlier rounds, and lets a batch wait for those that it has accepted before.
+//   - A batch carries its sender's round, a counter that the sender raises before it sends any batch again. The leader
+//     refuses a batch if it has seen a higher round from that sender. It also delays a batch until the sender's
+//     accepted batches of lower rounds have finished.
 
 // methodPropose forwards a follower's batch to the leader.
 var methodPropose = peer.Method[*wire.ProposeReq, *wire.ProposeResp]{Name: "propose", ServedBy: peer.NodeOfOwnCell}
@@ -34,7 +35,10 @@ func (g *Group) forwardBatch(ctx context.Context, addr string, b *batch) ([]*wir
 	return resp.GetResults(), nil
 }
 
-// servePropose returns the results of a follower's batch. After NOT_LEADER or RETRY the follower proposes it again.
+// servePropose handles, on the leader, a batch that a follower has forwarded. It queues the commands, waits until they
+// are applied, and returns their results with the current log time. It fails with NOT_LEADER unless this node leads in
+// the request's term, and with RETRY if the follower has already begun to resend its batches. After either error the
+// follower proposes the batch again.
 func (g *Group) servePropose(ctx context.Context, req *wire.ProposeReq) (*wire.ProposeResp, error) {
 	r := g.LeaderTerm()
 	if r == nil || r.term != req.GetTerm() {
@@ -58,21 +62,28 @@ func (g *Group) servePropose(ctx context.Context, req *wire.ProposeReq) (*wire.P
 	return &wire.ProposeResp{Results: results, Term: term, TimeUs: now}, nil
 }
 
-// senders holds the rounds of the processes that have forwarded batches in one term.
+// senders is the leader's record of the followers that have forwarded batches in its term, by proposer.id. The leader
+// uses it to keep a delayed batch from entering the log after its own retry; see senders.admit.
 type senders struct {
 	mu sync.Mutex
 	of map[uint64]*sender
 }
 
 type sender struct {
-	round   uint64        // the highest that was seen
-	running uint64        // the round of the pending batches
-	pending int           // batches that were admitted and have not finished
-	idle    chan struct{} // closed when pending reaches 0; nil unless a batch waits for that
+	// round is the highest retry counter (proposer.round) that the leader has seen in a batch of this follower.
+	round uint64
+	// running is the retry counter (proposer.round) that all of the follower's pending batches carry.
+	running uint64
+	// pending counts the follower's batches that the leader has admitted, and that have not finished.
+	pending int
+	// idle is closed when pending reaches 0. It is nil unless a batch is waiting in admit.
+	idle chan struct{}
 }
 
-// admit waits until the sender's batches of earlier rounds have finished. The caller must call finish when its
-// batch is in the log, or can no longer enter it. It fails with RETRY if the sender has begun a later round.
+// admit decides whether a forwarded batch may be queued. id identifies the follower's process, and round is a counter
+// that the follower raises before each retry. admit fails with RETRY if it has seen a higher round from that follower,
+// because the batch may then have been sent again already. Otherwise it waits until the follower's batches of lower
+// rounds have finished. The caller must call finish when its batch is in the log, or can no longer enter it.
 func (s *senders) admit(ctx context.Context, id, round uint64) (finish func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,6 +96,7 @@ func (s *senders) admit(ctx context.Context, id, round uint64) (finish func(), e
 		s.of[id] = from
 	}
 	from.round = max(from.round, round)
+	// Wait for the pending batches of a lower round, unless a still higher round arrives meanwhile.
 	for round == from.round && round != from.running && from.pending > 0 {
 		if from.idle == nil {
 			from.idle = make(chan struct{})
@@ -121,7 +133,8 @@ func entryForTerm(data []byte, term uint64) raft.Log {
 	return raft.Log{Data: data, Extensions: binary.AppendUvarint(nil, term)}
 }
 
-// termChecker keeps the entries of entryForTerm from a state machine if they were appended in another term.
+// termChecker wraps a state machine, and skips each entry that was meant for one term (see entryForTerm) but that Raft
+// appended in another term. The result of such an entry is NOT_LEADER.
 type termChecker struct{ raft.ConfigurationStore }
 
 func (c termChecker) Apply(l *raft.Log) any {
@@ -136,8 +149,10 @@ func isOfOtherTerm(l *raft.Log) bool {
 	return n > 0 && term != l.Term
 }
 
-// AsApplied wraps a reader of a group's log for a caller that applies the entries without Raft. The entries that the
-// group keeps from its state machine become no-ops.
+// AsApplied wraps a function that reads entries from a group's log, for callers that replay the log without Raft, such
+// as a backup or a repair. A running group skips each entry that was appended in another term than it was meant for
+// (see entryForTerm). The returned function yields a no-op in place of such an entry, so that a replay reaches the same
+// state.
 func AsApplied(read func(index uint64, out *raft.Log) error) func(index uint64, out *raft.Log) error {
 	return func(index uint64, out *raft.Log) error {
 		err := read(index, out)

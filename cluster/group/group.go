@@ -28,10 +28,13 @@ type Group struct {
 	logged loggedVoters
 	trans  *transport.Transport
 	raft   *raft.Raft
-	closer io.Closer // the disk
-	// opened is set once Raft runs. Connections may arrive before that.
-	opened    atomic.Pointer[raft.Raft]
-	hadState  bool // the log was not empty when this process started
+	// closer closes the log, the stable store and the snapshot store, which Config.Disk has opened.
+	closer io.Closer
+	// opened holds the same instance as the field raft, and is nil until Raft runs. Code that may run while Open is in
+	// progress, such as the handler of an inbound connection, reads opened instead of the field raft.
+	opened atomic.Pointer[raft.Raft]
+	// hadState is true if the disk already held Raft state (a term, entries or a snapshot) when Open was called.
+	hadState  bool
 	boundary  raftlog.Boundary
 	compactor compactor
 
@@ -43,23 +46,29 @@ type Group struct {
 	health  health
 	watch   leaderWatch
 	contact *contact.Watch
-	// awaitedEntries counts the entries that this server has given to Raft, and whose results it waits for.
+	// awaitedEntries counts the entries that this server has handed to Raft as leader, and whose results it still waits
+	// for. While the count is 0, the state machine need not build results; see resultSkipper.
 	awaitedEntries atomic.Int64
-	// otherLeader is the id of the latest leader other than this server.
+	// otherLeader is the id of the most recent leader other than this server, or nil if this server has seen none.
+	// Stats reports it.
 	otherLeader atomic.Pointer[raft.ServerID]
 
-	ctx      context.Context // ends at Close
-	cancel   context.CancelFunc
-	wg       sync.WaitGroup
-	compacts sync.WaitGroup        // a snapshot in progress, which Raft does not wait for
-	jobs     gopool.Pool           // see GoUnlessClosing
-	fatal    atomic.Pointer[error] // the reason why this node stops
+	ctx    context.Context // ends at Close
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+	// compacts counts the goroutine of compactLoop, which may be taking a snapshot. Close waits for that goroutine only
+	// after it has shut Raft down.
+	compacts sync.WaitGroup
+	// jobs runs the functions that are passed to GoUnlessClosing.
+	jobs gopool.Pool
+	// fatal is the first error that was passed to StopOnFatalError, or nil.
+	fatal    atomic.Pointer[error]
 	closing  sync.Once
 	closeErr error
 }
 
-// New returns a group that does not run yet. It is separate from Open because the state
-// machine and the callbacks of cfg use the group while Open runs.
+// New returns a group that does not run until Open is called. New is separate from Open because the state machine and
+// the callbacks in cfg need a reference to the group while Open runs.
 func New(cfg Config, sm StateMachine) *Group {
 	g := &Group{cfg: cfg.withDefaults(), fsm: sm}
 	g.ctx, g.cancel = context.WithCancel(context.Background())
@@ -100,8 +109,9 @@ func (g *Group) Open() error {
 	return nil
 }
 
-// openDisk opens the stores, restores the newest snapshot, checks that log and snapshot are
-// consistent, and wraps the stores.
+// openDisk opens Raft's log, stable store and snapshot store, loads the newest snapshot into the state machine, and
+// checks that the log fits that snapshot. It sets g.log and returns the other two stores. All three are wrapped so that
+// their writes are timed and their failures are noticed.
 func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	logs, stable, snaps, closer, err := g.cfg.Disk.Open(g.cfg.Dir)
 	if err != nil {
@@ -140,9 +150,9 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 	return &guardedSnapshots{snaps, &g.health, g.guard, &g.boundary}, stable, nil
 }
 
-// restoreNewestSnapshot loads the newest snapshot into the state machine and returns its
-// end. We restore here because raft silently falls back to an older snapshot
-// when the newest is damaged.
+// restoreNewestSnapshot loads the newest snapshot into the state machine. It returns the index and term of the last
+// entry that the snapshot covers, or zero if there is no snapshot. The restore is not left to Raft, because Raft
+// silently falls back to an older snapshot when the newest is damaged.
 func (g *Group) restoreNewestSnapshot(snaps raft.SnapshotStore) (end raftlog.Position, err error) {
 	listed, err := snaps.List()
 	if err != nil {
@@ -163,8 +173,9 @@ func (g *Group) restoreNewestSnapshot(snaps raft.SnapshotStore) (end raftlog.Pos
 	return end, nil
 }
 
-// checkDisk verifies that the log reaches back to the newest snapshot, which ends at
-// upTo, and that the node has not lost its log together with its vote.
+// checkDisk returns an error if Raft's files are incomplete: if entries are missing between the newest snapshot, whose
+// last index is upTo, and the start of the log, or if a server that has been in the group has no stored term. Such a
+// server may have forgotten a vote. checkDisk also sets g.hadState.
 func (g *Group) checkDisk(logs raft.LogStore, stable raft.StableStore, snaps raft.SnapshotStore, upTo uint64) error {
 	first, err := logs.FirstIndex()
 	if err != nil {
@@ -210,7 +221,9 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		}
 		return err
 	}
-	// Mark the entries that a crash has left above the mark, before this server can acknowledge them.
+	// This write also updates the log's mark: an index, kept in the stable store, that the log is known to have
+	// reached. A crash may have left entries above the mark. They must be marked before this server can acknowledge
+	// them, or a later start would not notice their loss.
 	if g.hadState {
 		_ = stable.SetUint64(probeKey, 0) // on an error the guard sets g.fatal
 	}
@@ -242,7 +255,8 @@ func (g *Group) raftConfig(notices chan<- bool, logger hclog.Logger) *raft.Confi
 	return conf
 }
 
-// observeLeaders updates the route of proposals after each change of leader, until the group closes.
+// observeLeaders starts a goroutine that redirects proposals to the new leader whenever Raft reports a change of
+// leader. The goroutine ends when the group closes.
 func (g *Group) observeLeaders(r *raft.Raft) {
 	events := make(chan raft.Observation, 64)
 	observer := raft.NewObserver(events, false, func(o *raft.Observation) bool {
@@ -274,7 +288,8 @@ func (g *Group) appliedIndex() uint64 {
 	return 0
 }
 
-// newRaft turns raft's panics over a damaged log into an error.
+// newRaft calls raft.NewRaft, which panics on some kinds of damage to the log. newRaft returns such a panic as an
+// error.
 func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.StableStore,
 	snaps raft.SnapshotStore, trans raft.Transport) (r *raft.Raft, err error) {
 	defer func() {
@@ -289,7 +304,8 @@ func newRaft(conf *raft.Config, f raft.FSM, logs raft.LogStore, stable raft.Stab
 	return r, nil
 }
 
-// setIsolated cuts this node's connections while its disk hangs, or restores them.
+// setIsolated(true) cuts this node's Raft connections and calls Config.OnIsolated. It is called when a write to the
+// disk hangs, so that the other servers can elect a leader. setIsolated(false) allows connections again.
 func (g *Group) setIsolated(on bool) {
 	if on {
 		g.cfg.Log.Warn(
@@ -304,9 +320,10 @@ func (g *Group) setIsolated(on bool) {
 	}
 }
 
-// StopOnFatalError stops this server at once and calls Config.OnFatal. It cuts the
-// connections first: a leader that cannot write must not keep sending
-// heartbeats.
+// StopOnFatalError stops this server after an error from which it cannot recover. Only the first call has an effect,
+// and it does not block. In the background it fails the queued proposals, closes the Raft connections and then calls
+// Config.OnFatal. The connections close first because a leader that cannot write must not keep sending heartbeats. If
+// Raft does not run yet, Open returns err instead.
 func (g *Group) StopOnFatalError(err error) {
 	if !g.fatal.CompareAndSwap(nil, &err) {
 		return
@@ -357,7 +374,8 @@ func (g *Group) close() error {
 	return ErrDiskHangs
 }
 
-// ErrDiskHangs is the error of a Close that has given up.
+// ErrDiskHangs is returned by Close if the shutdown has not finished within Timings.Stall, presumably because a write
+// to the disk hangs. The Raft connections are then closed, but goroutines and open files may remain.
 var ErrDiskHangs = wire.Errorf(wire.Code_INTERNAL, "the disk hangs: this node was stopped, but not closed cleanly")
 
 // closeAll closes the group's parts, each before its dependencies.
@@ -402,13 +420,14 @@ func (g *Group) AwaitRaftCall(ctx context.Context, fn func() error) error {
 	}
 }
 
-// GoUnlessClosing runs fn on a goroutine that Close waits for, unless this node is closing.
+// GoUnlessClosing runs fn on a goroutine that Close waits for, and returns true. If the group is closing, it returns
+// false and fn never runs.
 func (g *Group) GoUnlessClosing(fn func()) bool {
 	return g.ctx.Err() == nil && g.jobs.Go(fn)
 }
 
-// Go runs a long-lived fn on a goroutine that Close waits for. Call it before Close, or
-// from another such function.
+// Go runs a long-lived fn on a goroutine that Close waits for, so fn must return when Context ends. Call Go before
+// Close, or from a function that Go has started.
 func (g *Group) Go(fn func()) { g.wg.Go(fn) }
 
 // Context returns a context that ends at Close.
@@ -420,18 +439,19 @@ func (g *Group) Raft() *raft.Raft { return g.raft }
 // Transport returns Raft's transport.
 func (g *Group) Transport() *transport.Transport { return g.trans }
 
-// Voters returns the part that changes the group's servers and their votes.
+// Voters returns the object that adds, removes, promotes and demotes the group's servers.
 func (g *Group) Voters() *Voters { return g.voters }
 
-// NotifyApplied wakes the callers that wait for index. The state machine calls it after each
-// entry, configuration or snapshot that it applies.
+// NotifyApplied tells the group that the state machine has applied the log up to index. It wakes the callers of
+// WaitApplied, and triggers a snapshot if one is due. The state machine must call it after each entry, configuration or
+// snapshot that it applies.
 func (g *Group) NotifyApplied(index uint64) {
 	g.wait.wakeWaitersUpTo(index)
 	g.wakeCompactorIfDue()
 }
 
-// NotifyRestored records the log time of a snapshot. The state machine calls it after it has
-// restored the snapshot, before NotifyApplied.
+// NotifyRestored tells the group the log time, in microseconds, of a snapshot that the state machine has just restored.
+// The group's estimate of log time continues from that value. The state machine must call it before NotifyApplied.
 func (g *Group) NotifyRestored(logTimeUS uint64) {
 	g.logTime.addSample(g.boundary.LastWritten().Term, logTimeUS)
 }

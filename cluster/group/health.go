@@ -32,17 +32,19 @@ const (
 	FaultCommit   = "not_committing"
 )
 
-// health holds the state from which faults are derived.
+// health holds what LocalFaults and LeaderFaults must remember between calls: why the node has stopped, whether the
+// last snapshot failed, and when the commit index last advanced.
 type health struct {
 	mu       sync.Mutex
 	stopped  error // why this node stopped
 	snapshot error // the error of the last snapshot, or nil
 
-	// commit is Raft's commit index, first seen at the time since. It must
-	// advance while the log has uncommitted entries.
-	commit  uint64
-	pending bool // the log had uncommitted entries
-	since   time.Duration
+	// commit is Raft's commit index at the last call of commitStalledFor.
+	commit uint64
+	// pending is true if the log had uncommitted entries at the last call of commitStalledFor.
+	pending bool
+	// since is when commitStalledFor first saw uncommitted entries at the current commit index.
+	since time.Duration
 }
 
 func (h *health) recordStop(err error) {
@@ -71,8 +73,9 @@ func (h *health) commitStalledFor(commit, last uint64, now time.Duration) time.D
 	return now - h.since
 }
 
-// LocalFaults reports that this node has stopped, or that its disk hangs or fails. It
-// writes nothing: a hanging disk shows in the write in progress, and idle disks are probed.
+// LocalFaults returns the faults of this node itself, or nil: it has stopped, its disk hangs or is full, or its last
+// snapshot has failed. LocalFaults does no IO. It recognizes a hanging disk by the age of a pending write, and
+// probeStableStore makes sure that even an idle node writes regularly.
 func (g *Group) LocalFaults() (out []Fault) {
 	add := func(code, format string, args ...any) {
 		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
@@ -95,9 +98,10 @@ func (g *Group) LocalFaults() (out []Fault) {
 	return out
 }
 
-// LeaderFaults reports a leader that does not commit, a node that is cut off, or a node without a
-// leader, in which case it appends whyAlone to the message. A leader without a
-// majority steps down by itself.
+// LeaderFaults returns the faults in this node's relation to the leader, or nil: this node leads but commits nothing,
+// its link with the leader is broken, or it has no leader. The text whyAlone is the caller's explanation of why other
+// servers cannot be reached, and is appended to the messages of the last two kinds. A leader without a majority needs
+// no fault of its own, because Raft makes it step down.
 func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 	add := func(code, format string, args ...any) {
 		out = append(out, Fault{code, fmt.Sprintf(format, args...)})
@@ -126,10 +130,10 @@ func (g *Group) LeaderFaults(whyAlone string) (out []Fault) {
 // probeKey is the key that a node writes to check that its stable store works.
 var probeKey = []byte("baton-probe")
 
-// probeStableStore writes to the stable store periodically, through the guard that times
-// all writes. It does so even while the log is busy, because the stable store
-// is a separate file whose failure would otherwise show only in an election. The write also
-// updates the log's mark, and fails if the files have been deleted.
+// probeStableStore writes a key to Raft's stable store every Timings.Probe, until ctx ends. If a write hangs or fails,
+// or the node's files have been deleted, g.guard stops the node. The write is needed even while the log is busy,
+// because the stable store is a separate file whose failure would otherwise show only in an election. Each write also
+// records how far the log has reached, so that the next start can detect lost entries.
 func (g *Group) probeStableStore(ctx context.Context, stable raft.StableStore) {
 	for n := uint64(1); ; n++ {
 		if g.sleepAndDetectPause(ctx, g.cfg.Timings.Probe) != nil {
@@ -156,8 +160,9 @@ func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error 
 	return err
 }
 
-// guardedSnapshots records whether the last snapshot was written. A failed
-// snapshot is not fatal: the log keeps its entries, and grows.
+// guardedSnapshots wraps Raft's snapshot store. It times the writes of each snapshot, records for LocalFaults whether
+// the snapshot succeeded, and reports the last entry of a completed snapshot to the log. A failed snapshot is not
+// fatal: the log keeps its entries, and grows.
 type guardedSnapshots struct {
 	raft.SnapshotStore
 	health   *health

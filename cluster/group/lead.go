@@ -21,37 +21,47 @@ type Term struct {
 	done   chan struct{} // closed when all the term's goroutines have ended
 	wg     sync.WaitGroup
 
-	// Log time (S4) is this node's estimate at the start of the term, plus the
-	// time elapsed since on its monotonic clock. It is never a date, so a leader
-	// with a wrong clock expires nothing early. An election costs hardly any log
-	// time, and during a long time without a leader log time stops (see
-	// logClock). These fields are set before ready, and are constant from then
-	// on.
+	// baseUS is this node's estimate of log time, in microseconds, when it became leader, and start is its monotonic
+	// clock at that moment. During the term, log time is baseUS plus the time elapsed since start (S4). No wall clock
+	// is involved, so a leader with a wrong date expires nothing early. Both fields are set before ready, and never
+	// change afterwards.
 	baseUS uint64
 	start  time.Duration
 	// term is the Raft term. It is set before ready, and is constant from then
 	// on.
-	term  uint64
-	ready bool // guarded by leadership.mu
+	term uint64
+	// ready is true once becomeLeader has finished its preparations, so that the leader accepts proposals and reads. It
+	// is guarded by leadership.mu.
+	ready bool
 
 	lease   leaderLease
 	senders senders
 
-	trapped time.Duration // since when Raft has refused the term's first entry, or 0; see checkStuckTransfer
+	// trapped is when Raft first refused this term's initial barrier with the claim that a leadership transfer is in
+	// progress, or 0. If the refusals go on for too long, checkStuckTransfer stops the node.
+	trapped time.Duration
 	offers  sync.Mutex
-	offered map[string]uint64 // guarded by offers; see recordFailedTransfer
+	// offered maps the id of each server to which a leadership transfer has failed in this term to the leader's last
+	// log index at that time. The server is not tried again until its log has reached that index. It is guarded by
+	// offers.
+	offered map[string]uint64
 }
 
-// leadership follows Raft's leadership notifications. It must read each at once, because
-// Raft's main loop waits for the reader.
+// leadership tracks whether this node leads, and holds the functions that WhileLeader has registered. watchLeadership
+// updates it from Raft's notifications, and must never block for long, because Raft's main loop waits until each
+// notification is read.
 type leadership struct {
-	mu   sync.Mutex
-	now  *Term         // nil: not leading
-	last chan struct{} // closed when the previous term has ended
+	mu sync.Mutex
+	// now is the current period of leadership, or nil if this node does not lead.
+	now *Term
+	// last is closed when all goroutines of this node's most recent period of leadership have ended. The next period
+	// waits for it. It is nil if this node has never led.
+	last chan struct{}
 	fns  []func(context.Context)
 }
 
-// watchLeadership reads raft's notices until ctx ends.
+// watchLeadership reads Raft's notifications that this node has gained (true) or lost (false) the leadership, and
+// begins or ends a Term for each, until ctx ends.
 func (g *Group) watchLeadership(ctx context.Context, notices <-chan bool) {
 	for {
 		select {
@@ -97,9 +107,9 @@ func (g *Group) stopLeading() {
 	}
 }
 
-// becomeLeader prepares a new leader: every earlier entry is applied, log time is set,
-// OnElected has succeeded, and the leader leases of former leaders have ended. Then it starts
-// the functions of WhileLeader.
+// becomeLeader prepares this node to lead after it has won an election. It waits until every earlier entry is applied,
+// sets the term's log time, runs Config.OnElected, and waits until the read lease of any former leader has ended. Then
+// it marks r as ready, starts the functions that WhileLeader has registered, and blocks until the leadership ends.
 func (g *Group) becomeLeader(r *Term) {
 	err := g.retryUntilDone(r.ctx, "become leader", func() error {
 		r.term = g.raft.CurrentTerm()
@@ -151,12 +161,13 @@ func (g *Group) WhileLeader(fn func(ctx context.Context)) {
 	}
 }
 
-// LogTimeUS returns the current log time in this term.
+// LogTimeUS returns the log time, in microseconds, that the leader would stamp on an entry now.
 func (r *Term) LogTimeUS(clock env.Clock) uint64 {
 	return r.baseUS + uint64(max(clock.Now()-r.start, 0).Microseconds())
 }
 
-// LeaderTerm returns the term if it is ready, else nil.
+// LeaderTerm returns this node's current period of leadership. It returns nil if this node does not lead, or was just
+// elected and does not accept proposals yet.
 func (g *Group) LeaderTerm() *Term {
 	g.lead.mu.Lock()
 	defer g.lead.mu.Unlock()
@@ -166,7 +177,9 @@ func (g *Group) LeaderTerm() *Term {
 	return nil
 }
 
-// commitBatch is commitEntry for a batch of the proposer.
+// commitBatch appends a batch to this leader's log as one entry, and returns the results of its commands once they are
+// applied. It appends nothing, and fails, if this node no longer leads in the term in which the batch was taken from
+// the queue (NOT_LEADER), or if the disk lacks the free space (transport.ErrNoRoom).
 func (g *Group) commitBatch(b *batch) ([]*wire.Result, error) {
 	r := g.LeaderTerm()
 	if r == nil || r.term != b.term {

@@ -10,8 +10,9 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// raftLogger writes Raft's log to slog, one level lower: elections and snapshots are details
-// to an operator, and most of Raft's errors are unreachable peers.
+// raftLogger adapts slog to the logger interface of hashicorp/raft. It lowers each message by one level, so an error
+// becomes a warning: elections and snapshots are details to an operator, and most of Raft's errors only say that a peer
+// is unreachable.
 type raftLogger struct {
 	log  *slog.Logger
 	name string
@@ -34,9 +35,9 @@ func lowerLogLevel(l hclog.Level) slog.Level {
 	return slog.LevelDebug - 4
 }
 
-// repetitive lists messages that Raft repeats many times a second while a
-// server is unreachable, or whenever a server restarts or joins. The code that
-// handles a lost server or an unreadable log reports it once instead.
+// repetitive lists the prefixes of messages that Raft repeats many times a second while a server is unreachable, or
+// whenever a server restarts or joins. raftLogger logs them at debug level. The code that handles a lost server or an
+// unreadable log reports the cause once instead.
 var repetitive = []string{
 	"failed to heartbeat to", "failed to appendEntries to", "failed to make requestVote RPC",
 	"failed to make preVote RPC", "failed to contact", "failed to pipeline appendEntries",

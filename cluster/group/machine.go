@@ -16,30 +16,36 @@ type StateMachine interface {
 	raft.ConfigurationStore
 	Commands
 
-	// ApplyWithoutResults is Apply for an entry whose results nobody reads.
+	// ApplyWithoutResults changes the state exactly as Apply does, but need not build results. The group calls it
+	// instead of Apply when no caller on this server waits for results, as on a follower.
 	ApplyWithoutResults(l *raft.Log)
-	// Encode returns the entry as Apply reads it.
+	// Encode serializes an entry into the bytes that the Raft log stores, and that Apply later decodes.
 	Encode(e *wire.Entry) ([]byte, error)
-	// EntryTime returns the log time of an encoded entry.
+	// EntryTime returns the log time, in microseconds, of an entry that Encode has serialized. ok is false if data
+	// cannot be decoded.
 	EntryTime(data []byte) (us uint64, ok bool)
 	// IndexOf returns the index of the entry that produced a result.
 	IndexOf(r *wire.Result) uint64
 
 	// Index returns the index of the last applied entry.
 	Index() uint64
-	// Voters returns the applied voters, and Index as of the same moment.
+	// Voters returns the set of voters in the applied state, and the index of the last applied entry. Both are read
+	// atomically.
 	Voters() (voters VoterConfig, index uint64)
 	// Backlog returns the amount of log applied since the last snapshot.
 	Backlog() Backlog
-	// UsesLeaderLease reports whether the state has readers that use the leader lease.
-	// While it is false a new leader waits for no lease.
+	// UsesLeaderLease reports whether the state holds data that is read on the leader under its lease, such as Redis
+	// keys. While it reports false, a leader takes no lease, and a new leader need not wait for its predecessor's lease
+	// to end.
 	UsesLeaderLease() bool
 }
 
-// resultSkipper spares a state machine the results of entries while this server waits for none, as on a follower.
+// resultSkipper wraps a StateMachine to save the cost of results that nobody reads. While this server waits for the
+// results of no entry, as on a follower, its Apply calls ApplyWithoutResults and returns nil.
 type resultSkipper struct {
 	StateMachine
-	awaited *atomic.Int64 // see Group.awaitedEntries
+	// awaited points to Group.awaitedEntries, the number of entries whose results this server waits for.
+	awaited *atomic.Int64
 }
 
 func (s resultSkipper) Apply(l *raft.Log) any {
@@ -50,9 +56,9 @@ func (s resultSkipper) Apply(l *raft.Log) any {
 	return nil
 }
 
-// Commands classifies commands, which are opaque to the group. All commands must be
-// idempotent: the group proposes a command again if its outcome is unknown. No earlier copy
-// is applied after the last; see forward.go.
+// Commands tells the group what it needs to know about commands, whose content it does not interpret. All commands must
+// be idempotent, because the group proposes a command again if its outcome is unknown. The group ensures that a delayed
+// first copy is never applied after the retry; see forward.go.
 type Commands interface {
 	// IsValidCommand reports whether cmd may be proposed.
 	IsValidCommand(cmd *wire.Command) bool
@@ -60,15 +66,18 @@ type Commands interface {
 	FollowsPrevious(cmd *wire.Command) bool
 	// Noop returns a new command that only advances the log.
 	Noop() *wire.Command
-	// FollowersAwait reports whether followers wait to apply cmd, so that they should learn of its
-	// commit at once. forwarded is true if a follower proposed it.
+	// FollowersAwait reports whether some follower is waiting for cmd to be applied to its own replica. The leader then
+	// tells the followers of the commit at once, instead of with its next regular message. forwarded is true if a
+	// follower proposed cmd.
 	FollowersAwait(cmd *wire.Command, forwarded bool) bool
 }
 
 // Backlog is the amount of log that a restart would apply on top of the newest snapshot.
 type Backlog struct {
-	Entries  uint64
-	Bytes    uint64
-	Work     time.Duration // how long the entries took to apply
-	Snapshot uint64        // the size of that snapshot in bytes; 0 if there is none
+	Entries uint64
+	Bytes   uint64
+	// Work is how long this node took to apply the entries since the newest snapshot.
+	Work time.Duration
+	// Snapshot is the size of the newest snapshot in bytes, or 0 if there is no snapshot.
+	Snapshot uint64
 }

@@ -29,12 +29,10 @@ type Timings struct {
 	// Lease is how long a leader keeps leading without contact to a majority. It
 	// is at most Heartbeat.
 	Lease time.Duration
-	// Commit is Raft's commit timeout: if no further entry follows, followers
-	// learn of a commit after Commit to twice that. Entries that followers wait
-	// for (their barriers, messages for subscribers, changes of the voters) are
-	// followed by a no-op (proposer.queueNoop), so only requests that wait for a
-	// lost leader's uncommitted entries see this delay. Each idle follower costs
-	// one small call per Commit.
+	// Commit is Raft's commit timeout: if no further entry follows, followers learn of a commit after Commit to twice
+	// Commit. Few requests see this delay, because the leader appends a no-op after each entry that a follower is known
+	// to wait for (proposer.queueNoop). A lower value costs traffic: the leader sends each idle follower one small
+	// request per Commit.
 	Commit time.Duration
 	// RPC bounds one raft call, and a connection's set-up.
 	RPC time.Duration
@@ -46,9 +44,9 @@ type Timings struct {
 	Forward time.Duration
 	// Find is the pause between rounds of looking for a cluster.
 	Find time.Duration
-	// Pilot is how often the autopilot checks the number of voters, and VoterPace
-	// the minimum time between its changes: no worker can be fenced while the
-	// voters change, or for some seconds after.
+	// Pilot is how often the leader checks whether a server must be promoted or demoted (see autopilot). VoterPace is
+	// the minimum time between two automatic demotions. It leaves time for failovers, because no worker can be fenced
+	// while the voters change.
 	Pilot, VoterPace time.Duration
 	// Batches is how many batches a leader has in flight to its log while the
 	// next fills. If the disk is the bottleneck, one is best: two split the same
@@ -64,9 +62,9 @@ type Timings struct {
 	// new leader, so the cluster stalls for at most IsolateAfter plus an
 	// election. It is less than Stall.
 	IsolateAfter time.Duration
-	// Probe is how often a node writes to its stable store, to detect a hanging
-	// or failing store before an election needs it. It must stay below ten seconds, because
-	// the write also updates the log's mark (P2).
+	// Probe is how often a node writes to Raft's stable store, to detect a hanging or failing store before an election
+	// needs it. The write also records how far the log has reached, so that the next start can detect lost entries.
+	// Probe must stay below ten seconds, because Baton promises to detect the loss of entries older than that (P2).
 	Probe time.Duration
 	// Compact is how often a node checks whether its log has grown enough for a snapshot.
 	Compact time.Duration

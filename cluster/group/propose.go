@@ -20,7 +20,8 @@ import (
 // command took effect, but its result is too large for the leader to send).
 // While there is no leader a proposal waits.
 //
-// A command may be applied several times, but never after the time whose result done gets.
+// Because of retries, a command may enter the log several times. No copy is applied after the copy whose result is
+// passed to done.
 func (g *Group) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	g.prop.propose(cmds, g.cfg.Track(cmds, done), 0)
 }
@@ -31,8 +32,8 @@ func (g *Group) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire
 	return AwaitResults(ctx, func(done func([]*wire.Result, error)) { g.Propose(cmds, done) })
 }
 
-// AwaitResults calls propose and returns the values passed to done, or the error of ctx if
-// that ends first.
+// AwaitResults turns an asynchronous proposal into a blocking call. It calls the function propose with a callback,
+// waits until the callback is called, and returns the callback's arguments. If ctx ends first, it returns ctx.Err().
 func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, error))) ([]*wire.Result, error) {
 	type outcome struct {
 		results []*wire.Result
@@ -48,7 +49,8 @@ func AwaitResults(ctx context.Context, propose func(done func([]*wire.Result, er
 	}
 }
 
-// updateProposalRoute updates the destination of batches.
+// updateProposalRoute tells the proposer where to send batches: to this node's own log if this node leads, otherwise to
+// the leader's address. While no leader is known, or this node is elected but not ready, batches wait.
 func (g *Group) updateProposalRoute() {
 	if r := g.LeaderTerm(); r != nil {
 		g.prop.setRoute(r.term, "")
@@ -72,12 +74,12 @@ func (g *Group) Leader() (id, addr string) {
 	return string(i), string(a)
 }
 
-// IsLeader reports whether this node leads and takes proposals into its log. It
-// is a hint: another may lead already.
+// IsLeader reports whether this node is the leader and is ready to append proposals. The result may be out of date:
+// another server may have been elected without this node knowing yet.
 func (g *Group) IsLeader() bool { return g.LeaderTerm() != nil }
 
-// LogTimeUS returns the cluster's log time in microseconds. On the leader it is
-// exact; elsewhere it is an estimate (see logClock).
+// LogTimeUS returns the current log time in microseconds: on the leader, the time that it would stamp on an entry now,
+// and elsewhere an estimate of that time (see logClock). It excludes the jumps that the store adds after an outage.
 func (g *Group) LogTimeUS() uint64 {
 	if r := g.LeaderTerm(); r != nil {
 		return r.LogTimeUS(g.cfg.Clock)
@@ -153,7 +155,8 @@ func (a *applied) wakeWaitersUpTo(index uint64) {
 	}
 }
 
-// CallServer calls a server of g by its id.
+// CallServer sends the request req of the method m to the server whose id is given, at that server's address in the
+// Raft configuration. It fails with UNAVAILABLE if the configuration has no such server.
 func CallServer[Req, Resp any](ctx context.Context, g *Group, server string, m peer.Method[Req, Resp], req Req) (resp Resp, err error) {
 	for _, s := range g.Servers() {
 		if s.ID == server {
@@ -163,8 +166,9 @@ func CallServer[Req, Resp any](ctx context.Context, g *Group, server string, m p
 	return resp, wire.Errorf(wire.Code_UNAVAILABLE, "server %s is not in this node's configuration", server)
 }
 
-// CallMovedServer is CallServer for a new leader, which has not recorded the addresses of servers that have moved. It
-// tries each address that Raft's transport uses.
+// CallMovedServer sends a request to a server whose address may have changed. Unlike CallServer, which uses only the
+// address in the Raft configuration, it tries each address that Config.Members lists for the server, until a call
+// succeeds. A newly elected leader needs it, because it has not yet written new addresses to the configuration.
 func CallMovedServer[Req, Resp any](
 	ctx context.Context,
 	g *Group,

@@ -13,12 +13,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// route is the current destination of batches. A change of route cancels the
-// previous route's ctx, and with it all forwarded calls that may be waiting for
-// a lost leader.
+// route is where the proposer sends batches: to this node's own log, to another node that leads, or nowhere while there
+// is no leader. When the leader changes, the proposer replaces the route and cancels the old route's ctx. That ends all
+// forwarded calls that still wait for the former leader.
 type route struct {
-	term   uint64 // in which this node leads, once its log time is set; otherwise 0
-	addr   string // management address of the leader, if that is another node
+	// term is the Raft term in which this node leads, or 0 if this node is not a leader that is ready for proposals.
+	term uint64
+	// addr is the leader's management address if another node leads, and otherwise empty.
+	addr   string
 	ctx    context.Context
 	cancel context.CancelFunc
 }
@@ -26,13 +28,17 @@ type route struct {
 func (r *route) isLocal() bool        { return r.term != 0 }
 func (r *route) hasDestination() bool { return r.isLocal() || r.addr != "" }
 
-// proposer takes batches from the queue, up to a limit in flight. It sends each
-// to the log or to the leader, and retries it until its outcome is known.
+// proposer batches this node's proposals and gets them committed. It takes batches from its queue, with a limited
+// number in flight. It appends each batch to the log if this node leads, and otherwise forwards the batch to the
+// leader. It retries a batch until the outcome is known.
 type proposer struct {
-	id         uint64 // random; it names this process to the leader
+	// id is a random number that is sent with each forwarded batch, so that the leader can tell which batches come from
+	// the same process.
+	id         uint64
 	classifier Commands
 	clock      env.Clock
-	call       time.Duration // the timeout of one forwarded batch
+	// call is the timeout for forwarding one batch to the leader.
+	call time.Duration
 	// batches is how many batches may be in flight to this node's own log.
 	batches int
 	// apply puts a batch into the log (this node leads) and returns its results.
@@ -48,24 +54,31 @@ type proposer struct {
 	queue    queue
 	route    *route
 	inflight int
-	// bulkInFlight counts the bulk batches among them.
+	// bulkInFlight is the number of batches in flight that consist of large commands (see batch.bulk).
 	bulkInFlight int
-	// round rises before a batch is sent again; see forward.go.
+	// round is a counter that is sent with each forwarded batch. It is raised when a batch fails, before the batch is
+	// sent again. The leader refuses batches of a lower round than it has seen, so a delayed first copy cannot be
+	// applied after the retry; see forward.go.
 	round uint64
-	// gathering is set while a batch has been started but not yet taken from the
-	// queue.
+	// gathering is true from when startBatch starts a goroutine for a batch until that goroutine has taken its commands
+	// from the queue. No other batch is started meanwhile.
 	gathering bool
-	// recent estimates the size of recent batches, in commands. It rises at once
-	// and decays slowly.
+	// recent is a decaying maximum of the number of commands per batch: a larger batch raises it at once, and each
+	// smaller batch lowers it by up to an eighth. startBatch uses it to decide whether a concurrent batch is
+	// worthwhile.
 	recent int
-	pause  time.Duration // before the next attempt; 0 after a success
-	paused env.Timer     // nil: not pausing
+	// pause is the current backoff before a failed batch is retried. A success or a new route resets it to 0.
+	pause time.Duration
+	// paused is the timer of the backoff in progress, or nil. No batch is started while it is set.
+	paused env.Timer
 	closed bool
-	jobs   gopool.Pool // batches in progress
+	// jobs runs the goroutines that send batches and call the proposals' callbacks.
+	jobs   gopool.Pool
 	timers sync.WaitGroup
 
-	times      histogram.Shared[time.Duration] // latencies of this node's completed proposals
-	batchSizes histogram.Shared[int]           // commands per entry that this node appended
+	times histogram.Shared[time.Duration] // latencies of this node's completed proposals
+	// batchSizes is a histogram of the number of commands in each entry that this node has appended as leader.
+	batchSizes histogram.Shared[int]
 }
 
 func newProposer(clock env.Clock, t Timings, classifier Commands) *proposer {
@@ -90,8 +103,10 @@ func ErrNotLeader(leader string) *wire.Error {
 	return &wire.Error{Code: wire.Code_NOT_LEADER, Message: "this node is not the leader", Leader: leader}
 }
 
-// propose queues a proposal. done is called once, never from within propose. forwardedTo is the term
-// for which another node has sent the proposal, or 0.
+// propose queues cmds as one proposal. The callback done is called exactly once, with the results or an error, and
+// never from within propose. forwardedTo is 0 for this node's own proposals. For a proposal that a follower has
+// forwarded, it is the term in which the follower expects this node to lead; in any other term the proposal fails with
+// NOT_LEADER.
 func (p *proposer) propose(cmds []*wire.Command, done func([]*wire.Result, error), forwardedTo uint64) {
 	if err := p.enqueueProposal(cmds, done, forwardedTo); err != nil {
 		tell := func() { done(nil, err) }
@@ -122,12 +137,12 @@ func (p *proposer) enqueueProposal(cmds []*wire.Command, done func([]*wire.Resul
 	return nil
 }
 
-// startBatch starts a batch if the limits allow it. The caller holds the lock.
+// startBatch starts a goroutine that sends the next batch, if commands are queued, a leader is known, no backoff is in
+// progress, and the limit of batches in flight is not reached. The caller holds p.mu.
 //
-// A batch that runs concurrently with another must be worth its own sync: at
-// least half the recent batch size. Otherwise the first few commands after a
-// batch would get their own entry, and all others would wait for it. Commands
-// are held back for at most one batch.
+// On the leader each batch costs a disk sync. So while a batch is in flight, a second batch starts only if the queue
+// holds at least half as many commands as recent batches had, or enough bytes to fill an entry. Otherwise the first few
+// commands to arrive would get an entry of their own, and all later commands would wait for its sync.
 func (p *proposer) startBatch() {
 	if p.closed || p.paused != nil || !p.route.hasDestination() || p.gathering || p.inflight >= p.maxInFlight() ||
 		!p.queue.hasBatch(p.maySendBulk()) {
@@ -142,8 +157,9 @@ func (p *proposer) startBatch() {
 	p.jobs.Go(func() { p.sendBatch(r) })
 }
 
-// maySendBulk reports whether another bulk batch may be in flight. A follower forwards no more than the leader appends at
-// once, so that its light batches find a free slot, and a connection that is not busy. The caller holds the lock.
+// maySendBulk reports whether another bulk batch (a batch of large commands) may be sent now. A follower may have
+// several batches in flight, but only as many bulk batches as the leader appends at once. Its small commands thus need
+// not wait behind large commands, either for a free slot or on the connection. The caller holds p.mu.
 func (p *proposer) maySendBulk() bool { return p.bulkInFlight < p.batches }
 
 // maxInFlight returns how many batches may be in flight. The caller holds the lock.
@@ -154,11 +170,12 @@ func (p *proposer) maxInFlight() int {
 	return forwardsMax
 }
 
-// gatherBatch takes the next batch for r from the queue, after letting runnable
-// goroutines propose. Clients that were answered together send their next
-// requests together, and the first request would otherwise get its own entry.
-// So gather yields while the queue grows, typically for microseconds. It
-// returns nil if there is nothing to send on r.
+// gatherBatch takes the next batch from the queue. It returns nil if there is nothing to send, or if r is no longer the
+// current route.
+//
+// Before it takes the batch, gatherBatch yields the processor for as long as the queue keeps growing, typically for
+// microseconds. Clients that were answered together send their next requests together, and the first of these requests
+// would otherwise get an entry of its own.
 func (p *proposer) gatherBatch(r *route) *batch {
 	for had := 0; ; {
 		runtime.Gosched()
@@ -194,6 +211,7 @@ func (p *proposer) sendBatch(r *route) {
 	if b == nil {
 		return
 	}
+	// Commit the batch, in this node's log or through the leader.
 	var results []*wire.Result
 	var err error
 	if r.isLocal() {
@@ -217,6 +235,7 @@ func (p *proposer) sendBatch(r *route) {
 		left = p.queue.takeAll()
 	}
 	p.mu.Unlock()
+	// Run the callbacks without the lock, because they may propose again.
 	for _, g := range answered {
 		if !g.forwarded {
 			p.times.Record(p.clock.Now() - g.since)
@@ -239,8 +258,10 @@ func (p *proposer) sendBatch(r *route) {
 	p.mu.Unlock()
 }
 
-// finishBatch records the outcome of a batch that was sent on r. It returns the proposals that have all their
-// results, and those that fail with verdict. The caller holds the lock.
+// finishBatch updates the queue after the batch b, sent on the route r, has returned results or err. Commands that must
+// be retried go back into the queue. finishBatch returns the proposals whose callbacks the caller must run: the
+// proposals in answered have all their results, and the proposals in failed get the error verdict. The caller holds
+// p.mu.
 func (p *proposer) finishBatch(r *route, b *batch, results []*wire.Result, err error) (answered, failed []*proposal, verdict error) {
 	verdict = err
 	if err != nil {
@@ -260,7 +281,7 @@ func (p *proposer) finishBatch(r *route, b *batch, results []*wire.Result, err e
 		p.queue.requeueInHalves(b)
 	case isPermanentError(err):
 		failed = p.queue.handleRefusedBatch(b)
-	default:
+	default: // the outcome is unknown
 		failed, verdict = p.queue.requeue(b), ErrNotLeader(p.route.addr)
 		if p.route == r && !p.closed {
 			p.backOff()
@@ -269,7 +290,8 @@ func (p *proposer) finishBatch(r *route, b *batch, results []*wire.Result, err e
 	return answered, failed, verdict
 }
 
-// publishCommit lets the followers learn the commit index at once.
+// publishCommit makes the leader tell the followers its commit index now, instead of after Raft's commit timeout. The
+// index travels with the next entry, so publishCommit proposes a no-op if nothing is queued.
 func (p *proposer) publishCommit() {
 	p.expedite()
 	p.mu.Lock()
@@ -300,7 +322,8 @@ func isPermanentError(err error) bool {
 	return false
 }
 
-// backOff pauses before the next attempt. The caller holds the lock.
+// backOff keeps batches from being started for a pause that doubles with each consecutive failure, from retryMin to
+// retryMax. It does not block: a timer refreshes the route and starts the next batch. The caller holds p.mu.
 func (p *proposer) backOff() {
 	if p.paused != nil {
 		return
@@ -323,7 +346,9 @@ func (p *proposer) backOff() {
 	})
 }
 
-// setRoute changes the destination of batches. Queued proposals of other nodes fail with NOT_LEADER.
+// setRoute changes where batches are sent: to this node's own log if term is not 0, otherwise to the leader at addr, or
+// nowhere if addr is empty. If the route differs from the current route, the calls to the former leader are cancelled,
+// and the queued proposals that followers had forwarded fail with NOT_LEADER.
 func (p *proposer) setRoute(term uint64, addr string) {
 	p.mu.Lock()
 	if p.closed || (p.route.term == term && p.route.addr == addr) {
@@ -350,8 +375,8 @@ func (p *proposer) currentRoute() *route {
 	return p.route
 }
 
-// stop refuses further proposals, cancels the forwarded calls and fails every
-// queued proposal. Batches that are in the log finish by themselves; see wait.
+// stop refuses further proposals, cancels the calls to the leader, and fails every queued proposal with SHUTTING_DOWN.
+// It does not wait for the batches that are already in this node's log; proposer.wait does.
 func (p *proposer) stop() {
 	p.mu.Lock()
 	if p.closed {
@@ -374,7 +399,8 @@ func (p *proposer) wait() {
 	p.jobs.Wait()
 }
 
-// completeProposals calls each proposal's done: with its results, or with err.
+// completeProposals calls the callback of each proposal: with err if err is not nil, and otherwise with the proposal's
+// results.
 func completeProposals(proposals []*proposal, err error) {
 	for _, g := range proposals {
 		if err != nil {

@@ -9,44 +9,52 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// queue holds pending proposals and cuts them into batches. It does no IO and no locking;
-// the proposer does both.
+// queue holds pending proposals and cuts them into batches. It does no IO and no locking; the proposer does both.
 //
-// Invariant: at most one unit of a proposal is queued or in a batch at a time. A failed call
-// could swap two units, and the commands would apply out of order.
+// A proposal is split into units: runs of consecutive commands that fit into one entry. Invariant: at most one unit of
+// a proposal is queued or in flight at a time. Otherwise a retry could swap two units, and the commands would be
+// applied out of order.
 //
-// Light and bulk units wait in two lanes, whose batches take turns. So a small write waits for one entry of large
-// writes, however many are queued (P9).
+// Units wait in two FIFO lanes: bulk for units with large commands (see unit.bulk), and light for all others. Batches
+// are taken from the two lanes in turn. So a small write waits for one entry of large writes, however many are queued
+// (P9).
 type queue struct {
 	light, bulk []*unit
-	bulkTurn    bool // the last batch was light
-	commands    int  // remaining in all proposals, queued or in flight
-	bytes       int
-	// waiting and waitingBytes are the number and size of the commands in the lanes.
+	// bulkTurn is true if the next batch should come from the lane of large commands, because the last batch did not.
+	bulkTurn bool
+	// commands and bytes are the number and size of all accepted commands that have no result yet, whether they are
+	// queued or in flight.
+	commands int
+	bytes    int
+	// waiting and waitingBytes are the number and size of the commands in the lanes light and bulk, which are ready to
+	// be taken into a batch.
 	waiting, waitingBytes int
-	fewer                 int // a reduced limit on commands per batch, or 0; see requeueInHalves
+	// fewer, if not 0, is a temporarily lower limit on the commands per batch. It is set after the results of a batch
+	// were too large for one response; see requeueInHalves.
+	fewer int
 }
 
-// proposal is one Propose call.
+// proposal holds the commands of one call of Propose, and collects their results.
 type proposal struct {
 	classifier Commands
 	cmds       []*wire.Command
 	sizes      []int
 	results    []*wire.Result
 	done       func([]*wire.Result, error)
-	// forwarded is set if the proposal came from another node. After an unknown
-	// outcome that node retries it, so this node only returns the error.
+	// forwarded is true if a follower has sent the proposal to this node as leader. If the outcome is unknown, this
+	// node returns an error instead of retrying, because the follower retries.
 	forwarded bool
-	since     time.Duration // when it was queued
+	// since is the time, on the proposer's clock, at which the proposal was queued.
+	since time.Duration
 
-	// Most proposals have one command. These fields let them do with one
-	// allocation.
+	// first, oneSize and oneResult are inline storage for the proposal's first unit, and for the slices sizes and
+	// results if there is only one command. Most proposals have one command, and so need only one allocation.
 	first     unit
 	oneSize   [1]int
 	oneResult [1]*wire.Result
 }
 
-// unit is a run of a proposal's commands that goes into one entry.
+// unit is the part of a proposal that goes into one log entry: the consecutive commands g.cmds[from:to].
 type unit struct {
 	g        *proposal
 	from, to int
@@ -54,19 +62,24 @@ type unit struct {
 	// alone is set if the unit must be sent in its own batch, because a batch
 	// that contained it was refused as a whole.
 	alone bool
-	// bulk is set if a command, with those that follow it, has more than lightBytesMax.
+	// bulk is true if the unit has a command larger than lightBytesMax. Commands that must share an entry
+	// (Commands.FollowsPrevious) count as one command here.
 	bulk bool
 }
 
 func (u *unit) commandCount() int { return u.to - u.from }
 
-// batch becomes one entry, or one call to the leader.
+// batch is a group of commands, from one or more proposals, that is sent as a whole: the leader appends it as one log
+// entry, and a follower forwards it in one call.
 type batch struct {
-	units       []*unit
-	bulk        bool // of all its units
-	commands    int
-	bytes       int
-	term, round uint64 // of the route and of the proposer when the batch was taken
+	units []*unit
+	// bulk is true if the batch was taken from the lane of large commands. A batch never mixes units of the two lanes.
+	bulk     bool
+	commands int
+	bytes    int
+	// term and round are the values of route.term and proposer.round when the batch was taken from the queue. They keep
+	// a delayed batch from taking effect in a later term, or after its own retry; see forward.go.
+	term, round uint64
 }
 
 // commandList returns the batch's commands in order.
@@ -78,7 +91,8 @@ func (b *batch) commandList() []*wire.Command {
 	return cmds
 }
 
-// followersAwait reports whether followers wait to apply a command of the batch.
+// followersAwait reports whether the batch has a command that some follower is waiting to apply, so that the leader
+// should announce the commit at once; see Commands.FollowersAwait.
 func (b *batch) followersAwait(classifier Commands) bool {
 	for _, u := range b.units {
 		for _, c := range u.g.cmds[u.from:u.to] {
@@ -90,8 +104,8 @@ func (b *batch) followersAwait(classifier Commands) bool {
 	return false
 }
 
-// newProposal checks and measures cmds: BAD_REQUEST for a command that no node
-// could apply, FRAME_TOO_LARGE for one over CommandBytesMax.
+// newProposal validates cmds, computes their encoded sizes, and returns them as a proposal. It fails with BAD_REQUEST
+// if a command is invalid, and with FRAME_TOO_LARGE if a command is larger than CommandBytesMax.
 func newProposal(classifier Commands, cmds []*wire.Command, done func([]*wire.Result, error)) (*proposal, error) {
 	g := &proposal{classifier: classifier, cmds: cmds, done: done}
 	if len(cmds) == 1 {
@@ -112,8 +126,8 @@ func newProposal(classifier Commands, cmds []*wire.Command, done func([]*wire.Re
 	return g, nil
 }
 
-// add queues a proposal, or refuses it with OVERLOADED: then nothing of it is
-// proposed.
+// add queues a proposal. If the queue would exceed PendingCommandsMax or PendingBytesMax, add fails with OVERLOADED and
+// queues none of the proposal's commands.
 func (q *queue) add(g *proposal) error {
 	bytes := 0
 	for _, n := range g.sizes {
@@ -129,8 +143,9 @@ func (q *queue) add(g *proposal) error {
 	return nil
 }
 
-// pushNextUnit queues the proposal's next unit: as many commands, starting at index
-// from, as fit into one entry. The entry grows beyond wire.EntryBytesMax for commands that follow their predecessor.
+// pushNextUnit queues the next unit of the proposal g: as many commands as fit into one entry, starting at
+// g.cmds[from]. A unit normally ends at wire.EntryBytesMax. It may grow up to CommandBytesMax to keep together commands
+// that must share an entry (Commands.FollowsPrevious).
 func (q *queue) pushNextUnit(g *proposal, from int) {
 	u := &g.first
 	if from > 0 {
@@ -163,16 +178,18 @@ func (q *queue) lane(bulk bool) *[]*unit {
 	return &q.light
 }
 
-// adjustWaitingTotals adds a unit to the waiting totals (sign 1) or subtracts it (-1).
+// adjustWaitingTotals updates q.waiting and q.waitingBytes when the unit u enters a lane (sign is 1) or leaves it (sign
+// is -1).
 func (q *queue) adjustWaitingTotals(u *unit, sign int) {
 	q.waiting += sign * u.commandCount()
 	q.waitingBytes += sign * u.bytes
 }
 
-// empty reports whether nothing waits for a batch.
+// empty reports whether no command is waiting to be taken into a batch. Batches may still be in flight.
 func (q *queue) empty() bool { return !q.hasBatch(true) }
 
-// hasBatch reports whether takeBatch would return a batch.
+// hasBatch reports whether takeBatch would return a batch. If mayBeBulk is false, the lane of large commands is
+// ignored.
 func (q *queue) hasBatch(mayBeBulk bool) bool {
 	return len(q.light) > 0 || mayBeBulk && len(q.bulk) > 0
 }
@@ -185,9 +202,9 @@ func (q *queue) commandsMax() int {
 	return wire.EntryCommandsMax
 }
 
-// takeBatch removes a batch from the front of the lane whose turn it is, or returns nil if there
-// is none. A batch holds at most commandsMax commands and EntryBytesMax bytes;
-// a larger command gets its own batch.
+// takeBatch removes the next batch from the queue, or returns nil if no command is waiting. It alternates between the
+// lanes of small and of large commands, and ignores the latter if mayBeBulk is false. A batch holds at most commandsMax
+// commands and wire.EntryBytesMax bytes; a larger unit gets a batch of its own.
 func (q *queue) takeBatch(mayBeBulk bool) *batch {
 	if !q.hasBatch(mayBeBulk) {
 		return nil
@@ -231,8 +248,9 @@ func (q *queue) distributeResults(b *batch, results []*wire.Result) []*proposal 
 	return finished
 }
 
-// requeue puts a batch of unknown outcome back in front. It returns the proposals
-// that came from other nodes, which get the error instead.
+// requeue puts a batch whose outcome is unknown back at the front of the queue, to be sent again. Proposals that
+// followers have forwarded are dropped instead, because the followers retry them. requeue returns these proposals, and
+// the caller must fail them.
 func (q *queue) requeue(b *batch) []*proposal {
 	var told []*proposal
 	var kept []*unit
@@ -248,9 +266,10 @@ func (q *queue) requeue(b *batch) []*proposal {
 	return told
 }
 
-// handleRefusedBatch handles a batch that was refused as a whole. If it had one unit,
-// refuse returns that unit's proposal as failed. Otherwise each unit is retried
-// in its own batch, so that one bad command does not fail the others.
+// handleRefusedBatch handles a batch that has failed with an error that a retry would repeat. If the batch holds
+// commands of only one proposal, handleRefusedBatch drops that proposal and returns it, and the caller must fail it.
+// Otherwise it requeues each proposal's commands for a batch of their own, so that one bad command does not fail the
+// other proposals.
 func (q *queue) handleRefusedBatch(b *batch) []*proposal {
 	if len(b.units) == 1 {
 		q.releaseRestOfProposal(b.units[0])
@@ -263,9 +282,9 @@ func (q *queue) handleRefusedBatch(b *batch) []*proposal {
 	return nil
 }
 
-// requeueInHalves requeues a batch whose results did not fit into the leader's response. The batch
-// took effect, and its commands return the same results again. The next batch has half as
-// many commands, and each success doubles the limit.
+// requeueInHalves requeues a batch whose results did not fit into the leader's response, and halves the limit on
+// commands per batch. The batch has taken effect, but its commands are idempotent, so sending them again fetches their
+// results. Each later success doubles the limit again.
 func (q *queue) requeueInHalves(b *batch) {
 	q.fewer = max(1, min(b.commands, q.commandsMax())/2)
 	if u := b.units[0]; len(b.units) == 1 && u.commandCount() > 1 {
@@ -278,7 +297,8 @@ func (q *queue) requeueInHalves(b *batch) {
 	q.putBack(b.bulk, b.units)
 }
 
-// putBack puts units of a batch in front of their lane.
+// putBack returns units from a failed batch to the front of the queue: to the lane of large commands if bulk is true,
+// otherwise to the lane of small commands.
 func (q *queue) putBack(bulk bool, units []*unit) {
 	for _, u := range units {
 		q.adjustWaitingTotals(u, 1)
@@ -287,17 +307,18 @@ func (q *queue) putBack(bulk bool, units []*unit) {
 	*lane = append(units, *lane...)
 }
 
-// takeForwarded removes the waiting proposals that came from other nodes.
+// takeForwarded removes and returns the queued proposals that followers have forwarded to this node. Proposals in
+// flight are not affected.
 func (q *queue) takeForwarded() []*proposal {
 	return q.takeProposals(func(g *proposal) bool { return g.forwarded })
 }
 
-// takeAll empties the queue.
+// takeAll removes and returns all queued proposals. Proposals in flight are not affected.
 func (q *queue) takeAll() []*proposal {
 	return q.takeProposals(func(*proposal) bool { return true })
 }
 
-// takeProposals removes the waiting proposals that match.
+// takeProposals removes and returns the queued proposals for which the function match returns true.
 func (q *queue) takeProposals(match func(*proposal) bool) (taken []*proposal) {
 	take := func(u *unit) bool {
 		if !match(u.g) {
@@ -313,13 +334,14 @@ func (q *queue) takeProposals(match func(*proposal) bool) (taken []*proposal) {
 	return taken
 }
 
-// releaseUnit subtracts a finished unit from the queue's totals.
+// releaseUnit subtracts the commands of a finished unit from q.commands and q.bytes, the totals that limit the queue.
 func (q *queue) releaseUnit(u *unit) {
 	q.commands -= u.commandCount()
 	q.bytes -= u.bytes
 }
 
-// releaseRestOfProposal subtracts a unit and the rest of its proposal from the queue's totals.
+// releaseRestOfProposal subtracts the commands of u, and all later commands of the same proposal, from q.commands and
+// q.bytes. It is called when the proposal fails.
 func (q *queue) releaseRestOfProposal(u *unit) {
 	q.releaseUnit(u)
 	for _, n := range u.g.sizes[u.to:] {

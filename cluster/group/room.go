@@ -9,8 +9,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Room tells a server how much its disk can still take. A server without room appends nothing, as a follower or as the
-// leader. It keeps its log and its vote, and catches up like any server that was away.
+// Room reports how much free space a server's disk has. A server whose disk is full appends no entries, neither as a
+// follower nor as the leader. It keeps its log and its vote, and when space is free again it catches up like a server
+// that was down.
 type Room interface {
 	transport.Room
 	State() wire.DiskState
@@ -22,22 +23,23 @@ func (ampleRoom) FitsEntries(uint64) bool { return true }
 func (ampleRoom) FitsCatchUp(uint64) bool { return true }
 func (ampleRoom) State() wire.DiskState   { return wire.DiskOK }
 
-// DiskState returns the state of this server's disk.
+// DiskState reports whether the free space on this server's disk is sufficient, low or used up.
 func (g *Group) DiskState() wire.DiskState { return g.cfg.Room.State() }
 
-// CannotAppend reports whether this server takes no part in the log at present: its disk is full, or it has cut its
-// connections because a write to its disk hangs.
+// CannotAppend reports whether this server is unable to store log entries at present: its disk is full, or a write to
+// its disk has been hanging for Timings.IsolateAfter.
 func (g *Group) CannotAppend() bool {
 	return g.DiskState() == wire.DiskFull || g.guard.OldestPendingWriteAge() >= g.cfg.Timings.IsolateAfter
 }
 
-// HasFullFollower reports whether this server leads, and the disk of another is full.
+// HasFullFollower reports whether this server leads and some follower's disk is full. On the leader it sends a status
+// request to each follower, and waits for the responses.
 func (g *Group) HasFullFollower(ctx context.Context) bool {
 	return g.IsLeader() && slices.ContainsFunc(g.requestStatuses(ctx), func(s statusResponse) bool { return s.disk == wire.DiskFull })
 }
 
-// transferLeadershipIfDiskLow transfers leadership if another voter's disk has more room than this server's low disk.
-// The group could not commit anything under a leader whose disk is full.
+// transferLeadershipIfDiskLow transfers leadership if this server's disk is low on free space or full, and another
+// voter's disk is in a better state. The group could not commit anything under a leader whose disk is full.
 func (g *Group) transferLeadershipIfDiskLow(ctx context.Context) {
 	own := g.DiskState()
 	if own == wire.DiskOK {

@@ -21,8 +21,11 @@ type Voters struct {
 	changing atomic.Bool // a change is in progress
 
 	pilotRounds atomic.Uint64 // counts the autopilot's rounds
-	pilotWake   chan struct{} // starts a round at once
-	votersSeen  atomic.Int64  // the highest odd number of voters that the autopilot has seen
+	// pilotWake wakes the autopilot, so that it checks the voters without waiting for its next interval.
+	pilotWake chan struct{}
+	// votersSeen is the highest number of voters, rounded down to an odd number, that the autopilot has seen since this
+	// node last became leader. Unless Config.TargetFixed is set, the autopilot maintains at least that many voters.
+	votersSeen atomic.Int64
 }
 
 // Promote makes a non-voter a voter, once its log has caught up. It does
@@ -79,13 +82,15 @@ func (v *Voters) Demote(ctx context.Context, id string) error {
 	return nil
 }
 
-// Replace demotes voter id and promotes another server: with, or any spare that
-// is willing and has caught up. If id is alive, the promotion comes first, so
-// that fault tolerance never drops. If it is dead, the demotion comes first,
-// because no other voter may fail while it counts. Replace returns the new
-// voter's id. If an earlier call was interrupted after the promotion, Replace
-// demotes id and returns with. It returns the errors of Promote, or NO_TARGET
-// if there is no spare.
+// Replace moves a vote from the voter named by id to the server named by the argument with, and returns the id of the
+// new voter. If that argument is empty, Replace chooses a non-voter that is willing to vote and has caught up.
+//
+// If the old voter is alive, the promotion comes first, so that fault tolerance never drops. If the old voter is dead,
+// the demotion comes first, because an additional voter would raise the quorum while the dead voter still counts. If
+// the group already has more voters than its target, as after a call that was interrupted after the promotion, Replace
+// only demotes, unless a non-voter is named as the replacement.
+//
+// Replace returns the errors of Promote, or NO_TARGET if no server can take the vote.
 func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err error) {
 	err = v.WithChangeLock(func() error {
 		s, err := v.g.Server(id)
@@ -119,7 +124,9 @@ func (v *Voters) Replace(ctx context.Context, id, with string) (heir string, err
 	return heir, err
 }
 
-// chooseReplacement returns the server with, or the best spare for the vote of id if with is empty.
+// chooseReplacement returns the id of the server that is to get the vote of the voter named by id. If the argument with
+// names a server, chooseReplacement checks that this server exists and has no vote. Otherwise it chooses a non-voter
+// that has caught up, and fails with NO_TARGET if there is none.
 func (v *Voters) chooseReplacement(ctx context.Context, id, with string) (string, error) {
 	if with != "" {
 		s, err := v.g.Server(with)
@@ -134,14 +141,22 @@ func (v *Voters) chooseReplacement(ctx context.Context, id, with string) (string
 	return "", wire.Errorf(wire.Code_NO_TARGET, "no spare server can take the vote: start one more node, and retry when it has caught up")
 }
 
-// spares are the servers without a vote that are alive and willing to vote.
+// spares summarizes the servers that could be given a vote: non-voters that respond, are willing to vote, and whose
+// disk is not full.
 type spares struct {
-	ready string // of the spares that have caught up, one whose zone has the fewest votes
-	late  string // the first spare that lags
-	fresh bool   // a spare has joined recently, without data
+	// ready is the id of the best server to promote: its log has caught up, and among such servers its zone has the
+	// fewest voters. It is empty if no candidate has caught up.
+	ready string
+	// late is the id of a server that could be promoted once its log has caught up, or empty if there is none.
+	late string
+	// fresh is true if one of the candidates has recently joined with an empty disk. Such a server was probably started
+	// to replace a lost voter.
+	fresh bool
 }
 
-// findSpares returns the candidates for the vote of the server replaced, or for a missing vote if that is empty.
+// findSpares requests the status of all servers, and returns the non-voters that could be promoted. The argument is the
+// id of the voter that is to lose its vote, or empty if a vote is to be added. That voter is left out when the voters
+// of each zone are counted.
 func (v *Voters) findSpares(ctx context.Context, replaced string) (found spares) {
 	servers := v.g.requestStatuses(ctx)
 	votes, fewest := countZoneVotes(servers, replaced), 0
@@ -195,9 +210,9 @@ func (v *Voters) Remove(ctx context.Context, id string, leaving bool) error {
 	})
 }
 
-// promoteSpare promotes a spare to replace a voter that is leaving. It returns
-// RETRY if no spare has caught up yet. It does nothing if there are no spares,
-// or if the cluster has surplus voters.
+// promoteSpare promotes a non-voter to replace a voter that is about to leave, whose id is the argument. It fails with
+// RETRY if there are candidates but none has caught up yet. It does nothing if there is no candidate, or if the group
+// has more voters than its target.
 func (v *Voters) promoteSpare(ctx context.Context, leaving string) error {
 	if v.Count() > v.wantedVoters() {
 		return nil
@@ -211,7 +226,9 @@ func (v *Voters) promoteSpare(ctx context.Context, leaving string) error {
 	return nil
 }
 
-// WithChangeLock runs fn on a leader while no other change of the servers runs.
+// WithChangeLock runs fn while it holds the lock that serializes changes of the Raft configuration. It does not wait
+// for the lock: it fails with CHANGE_UNDER_WAY if another change is in progress, and with NOT_LEADER if this node does
+// not lead.
 func (v *Voters) WithChangeLock(fn func() error) error {
 	if !v.changeMu.TryLock() {
 		return wire.Errorf(wire.Code_CHANGE_UNDER_WAY, "another change of the servers is in progress: try again in a moment")
@@ -236,7 +253,8 @@ func (v *Voters) Count() (n int) {
 	return n
 }
 
-// checkDemotion checks that a voter other than this leader may lose its vote.
+// checkDemotion returns an error if the voter with the given id must not lose its vote: BAD_REQUEST if the voter is
+// this leader, and QUORUM_AT_RISK if no majority of the remaining voters responds.
 func (v *Voters) checkDemotion(ctx context.Context, id string) error {
 	if id == v.g.cfg.ID {
 		return v.serverIsLeaderError(id)
@@ -248,9 +266,9 @@ func (v *Voters) serverIsLeaderError(id string) error {
 	return wire.Errorf(wire.Code_BAD_REQUEST, "server %s leads: transfer leadership first (baton raft transfer-leader)", id)
 }
 
-// checkQuorum checks that a majority of the voters is alive after change. Otherwise neither the
-// change nor any later entry could commit: Raft uses the new voters as soon as they are in
-// the log.
+// checkQuorum fails with QUORUM_AT_RISK unless a majority of the voters would be alive after a planned change. The
+// callback applies the planned change to the set of the voters' ids. Without such a majority neither the change nor any
+// later entry could commit, because Raft uses the new voters as soon as they are in the log.
 func (v *Voters) checkQuorum(ctx context.Context, change func(voters map[string]bool)) error {
 	voters := map[string]bool{}
 	for _, s := range v.g.Servers() {
@@ -272,8 +290,9 @@ func (v *Voters) checkQuorum(ctx context.Context, change func(voters map[string]
 	return nil
 }
 
-// countResponsive returns how many of the voters respond, and stops waiting at enough. It sends
-// requests, because gossip notices a death only after a second or more.
+// countResponsive sends a status request to each of the given voters, and returns how many respond; this node counts
+// without a request. It returns early once the count reaches the argument enough. Gossip would not do instead, because
+// it notices a death only after a second or more.
 func (v *Voters) countResponsive(ctx context.Context, voters map[string]bool, enough int) int {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -298,8 +317,8 @@ func (v *Voters) countResponsive(ctx context.Context, voters map[string]bool, en
 	return int(alive.Load())
 }
 
-// CommitChange makes one change of the servers and waits until it is committed. Call it within
-// WithChangeLock.
+// CommitChange calls fn, which starts one change of the Raft configuration, and waits until the change is committed. It
+// fails with UNAVAILABLE. Call it within WithChangeLock.
 func (v *Voters) CommitChange(ctx context.Context, fn func() raft.Future) error {
 	if err := v.g.AwaitRaftCall(ctx, func() error { return fn().Error() }); err != nil {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "the servers could not be changed: %v", err)
@@ -308,9 +327,9 @@ func (v *Voters) CommitChange(ctx context.Context, fn func() raft.Future) error 
 	return nil
 }
 
-// AddOrRelocateServer adds a server without a vote, or changes its address. Raft refuses two
-// servers at one address, so another server at addr loses its address until it joins again. Call
-// it within WithChangeLock.
+// AddOrRelocateServer adds a server as a non-voter at addr or, if the configuration has the server already, changes its
+// address. Raft refuses two servers at one address. So if another server is recorded at addr, that server gets a
+// placeholder address until it joins again. Call AddOrRelocateServer within WithChangeLock.
 func (v *Voters) AddOrRelocateServer(ctx context.Context, id, addr string) error {
 	for _, s := range v.g.Servers() {
 		if s.ID != id && s.Addr == addr {
@@ -322,22 +341,28 @@ func (v *Voters) AddOrRelocateServer(ctx context.Context, id, addr string) error
 	return v.setAddr(ctx, id, addr)
 }
 
-// nowhere marks the placeholder address of a server that has lost its address
-// (see AddOrRelocateServer). It cannot be dialled.
+// nowhere is the prefix of the placeholder address, "moved/<id>", that a server gets in the Raft configuration when
+// another server has taken its address (see AddOrRelocateServer). The placeholder cannot be dialled.
 const nowhere = "moved/"
 
-// setAddr changes a server's address. A voter keeps its vote.
+// setAddr records a server's address in the Raft configuration. An unknown server is added as a non-voter, and a voter
+// keeps its vote.
 func (v *Voters) setAddr(ctx context.Context, id, addr string) error {
 	return v.CommitChange(ctx, func() raft.Future {
 		return v.g.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), 0, v.g.cfg.Timings.Call)
 	})
 }
 
-// CountVotes requests the status of the other servers, and returns how far the group is from
-// its target number of voters: the votes that an available server could get now (Pending), the
-// lost votes that no server can take (Missing), the votes below the target (Open), and the
-// voters that do not respond (Silent). During a change of voters it returns only Pending = 1.
-// missingVotes returns how many votes the group has lost if it has the given number of voters.
+// CountVotes requests the status of the other servers, and reports how far the group is from its target number of
+// voters. Call it on the leader. The fields of the result are:
+//
+//   - Open: how many voters the group has fewer than its target.
+//   - Silent: the voters that do not respond; 0 if dead voters are never replaced.
+//   - Pending: the promotions that are due, and for which a server is available.
+//   - Missing: the voters that the group has lost, less Pending.
+//
+// The callback missingVotes gets the current number of voters, and returns how many voters the group has lost. While
+// the voters are being changed, the result has only Pending = 1.
 func (v *Voters) CountVotes(ctx context.Context, missingVotes func(voters int) int) *wire.VotesResp {
 	if v.changing.Load() {
 		return &wire.VotesResp{Pending: 1}

@@ -10,15 +10,20 @@ import (
 	"github.com/baton-cluster/baton/internal/net/probe"
 )
 
-// Raft's timeouts must outlast a stall of the leader's process, so they are slow to notice a lost machine. A voter
-// that misses the leader's heartbeats therefore probes its machine, and the election starts at once if a majority finds
-// the leader lost. Without a majority nothing happens: such an election has no pre-vote, so a voter that is itself cut
-// off would depose a healthy leader. A wrong finding costs one election, which is safe at any time.
+// Raft's timeouts must outlast a stall of the leader's process, so they are slow to notice a lost machine. A voter that
+// misses the leader's heartbeats therefore probes the leader: it dials the leader's management port. The voter
+// considers the leader lost if the machine does not respond, or if the port refuses the connection. As soon as a
+// majority of the voters considers the leader lost, one of them starts an election. The majority is required because
+// such an election has no pre-vote, so a single voter with a broken link would depose a healthy leader. A wrong
+// conclusion costs one election, which is safe at any time.
 //
-// With probes, no common failure waits for Raft's timeouts, so they are longer, and a stalled leader keeps its office. A
-// leader whose machine responds counts as lost just before they would run out.
+// With probes, no common failure has to wait for Raft's timeouts. So these timeouts are doubled, and a leader that only
+// stalls remains leader. If the leader's machine responds but its process sends nothing, a voter considers the leader
+// lost just before Raft's timeout would expire.
 
-// raftTimings returns the timings with the timeouts that Raft gets.
+// raftTimings returns the timings with which Raft is configured. Without Config.Probe they are Config.Timings. With
+// Config.Probe, the heartbeat and election timeouts are doubled, and Lease is set to the doubled heartbeat timeout:
+// probes detect a lost leader sooner anyway, and the longer timeouts let a leader survive a stall.
 func (g *Group) raftTimings() Timings {
 	t := g.cfg.Timings
 	if g.cfg.Probe != nil {
@@ -29,27 +34,36 @@ func (g *Group) raftTimings() Timings {
 	return t
 }
 
-// methodLeaderLost asks a voter whether it finds the leader with the given id lost. Release 0.2 does not serve it.
+// methodLeaderLost asks a voter whether it, too, has probed the leader with the given id and considers that leader
+// lost.
 var methodLeaderLost = peer.Method[string, bool]{Name: "leader-lost", ServedBy: peer.NodeOfOwnCell}
 
-// lossPollEvery is how often a voter that finds the leader lost asks the other voters.
+// lossPollEvery is how often a voter that considers the leader lost asks the other voters whether they agree. It is
+// also how often a voter checks whether a stalled leader has sent a message again.
 const lossPollEvery = 10 * time.Millisecond
 
-// leaderWatch starts an election when the leader's machine is silent, its port refuses connections, or its process hangs.
+// leaderWatch detects a lost leader sooner than Raft's timeout does. When the leader's heartbeats stop, it dials the
+// leader's machine. If the machine does not respond, the port refuses connections or the process hangs, and a majority
+// of the voters agrees, leaderWatch starts an election.
 type leaderWatch struct {
-	g    *Group
-	loss atomic.Pointer[leaderLoss] // the latest, or nil
+	g *Group
+	// loss is this voter's most recent conclusion that a leader is lost, or nil if there has been none.
+	loss atomic.Pointer[leaderLoss]
 }
 
-// leaderLoss records that this voter finds the leader lost.
+// leaderLoss records that this voter has probed a leader, and has concluded that the leader is lost.
 type leaderLoss struct {
 	leader  string
 	finding probe.Finding
-	contact time.Time // Raft's last contact before the probe
+	// contact is when Raft had last heard from the leader before the probe. Once Raft reports another time, a leader
+	// has been heard again, and this record is obsolete.
+	contact time.Time
 	at      time.Duration
 }
 
-// run probes the leader once in each gap between its messages, until ctx ends.
+// run watches the time since the leader's last message, until ctx ends. Whenever that time exceeds both
+// Config.ProbeAfter and the interval between heartbeats, run probes the leader, but only once until the next message
+// arrives.
 func (w *leaderWatch) run(ctx context.Context) {
 	var probed time.Time
 	betweenHeartbeats := w.g.raftTimings().Heartbeat/5 + lossPollEvery // Raft sends one after a tenth to a fifth of its timeout
@@ -66,7 +80,9 @@ func (w *leaderWatch) run(ctx context.Context) {
 	}
 }
 
-// probeLeader probes the leader, and replaces it if a majority finds it lost before Raft's own timeout.
+// probeLeader dials the machine of a leader that has sent nothing since the time in contact. If the leader seems lost,
+// probeLeader asks the other voters repeatedly, and starts an election once a majority agrees. It gives up when a
+// leader is heard again, or when Raft's own timeout has expired.
 func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time) {
 	g := w.g
 	leader, addr := g.Leader()
@@ -89,8 +105,10 @@ func (w *leaderWatch) probeLeader(ctx context.Context, contact time.Time) {
 	}
 }
 
-// outlastsStall waits for the leader's next message after a contact, and reports whether none comes within nine tenths of
-// Raft's timeout. The voters need the rest to agree on a candidate.
+// outlastsStall reports whether the leader stays silent for too long to be merely stalled. The argument contact is the
+// time of the leader's last message. outlastsStall returns false as soon as another message arrives, and true once nine
+// tenths of Raft's heartbeat timeout have passed without one. The last tenth is left for the voters to agree on a
+// candidate.
 func (w *leaderWatch) outlastsStall(ctx context.Context, contact time.Time) bool {
 	for limit := w.g.raftTimings().Heartbeat * 9 / 10; time.Since(contact) < limit; {
 		if env.Sleep(ctx, w.g.cfg.Clock, lossPollEvery) != nil || !w.g.raft.LastContact().Equal(contact) {
@@ -107,7 +125,8 @@ func describeLoss(finding probe.Finding) string {
 	return "a majority finds the leader's machine silent or its port closed"
 }
 
-// findsLost reports whether this voter has found a leader lost, and no leader has been heard since.
+// findsLost reports whether this voter currently considers the leader with the given id lost: its latest probe of that
+// leader has led to this conclusion, no leader has been heard since, and this node is still a follower.
 func (w *leaderWatch) findsLost(leader string) bool {
 	loss := w.loss.Load()
 	return loss != nil && loss.leader == leader && w.g.raft.LastContact().Equal(loss.contact) && w.g.NeedsElection(leader)
@@ -117,7 +136,8 @@ func (w *leaderWatch) serveLeaderLost(_ context.Context, leader string) (bool, e
 	return w.findsLost(leader), nil
 }
 
-// majorityFindsLost asks the other voters, and reports whether those that find the leader lost are a majority with this voter.
+// majorityFindsLost asks the other voters whether they consider the given leader lost. It reports whether the voters
+// that agree, together with this voter, are a majority.
 func (w *leaderWatch) majorityFindsLost(ctx context.Context, leader string) bool {
 	g := w.g
 	ctx, cancel := context.WithTimeout(ctx, g.cfg.Timings.Heartbeat/electionStepDivisor)
@@ -143,8 +163,9 @@ func (w *leaderWatch) majorityFindsLost(ctx context.Context, leader string) bool
 	return agreed > len(voters)/2
 }
 
-// FoundSilent reports whether this node has just found the machine of its leader id silent. A new leader then needs
-// no second probe of its predecessor.
+// FoundSilent reports whether this node, as a follower, probed the leader with the given id within the last
+// Timings.Heartbeat and got no response from its machine. If this node has been elected since, its director can suspect
+// the former leader's worker without waiting for a second probe.
 func (g *Group) FoundSilent(id string) bool {
 	loss := g.watch.loss.Load()
 	return loss != nil && loss.leader == id && loss.finding == probe.Silent && g.cfg.Clock.Now()-loss.at < g.cfg.Timings.Heartbeat

@@ -35,9 +35,11 @@ func (g *Group) Servers() []Server {
 
 // Stats are metrics for operators.
 type Stats struct {
-	State   string `json:"state"` // leader, follower, candidate, shutdown
-	Term    uint64 `json:"term"`
-	Applied uint64 `json:"applied"` // log indices
+	State string `json:"state"` // leader, follower, candidate, shutdown
+	Term  uint64 `json:"term"`
+	// Applied, Commit and Last are the indexes of the last applied entry, the last committed entry, and the last entry
+	// in this node's log.
+	Applied uint64 `json:"applied"`
 	Commit  uint64 `json:"commit"`
 	Last    uint64 `json:"last"`
 	// LastContact is the time since the last message from the leader: 0 on the
@@ -52,8 +54,8 @@ type Stats struct {
 	CommitTimes histogram.Durations `json:"commit_times"`
 	// LogWrites is the number of synced log writes.
 	LogWrites uint64 `json:"log_writes"`
-	// Entries and Commands count the entries and commands that this node appended
-	// as leader. The histogram is of commands per entry.
+	// Entries and Commands count the entries and commands that this node has appended as leader. BatchSizes is a
+	// histogram of the number of commands per entry.
 	Entries    uint64            `json:"entries"`
 	Commands   uint64            `json:"commands"`
 	BatchSizes histogram.Of[int] `json:"batch_sizes"`
@@ -66,8 +68,8 @@ type Stats struct {
 
 	// FollowerLags maps the id of each other server to the number of entries that its log lacks.
 	FollowerLags map[string]uint64 `json:"follower_lags,omitempty"`
-	// FormerLeader is the id of the latest other leader that this server knew, if any.
-	// FormerLeaderSilence is the time since this server's last contact with a leader.
+	// FormerLeader is the id of the most recent other server that this server has known as leader, or empty.
+	// FormerLeaderSilence is the time since this server, as a follower, last heard from a leader.
 	FormerLeader        string        `json:"former_leader,omitempty"`
 	FormerLeaderSilence time.Duration `json:"former_leader_silence,omitempty"`
 }
@@ -143,5 +145,6 @@ func (g *Group) LastIndex() uint64 {
 	return 0
 }
 
-// DiskSlowness returns raftlog.Guard.SlowWriteFraction of this node's disk.
+// DiskSlowness returns the fraction, from 0 to 1, of about the last twenty seconds that this node has spent in slow
+// disk writes; see raftlog.Guard.SlowWriteFraction.
 func (g *Group) DiskSlowness() float64 { return g.guard.SlowWriteFraction() }

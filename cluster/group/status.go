@@ -11,17 +11,25 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// serverStatus is the status of a server that is a candidate for a vote or for leadership.
+// serverStatus is what another server has reported about itself. The leader uses it to decide whether the server can be
+// given a vote or the leadership.
 type serverStatus struct {
-	id       string
-	willing  bool
-	stopping bool    // it is shutting down or leaving
-	fresh    bool    // it started without data, and the cluster has not had all its voters since
-	behind   uint64  // entries that its log lacks
-	last     uint64  // the last index of its log
-	slow     float64 // see raftlog.Guard.SlowWriteFraction
-	disk     wire.DiskState
-	// outOfContact is its Group.IsOutOfContact.
+	id      string
+	willing bool
+	// stopping is true if the server is shutting down, or leaving the cluster.
+	stopping bool
+	// fresh is true if the server started with an empty disk, and the cluster has not had all its voters since. Such a
+	// server was probably started to replace a lost voter.
+	fresh bool
+	// behind is the number of committed entries that the server's log lacks.
+	behind uint64
+	// last is the index of the last entry in the server's log.
+	last uint64
+	// slow is the fraction of recent time, from 0 to 1, that the server has spent in slow disk writes.
+	slow float64
+	disk wire.DiskState
+	// outOfContact is true if the server has lost its link with the leader, and has no links with a majority of the
+	// voters either. It must then not be given the leadership.
 	outOfContact bool
 }
 
@@ -86,7 +94,8 @@ func (s statusResponse) isSpare() bool {
 	return !s.Voter && s.err == nil && s.willing && s.disk != wire.DiskFull
 }
 
-// serversWithZones returns all servers, with a zero serverStatus.
+// serversWithZones returns each server of the Raft configuration with its zone. It sends no request, so the status
+// fields of the results are zero.
 func (g *Group) serversWithZones() (out []statusResponse) {
 	for _, s := range g.Servers() {
 		out = append(out, statusResponse{Server: s, zone: g.cfg.Zone(s.ID)})
@@ -94,8 +103,9 @@ func (g *Group) serversWithZones() (out []statusResponse) {
 	return out
 }
 
-// requestStatuses requests the status of all servers in parallel, with a timeout of two
-// heartbeats. It skips this node, and servers that gossip reports as dead.
+// requestStatuses requests the status of all servers in parallel, with a timeout of twice Timings.Heartbeat, and
+// returns one element for each server of the Raft configuration. This node is not asked, and has a zero status. A
+// server that gossip reports as dead is not asked either, and has the error transport.ErrAway.
 func (g *Group) requestStatuses(ctx context.Context) []statusResponse {
 	ctx, cancel := context.WithTimeout(ctx, 2*g.cfg.Timings.Heartbeat)
 	defer cancel()

@@ -10,16 +10,21 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A voter that stops keeps its vote, because it usually returns. But in a scale-in several voters may
-// stop for good before the autopilot replaces the first. So a server that stops has the leader check
-// that a majority of the voters stays, and give votes to spares if it does not.
+// A voter that stops keeps its vote, because it usually returns. But when a cluster is scaled down, several voters may
+// stop for good before the autopilot has replaced the first, and the quorum would be lost. So a server that is about to
+// stop asks the leader to check that a majority of the voters will keep running. If too few will, the leader gives
+// votes to spares (running servers without a vote).
 
-// methodSecureQuorum requests that check from the leader.
+// methodSecureQuorum is the request with which a stopping server asks the leader to make sure that a majority of the
+// voters keeps running; see Voters.SecureQuorum.
 var methodSecureQuorum = peer.Method[*wire.VotesReq, *wire.VotesResp]{Name: "secure_quorum", ServedBy: peer.NodeOfOwnCell}
 
-// SecureQuorum returns when a majority of the voters is running and not stopping, or when no spare can
-// make up for the missing voters. Call it once Config.Stopping reports true. Of two servers that stop
-// at once, at least one then counts the other.
+// SecureQuorum keeps the shutdown of this server from costing the group its quorum. It asks the leader to give the
+// votes of dead or stopping voters to running non-voters, until a majority of the voters is running and not stopping.
+// It also returns nil if no non-voter is available.
+//
+// Call SecureQuorum only after Config.Stopping has begun to report true. If two servers stop at once, the leader then
+// sees both as stopping in at least one of the two calls.
 func (v *Voters) SecureQuorum(ctx context.Context) error {
 	g := v.g
 	for slices.ContainsFunc(g.Servers(), func(s Server) bool { return !s.Voter && g.SeemsAlive(s.ID) }) {
@@ -43,7 +48,9 @@ func (v *Voters) requestSecureQuorum(ctx context.Context) error {
 	return err
 }
 
-// serveSecureQuorum runs on the leader. It replaces voters until a majority of them stays.
+// serveSecureQuorum handles a SecureQuorum request on the leader. It gives the votes of dead or stopping voters to
+// non-voters, one at a time, until a majority of the voters will keep running or no non-voter is left. It does nothing
+// if Config.ReplaceAfter is negative.
 func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire.VotesResp, error) {
 	for v.g.cfg.ReplaceAfter >= 0 {
 		switch {
@@ -75,8 +82,8 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 	return &wire.VotesResp{}, nil
 }
 
-// chooseVoterToReplace returns a voter that does not respond, or else a follower that is stopping. It
-// returns "" if a majority of the voters stays.
+// chooseVoterToReplace returns the id of a voter that does not respond or, if all respond, of a voting follower that is
+// stopping. It returns "" if a majority of the voters responds and is not stopping, so that no replacement is needed.
 func (v *Voters) chooseVoterToReplace(ctx context.Context) string {
 	var voters, staying int
 	var silent, stopping string

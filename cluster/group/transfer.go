@@ -12,14 +12,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// hashicorp/raft's leadership transfer can get stuck (v1.8.0,
-// Raft.leadershipTransfer). Raft refuses writes until the target has the whole
-// log. A transfer to a server that has not yet processed the previous
-// transfer's notification waits for that, forever if this leadership ends
-// meanwhile. From then on Raft refuses every write whenever this node leads. So
-// leadership is transferred only to a server that responds and has the log, and
-// after a failure only once that server has the entries that it lacked. A node
-// that gets stuck anyway stops (checkStuckTransfer).
+// hashicorp/raft's leadership transfer can get stuck (v1.8.0, Raft.leadershipTransfer). During a transfer, Raft refuses
+// writes until the target has the whole log. If the target's replication has not yet processed the notification of an
+// earlier transfer, the new transfer waits for it, and waits forever if this leadership ends meanwhile. From then on
+// Raft refuses every write whenever this node leads.
+//
+// So leadership is transferred only to a server that responds and has caught up. After a failed transfer, the same
+// server is tried again only once it has the entries that it lacked. A node that gets stuck anyway stops
+// (checkStuckTransfer).
 
 // TransferLeadership transfers leadership to a voter that answers and has the log.
 // Errors: NOT_LEADER if this node does not lead, NO_TARGET if no other voter
@@ -28,7 +28,9 @@ func (g *Group) TransferLeadership(ctx context.Context) error {
 	return g.transferIf(ctx, func(serverStatus) error { return nil })
 }
 
-// transferToFasterDisk is TransferLeadership to a voter whose disk is no slower than slow, and has as much room.
+// transferToFasterDisk transfers leadership to a voter with a fast disk. The argument is the highest fraction of recent
+// time that the voter may have spent in slow writes. The voter's free space (DiskState) must also be no worse than this
+// server's. The errors are those of TransferLeadership.
 func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
 	return g.transferIf(ctx, func(w serverStatus) error {
 		switch {
@@ -41,7 +43,9 @@ func (g *Group) transferToFasterDisk(ctx context.Context, slow float64) error {
 	})
 }
 
-// transferIf is TransferLeadership to a voter for whose status check returns nil.
+// transferIf transfers leadership to a voter that responds, has caught up, and is accepted by the callback check. The
+// callback gets each candidate's status, and returns nil to accept the candidate, or the reason to reject it. The
+// errors are those of TransferLeadership.
 func (g *Group) transferIf(ctx context.Context, check func(serverStatus) error) error {
 	g.lead.mu.Lock()
 	r := g.lead.now
@@ -68,8 +72,10 @@ func (g *Group) transferIf(ctx context.Context, check func(serverStatus) error) 
 	return err
 }
 
-// chooseSuccessor returns the first responding voter that may be offered leadership, and that
-// passes check.
+// chooseSuccessor chooses the target of a leadership transfer. It requests the status of all other voters in parallel,
+// and returns the first voter that has caught up, can reach the other voters, has free disk space, and for which the
+// callback check returns nil. It fails with NO_TARGET if there is no other voter, and with UNAVAILABLE, listing each
+// voter's reason, if none qualifies.
 func (g *Group) chooseSuccessor(ctx context.Context, r *Term, check func(serverStatus) error) (Server, error) {
 	type answer struct {
 		s   Server
@@ -131,8 +137,8 @@ func (g *Group) chooseSuccessor(ctx context.Context, r *Term, check func(serverS
 	return Server{}, wire.Errorf(wire.Code_UNAVAILABLE, "leadership transfer failed: %s", strings.Join(whys, "; "))
 }
 
-// recordFailedTransfer records a failed leadership transfer to a server, and the last log index at
-// that time.
+// recordFailedTransfer records that a leadership transfer to the server with the given id has failed, together with the
+// leader's last log index at that time. chooseSuccessor skips the server until its log has reached that index.
 func (r *Term) recordFailedTransfer(id string, last uint64) {
 	r.offers.Lock()
 	defer r.offers.Unlock()
@@ -142,16 +148,17 @@ func (r *Term) recordFailedTransfer(id string, last uint64) {
 	r.offered[id] = last
 }
 
-// lastFailedTransfer returns the last log index at the failed transfer to a server, or 0 if there
-// was none.
+// lastFailedTransfer returns the leader's last log index at the time when a leadership transfer to the given server
+// last failed, or 0 if no transfer to that server has failed in this term.
 func (r *Term) lastFailedTransfer(id string) uint64 {
 	r.offers.Lock()
 	defer r.offers.Unlock()
 	return r.offered[id]
 }
 
-// checkStuckTransfer checks the result of a term's first entry. It stops the node if Raft reports a
-// leadership transfer in progress for longer than a transfer can take.
+// checkStuckTransfer inspects the error of the barrier with which a new leader begins its term, and returns the error
+// unchanged. If Raft has been refusing the barrier with ErrLeadershipTransferInProgress for longer than a transfer can
+// take, Raft is stuck for good, and checkStuckTransfer stops the node.
 func (g *Group) checkStuckTransfer(r *Term, err error) error {
 	if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 		return err

@@ -12,23 +12,24 @@ import (
 // created it. Raft's own GetConfiguration().Index() cannot serve: it is always
 // 0 in 1.8, and would also count changes that leave the voters the same.
 type VoterConfig struct {
-	Index  uint64
-	Voters []string // ids, rising
+	Index uint64
+	// Voters holds the ids of the voters in ascending order.
+	Voters []string
 }
 
-// VoterConfigs holds the logged and the applied voters. The two differ while a
-// change is in progress: it is in this node's log, and not yet applied here.
+// VoterConfigs holds two views of the voters on one node: according to its log, and according to its state machine. The
+// two differ while a change of the voters is in the log but not yet applied.
 type VoterConfigs struct {
 	// Logged is the latest configuration in this node's log, and Applied the
 	// latest that its state machine has applied.
 	Logged, Applied VoterConfig
 }
 
-// NoChangePending reports that no change is in progress here.
+// NoChangePending reports whether this node has applied every change of the voters that its log holds.
 func (v VoterConfigs) NoChangePending() bool { return v.Logged.Index == v.Applied.Index }
 
-// VoterConfigs returns the logged and the applied voters. Logged is never older
-// than Applied.
+// VoterConfigs returns the voters according to the end of this node's log (Logged), and according to its state machine
+// (Applied). Logged is never older than Applied.
 func (g *Group) VoterConfigs() (v VoterConfigs) {
 	var applied uint64
 	v.Applied, applied = g.fsm.Voters()
@@ -38,12 +39,12 @@ func (g *Group) VoterConfigs() (v VoterConfigs) {
 	return v
 }
 
-// loggedVoters follows the configuration entries of Raft's log as they are appended, read at
-// start, or truncated. Only entries above the applied index count; the state machine knows
-// the voters up to there.
+// loggedVoters keeps a list of the configuration entries in this node's log, so that changes of the voters are known
+// before they are applied. The log notifies it of each entry that is appended, read at the start, or removed.
 type loggedVoters struct {
-	mu      sync.Mutex
-	entries []VoterConfig // of configuration entries, by rising index
+	mu sync.Mutex
+	// entries holds the index and the voters of each configuration entry in the log, in ascending order of index.
+	entries []VoterConfig
 }
 
 // EntryStored implements raftlog.Observer.
@@ -73,8 +74,8 @@ func (l *loggedVoters) EntriesDropped(lo, hi uint64) {
 	l.entries = slices.DeleteFunc(l.entries, func(v VoterConfig) bool { return v.Index >= lo && v.Index <= hi })
 }
 
-// latest returns the voters at the end of the log: the state machine's config,
-// updated by the configuration entries above the index applied.
+// latest returns the voters at the end of the log. The arguments are the state machine's voters and the index of the
+// last entry that it has applied. If no later configuration entry changes the set of voters, latest returns config.
 func (l *loggedVoters) latest(config VoterConfig, applied uint64) VoterConfig {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,7 +87,8 @@ func (l *loggedVoters) latest(config VoterConfig, applied uint64) VoterConfig {
 	return config
 }
 
-// needsFollowerToCommit reports whether this node leads and needs another server to commit.
+// needsFollowerToCommit reports whether this node leads a group of more than one voter, so that no entry can commit
+// without a follower's acknowledgement.
 func (g *Group) needsFollowerToCommit() bool {
 	r := g.opened.Load()
 	return r != nil && r.State() == raft.Leader && len(votersOf(r.GetConfiguration().Configuration())) > 1
@@ -100,7 +102,8 @@ func (g *Group) latestVoters() []string {
 	return nil
 }
 
-// replicatesTo reports whether this node leads in term and to is one of the servers.
+// replicatesTo reports whether this node is the leader in the given term, and its Raft configuration contains the given
+// server.
 func (g *Group) replicatesTo(to raft.ServerID, term uint64) bool {
 	r := g.opened.Load()
 	if r == nil || r.State() != raft.Leader || r.CurrentTerm() != term {
@@ -110,8 +113,9 @@ func (g *Group) replicatesTo(to raft.ServerID, term uint64) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == to })
 }
 
-// LoggedVoters returns the newest voters in this node's log, given the voters that the
-// state machine had at index.
+// LoggedVoters returns the voters according to the end of this node's log, including a change that is not applied yet.
+// The caller passes the state machine's voters and the index of its last applied entry, which it must have read
+// together.
 func (g *Group) LoggedVoters(applied VoterConfig, index uint64) VoterConfig {
 	return g.logged.latest(applied, index)
 }

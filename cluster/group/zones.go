@@ -5,7 +5,8 @@ import "context"
 // zoneVotes counts the voters of each zone. Voters whose zone is unknown are left out.
 type zoneVotes map[string]int
 
-// countZoneVotes counts all voters but the one with the id except.
+// countZoneVotes counts the voters in each zone. It leaves out the server whose id is the last argument, which may be
+// empty.
 func countZoneVotes(servers []statusResponse, except string) zoneVotes {
 	votes := zoneVotes{}
 	for _, s := range servers {
@@ -16,14 +17,18 @@ func countZoneVotes(servers []statusResponse, except string) zoneVotes {
 	return votes
 }
 
-// voteMove takes the vote of one server, and gives it to another. If to is empty, the vote is surplus.
+// voteMove is a planned transfer of a vote between two servers, named by their ids: the server in the field from is
+// demoted, and the server in the field to is promoted. If the latter is empty, the group has a voter too many, and no
+// server is promoted.
 type voteMove struct{ from, to string }
 
-// planVoteMove returns a move that spreads the votes more evenly over the zones, if there is one. It plans
-// none while a voter is unreachable or stopping, because a change then adds to the risk.
+// planVoteMove plans one transfer of a vote that spreads the voters more evenly over the zones. leader is the leader's
+// id, and wanted is the target number of voters. ok is false if no transfer is needed, and also while a voter is
+// unreachable or stopping, because a change then adds to the risk.
 //
-// A vote moves only to a zone that has at least two fewer, so the moves come to an end. The leader never loses
-// its vote, because its zone then has another voter.
+// A vote goes only to a zone that has at least two voters fewer, so the transfers come to an end. For example, zones
+// with 2, 1 and 0 voters become 1, 1 and 1. The leader never loses its vote: a zone that gives up a vote has another
+// voter.
 func planVoteMove(servers []statusResponse, leader string, wanted int) (move voteMove, ok bool) {
 	votes := countZoneVotes(servers, "")
 	voters, most, fewest := 0, 0, 0
@@ -46,7 +51,9 @@ func planVoteMove(servers []statusResponse, leader string, wanted int) (move vot
 	return move, move.to != "" && most >= fewest+2
 }
 
-// mayNeedVoteMove reports whether planVoteMove would find a move if all servers were ready. It sends no request.
+// mayNeedVoteMove reports whether the voters could be spread more evenly over the zones, assuming that all servers are
+// healthy and willing to vote. It sends no request, so it is a cheap check before the servers are asked for their
+// status.
 func (v *Voters) mayNeedVoteMove() bool {
 	servers := v.g.serversWithZones()
 	for i := range servers {
@@ -56,7 +63,8 @@ func (v *Voters) mayNeedVoteMove() bool {
 	return ok
 }
 
-// spreadVotes moves one vote to a zone that has too few, if that is due.
+// spreadVotes transfers one vote from the zone with the most voters to a server in a zone with at least two voters
+// fewer. It does nothing if there is no such server, or if the autopilot has demoted a voter within Timings.VoterPace.
 func (a *autopilot) spreadVotes(ctx context.Context, v *Voters) error {
 	cfg := &v.g.cfg
 	if cfg.Clock.Now() < a.next || !v.mayNeedVoteMove() {

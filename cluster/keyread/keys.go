@@ -14,25 +14,24 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// methodKeys sends keyspace queries to the leader.
+// methodKeys is the request with which a follower sends a batch of queries of Redis keys to the leader.
 var methodKeys = peer.Method[*wire.KeyQueryReq, *wire.KeyQueryResp]{Name: "keys", ServedBy: peer.NodeOfOwnCell}
 
 const (
-	// keyQueriesMax and keyQueryBytesMax bound one request to the leader, and
-	// keyAnswerBytesMax keeps its response within a frame. At least one query is
-	// answered, regardless of its size.
+	// keyQueriesMax and keyQueryBytesMax bound the number and the size of the queries in one request to the leader.
+	// keyAnswerBytesMax bounds the size of the answers in the response, so that it fits into one frame. The first
+	// answer is sent even if it is larger.
 	keyQueriesMax     = 4096
 	keyQueryBytesMax  = 4 << 20
 	keyAnswerBytesMax = 8 << 20
 	// keyRetry is how soon queries are retried if no leader responded.
 	keyRetry = 10 * time.Millisecond
-	// KeyPatience is how long keyspace queries and writes wait for a leader. It
-	// is longer than clients' timeouts, and only keeps abandoned requests from
-	// piling up.
+	// KeyPatience is how long reads and writes of Redis keys wait for a leader before they fail. It is longer than the
+	// timeouts of clients, and only keeps abandoned requests from piling up.
 	KeyPatience = 70 * time.Second
 )
 
-// keyReader sends keyspace queries to the leader, one request at a time. Each request
+// keyReader sends this node's queries of Redis keys to the leader, with one request in flight at a time. Each request
 // carries the queries that arrived during the previous request.
 type keyReader struct {
 	s       *Service
@@ -47,10 +46,10 @@ type keyQuery struct {
 	since time.Duration
 }
 
-// QueryKeys calls done once with the query's answer. The answer reflects all writes
-// acknowledged before the call, and the pending writes of its keys on this node or the
-// leader. It never blocks. While there is no leader the query waits. Errors: SHUTTING_DOWN,
-// and UNAVAILABLE after KeyPatience.
+// QueryKeys has the leader answer a read-only query of Redis keys, and calls done once with the answer or an error.
+// QueryKeys never blocks. The answer reflects all writes that were acknowledged before the call. The query also waits
+// for unacknowledged writes of its keys that are pending on this node or on the leader. While there is no leader the
+// query waits. Errors: SHUTTING_DOWN, and UNAVAILABLE after KeyPatience.
 func (s *Service) QueryKeys(q *wire.KeyQuery, done func(*wire.KeyAnswer, error)) {
 	now := s.cfg.Clock.Now()
 	s.keyWrites.afterWrites([]*wire.KeyQuery{q}, func() { s.keys.enqueueQuery(keyQuery{q, done, now}) })
@@ -87,6 +86,7 @@ func (r *keyReader) sendBatches() {
 		if len(answers) > 0 {
 			continue
 		}
+		// No leader has answered. Give up on the queries that have waited too long, and retry the others after a pause.
 		r.failQueriesBefore(r.s.cfg.Clock.Now() - KeyPatience)
 		if env.Sleep(r.s.group.Context(), r.s.cfg.Clock, keyRetry) != nil {
 			r.failPendingQueries()
@@ -95,8 +95,8 @@ func (r *keyReader) sendBatches() {
 	}
 }
 
-// failQueriesBefore fails the queries that arrived before the given time. The pending queries are in
-// order of arrival.
+// failQueriesBefore removes the pending queries that arrived before the given time, and fails them with UNAVAILABLE. It
+// relies on r.pending being in order of arrival.
 func (r *keyReader) failQueriesBefore(before time.Duration) {
 	r.mu.Lock()
 	n := 0
@@ -111,8 +111,8 @@ func (r *keyReader) failQueriesBefore(before time.Duration) {
 	}
 }
 
-// takeBatch removes a batch from the front of the queue. If the queue is empty, it
-// marks the reader idle.
+// takeBatch removes and returns as many of the oldest pending queries as fit into one request. If no query is pending,
+// it clears r.flying, so that the next query starts a new goroutine to send it.
 func (r *keyReader) takeBatch() []keyQuery {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -172,7 +172,13 @@ func (s *Service) serveKeyQueries(ctx context.Context, req *wire.KeyQueryReq) (*
 	return &wire.KeyQueryResp{Answers: answers}, nil
 }
 
-// AnswerQueriesAsLeader answers from this node's state, if it leads and its cell is not recovering.
+// AnswerQueriesAsLeader answers queries of Redis keys from this node's replica, after it has made sure that this node
+// still leads. It may answer only a prefix of the queries, for example if the answers are large; the caller sends the
+// rest again. It returns nil if this node does not lead or cannot confirm that, or if its cell was just recovered and
+// does not serve yet.
+//
+// If a follower has sent the queries, asker is the follower's id and theirs is its Raft term; see
+// group.Group.ConfirmRead. For this node's own queries, pass "" and 0.
 func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.KeyQuery, asker string, theirs uint64) []*wire.KeyAnswer {
 	r := s.group.LeaderTerm()
 	var recovering bool
@@ -205,9 +211,10 @@ func (s *Service) AnswerQueriesAsLeader(ctx context.Context, queries []*wire.Key
 	return answers
 }
 
-// ReadIfLeased runs fn at once on a state with all writes acknowledged before the call, and
-// passes it the log time. Unless this node leads and holds the leader lease it does nothing;
-// use QueryKeys then.
+// ReadIfLeased is the fast path for a read on the leader. If this node leads and holds the leader lease, ReadIfLeased
+// calls fn before it returns, with a state that has all writes acknowledged before the call, and with the current log
+// time in microseconds. Otherwise, or if the cell does not serve yet after a recovery, it does not call fn, and the
+// caller must use QueryKeys.
 func (s *Service) ReadIfLeased(fn func(s *store.Reader, clockUS uint64)) {
 	r := s.group.LeaderTerm()
 	if r == nil || !s.group.CheckAndRenewLease(r) {

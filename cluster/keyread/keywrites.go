@@ -12,15 +12,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// writePatience is how long a read waits for a write. It is longer than an election. While there is
-// no leader writes do not end, and reads give up after KeyPatience.
+// writePatience is how long a read waits for a pending write of the same key before it goes ahead anyway. It is longer
+// than an election. Without this limit, a read would wait for as long as there is no leader, instead of failing after
+// KeyPatience.
 const writePatience = 10 * time.Second
 
-// keyWrites tracks this node's pending keyspace writes, so that reads of their
-// keys can wait for them. Linearizability does not require that, but Redis
-// executes a write on arrival, and web frameworks rely on it: they send a
-// redirect while the session is still being saved, and the next page reads the
-// session.
+// keyWrites tracks the writes of Redis keys that are pending on this node, so that reads of the same keys can wait for
+// them. Linearizability does not require that wait. But Redis executes a write on arrival, and web frameworks rely on
+// that: they send a redirect while a login session is still being saved, and the next page reads that session.
 type keyWrites struct {
 	clock env.Clock
 	count atomic.Int64 // writes in progress
@@ -28,15 +27,17 @@ type keyWrites struct {
 	last  map[uint64]*keyWrite // the latest pending write of each key, by the key's hash
 }
 
-// keyWrite is one proposal with keyspace writes. Earlier writes of its keys take effect
-// before it.
+// keyWrite stands for one pending proposal that writes Redis keys, and holds the callbacks of the reads that wait for
+// it. A read waits only for the most recent such proposal of each of its keys.
 type keyWrite struct {
 	waiting []func()
-	late    env.Timer // releases the waiting reads after writePatience
+	// late releases the waiting reads if the write has not ended after writePatience. The first waiting read starts it.
+	late env.Timer
 }
 
-// trackWrites records the writes among cmds as pending until the returned callback, which
-// replaces done, is called.
+// trackWrites records the keys that cmds write as having a pending write. It returns a callback to use in place of
+// done, which releases the reads that wait for these keys, and then calls done. If cmds write no key, it returns done
+// itself.
 func (k *keyWrites) trackWrites(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
 	var keys []uint64
 	for _, cmd := range cmds {
@@ -132,7 +133,8 @@ func (k *keyWrites) afterWrites(queries []*wire.KeyQuery, f func()) {
 	one()
 }
 
-// waitForWrites is the blocking form of afterWrites.
+// waitForWrites blocks until the currently pending writes of the queries' keys have completed, or until writePatience
+// has passed. It returns an error only if ctx ends first.
 func (k *keyWrites) waitForWrites(ctx context.Context, queries []*wire.KeyQuery) error {
 	done := make(chan struct{})
 	k.afterWrites(queries, func() { close(done) })

@@ -1,6 +1,6 @@
-// Package keyread reads the keyspace linearizably. It batches this node's queries, sends
-// them to the leader of the Raft group, and answers them there. It does not apply writes
-// (package keyspace does), but delays reads until pending writes of their keys have ended.
+// Package keyread serves linearizable reads of the keyspace: the keys of Redis clients, which belong to no session and
+// have no owner. It batches this node's queries, sends them to the leader of the Raft group, and answers them there. It
+// does not apply writes (package keyspace does), but it delays a read until the pending writes of its keys have ended.
 package keyread
 
 import (
@@ -31,13 +31,14 @@ type Group interface {
 
 // Config holds the dependencies of a Service.
 type Config struct {
-	View        func(func(*store.Reader)) // reads this node's replicated state
+	// View calls its argument with a consistent, read-only view of this node's replica.
+	View        func(func(*store.Reader))
 	Peers       *peer.Peers
 	Clock       env.Clock
 	CallTimeout time.Duration // timeout of one request to the leader
 }
 
-// Service serves the keyspace reads of one node. After Start it is safe for concurrent use.
+// Service serves one node's linearizable reads of Redis keys (the keyspace). After Start it is safe for concurrent use.
 type Service struct {
 	cfg       Config
 	group     Group
@@ -45,8 +46,8 @@ type Service struct {
 	keyWrites keyWrites
 }
 
-// New returns a Service. Only TrackWrites may be called before Start: the group is constructed
-// with it.
+// New returns a Service that is not connected to a Raft group yet. Until Start is called, only TrackWrites may be used.
+// The two steps are separate because the group's configuration needs TrackWrites, and Start needs the group.
 func New(cfg Config) *Service {
 	s := &Service{cfg: cfg}
 	s.keys.s, s.keyWrites.clock = s, cfg.Clock
@@ -59,8 +60,9 @@ func (s *Service) Start(g Group, services *peer.Services) {
 	methodKeys.Register(services, s.serveKeyQueries)
 }
 
-// TrackWrites records the keyspace writes among cmds as pending. They end when the returned
-// callback, which replaces done, is called. It implements group.Config.Track.
+// TrackWrites records the writes of Redis keys among cmds as pending, so that reads of these keys wait for them. It
+// returns a callback that the caller must use in place of done: the callback ends the pending writes, and then calls
+// done. TrackWrites is meant for group.Config.Track.
 func (s *Service) TrackWrites(cmds []*wire.Command, done func([]*wire.Result, error)) func([]*wire.Result, error) {
 	return s.keyWrites.trackWrites(cmds, done)
 }
