@@ -64,15 +64,64 @@ type firstSeen struct {
 	at          time.Duration
 }
 
-// suspect is a worker that may be dead. A suspicion only starts a poll of the voters'
-// promises; the fence waits until the promises have expired.
+// suspect is a worker that may be dead, and the state of its failover up to the fence.
+//
+// A failover gives the sessions of a lost worker to other workers. The difficulty is that a dead worker looks the same
+// as one that is paused or cut off, and such a worker may go on at any moment. Its writes pass through the log, where
+// the store can refuse them. Its reads do not: it answers them from memory while it holds a lease, which means that a
+// majority of the voters has promised not to agree to its fence for a time T. So the lease must have ended, for good,
+// before another worker may write.
+//
+// The director's loop drives steps 1 to 5 with run.mu held. Requests and commits run on other goroutines, and post
+// their results to the loop. A voter grants and withdraws promises under one mutex, so the two never race.
+//
+//  1. Suspicion (updateSuspicions). The worker's renewals have not reached the leader for T/2, or gossip, the restarted
+//     node or an operator reports it dead. After missed renewals the director dials the worker's machine (overdue.go).
+//     A kernel accepts connections even for a stalled process, so silence suggests a lost machine. Without this probe,
+//     a lost machine would get the long wait of step 2. A suspicion alone changes nothing.
+//  2. Poll (stepPoll, lease.Poll). The director asks all voters how long their promises still run, until a majority has
+//     none left. A worker that still renews with a majority never gets past this step. If missed renewals are the only
+//     evidence, the director then waits at least another second, or every stall would cost a failover. Without the
+//     poll, a voter that alone has lost its link to a healthy worker would withdraw in step 3, and a single withdrawal
+//     makes the worker end its incarnation.
+//  3. Withdrawal (lease.Server). Each voter whose promise has expired refuses all later renewals of the incarnation,
+//     and syncs that decision before it responds. Any two majorities share a voter, so once a majority has withdrawn,
+//     the lease is over and cannot be renewed. Without this step, the worker could wake up after the poll, renew with
+//     voters that have not applied the fence yet, and answer reads that miss the new owner's writes. Without the sync,
+//     a restarted voter could promise again.
+//  4. Fence (proposeFence). The director commits FenceWorker, and from that entry on the store refuses every command of
+//     the incarnation. Withdrawals stop only reads under the lease: without the fence, the old owner could still commit
+//     writes, and the store would refuse step 5. The store refuses the fence if the voters have changed since the poll,
+//     because the new voters could grant a lease.
+//  5. Inherit (queueAssignments, store/inherit.go). The director commits a new owner, the heir, and a new epoch for up
+//     to 1,024 sessions in one command, beginning with the sessions in use. Until then nobody serves them. No state is
+//     copied, because the heir has a replica. The clients stay attached in the log; otherwise each client would need a
+//     commit to return, and all of them at once.
+//  6. Return of the clients (internal/worker/heir.go, on each session's actor). A client connects to the heir, and
+//     repeats its unanswered requests under the same numbers. The deduplication window was committed with each write,
+//     so the heir runs only the requests that had not taken effect. Without the repeat a call could be lost, and under
+//     a new number it could take effect twice. The heir detaches the clients that do not return, which would otherwise
+//     keep their sessions from expiring.
+//
+// If the node's supervisor proves that the process has ended, nothing can answer reads any more, and steps 2 and 3 are
+// skipped. If the leader is lost midway, the next director starts at step 1: withdrawals are on the voters' disks, and
+// the fence and the sessions without an owner are in the replicated state. A leader that is itself cut off suspects
+// everybody, but reaches no majority in step 2.
+//
+// A simpler design would reassign the sessions after a timeout, and rely on the new epoch to refuse the old owner's
+// writes. But an old owner that is only cut off from the leader would not learn of that, and would go on answering
+// reads with stale state. To be safe, each read would need a round trip to the leader and a majority. The leader alone
+// could grant the leases instead, but a new leader would not know what its predecessor had granted, and no lease could
+// be renewed during an election.
+//
+// The rules of leases, and the assumption about clocks, are in internal/raft/lease/DESIGN.md.
 type suspect struct {
 	row   *wire.WorkerRow
 	why   string
 	since time.Duration
-	// gone and port are evidence of death besides missed renewals (lease.Conditions.Dead).
-	// gone means that gossip, the restarted worker or an operator reported the death, or that the
-	// worker's machine is silent.
+	// gone and port are evidence of death besides missed renewals, which spares the poll its additional wait
+	// (lease.Conditions.Dead). gone is true if gossip, the restarted worker or an operator has reported the death, or
+	// if the worker's machine is silent. port is what the last check of the worker's management port has found.
 	gone bool
 	port PortFinding
 	// ended is true if the process is proven to have ended, so that promises do not
@@ -83,8 +132,8 @@ type suspect struct {
 
 	poll *lease.Poll // nil between polls
 	wake time.Duration
-	// fencing is true while FenceWorker is pending. It is not proposed again before
-	// retry.
+	// fencing is true while the FenceWorker command is being committed. After a failure, the command is not proposed
+	// again before the time in the field retry.
 	fencing bool
 	logged  bool // the fence has been logged
 	retry   time.Duration
