@@ -10,16 +10,20 @@ import (
 )
 
 const (
-	// BatchedLiveBytesMax bounds the live state of a session that moves in a batch.
+	// BatchedLiveBytesMax is the most live state that a session may have to move in a batch, which is one migration for
+	// many sessions. A session with more live state moves alone.
 	BatchedLiveBytesMax = 16 << 10
-	// BatchedClientsMax bounds the clients, attached or not, of a session that moves in a batch. So the pivot fits a log
-	// entry, and its result a frame.
+	// BatchedClientsMax is the most clients, attached or not, that a session may have to move in a batch, which is one
+	// migration for many sessions. The limit keeps the batch's pivot within one log entry, and the pivot's result
+	// within one frame.
 	BatchedClientsMax = 16
 
 	purposeSessionToken = "baton migration token 1: session of a batch"
 )
 
-// PartOf returns what the batch m is for one of its sessions: a migration of that session alone, with the id of the batch.
+// PartOf returns a migration record for one session of m, a migration that moves a batch of sessions. The record has
+// the id, source, target, phase and deadline of m, and the given session and source epoch. It lets the code for single
+// moves handle that session, and is not stored in the log.
 func PartOf(m *wire.Migration, session string, epoch uint64) *wire.Migration {
 	return &wire.Migration{
 		Id: m.GetId(), Session: session, SourceEpoch: epoch, Source: m.GetSource(), Target: m.GetTarget(),
@@ -27,8 +31,8 @@ func PartOf(m *wire.Migration, session string, epoch uint64) *wire.Migration {
 	}
 }
 
-// SessionToken returns the token for the clients of one session of a batch. Only nodes know the token of the batch, so a
-// client cannot derive that of another session (H12).
+// SessionToken derives the token for the clients of one session from the token of a migration that moves a batch of
+// sessions. Only nodes know batchToken, so a client cannot derive the token of another session (H12).
 func SessionToken(batchToken []byte, session string) Token {
 	buf := make([]byte, 0, 256)
 	buf = append(buf, purposeSessionToken...)
@@ -36,19 +40,21 @@ func SessionToken(batchToken []byte, session string) Token {
 	return sha256.Sum256(appendBytes(buf, batchToken))
 }
 
-// BatchClient returns the name of a client in the calls of a batch. An instance alone could be that of several sessions.
+// BatchClient joins a client's instance id and its session's id into one name. The requests between nodes that move a
+// batch of sessions list clients by such names, because clients of different sessions may have the same instance id.
 func BatchClient(instance []byte, session string) []byte {
 	name := make([]byte, 0, len(instance)+len(session))
 	return append(append(name, instance...), session...)
 }
 
-// SplitBatchClient undoes BatchClient.
+// SplitBatchClient splits a name that BatchClient has returned into the client's instance id and the session's id.
 func SplitBatchClient(name []byte) (instance []byte, session string) {
 	n := min(len(name), wire.IDBytes)
 	return name[:n], string(name[n:])
 }
 
-// checkBatch returns an error if the states of a batch exceed a limit.
+// checkBatch returns SNAPSHOT_TOO_LARGE if the snapshot of a batch has too many sessions, or a session with too much
+// live state or too many clients.
 func checkBatch(batch []*wire.BatchedState) error {
 	if len(batch) > wire.MoveBatchMax {
 		return errBatchTooLarge()
@@ -70,7 +76,7 @@ func errBatchTooLarge() error {
 	return wire.Errorf(wire.Code_SNAPSHOT_TOO_LARGE, "the batch has more than %d sessions", wire.MoveBatchMax)
 }
 
-// digestBatch adds all fields of a batch's states to d. It overwrites buf.
+// digestBatch writes all fields of each session's state in batch to the hash d. It uses buf as scratch space.
 func digestBatch(d *xxhash.Digest, buf []byte, batch []*wire.BatchedState) {
 	for _, s := range batch {
 		p := s.GetPivot()

@@ -10,12 +10,15 @@ import (
 // cluster. A token or a sealed snapshot is valid only with the Binding that it was
 // created for.
 type Binding struct {
-	ClusterID   []byte
-	Migration   uint64 // set only for a snapshot, because a token is created before its migration has an id
+	ClusterID []byte
+	// Migration is the migration's id. Only sealed snapshots are bound to it, because a token is created before its
+	// migration has an id.
+	Migration   uint64
 	Session     string
 	SourceEpoch uint64
-	Source      *wire.Owner // set only for a token
-	Target      *wire.Owner
+	// Source is the incarnation that the session leaves. Only tokens are bound to it; sealed snapshots ignore it.
+	Source *wire.Owner
+	Target *wire.Owner
 }
 
 // BindingOf returns the binding of migration m in cluster clusterID.

@@ -9,27 +9,31 @@ import (
 
 // Timeouts of the states that the migration's own deadline does not cover.
 const (
-	// checkTimeout bounds the check against the local store.
+	// checkTimeout bounds the first step of a move, in which the director checks the request against its replica.
 	checkTimeout = time.Second
-	// verifyTimeout is how long the director waits for the source's response once it
-	// has seen the pivot. The response only adds the pause to the record.
+	// verifyTimeout is how long the director still waits for the source's response after it has seen the pivot in the
+	// log. The response only tells how long the session was paused, so the move can complete without it.
 	verifyTimeout = time.Second
-	// outcomeRetry is the delay before a failed proposal is retried.
+	// outcomeRetry is the delay before a failed proposal of AbortMigration or EndMigration is retried.
 	outcomeRetry = time.Second
 	// prepareNum/prepareDen is the fraction of a migration's timeout that may pass
 	// before the freeze. The rest is reserved for freeze, transfer and pivot.
 	prepareNum, prepareDen = 2, 3
-	// WhyBytesMax bounds the reason that an abort writes to the log.
+	// WhyBytesMax is the maximum length of the reason that an AbortMigration writes to the log. A longer text is
+	// truncated.
 	WhyBytesMax = 256
 )
 
-// Plan is the result of a check: source, target and epoch of the move.
+// Plan names the source, the target and the session's present epoch for one move. The director looks them up in its
+// replica when it checks the request.
 type Plan struct {
 	Source      *wire.Owner
 	Target      *wire.Owner
 	SourceEpoch uint64
-	Attached    bool
-	// Batch lists the sessions of a batch, whose Request names none. The caller may change it until it reports InConfirmed.
+	// Attached is set if the session had an attached client at the time of the check.
+	Attached bool
+	// Batch lists the sessions if the move takes several sessions at once; Request.Session is then empty. Batch is nil
+	// for the move of one session. The director may change the list until it passes InConfirmed to Move.Step.
 	Batch []*wire.PlannedMove
 }
 
@@ -48,30 +52,46 @@ type Params struct {
 // InputKind is the kind of event that an Input reports.
 type InputKind uint8
 
-// Each kind but the first and the last reports the result of an Action. The names in the
-// comments are the fields of Input that the kind sets; Err is set on failure.
+// The kinds of Input. All but InStart and InTime report the result of an Action. Each comment names the fields of Input
+// that are set for the kind. If the action has failed, Err is set instead.
 const (
-	InStart       InputKind = iota // the first input
-	InChecked                      // the request was checked: sets Plan, or Err
-	InConfirmed                    // source and target responded: sets TimeUS, or Err with Defer or Blame
-	InProposed                     // the pending command has ended: sets Result, or Err
-	InPrepared                     // the target has prepared: sets only Err
-	InInvited                      // the source has invited its clients to the target: sets Clients, or Err
-	InWarm                         // clients have connected to the target: sets Clients, or Err
-	InSessionSent                  // the source has frozen and sent the session: sets Sent, or Err
-	InObserved                     // the applied state was read: sets Migration, nil if there is no record
-	InTime                         // time has passed
+	// InStart starts the move. It is the first input of each Move.
+	InStart InputKind = iota
+	// InChecked reports that the request was checked against the replica. It sets Plan.
+	InChecked
+	// InConfirmed reports whether source and target agree to the move. It sets TimeUS if they do, and otherwise Err,
+	// possibly with Defer and Blame.
+	InConfirmed
+	// InProposed reports the outcome of a command that the move has proposed. It sets Command and Result.
+	InProposed
+	// InPrepared reports that the target now expects the session.
+	InPrepared
+	// InInvited reports that the source has told the session's clients to connect to the target. Clients lists them.
+	InInvited
+	// InWarm reports that the wait for the clients has ended. Clients lists those that have connected to the target.
+	InWarm
+	// InSessionSent reports that the source has frozen the session and sent it to the target. It sets Sent.
+	InSessionSent
+	// InObserved reports the migration's record in the director's replica. It sets Gone and Migration, which is nil if
+	// the replica no longer has the record.
+	InObserved
+	// InTime reports only that time has passed. It is due at the time that Move.Deadline returns.
+	InTime
 )
 
 // Input is an event for Move.Step. Kind determines which fields are set.
 type Input struct {
-	Kind   InputKind
-	Err    error
-	Plan   *Plan
-	TimeUS uint64 // log time
-	// With InConfirmed, Defer is the delay if Err is a deferral, and Blame is the
-	// worker that did not respond or was too busy.
-	Defer  time.Duration
+	Kind InputKind
+	Err  error
+	Plan *Plan
+	// TimeUS is set with InConfirmed. It is the present log time in microseconds, from which the migration's deadline
+	// is counted.
+	TimeUS uint64
+	// Defer is set with InConfirmed if source, target or application has asked to postpone the move. It is the delay
+	// before they may be asked again.
+	Defer time.Duration
+	// Blame is set with InConfirmed if the move was not confirmed because a worker did not respond or was too busy. It
+	// is that worker's id.
 	Blame  string
 	Result *wire.Result
 	// With InProposed, Command is the command that Result or Err belongs to.
@@ -79,12 +99,13 @@ type Input struct {
 	Clients   [][]byte
 	Sent      *wire.SendSessionResp
 	Migration *wire.Migration
-	// With InObserved, Gone is the reason why the session no longer exists, or OK.
+	// Gone is set with InObserved if the session no longer exists, and says why, such as SESSION_CLOSED. Otherwise it
+	// is OK.
 	Gone wire.Code
 }
 
-// ActionKind is a kind of Action. The caller reports the result with the input named
-// beside each kind.
+// ActionKind says what an Action asks the director to do. The director passes the result to Move.Step, in an Input of
+// the kind that the comment of each ActionKind names.
 type ActionKind uint8
 
 const (
@@ -99,8 +120,8 @@ const (
 	ActFinish                        // the move has ended: cancel its pending calls
 )
 
-// ResponseKind returns the kind of input that reports the result of a call to a
-// worker.
+// ResponseKind returns the kind of Input that reports a worker's response. The argument is the action that has sent the
+// request: ActPrepare, ActInvite, ActAwaitWarm or ActSendSession.
 func ResponseKind(call ActionKind) InputKind {
 	switch call {
 	case ActPrepare:
@@ -113,59 +134,113 @@ func ResponseKind(call ActionKind) InputKind {
 	return InSessionSent
 }
 
-// Action is an operation that the caller of Move.Step must perform. Within is the
-// timeout of a call.
+// Action is an operation that the caller of Move.Step must perform. Command is set for ActPropose. Within is the
+// timeout of an action that sends a request to a worker.
 type Action struct {
 	Kind    ActionKind
 	Command *wire.Command
 	Within  time.Duration
-	Clients [][]byte // the clients to wait for (ActAwaitWarm) or that reached the target (ActSendSession)
+	// Clients holds ids of client instances: for ActAwaitWarm the clients to wait for, and for ActSendSession the
+	// clients that have connected to the target.
+	Clients [][]byte
 }
 
-// stateEntry records when a state was entered, in the caller's elapsed time.
+// stateEntry records that a move entered a state, and when, on the monotonic clock whose readings Move.Step gets.
 type stateEntry struct {
 	State State
 	At    time.Duration
 }
 
-// Move is the state machine of one move, driven by the director. It does no IO: Step
-// receives inputs with the elapsed time and returns actions. At most one call and one
-// command are pending at a time. Every non-final state has a deadline, at which the
-// move is aborted (before the pivot) or completed (after it) by a commit. If that
-// commit fails, the move keeps its state and retries.
+// Move is the state machine with which the director takes a session from one worker, the source, to another, the
+// target. It does no IO and has no lock: the director calls Step from its loop, and performs the returned actions. At
+// most one request to a worker and one command are pending at a time.
 //
-// Move never infers the outcome from a worker's response or from a timeout. Only the
-// log (a command's result, or the applied state) turns a begun migration into a pivoted
-// or aborted migration.
+// The session must never be served by two workers, its clients should stay connected and pause only briefly, and its
+// live state, which is not in the log, must come along. Source, target or director may crash at any point. So the owner
+// changes in a single commit, the pivot, and all slow work is done before the source stops serving. The steps are named
+// by their State:
+//
+//  1. Initiating. The director looks up the owner and the epoch in its replica, and resolves the target. The store
+//     checks them again in steps 3 and 6, because the replica may be stale.
+//
+//  2. WaitingConfirmation. Source, target and application may reject or postpone the move. Nothing is committed yet, so
+//     a refusal needs no cleanup.
+//
+//  3. Preparing. The director commits BeginMigration, with both incarnations, the epoch, a deadline and the hash of a
+//     token. Without this record, an abort would have nothing to cancel, and the next leader could not find the move.
+//     The director tells the target to expect the session, and the source sends its clients the token and the target's
+//     address. They connect to the target while the source still serves; otherwise their handshakes would be part of
+//     the pause. One connected client suffices, so that a slow client cannot hold up the others.
+//
+//  4. CapturingState. The source waits until its replica has the migration, in which it can later see the outcome. It
+//     freezes the session under the session's mutex: it starts no handler and answers no query, and clients send their
+//     requests to the target, which queues them. Without the freeze, the source would answer queries with stale state
+//     after the pivot, because its lease covers the worker and does not end when one session leaves. The source then
+//     waits for running handlers and for commands in flight (H1), whose effects the snapshot would otherwise lack.
+//
+//  5. TransferringState. The source sends the target an encrypted snapshot. It has the live state, and the log position
+//     of the session's last change. The durable state does not travel, because the target has a replica.
+//
+//  6. Pivoting. The target commits CommitPivot, which makes it the owner in a new epoch and attaches the connected
+//     clients. The store refuses the pivot if the migration is aborted or late, or if the session has changed since the
+//     snapshot, whose live state would then not match the durable state (H2). The target proposes the pivot because it
+//     needs the result: it activates the session from it, runs the queued requests, and responds to the source, which
+//     drops the session. The pause ends here.
+//
+//  7. Verifying and Completing. The director sees the pivot in its replica, and commits EndMigration with the length of
+//     the pause. Clients do not wait for that, but without it the record would stay open and never be deleted.
+//
+// Steps 4 to 6 are one request from the director to the source, and go on if the director is lost. Move therefore
+// learns of the states of steps 5 and 6 only afterwards. The workers' parts are in internal/worker (source.go,
+// target.go and arrival.go), and the rules of the commits in store/migration.go.
+//
+// After a failure or a timeout between BeginMigration and the pivot, the director or the source proposes
+// AbortMigration. Whichever of abort and pivot comes first in the log wins, and the store refuses the other. A new
+// director proposes an abort for each migration that it finds before its pivot, and EndMigration for each that has
+// pivoted (H7; see AdoptMove). Move retries a failed proposal of either command, and takes the outcome only from the
+// log.
+//
+// A simpler design would let the source resume when the target does not respond in time. But the target may have
+// committed the pivot, and only its response was lost; both workers would then answer queries. So a frozen source
+// resumes only after the log has confirmed the abort (H3). A still simpler design would treat a move as a crash: stop
+// the source, assign the session, and let the clients reconnect. That is safe, but it loses the live state, and the
+// pause then includes the time that clients need to find the new owner and connect to it.
 type Move struct {
-	p             Params
-	plan          *Plan
-	m             *wire.Migration // nil until BeginMigration is committed
-	state         State
-	deadline      time.Duration
-	totalDeadline time.Duration // deadline of the whole migration
+	p        Params
+	plan     *Plan
+	m        *wire.Migration // nil until BeginMigration is committed
+	state    State
+	deadline time.Duration
+	// totalDeadline is the time by which the pivot must be committed, whereas deadline ends the present state. Both are
+	// times on the director's monotonic clock.
+	totalDeadline time.Duration
 
-	calling ActionKind // the call in flight
+	// calling is the kind of the last request that the move has sent to a worker. inCall is set while the move waits
+	// for the response.
+	calling ActionKind
 	inCall  bool
-	warm    [][]byte
+	// warm holds the ids of the client instances that the source has invited to the target, and later of those that
+	// have connected to the target.
+	warm [][]byte
 
 	// inFlight is the last proposed command, until its result arrives. An EndMigration
 	// may replace a pending AbortMigration, whose result is then ignored.
 	inFlight *wire.Command
 
-	// cause is the reason for aborting. Invariant: once it is set, only an abort is
-	// proposed, unless the log shows that the pivot committed first.
-	cause     *wire.Error
+	// cause is the reason why the move is being aborted, or nil. Once cause is set, the move proposes nothing but
+	// AbortMigration, unless the log shows that the pivot was committed first.
+	cause *wire.Error
+	// pivotSeen is set if the log has shown the pivot while the source's response to ActSendSession was still pending.
 	pivotSeen bool
 
-	// confirmRetryAt is when to request confirmation again, or 0 if the move is not
-	// deferred. deferral and deferredFor are the error and the delay of the last
-	// deferral.
+	// confirmRetryAt is when to ask source and target again after one of them has postponed the move, or 0 if the move
+	// is not postponed. deferral and deferredFor are the error and the delay with which the move was last postponed.
 	confirmRetryAt time.Duration
 	deferral       *wire.Error
 	deferredFor    time.Duration
 
-	blame   string // the worker that did not respond or was too busy
+	// blame is the id of the worker that did not respond or was too busy for the move, or "".
+	blame   string
 	err     *wire.Error
 	epoch   uint64
 	pauseUS uint64
@@ -245,8 +320,8 @@ func (h *Move) PauseDuration() time.Duration { return time.Duration(h.pauseUS) *
 // accept the move, or "".
 func (h *Move) BlamedWorker() string { return h.blame }
 
-// Step processes one input and returns the actions to take. The returned slice
-// is valid until the next Step.
+// Step processes one input and returns the actions that the caller must take. now is the present time on the caller's
+// monotonic clock. The returned slice is valid until the next call of Step.
 func (h *Move) Step(now time.Duration, in Input) []Action {
 	h.out = h.out[:0]
 	if h.state.IsTerminal() {
@@ -276,7 +351,8 @@ func (h *Move) Step(now time.Duration, in Input) []Action {
 	return h.out
 }
 
-// transition applies an event. An invalid transition is a bug in Move, so it panics.
+// transition changes the move's state as the table of State prescribes for an event, and records the time of the
+// change. An invalid transition is a bug in Move, so transition panics.
 func (h *Move) transition(at time.Duration, on Event) {
 	next, err := NextState(h.state, on)
 	if err != nil {

@@ -8,7 +8,8 @@ import (
 
 // This file has the abort path and the timeouts of a move.
 
-// handleCallError aborts the move because a call failed or timed out.
+// handleCallError aborts the move because a request to the source or the target has failed or timed out. The parameter
+// call says which request it was.
 func (h *Move) handleCallError(now time.Duration, call ActionKind, err error) {
 	e := wire.AsError(err)
 	worker, action := h.plan.Target.GetWorker(), "prepare for the session"
@@ -29,8 +30,8 @@ func (h *Move) handleCallError(now time.Duration, call ActionKind, err error) {
 	h.abort(now, wire.Errorf(e.Code, "worker %s did not %s: %s", worker, action, e.Message))
 }
 
-// abort records the first cause and, if the migration has begun, proposes
-// AbortMigration.
+// abort begins to abort the move. It records cause, unless an earlier cause is on record, and proposes AbortMigration.
+// If BeginMigration has no result yet, handleBeginResult proposes the abort later.
 func (h *Move) abort(now time.Duration, cause *wire.Error) {
 	if h.cause == nil {
 		h.cause = cause
@@ -50,8 +51,9 @@ func (h *Move) proposeAbort(now time.Duration) {
 	}}})
 }
 
-// finishAborted ends the move as Aborted. The abort may come from this director, from
-// another director, or from the session's close, expiry or reassignment.
+// finishAborted ends the move in state Aborted, after the log has recorded the abort. The abort may come from a
+// director or the source, or from the session's close, expiry or reassignment. If the session no longer exists, gone is
+// the code that says why, and otherwise OK.
 func (h *Move) finishAborted(now time.Duration, gone wire.Code) {
 	e := h.cause
 	switch {
@@ -67,6 +69,8 @@ func (h *Move) finishAborted(now time.Duration, gone wire.Code) {
 	h.emitFinish()
 }
 
+// finishForgotten ends the move in state Failed, because the log has dropped the migration's record before this
+// director learned the outcome.
 func (h *Move) finishForgotten(now time.Duration) {
 	h.err = wire.Errorf(wire.Code_UNKNOWN_MIGRATION,
 		"the log no longer has a record of migration %d; the session's history shows how it ended", h.m.GetId())
@@ -84,7 +88,9 @@ func (h *Move) finishRefused(now time.Duration, err *wire.Error) {
 	h.emitFinish()
 }
 
-// handleTimeout handles the deadline of the current state; see Move.
+// handleTimeout acts when the deadline of the current state has passed. Before BeginMigration it fails the move,
+// between BeginMigration and the pivot it aborts the move, and after the pivot it proposes EndMigration, again if
+// necessary.
 func (h *Move) handleTimeout(now time.Duration) {
 	switch h.state {
 	case Idle, Initiating, WaitingConfirmation:

@@ -69,9 +69,10 @@ func (h *Move) handleConfirmed(now time.Duration, in Input) {
 	}}})
 }
 
-// handleObjection handles a rejection or deferral. The move waits out a deferral that
-// ends before its deadline. A job's move fails instead, so that another session can use
-// its slot.
+// handleObjection handles a confirmation that has failed, or in which a node or the application has rejected or
+// postponed the move. If the move was postponed to a time before its deadline, it waits and then asks again. Otherwise
+// it fails. A move of a drain or a rebalance never waits, because such a job runs a limited number of moves at once,
+// and can move another session meanwhile.
 func (h *Move) handleObjection(now time.Duration, in Input) {
 	h.deferredFor = in.Defer
 	if in.Defer > 0 && h.p.Request.Job == 0 && now+in.Defer < h.deadline {
@@ -205,8 +206,9 @@ func (h *Move) startTransfer(now time.Duration) {
 	h.emitCall(now, Action{Kind: ActSendSession, Clients: h.warm})
 }
 
-// handleSourceReport handles the source's response to ActSendSession, which has the
-// timings of the transfer. Only the log decides whether the session moved.
+// handleSourceReport handles the source's response to ActSendSession, which tells how long freeze and transfer took. A
+// failure starts an abort. A success does not complete the move yet: only the log decides whether the session has
+// moved.
 func (h *Move) handleSourceReport(now time.Duration, in Input) {
 	if in.Err == nil {
 		h.pauseUS = in.Sent.GetPauseUs()
@@ -233,8 +235,8 @@ func (h *Move) handleSourceReport(now time.Duration, in Input) {
 	}
 }
 
-// recordSourceStates adds the states that the source went through, with the times from
-// its response.
+// recordSourceStates adds the states TransferringState and Pivoting to the move's history. Source and target go through
+// those steps without the director, which therefore records them afterwards, with the times from the source's response.
 func (h *Move) recordSourceStates(now time.Duration, in Input) {
 	if in.Err != nil || h.state != CapturingState {
 		return
@@ -258,7 +260,8 @@ func (h *Move) handleObserved(now time.Duration, in Input) {
 	}
 }
 
-// handleOutcome handles a migration that the log records as pivoted or ended.
+// handleOutcome goes on with a move whose migration m the log records as pivoted, completed or aborted. If the session
+// no longer exists, gone is the code that says why, and otherwise OK.
 func (h *Move) handleOutcome(now time.Duration, m *wire.Migration, gone wire.Code) {
 	h.m = m
 	if !hasPivoted(m) {
@@ -305,7 +308,7 @@ func hasPivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
-// containsAny reports whether one of the client ids in have is in want.
+// containsAny reports whether two lists of client ids have an id in common.
 func containsAny(want, have [][]byte) bool {
 	return slices.ContainsFunc(have, func(id []byte) bool {
 		return slices.ContainsFunc(want, func(wanted []byte) bool { return bytes.Equal(wanted, id) })

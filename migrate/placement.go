@@ -10,12 +10,11 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// PlacementFactor is how far above its fair share a worker may be filled before
-// a session goes to its next choice: 1.25 keeps most sessions at their first
-// choice and no worker a quarter above its share.
+// PlacementFactor is the usual factor for Place: a worker gets no further session once it owns 1.25 times its fair
+// share. That is loose enough for most sessions to go to the worker that their hash prefers.
 const PlacementFactor = 1.25
 
-// loadMax caps the result of LoadBound, so that it fits an int for any factor.
+// loadMax caps the result of LoadBound, so that the result fits an int however large the factor is.
 const loadMax = 1 << 53
 
 // Candidate is a worker that a session could be placed on.
@@ -24,17 +23,20 @@ type Candidate struct {
 	Incarnation uint64
 	// Load is the number of sessions that the worker owns.
 	Load int
-	// Capacity is its relative weight; 0 counts as 1.
+	// Capacity is the worker's weight relative to the other workers: twice the capacity gets twice as many sessions. 0
+	// counts as 1.
 	Capacity uint64
 	// Eligible is false if the worker must not receive sessions.
 	Eligible bool
 	// Zone is the worker's failure zone, or empty.
 	Zone string
-	// Row has the worker's state version and its apps. Only Suited reads it.
+	// Row is the worker's record in the replicated state. Only Suited reads it, to learn which apps the worker has and
+	// which versions of a session's state it can read.
 	Row *wire.WorkerRow
 }
 
-// Candidates returns the candidates for workers, without a load. The active workers are eligible.
+// Candidates returns one Candidate for each worker, in the same order, with Load 0. A candidate is eligible if its
+// worker is active, that is, neither draining nor fenced.
 func Candidates(workers []*wire.WorkerRow) []Candidate {
 	list := make([]Candidate, len(workers))
 	for i, w := range workers {
@@ -46,12 +48,14 @@ func Candidates(workers []*wire.WorkerRow) []Candidate {
 	return list
 }
 
-// Owner names the worker's incarnation.
+// Owner returns the worker's id and incarnation, as commands name a session's owner.
 func (c *Candidate) Owner() *wire.Owner { return &wire.Owner{Worker: c.ID, Incarnation: c.Incarnation} }
 
-// Suited returns workers, of which only those stay eligible that can serve a session: they read its state version, and they
-// have an app for it. If none of them has an app, the session may need none, so apps do not matter. The result may be workers
-// itself, which is never modified.
+// Suited returns the list of workers with Eligible cleared for each worker that cannot serve the session. A worker can
+// serve the session if its application can read state of version stateVersion, and it has an app for the session. If no
+// such worker has an app, the session may need none, so apps are then ignored.
+//
+// Suited never modifies its argument, and returns the same slice if nothing changes.
 func Suited(workers []Candidate, session string, stateVersion uint32) []Candidate {
 	reads := func(c Candidate) bool { return c.Eligible && c.Row.GetStateVersion() >= stateVersion }
 	needsApp := slices.ContainsFunc(workers, func(c Candidate) bool { return reads(c) && c.Row.HasApp(session) })
@@ -66,16 +70,15 @@ func Suited(workers []Candidate, session string, stateVersion uint32) []Candidat
 	return suited
 }
 
-// Place chooses a worker for session. Among the eligible workers below their load
-// bound, it picks the highest by weighted rendezvous hashing. The bound is ceil(factor
-// × (total load + 1) × the worker's share of the capacity) with factor at least 1, so
-// some worker is always below it. Adding or removing a worker affects only the sessions
-// that it gains or loses, unless bounds are hit. The order of workers does not matter.
-// ok is false if no worker is eligible.
+// Place chooses a worker for a session, and returns its index in workers. ok is false if no worker is eligible.
 //
-// Thaler and Ravishankar, "Using Name-Based Mappings to Increase Hit Rates",
-// 1998; Mirrokni, Thorup and Zadimoghaddam, "Consistent Hashing with Bounded
-// Loads", 2018.
+// Among the eligible workers whose load is below their bound, Place picks the one that ranks highest by weighted
+// rendezvous hashing. A worker's bound is ceil(factor × (total load + 1) × the worker's share of the capacity), with
+// factor at least 1, so some worker is always below its bound. Adding or removing a worker affects only the sessions
+// that this worker gains or loses, unless bounds are hit. The order of workers does not matter.
+//
+// Thaler and Ravishankar, "Using Name-Based Mappings to Increase Hit Rates", 1998; Mirrokni, Thorup and Zadimoghaddam,
+// "Consistent Hashing with Bounded Loads", 2018.
 func Place(session string, workers []Candidate, factor float64) (index int, ok bool) {
 	total, capacity := 0, 0.0
 	for i := range workers {
@@ -103,7 +106,8 @@ func Successor(session, owner string, workers []Candidate) (index int, ok bool) 
 	return rankHighest(session, workers, func(w *Candidate) bool { return w.ID != owner })
 }
 
-// rankHighest returns the eligible and accepted worker with the highest rendezvous score.
+// rankHighest returns the index of the worker with the highest rendezvous score for the session, among the eligible
+// workers for which accept returns true. ok is false if there is no such worker.
 func rankHighest(session string, workers []Candidate, accept func(*Candidate) bool) (index int, ok bool) {
 	best, bestScore := -1, 0.0
 	for i := range workers {

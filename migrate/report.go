@@ -10,15 +10,17 @@ import (
 type Report struct {
 	Migration uint64 `json:"migration"` // id of the migration; 0 if it has not begun
 	Session   string `json:"session"`
-	Sessions  uint32 `json:"sessions,omitempty"` // of a batch, as in its record
-	State     State  `json:"state"`
-	From      string `json:"from"` // From and To are worker ids
-	To        string `json:"to"`
-	Epoch     uint64 `json:"epoch"` // the new epoch; 0 before the pivot
-	PauseUS   uint64 `json:"pause_us"`
-	Parts     Parts  `json:"parts"`
-	// Connections lists the session's connections at the source. It is empty until the
-	// source has reported the transfer.
+	// Sessions is 0 for the move of one session. For a batch of sessions it is how many may move, and after the pivot
+	// how many have moved.
+	Sessions uint32 `json:"sessions,omitempty"`
+	State    State  `json:"state"`
+	From     string `json:"from"` // From and To are worker ids
+	To       string `json:"to"`
+	Epoch    uint64 `json:"epoch"` // the new epoch; 0 before the pivot
+	PauseUS  uint64 `json:"pause_us"`
+	Parts    Parts  `json:"parts"`
+	// Connections describes the connections that the session's clients had to the source. It is empty until the source
+	// has reported the transfer.
 	Connections []*wire.Connection `json:"-"`
 	Reason      wire.Reason        `json:"-"`
 	Priority    uint32             `json:"priority"`
@@ -28,7 +30,8 @@ type Report struct {
 	Steps       []Step             `json:"steps"`
 }
 
-// Parts splits the pause of a move into phases, as measured by the nodes.
+// Parts splits the time for which a move has paused its session into phases, in microseconds, as measured by source and
+// target.
 type Parts struct {
 	FreezeUS   uint64 `json:"freeze_us"`   // time to finish running handlers and capture live state
 	TransferUS uint64 `json:"transfer_us"` // time to seal the snapshot and send it to the target
@@ -45,8 +48,8 @@ type Step struct {
 	TookUS int64 `json:"took_us"`
 }
 
-// Report returns the current report of the move. now and wall are the same instant as
-// elapsed time and as wall-clock time.
+// Report returns the current report of the move. now and wall are the present time, on the monotonic clock that Step
+// uses and on the wall clock. Report needs both to date the steps.
 func (h *Move) Report(now time.Duration, wall time.Time) Report {
 	r := Report{
 		Migration:   h.m.GetId(),

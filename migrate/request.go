@@ -15,12 +15,13 @@ const (
 	PriorityDefault = wire.PriorityDefault
 	// PriorityMax is the lowest priority; 1 is the highest.
 	PriorityMax = wire.PriorityMax
-	// DeadlineMin is the shortest deadline. Less may not suffice for one round of
-	// calls.
+	// DeadlineMin is the shortest Request.Deadline. A shorter time may not suffice for the requests and commits of a
+	// move.
 	DeadlineMin = 100 * time.Millisecond
-	// DeadlineMax bounds how long a client may keep an unused connection to the target.
+	// DeadlineMax is the longest Request.Deadline. It bounds how long a client may keep an unused connection to the
+	// target.
 	DeadlineMax = 10 * time.Minute
-	// ByBytesMax bounds the requester's name: it is kept in the session's history.
+	// ByBytesMax is the maximum length of Request.By, which is stored in the session's history of owners.
 	ByBytesMax = 128
 	// targetBytesMax bounds a worker's id or name in a request.
 	targetBytesMax = 128
@@ -38,11 +39,12 @@ type Request struct {
 	// Deadline is how long the move may take from its beginning, DeadlineMin to
 	// DeadlineMax; 0 means the director's MigrationTimeout.
 	Deadline time.Duration
-	// By names the requester in the session's history.
+	// By names who has requested the move. It is stored in the session's history of owners.
 	By string
 	// Job is the id of the drain or rebalance that the move belongs to, or 0.
 	Job uint64
-	// Disconnect moves the session without its clients, which then attach again.
+	// Disconnect makes the source disconnect the session's clients, instead of waiting until they have connected to the
+	// target. The clients attach again after the move.
 	Disconnect bool
 	// Metadata holds the requester's labels, sorted by key; see wire.CheckMetadata.
 	Metadata []*wire.Label

@@ -18,33 +18,37 @@ const (
 	// SnapshotVersion is the version of ConnectionState that this build writes and
 	// accepts.
 	SnapshotVersion = 1
-	// SealKeyBytes is the size of a seal key: AES-256. With random nonces one
-	// key is good for 2^32 seals.
+	// SealKeyBytes is the size of the AES-256 key that encrypts the snapshots of moves. With random nonces, one key may
+	// encrypt 2^32 snapshots.
 	SealKeyBytes = 32
-	// CursorsMax bounds the per-client records (cursors) in a sealed snapshot. A session
-	// cannot have more clients than deduplication windows.
+	// CursorsMax is the maximum number of cursors, and of connections, in the snapshot of a move. A cursor records the
+	// last request answered and the last push sent for one client. A session cannot have more clients than
+	// deduplication windows.
 	CursorsMax = wire.ClientWindowsMax
-	// clientIDBytesMax bounds a client instance's id in a cursor.
+	// clientIDBytesMax is the maximum length of a client instance's id in the snapshot of a move.
 	clientIDBytesMax = 64
-	// connectionTextBytesMax bounds each string field of a connection. The longest is
-	// the identity: a certificate's role and name.
+	// connectionTextBytesMax is the maximum length of each string in a wire.Connection, which describes a client's
+	// connection in the snapshot of a move. The longest string is the identity: a certificate's role and name.
 	connectionTextBytesMax = 128
-	// StateEnvelopeBytesMax is the space for all fields except live state and streams.
+	// StateEnvelopeBytesMax is how many bytes the snapshot of a move (wire.ConnectionState) allows for its fields other
+	// than live state and byte streams.
 	StateEnvelopeBytesMax = 64 << 10
-	// StreamsBytesMax is the space for a session's byte streams: for each stream one
-	// window of unread data, plus its argument, cookie and error message.
+	// StreamsBytesMax is how many bytes the snapshot of a move allows for the open byte streams between the session's
+	// handlers and its clients. Each stream may have one flow-control window of unread data, and 16 KiB for its other
+	// fields.
 	StreamsBytesMax = wire.StreamsPerSessionMax * (bytestream.WindowBytes + 16<<10)
-	// StateBytesMax bounds an encoded ConnectionState.
+	// StateBytesMax is the maximum size of the snapshot of a move (wire.ConnectionState), encoded but not yet
+	// encrypted.
 	StateBytesMax = wire.LiveBytesMax + StreamsBytesMax + StateEnvelopeBytesMax
 
-	// A sealed snapshot is the format's version, the generation of its key, a
-	// nonce, and the ciphertext with its tag.
+	// sealFormat is the version of the layout of a sealed (encrypted) snapshot. The layout is: this version in one
+	// byte, the key's generation in eight bytes, a nonce, and the ciphertext with its tag.
 	sealFormat    = 2
 	sealHeadSize  = 1 + 8
 	sealNonceSize = 12
 	sealTagSize   = 16
 	sealOverhead  = sealHeadSize + sealNonceSize + sealTagSize
-	// SealedBytesMax bounds a sealed snapshot.
+	// SealedBytesMax is the maximum size of the snapshot of a move after Seal has encrypted it.
 	SealedBytesMax = StateBytesMax + sealOverhead
 
 	purposeSeal = "baton connection state 1: seal"
@@ -65,12 +69,13 @@ type SealKey struct {
 	Key        []byte // SealKeyBytes long
 }
 
-// Seal encodes and encrypts cs for binding b. The cluster, migration, session, source
-// epoch and target in cs must match b. It also returns the digest for CommitPivot. Only
-// the cluster's nodes know the key; the sealed snapshot records its generation.
+// Seal encodes and encrypts cs, the in-memory state of a session that a move's source sends to the target. The result
+// can be decrypted only with the same key and the same binding b. The cluster, migration, session, source epoch and
+// target in cs must match b. Seal also returns Digest(cs), which CommitPivot records. Only the cluster's nodes know the
+// key; the sealed snapshot records the key's generation.
 //
-// Errors: SNAPSHOT_TOO_LARGE (the session cannot move; nothing is lost), SNAPSHOT_BAD
-// (cs does not match b), INTERNAL (invalid key, or rand failed).
+// Errors: SNAPSHOT_TOO_LARGE (the session cannot move; nothing is lost), SNAPSHOT_BAD (cs does not match b), INTERNAL
+// (invalid key, or rand failed).
 func Seal(key SealKey, b Binding, cs *wire.ConnectionState, rand io.Reader) (sealed []byte, digest uint64, err error) {
 	if err := checkState(b, cs); err != nil {
 		return nil, 0, err
@@ -255,8 +260,8 @@ func checkState(b Binding, cs *wire.ConnectionState) error {
 	return nil
 }
 
-// decodeState decodes a ConnectionState. It checks the counts of repeated fields first,
-// because an empty cursor takes two bytes encoded but a hundred decoded.
+// decodeState decodes a ConnectionState. It checks the lengths of the repeated fields before it decodes them, because a
+// small input could otherwise take much memory: an empty element has two bytes encoded, but a hundred decoded.
 func decodeState(plain []byte) (*wire.ConnectionState, error) {
 	var cursors, streams, connections, sessions int
 	for rest := plain; len(rest) > 0; {

@@ -7,7 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/bytestream"
 )
 
-// streamMessageBytesMax bounds the text of a handler's error.
+// streamMessageBytesMax is the maximum length of the error message with which the handler of a byte stream has ended,
+// in the snapshot of a move.
 const streamMessageBytesMax = 4 << 10
 
 // checkStreams returns an error if a byte stream is malformed or exceeds a limit.

@@ -6,7 +6,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// State is the state of a move. The transitions are:
+// State is the state of a move. The comment of Move explains what happens in each state. The transitions are:
 //
 //	from                 on           next
 //	Idle                 Requested    Initiating
@@ -105,8 +105,8 @@ var eventNames = [eventCount]string{
 	Forgotten:   "Forgotten",
 }
 
-// none marks an invalid transition in the table. The zero value cannot serve, because
-// it is Idle.
+// none marks an invalid transition in the table of transitions. The zero value cannot do that, because it is the state
+// Idle.
 const none = stateCount
 
 // transitions is the transition table. Unlisted transitions are invalid.
@@ -196,8 +196,8 @@ func (e Event) String() string {
 	return fmt.Sprintf("Event(%d)", uint8(e))
 }
 
-// StateOf maps a migration's phase in the log to a State, for callers that did not run
-// the move. It returns the earliest possible state: Preparing for a begun migration,
+// StateOf maps a migration's phase in the log to a State, for callers that did not run the move. The log has fewer
+// phases than a move has states, so StateOf returns the earliest possible state: Preparing for a begun migration, and
 // Verifying for a pivoted migration.
 func StateOf(p wire.Phase) State {
 	switch p {

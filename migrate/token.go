@@ -12,9 +12,9 @@ import (
 // TokenBytes is the size of a token: 256 random bits cannot be guessed.
 const TokenBytes = 32
 
-// HashBytes is the size of a token's hash. The first half proves possession of the
-// token; the second half ties it to its Binding. CheckToken can therefore report a wrong
-// binding, but only to a client that has the token.
+// HashBytes is the size of the result of HashToken, which consists of two SHA-256 sums. The first covers only the
+// token. The second also covers the cluster, session, epoch, source and target. CheckToken can therefore tell a forged
+// token from a real token that is presented in the wrong place.
 const HashBytes = 2 * sha256.Size
 
 // Token authorizes a client to connect to a migration's target before the pivot. The
@@ -83,16 +83,15 @@ func StateOfToken(m *wire.Migration, nowUS uint64) TokenState {
 	return TokenRevoked
 }
 
-// CheckToken returns nil if tok, presented with binding b, is the active token of migration
-// m at log time nowUS. m is nil if the log has no such migration. b.Migration is not
-// compared, because the client selected m by that id. CheckToken does not consume the token;
+// CheckToken returns nil if tok is the token of migration m, and is still valid at log time nowUS. The binding b
+// describes where the client presents the token, and must match m. m is nil if the log has no such migration.
+// b.Migration is not compared, because the caller has looked up m by that id. CheckToken does not consume the token;
 // the pivot does.
 //
-// Errors, in this order: TOKEN_UNKNOWN (forged, or of another migration),
-// TOKEN_WRONG_SESSION, TOKEN_WRONG_EPOCH, TOKEN_WRONG_SOURCE,
-// TOKEN_WRONG_TARGET, TOKEN_WRONG_CLUSTER, TOKEN_USED, TOKEN_REVOKED,
-// TOKEN_EXPIRED. All comparisons run in constant time before any result is
-// used, so that a client without the token learns only that it is wrong.
+// Errors, in this order: TOKEN_UNKNOWN (forged, or of another migration), TOKEN_WRONG_SESSION, TOKEN_WRONG_EPOCH,
+// TOKEN_WRONG_SOURCE, TOKEN_WRONG_TARGET, TOKEN_WRONG_CLUSTER, TOKEN_USED, TOKEN_REVOKED, TOKEN_EXPIRED. All
+// comparisons run in constant time before any result is used, so that a client without the token learns only that its
+// token is wrong.
 func CheckToken(tok Token, b Binding, m *wire.Migration, nowUS uint64) error {
 	got := HashToken(tok, b.ClusterID, b.Session, b.SourceEpoch, b.Source, b.Target)
 	want := m.GetTokenHash()

@@ -19,33 +19,36 @@ import (
 // Neither side does IO: package worker makes the calls and bounds memory and time.
 
 const (
-	// ChunkBytes is the size of a chunk. It is part of the protocol, because both sides
-	// derive chunk numbers from it.
+	// ChunkBytes is the size of the chunks in which a move's source sends the sealed snapshot to the target. It is part
+	// of the protocol, because both sides derive chunk numbers from it.
 	ChunkBytes = 256 << 10
 	// TransferWindow is the maximum number of unacknowledged chunks in one transfer. It
 	// keeps a fast link busy without building a queue on a slow link.
 	TransferWindow = 4
-	// chunksMax is the number of bits in the bitmap of received chunks.
+	// chunksMax is the most chunks that a snapshot may have, because Incoming records the received chunks in the bits
+	// of a uint64.
 	chunksMax = 64
 )
 
 // Compile-time check that the largest snapshot has at most chunksMax chunks.
 var _ = [chunksMax - (SealedBytesMax+ChunkBytes-1)/ChunkBytes]struct{}{}
 
-// Outgoing is the source's side of one transfer.
+// Outgoing is the source's state while it sends one sealed snapshot to a move's target in chunks.
 type Outgoing struct {
 	migration uint64
 	capture   uint32
 	warm      [][]byte
 	sealed    []byte
 	sum       uint64
-	acked     int // Invariant: the target has all bytes before this offset
-	next      int // offset of the first unsent byte
-	ended     bool
+	// acked is the offset in sealed up to which the target has acknowledged all bytes.
+	acked int
+	next  int // offset of the first unsent byte
+	ended bool
 }
 
-// NewOutgoing starts the transfer of a sealed snapshot. capture counts the source's
-// captures for this migration, starting at 1.
+// NewOutgoing starts the transfer of a sealed snapshot. capture numbers the snapshots that the source has taken for
+// this migration, from 1; the source takes another if the session has changed after the first. warm lists the client
+// instances that the pivot is to attach at the target.
 func NewOutgoing(migration uint64, capture uint32, warm [][]byte, sealed []byte) *Outgoing {
 	return &Outgoing{migration: migration, capture: capture, warm: warm, sealed: sealed, sum: xxhash.Sum64(sealed)}
 }
@@ -73,8 +76,8 @@ func (o *Outgoing) NextMessage() *wire.TransferReq {
 	return req
 }
 
-// Ack records that the target has the first received bytes of the snapshot. It reports
-// whether the acknowledged offset advanced.
+// Ack records the target's acknowledgement. Its argument is the number of bytes that the target has, counted from the
+// start of the snapshot without a gap. Ack reports whether the acknowledged offset has advanced.
 func (o *Outgoing) Ack(received uint64) bool {
 	n := int(min(received, uint64(len(o.sealed))))
 	if n <= o.acked || n%ChunkBytes != 0 && n != len(o.sealed) {
@@ -85,11 +88,11 @@ func (o *Outgoing) Ack(received uint64) bool {
 	return true
 }
 
-// RewindToAcked restarts sending at the acknowledged offset. Chunks sent beyond it are either
-// lost or ignored as duplicates.
+// RewindToAcked makes NextMessage go on from the acknowledged offset, after a request has failed. The chunks beyond
+// that offset are sent again, and the target ignores those that it already has.
 func (o *Outgoing) RewindToAcked() { o.next, o.ended = o.acked, false }
 
-// Incoming is the target's side of one transfer.
+// Incoming is the target's state while it receives the chunks of one sealed snapshot from a move's source.
 type Incoming struct {
 	buf    []byte
 	sum    uint64
@@ -119,10 +122,9 @@ func NewIncoming(req *wire.TransferReq) (*Incoming, error) {
 	return a, nil
 }
 
-// AddChunk stores one chunk. received is the length of the contiguous prefix that has
-// arrived. whole is true if the snapshot is complete and req is the last chunk, which
-// requests the pivot. AddChunk fails with BAD_REQUEST if req is not a valid chunk of this
-// transfer.
+// AddChunk stores the chunk in req. It returns how many bytes have arrived, counted from the start of the snapshot
+// without a gap. whole is true if the snapshot is complete and req has its last chunk; the caller must then propose the
+// pivot. AddChunk fails with BAD_REQUEST if req is not a valid chunk of this transfer.
 func (a *Incoming) AddChunk(req *wire.TransferReq) (received uint64, whole bool, err error) {
 	total, at, n := uint64(len(a.buf)), req.GetOffset(), uint64(len(req.GetSealed()))
 	if req.GetTotal() != total || req.GetSum() != a.sum || at > total || n != min(ChunkBytes, total-at) ||
