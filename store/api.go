@@ -40,11 +40,14 @@ const (
 	EventOutgoingMessage = state.EventOutgoingMessage
 	EventInherited       = state.EventInherited
 
-	// KeysMissed is the kind of KeyEvent that replaces the events skipped by restoring a snapshot.
+	// KeysMissed is the kind of KeyEvent which reports that events about Redis keys may be missing, because the node
+	// has restored a snapshot instead of applying the entries.
 	KeysMissed = keyspace.Missed
 )
 
-// CheckGrant is state.CheckAccess for a grant. mayBeNewer is as in state.Access.
+// CheckGrant returns OK if the access to a session that a client was granted, g, is still valid. Otherwise it returns
+// the code of state.CheckAccess, such as REVOKED or BAD_SECRET. Set mayBeNewer if g may have been granted on a later
+// state than st, so that a secret which st does not know yet is not refused.
 func CheckGrant(st state.AccessState, session string, g *wire.Grant, mayBeNewer bool) wire.Code {
 	return state.CheckAccess(st, session, state.Access{
 		Identity:      g.GetIdentity(),
@@ -56,16 +59,18 @@ func CheckGrant(st state.AccessState, session string, g *wire.Grant, mayBeNewer 
 	})
 }
 
-// PositionBits is state.PositionBits.
+// PositionBits is the number of low bits of a position that hold a command's index within its log entry. A position
+// names a command's place in the log, and its higher bits are the entry's log index.
 const PositionBits = state.PositionBits
 
-// ReasonWoken is state.ReasonWoken.
+// ReasonWoken is the reason that a session's history of owners records when a sleeping session gets an owner again.
 const ReasonWoken = state.ReasonWoken
 
-// IsWokenAfter is state.IsWokenAfter.
+// IsWokenAfter reports whether a session's history of owners shows that the given epoch ended because the session went
+// to sleep, and that the session was woken afterwards.
 func IsWokenAfter(history []*wire.OwnerChange, epoch uint64) bool {
 	return state.IsWokenAfter(history, epoch)
 }
 
-// AppsOfActive is state.AppsOfActive.
+// AppsOfActive returns the sorted prefixes of the session ids for which at least one of the active workers has an app.
 func AppsOfActive(workers []*wire.WorkerRow) []string { return state.AppsOfActive(workers) }

@@ -7,17 +7,21 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// The leader records each file that it has stored in the archive. So every node knows which entries its log must keep,
-// and the next leader where to go on. See internal/archive/DESIGN.md.
+// The archive is the continuous backup. It consists of bases, which are full copies of the state, and segments, which
+// hold ranges of log entries. The leader commits a NoteArchive for each file that it has uploaded. So every node knows
+// which entries its log must keep, and the next leader knows where to go on. See internal/archive/DESIGN.md.
 
 func init() {
 	declare((*wire.Command).GetNoteArchive, applyNoteArchive, properties{2, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// IsIdle reports whether a command is one of those that a cluster also commits while nothing happens.
+// IsIdle reports whether c is a command that a cluster commits even while nobody uses it: a Tick, which only advances
+// log time, or a NoteArchive, which records the progress of the continuous backup.
 func IsIdle(c *wire.Command) bool { return c.GetTick() != nil || c.GetNoteArchive() != nil }
 
-// resetArchive records that the archive has nothing of this log, and begins after the present entry.
+// resetArchive restarts the recorded progress of the continuous backup: nothing counts as uploaded, and uploads begin
+// after the present entry. unixUS is the present Unix time in microseconds. If the backup policy uploads nothing,
+// resetArchive deletes the record instead.
 func resetArchive(tx *state.Tx, unixUS int64) {
 	index := tx.Index()
 	if tx.BackupPolicy().Uploads() {
@@ -45,7 +49,9 @@ func applyNoteArchive(tx *state.Tx, c *wire.NoteArchive, res *wire.Result) {
 	}
 }
 
-// noteSegment accepts a segment that overlaps the former ones, as that of a new leader may.
+// noteSegment records that the continuous backup has uploaded f, a file with a range of log entries. The range may
+// overlap earlier ranges, because a new leader may upload entries again. A range that would leave a gap is refused with
+// CHANGE_MISMATCH.
 func noteSegment(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 	switch old := tx.Archive(); {
 	case f.GetLast() <= old.Index:
@@ -60,7 +66,9 @@ func noteSegment(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 	}
 }
 
-// noteBase ignores a base from before the last gap, from which the segments after that gap cannot be reached.
+// noteBase records that the continuous backup has uploaded f, a full copy of the state (a base). It treats f as a
+// duplicate if f is not newer than the recorded base, or is older than the last gap in the uploaded log, because a
+// restore cannot replay the log across a gap.
 func noteBase(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 	old := tx.Archive()
 	if f.GetLast() <= old.BaseIndex || f.GetLast() < old.Start {
@@ -74,7 +82,9 @@ func noteBase(tx *state.Tx, f *wire.ArchivedFile, res *wire.Result) {
 	})
 }
 
-// noteGap counts one gap until the next base, however often a dead target makes the log move on.
+// noteGap records that the continuous backup lacks log entries up to the given index, and goes on after that index. All
+// gaps before the next full copy of the state count as one gap, because nodes drop entries again and again while the
+// backup's storage is unreachable.
 func noteGap(tx *state.Tx, until uint64, res *wire.Result) {
 	old := tx.Archive()
 	if until <= old.Start {

@@ -37,7 +37,9 @@ func applyAttach(tx *state.Tx, c *wire.Attach, res *wire.Result) {
 	}
 }
 
-// checkClient returns OK if the client of an Attach may be attached to the session, given room for it (P7).
+// checkClient returns OK if the client of an Attach may be attached to the session (P7): its access is still valid, no
+// other client has displaced it, and it has the identity that its deduplication window or the session requires.
+// checkClient does not check the limit on the number of clients.
 func checkClient(r *Reader, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
 	access := state.CheckAccess(
@@ -60,7 +62,8 @@ func checkClient(r *Reader, s *state.Session, c *wire.Attach) wire.Code {
 	return wire.Code_OK
 }
 
-// admitClient makes sure that the client of an Attach has a window, or returns the code that refuses it.
+// admitClient checks the client of an Attach, and creates its deduplication window if it has none. That may evict
+// another client's window. admitClient returns OK, or the code that refuses the client.
 func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	client, identity := string(c.GetClient()), c.GetIdentity()
 	if code := checkClient(&tx.Reader, s, c); code != wire.Code_OK || s.Window(client) != nil {
@@ -78,16 +81,18 @@ func admitClient(tx *state.Tx, s *state.Session, c *wire.Attach) wire.Code {
 	return wire.Code_OK
 }
 
-// isDisplaced reports whether the session is not shared and another instance attached after client did. This stays true
-// after the other instance has left, as it would for a client that had stayed connected. A client without a window
-// counts as having attached first. Guests do not count, on either side.
+// isDisplaced reports whether a client has lost its place to another client instance that attached later. That happens
+// only in a session that is not shared, and so has one client at a time. The client stays displaced after the other
+// instance has left, as it would if it had stayed connected. A client without a deduplication window counts as having
+// attached first. Guests, which may attach beside that one client, neither displace nor are displaced.
 func isDisplaced(s *state.Session, client string) bool {
 	own := cmp.Or(s.Window(client), &state.Window{})
 	return s.IsExclusive(own) && slices.ContainsFunc(s.Windows, func(o state.Window) bool { return !o.Guest && o.Attached > own.Attached })
 }
 
-// attachClient attaches a client that has a window, replacing its earlier attachment. In a session that is not shared it
-// displaces any other client, unless one of the two is a guest.
+// attachClient records that a client is attached under the given attachment number, replaces the client's earlier
+// attachment, and stops the session's TTL. The client must have a deduplication window. A session that is not shared
+// has one client at a time, so there any other client is detached, unless one of the two attached as a guest.
 func attachClient(tx *state.Tx, s *state.Session, client string, number uint64) {
 	w := s.Window(client)
 	s.Attachments = slices.DeleteFunc(s.Attachments, func(a state.Attachment) bool {
@@ -99,8 +104,9 @@ func attachClient(tx *state.Tx, s *state.Session, client string, number uint64) 
 	dropStaleWindows(tx, s)
 }
 
-// dropStaleWindows drops the windows of displaced clients and of nodes whose incarnation has ended. A session that lives
-// for months would otherwise keep the last replies to dozens of them.
+// dropStaleWindows drops the deduplication windows that will not be used again: those of clients that a later client
+// has displaced, and those of nodes whose incarnation has ended. A session that lives for months would otherwise keep
+// the last replies to dozens of such callers.
 func dropStaleWindows(tx *state.Tx, s *state.Session) {
 	var past []string
 	for i := range s.Windows {
@@ -113,12 +119,15 @@ func dropStaleWindows(tx *state.Tx, s *state.Session) {
 	}
 }
 
-// windowToDrop chooses the client whose window is evicted to admit a new client with the given identity. It returns "" if
-// there is room. The identity with the most windows loses its least recently attached window, so that one user cannot
-// crowd out others (P9). Detached clients are evicted first, unless another user has more than half of the windows: then
-// that user loses a window, but anonymous clients are not evicted for a named client. An attached client is evicted only
-// if its identity has at least two more windows than the newcomer's. A client that an exclusive newcomer
-// displaces counts as detached. ok is false if no window may be evicted.
+// windowToDrop chooses the client whose deduplication window is evicted to admit a new client with the given identity.
+// It returns "" and true if the session is below its limit of windows, and ok false if no window may be evicted.
+// exclusive is set if the new client will displace the attached clients other than guests; those then count as
+// detached.
+//
+// The identity with the most windows loses the window that was attached least recently, so that one user cannot crowd
+// out others (P9). Windows of detached clients go first. The exception is another identity that has an attached client
+// and more than half of all windows: that identity loses a window instead, unless it is anonymous and the new client is
+// not. An attached client is evicted only if its identity has at least two more windows than the new client's identity.
 func windowToDrop(s *state.Session, identity string, exclusive bool) (client string, ok bool) {
 	if len(s.Windows) < wire.ClientWindowsMax {
 		return "", true
@@ -174,8 +183,9 @@ func applyDetach(tx *state.Tx, c *wire.Detach, res *wire.Result) {
 	markChanged(tx, s, res)
 }
 
-// detachAllClients ends all attachments when the owner changes, because they belong to an epoch (S7). If the session was
-// attached, its TTL starts after returnUS, the time that clients need to reconnect. Otherwise the TTL keeps running (S8).
+// detachAllClients ends all attachments of a session whose owner changes, because an attachment belongs to one epoch
+// (S7). If a client was attached, the session's TTL starts after returnUS, the microseconds that clients need to
+// reconnect. Otherwise the TTL keeps running (S8).
 func detachAllClients(tx *state.Tx, s *state.Session, returnUS uint64) {
 	attached := s.HasAttachedClient()
 	s.Attachments, s.AttachHigh = nil, 0

@@ -11,9 +11,9 @@ func init() {
 	declare((*wire.Command).GetNoteAct, applyNoteAct, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
-// applyNoteAct adds an audit record. A repeated action only increments its record's count, so that a program that polls
-// one key does not push out other records. Records are kept per cluster, not per session, so that they outlive a closed
-// session and their number is bounded.
+// applyNoteAct adds an audit record of an operator's access to a session. A repeat of the same access only increments
+// the count in its record, so that a program that polls one key does not push out other records. The records are kept
+// for the cluster, not for each session, so that they outlive a closed session and their number is bounded.
 func applyNoteAct(tx *state.Tx, c *wire.NoteAct, res *wire.Result) {
 	if !validLabel(c.GetAct()) {
 		res.Code = wire.Code_BAD_REQUEST

@@ -9,15 +9,20 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// revokeBackupParts applies PolicyAfterLockOut.
+// revokeBackupParts removes the backup policy's destination and encryption keys, except for those whose ids are in
+// kept, and pauses backups if it has removed any. See PolicyAfterLockOut.
 func revokeBackupParts(tx *state.Tx, kept []string) {
 	if next := PolicyAfterLockOut(&tx.Reader, kept); next != nil {
 		replaceBackupPolicy(tx, next)
 	}
 }
 
-// PolicyAfterLockOut returns the backup policy without the parts whose ids are not in kept, and paused until an operator has
-// set those parts again. It returns nil if all parts are kept. The flags of nodes cannot end the pause.
+// PolicyAfterLockOut returns the backup policy that must hold after a lock-out, in which an operator shuts a stolen
+// machine out of the cluster. The thief may have set parts of the policy: its target (the destination of backups) or an
+// encryption key. So the result has only the parts whose ids are in kept, and is paused until an operator has set the
+// other parts again. A node's command-line flags cannot end the pause.
+//
+// PolicyAfterLockOut returns nil if all parts are kept, so that the policy need not change.
 func PolicyAfterLockOut(st *Reader, kept []string) *wire.BackupPolicy {
 	old := st.BackupPolicy()
 	isRevoked := func(part wire.BackupPart) bool { return !slices.Contains(kept, part.ID()) }
@@ -52,8 +57,10 @@ func PolicyAfterLockOut(st *Reader, kept []string) *wire.BackupPolicy {
 	return next
 }
 
-// convertPauseToLevel2 expresses the pause of next with the fields that builds of feature level 2 know. If no key remains, it
-// puts back the keys of old, because such a build would otherwise save its backups unencrypted. Later builds use none of them.
+// convertPauseToLevel2 rewrites next, a paused backup policy that replaces the policy old, so that it has only the
+// fields that builds of feature level 2 know. Those builds have no field for a pause, so the policy loses its
+// destination instead. If next has no encryption key left, it gets the keys of old back, because such a build would
+// otherwise save its backups unencrypted. Later builds recognize the pause, and do not use those keys.
 func convertPauseToLevel2(next, old *wire.BackupPolicy) {
 	next.By = wire.PausedAtLevel2
 	next.Target, next.Endpoint = "", ""

@@ -21,16 +21,20 @@ func init() {
 // first cell's record.
 func AllowsBackupPolicy(st *Reader) bool { return haveAllCellsLevel(st, 2) }
 
-// RecordsBackupMakers is AllowsBackupPolicy for the makers and the pause of a policy.
+// RecordsBackupMakers reports whether the feature level of all cells lets a backup policy record who has set each of
+// its parts (its makers), and whether it is paused.
 func RecordsBackupMakers(st *Reader) bool { return haveAllCellsLevel(st, wire.BackupMakersLevel) }
 
-// haveAllCellsLevel reports whether this cell has a feature level, and no other cell is known to have a lower one.
+// haveAllCellsLevel reports whether this cell has at least the given feature level, and no other cell is known to have
+// a lower level.
 func haveAllCellsLevel(st *Reader, level uint32) bool {
 	isBelow := func(r *wire.CellRecord) bool { return r.GetFeatureLevel() != 0 && r.GetFeatureLevel() < level }
 	return st.FeatureLevel() >= level && !slices.ContainsFunc(st.Cells().Others(), isBelow)
 }
 
-// applySetBackupPolicy compares the version of an operator's policy, so that a delayed copy cannot undo a later change.
+// applySetBackupPolicy changes the backup policy. An operator's policy replaces the stored policy only if it has the
+// next version, so that a delayed copy of the command cannot undo a later change. A policy from a node's command-line
+// flags is merged by PolicyWithFlags.
 func applySetBackupPolicy(tx *state.Tx, c *wire.SetBackupPolicy, res *wire.Result) {
 	if c.GetPolicy().Check() != nil {
 		res.Code = wire.Code_BAD_REQUEST
@@ -59,9 +63,10 @@ func applySetBackupPolicy(tx *state.Tx, c *wire.SetBackupPolicy, res *wire.Resul
 	}
 }
 
-// PolicyWithFlags returns the policy after a node has offered its flags. That is old itself, unless the flags supply a
-// target or keys that old lacks, and no operator has set old. So flags never weaken a policy, in whatever order the nodes
-// start. old may be nil.
+// PolicyWithFlags merges the backup policy from a node's command-line flags into the stored policy old, which may be
+// nil. The flags only supply a target (the destination of backups) or encryption keys that old lacks, and only if no
+// operator has set old. Otherwise PolicyWithFlags returns old itself. So flags never weaken a policy, in whatever order
+// the nodes start.
 func PolicyWithFlags(old, flags *wire.BackupPolicy) *wire.BackupPolicy {
 	addsTarget := old.GetTarget() == "" && flags.GetTarget() != ""
 	addsKeys := len(old.GetKeys()) == 0 && len(flags.GetKeys()) > 0
@@ -79,15 +84,17 @@ func PolicyWithFlags(old, flags *wire.BackupPolicy) *wire.BackupPolicy {
 	return next
 }
 
-// adoptBackupPolicy copies the first cell's policy.
+// adoptBackupPolicy replaces this cell's backup policy by p, the policy of the cluster's first cell, in which all
+// settings are made. It does nothing if p is nil.
 func adoptBackupPolicy(tx *state.Tx, p *wire.BackupPolicy) {
 	if p != nil && !proto.Equal(p, tx.BackupPolicy()) {
 		replaceBackupPolicy(tx, p)
 	}
 }
 
-// replaceBackupPolicy stores a policy. Another target starts from nothing, as does one whose pause has ended. Other keys get
-// a new base, so that they alone can restore the present state.
+// replaceBackupPolicy stores a new backup policy. If the destination changes, or uploads start or stop, the progress of
+// the continuous backup is reset. If only the encryption keys change, the backup must upload a new full copy of the
+// state, so that the new keys suffice to restore the present state.
 func replaceBackupPolicy(tx *state.Tx, next *wire.BackupPolicy) {
 	old := tx.BackupPolicy()
 	state.BackupPolicies.Put(tx, next)
@@ -99,7 +106,9 @@ func replaceBackupPolicy(tx *state.Tx, next *wire.BackupPolicy) {
 	}
 }
 
-// beginNewChain is the part of RecoverAsNewCluster that concerns backups. The new log has an archive of its own.
+// beginNewChain restarts the continuous backup for RecoverAsNewCluster, because the new Raft log cannot continue the
+// files of the former log. It first pauses the backup policy if b.PredatesLockOut is set, and removes the policy's
+// destination if b.NoBackups is set.
 func beginNewChain(tx *state.Tx, b Recovery) {
 	if b.PredatesLockOut {
 		revokeBackupParts(tx, nil)
@@ -112,7 +121,8 @@ func beginNewChain(tx *state.Tx, b Recovery) {
 			if p.Makers != nil {
 				p.Makers.Target = ""
 			}
-			if old.GetBy() == wire.PausedAtLevel2 { // its keys are still in doubt
+			// Keep the mark of a pause, because the policy's keys may still be a thief's.
+			if old.GetBy() == wire.PausedAtLevel2 {
 				p.By = old.By
 			}
 		})

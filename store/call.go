@@ -13,14 +13,17 @@ func init() {
 	declare((*wire.Command).GetAck, applyAck, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// A call is a Write that has a caller: a client or a node. Each caller has a window, with its own share of the session's
-// replies. A caller that does not acknowledge its replies delays only its own calls (P9).
+// In this file, a call is a Write that has a caller: a client or a node. Each caller has a deduplication window, with
+// its own limit on stored replies. So a caller that does not acknowledge its replies delays only its own calls (P9).
 
-// cancelsMax bounds a client's cached replies for Cancel. It exceeds wire.RepliesMax, so that a Cancel can unblock later
-// requests even when a Write would not fit.
+// cancelsMax is the number of unacknowledged replies in a client's deduplication window at which a Cancel is refused. A
+// Cancel stores a reply too. The limit is above wire.RepliesMax, which applies to Writes, so that a client whose window
+// is full can still cancel a request that blocks its later requests.
 const cancelsMax = 4 * wire.RepliesMax
 
-// findAttached returns the window of an attached client (S7). Otherwise it returns nil and sets res.Code.
+// findAttached returns the deduplication window of a client instance that is attached to the session (S7). If the
+// instance is not attached, findAttached returns nil, and sets res.Code to NOT_ATTACHED, or to DISPLACED if another
+// client has taken its place.
 func findAttached(s *state.Session, instance []byte, res *wire.Result) *state.Window {
 	if s.IsAttached(string(instance)) {
 		return s.Window(string(instance))
@@ -32,8 +35,12 @@ func findAttached(s *state.Session, instance []byte, res *wire.Result) *state.Wi
 	return nil
 }
 
-// resolveDuplicate enforces exactly-once (P3). If seq already has an outcome, or is 0, it fills in res and returns true.
-// It runs before the command's content is checked, so that a retry gets the original reply even if its content differs.
+// resolveDuplicate reports whether the request with the number seq must not be applied, because the caller's
+// deduplication window w shows that it was applied before (P3). It then fills in res with the stored reply, or with
+// REPLY_GONE if the caller has acknowledged that reply. A seq of 0 is invalid, and gets BAD_REQUEST.
+//
+// resolveDuplicate runs before the command's content is checked, so that a retry gets the original reply even if its
+// content differs.
 func resolveDuplicate(tx *state.Tx, s *state.Session, w *state.Window, seq uint64, res *wire.Result) bool {
 	switch p := tx.Reply(s, w, seq); {
 	case seq == 0:
@@ -48,7 +55,9 @@ func resolveDuplicate(tx *state.Tx, s *state.Session, w *state.Window, seq uint6
 	return true
 }
 
-// refuseIfOutOfOrder sets res.Code and returns true unless seq is new and prev is the client's last applied seq.
+// refuseIfOutOfOrder reports whether a client's request is out of order, and then sets res.Code. seq is the request's
+// number, and prev the number of the client's write before it. The request is in order if prev is the last number that
+// the deduplication window w has recorded, and seq is higher.
 func refuseIfOutOfOrder(w *state.Window, seq, prev uint64, res *wire.Result) bool {
 	switch {
 	case seq <= w.Last:
@@ -59,7 +68,9 @@ func refuseIfOutOfOrder(w *state.Window, seq, prev uint64, res *wire.Result) boo
 	return res.Code != wire.Code_OK
 }
 
-// resolveKey enforces I1. If a Write with the key k must have no effect, it fills in res and returns true. k may be nil.
+// resolveKey looks up the idempotency key k of a call, and reports whether the call must not be applied (I1). It then
+// fills in res: with the recorded reply if the call is a repeat, or with a refusal if the key was used for another call
+// or the caller has too many keys. k is nil for a call without a key.
 func resolveKey(tx *state.Tx, s *state.Session, k *wire.KeyedCall, res *wire.Result) bool {
 	if k == nil {
 		return false
@@ -69,7 +80,7 @@ func resolveKey(tx *state.Tx, s *state.Session, k *wire.KeyedCall, res *wire.Res
 	return res.Duplicate || res.Code != wire.Code_OK
 }
 
-// applyClientWrite applies a client's request, at most once and after its predecessor.
+// applyClientWrite applies the Write for a client's request, at most once, and only after the client's previous write.
 func applyClientWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	from := c.GetClient()
 	w := findAttached(s, from.GetInstance(), res)
@@ -79,7 +90,8 @@ func applyClientWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.R
 	applyCall(tx, s, c, call{w, from.GetSeq(), from.GetAck(), min(from.GetPushAck(), s.Pushes.Last)}, res)
 }
 
-// applyNodeWrite applies a node's call, at most once.
+// applyNodeWrite applies the Write for a call that a node has made, for example on behalf of an HTTP request, at most
+// once. Unlike a client's requests, a node's calls may be applied in any order.
 func applyNodeWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	from := c.GetNode()
 	name := state.NodeWindowName(from.GetCaller())
@@ -104,13 +116,18 @@ func applyNodeWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Res
 	}
 }
 
-// call is what the Writes of clients and nodes have in common.
+// call describes the caller of a Write, which is a client or a node, and the numbers in its request.
 type call struct {
-	window            *state.Window // of the caller; it is not in the session before a node's first call
+	// window is the caller's deduplication window. For a node's first call it is a new window that the session does not
+	// have yet.
+	window *state.Window
+	// seq is the request's number. The caller acknowledges the replies with numbers below ack, and the pushes up to
+	// pushAck.
 	seq, ack, pushAck uint64
 }
 
-// applyCall applies a Write that has a caller, and records its reply.
+// applyCall applies a Write from a client or a node that is not a duplicate, and stores its reply in the caller's
+// deduplication window. If the Write is refused, applyCall sets res.Code and changes nothing.
 func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wire.Result) {
 	if from.ack > from.seq || c.GetReply() == nil {
 		res.Code = wire.Code_BAD_REQUEST
@@ -133,12 +150,14 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 		res.Code = code
 		return
 	}
+	// The new reply must fit the caller's window, once the acknowledged replies are dropped.
 	acked := tx.RepliesBelow(s, from.window, from.ack)
 	kept := from.window.Replies.Plus(reply.Size()).Minus(acked.Size)
 	if kept.Exceeds(wire.RepliesMax, replyBytesMax(s, from.window)) {
 		res.Code = wire.Code_REPLY_CACHE_FULL
 		return
 	}
+	// Add the growth of the windows to the plan, and check the total against budgets and quotas.
 	evict, freed := windowsToEvict(tx, s)
 	isNew := s.Window(client) == nil
 	p.grown += kept.Minus(from.window.Replies).Charge() - freed
@@ -148,6 +167,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	if res.Code = p.checkRoom(tx, s, c); res.Code != wire.Code_OK {
 		return
 	}
+	// All checks have passed. The state changes from here on.
 	for _, client := range evict {
 		tx.DropWindow(s, client)
 	}
@@ -167,7 +187,8 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 	}
 }
 
-// replyBytesMax returns the size of one caller's share of the session's replies.
+// replyBytesMax returns how many bytes of unacknowledged replies the deduplication window w may hold. The limit is
+// lower in a shared session and for a guest, because many such clients may be attached at once.
 func replyBytesMax(s *state.Session, w *state.Window) int {
 	if !s.IsExclusive(w) {
 		return wire.SharedReplyBytesMax
@@ -175,7 +196,9 @@ func replyBytesMax(s *state.Session, w *state.Window) int {
 	return wire.ReplyBytesMax
 }
 
-// recordReply adds a reply to its window, and drops the replies acked, which lie below ack.
+// recordReply stores the reply p in the deduplication window w, and reports it in res. It also records the caller's
+// acknowledgement: ack is the lowest request number that is not acknowledged, and acked holds the replies below ack,
+// which are dropped.
 func recordReply(tx *state.Tx, s *state.Session, w *state.Window, ack uint64, acked state.Replies, p *state.Reply, res *wire.Result) {
 	w.Ack = max(w.Ack, ack)
 	tx.DropReplies(s, w, acked)
@@ -186,9 +209,10 @@ func recordReply(tx *state.Tx, s *state.Session, w *state.Window, ack uint64, ac
 	}
 }
 
-// windowsToEvict chooses detached clients whose windows must be evicted, so that the remaining replies of detached clients
-// fit wire.DetachedReplyBytesMax. It begins with the largest window of the user who holds the most. The next request of an
-// evicted client fails with CLIENT_GONE. freed is the number of bytes that the eviction releases.
+// windowsToEvict chooses detached callers whose deduplication windows must be evicted, so that the replies which the
+// session keeps for detached callers fit wire.DetachedReplyBytesMax. It begins with the largest window of the user who
+// has the most bytes of such replies. The next request of an evicted client fails with CLIENT_GONE. freed is the number
+// of bytes that the eviction releases.
 func windowsToEvict(tx *state.Tx, s *state.Session) (clients []string, freed int) {
 	if s.Rows.Bytes() <= wire.DetachedReplyBytesMax {
 		return nil, 0
@@ -219,9 +243,10 @@ func windowsToEvict(tx *state.Tx, s *state.Session) (clients []string, freed int
 	return clients, freed
 }
 
-// pushesReceived returns the highest seq up to which all attached clients have received the pushes, given that client has
-// received them up to ack. If no client is attached it returns 0, which keeps the outbox for the next client. Guests
-// do not count.
+// pushesReceived returns the number of the last push that all attached clients have acknowledged, so that the session
+// need no longer hold the pushes up to that number for them. The acknowledgement ack of the given client counts too,
+// although it is not stored yet. Clients that attached as guests get no held pushes, and are ignored. If no other
+// client is attached, the result is 0, which keeps all pushes for the next client.
 func pushesReceived(s *state.Session, client string, ack uint64) uint64 {
 	if s.Pushes.Outbox.Count == 0 || !s.HasAttachedReceiver() {
 		return 0
@@ -241,8 +266,9 @@ func pushesReceived(s *state.Session, client string, ack uint64) uint64 {
 	return floor
 }
 
-// applyCancel records CANCELLED for a seq that the client abandoned. If the request already ran, it returns that reply
-// instead. It is never refused for the byte budget.
+// applyCancel records the reply CANCELLED for a request that its client has abandoned, so that the request cannot take
+// effect later. If the request has already run, the result has its reply instead. A Cancel is never refused for lack of
+// space in the cluster.
 func applyCancel(tx *state.Tx, c *wire.Cancel, res *wire.Result) {
 	s := findOwnedSession(tx, c, res)
 	if s == nil {
@@ -263,7 +289,8 @@ func applyCancel(tx *state.Tx, c *wire.Cancel, res *wire.Result) {
 	}
 }
 
-// applyAck drops the replies that the client has acknowledged, and the pushes that all have.
+// applyAck drops the replies that a client has acknowledged. It also releases the pushes that all attached clients have
+// now acknowledged.
 func applyAck(tx *state.Tx, c *wire.Ack, res *wire.Result) {
 	s := findOwnedSession(tx, c, res)
 	if s == nil {

@@ -19,7 +19,8 @@ func init() {
 
 // See internal/leader/cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.
 
-// beginAsCell makes a new log that of a further cell.
+// beginAsCell initializes the state of a new cell that joins an existing cluster, with the id, name and epoch counter
+// that the cluster's first cell has given it. The new cell is responsible for no session ids yet.
 func beginAsCell(tx *state.Tx, c *wire.NewCell) {
 	tx.RaiseEpochs(c.GetEpochs())
 	tx.SetCellRow(&wire.CellRow{Record: &wire.CellRecord{Id: c.GetId(), Name: c.GetName()}, LogId: c.GetLogId()})
@@ -42,7 +43,9 @@ func applyAddCell(tx *state.Tx, c *wire.AddCell, res *wire.Result) {
 	}
 }
 
-// addCell lists a cell under the next id whose residue class is free; see state.Tx.SkipToOwnFirstEpoch.
+// addCell adds a new cell to the cluster's list of cells, and returns the new cell's id. The id differs from the ids of
+// all listed cells modulo wire.CellsMax, because each cell uses that remainder to give its sessions first epochs that
+// no other cell uses; see state.Tx.SkipToOwnFirstEpoch.
 func addCell(tx *state.Tx, c *wire.AddCell) (id uint32) {
 	if !tx.Cells().Enabled() {
 		tx.SetCellRow(&wire.CellRow{Record: &wire.CellRecord{
@@ -79,7 +82,8 @@ func applySetCellState(tx *state.Tx, c *wire.SetCellState, res *wire.Result) {
 	case id == wire.FirstCell || to != wire.CellState_CELL_STATE_ACTIVE && to != wire.CellState_CELL_STATE_LEAVING:
 		res.Code = wire.Code_BAD_REQUEST
 	case member.GetState() == wire.CellState_CELL_STATE_NEW && to == wire.CellState_CELL_STATE_LEAVING:
-		removeCell(tx, id) // it has never had a slot, so it need not respond
+		// A new cell has never had a slot, so it can be removed without its cooperation.
+		removeCell(tx, id)
 	default:
 		tx.PublishRecord(func(r *wire.CellRecord) { r.Cells.Member(id).State = to })
 	}
@@ -116,13 +120,17 @@ func applyRemoveCell(tx *state.Tx, c *wire.RemoveCell, res *wire.Result) {
 }
 
 func removeCell(tx *state.Tx, id uint32) {
-	tx.RaiseEpochs(tx.Cells().Copy(id).GetEpochs()) // a later cell may get its residue class
+	// A later cell may get the same id modulo wire.CellsMax, and must not repeat this cell's epochs.
+	tx.RaiseEpochs(tx.Cells().Copy(id).GetEpochs())
 	tx.PublishRecord(func(r *wire.CellRecord) {
 		r.Cells.Members = slices.DeleteFunc(r.Cells.Members, func(m *wire.CellMember) bool { return m.GetId() == id })
 	})
 	dropRemovedCells(tx)
 }
 
+// applyCopyRoster updates the roster, which holds this cell's copies of the records that the other cells publish about
+// themselves. It ignores a record that is not newer than its copy. The command may carry revocations instead of
+// records; see copyRevocations.
 func applyCopyRoster(tx *state.Tx, c *wire.CopyRoster, res *wire.Result) {
 	cells := tx.Cells()
 	if !cells.Enabled() || slices.ContainsFunc(c.GetRecords(), func(r *wire.CellRecord) bool { return !state.IsValidRecord(r) }) {
@@ -144,7 +152,8 @@ func applyCopyRoster(tx *state.Tx, c *wire.CopyRoster, res *wire.Result) {
 		tx.ReplaceCopy(r.GetId(), r)
 		adoptSettings(tx, r)
 		if r.GetRetired() != old.GetRetired() {
-			tx.PublishRecord(nil) // it may have released that cell
+			// This cell's record lists the retired cells from which it needs no more responses.
+			tx.PublishRecord(nil)
 		}
 	}
 	if !res.Duplicate {
@@ -154,14 +163,17 @@ func applyCopyRoster(tx *state.Tx, c *wire.CopyRoster, res *wire.Result) {
 	}
 }
 
-// dropRemovedCells drops the records and links of removed cells, and rebuilds the claims.
+// dropRemovedCells deletes what this cell knows about cells that have been removed from the cluster: the copies of
+// their records, and the state of the exchange of messages with them. It then recomputes which cell is responsible for
+// each slot (a hash bucket of session ids).
 func dropRemovedCells(tx *state.Tx) {
 	list := tx.Cells().List()
 	for _, r := range tx.Cells().Others() {
 		if list.HasRemoved(r.GetId()) {
 			tx.ReplaceCopy(r.GetId(), nil)
 			tx.RemoveLink(r.GetId())
-			tx.PublishRecord(nil) // it no longer lists that cell as released
+			// This cell's record no longer lists the removed cell among the retired cells.
+			tx.PublishRecord(nil)
 		}
 	}
 	tx.RebuildClaims()

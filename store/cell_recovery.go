@@ -17,13 +17,17 @@ func init() {
 	declare((*wire.Command).GetPurgeSessions, applyPurgeSessions, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// The commands of a cell's recovery (C10). See "Recovery" in internal/leader/cells/DESIGN.md.
+// This file has the commands with which a cell that was restored to an older state rejoins the other cells (C10). See
+// "Recovery" in internal/leader/cells/DESIGN.md.
 
-// purgeMax bounds the sessions that one PurgeSessions examines (S6).
+// purgeMax is the most sessions that one PurgeSessions command examines, so that applying it takes bounded time (S6). A
+// recovery also visits the sessions in batches of this size.
 const purgeMax = 1024
 
-// BecomeEmptyCell gives an empty store the state of the cell with the given name, without slots and sessions. That stands
-// in for a backup of the cell, and needs RecoverAsNewCluster. It fails with UNKNOWN_CELL if other does not list the cell.
+// BecomeEmptyCell fills the empty store s with the state of a cell that has the given name and no sessions. It serves
+// to restore a cell of which no backup exists. The parameter other holds the backup of another cell, from which the
+// cluster's id, keys and list of cells are copied. The caller must call RecoverAsNewCluster afterwards. BecomeEmptyCell
+// fails with UNKNOWN_CELL if that backup lists no cell with the name.
 func (s *Store) BecomeEmptyCell(other *Store, name string) error {
 	cells := other.Cells()
 	list := cells.List()
@@ -53,8 +57,9 @@ func (s *Store) BecomeEmptyCell(other *Store, name string) error {
 	return nil
 }
 
-// takeParcelsBack turns the parcels of a recovered cell into sessions again: the target may have lost them, and otherwise
-// they are purged.
+// takeParcelsBack undoes the export of the sessions that this cell was handing off to another cell, during a recovery.
+// The cell still has a copy (a parcel) of each, and turns it into a session again, because the other cell may have lost
+// the session. If the other cell turns out to be responsible for the session, PurgeSessions drops it later.
 func (s *Store) takeParcelsBack(tx *state.Tx) {
 	for ids := tx.Cells().ExportedAfter("", purgeMax); len(ids) > 0; ids = tx.Cells().ExportedAfter(ids[len(ids)-1], purgeMax) {
 		for _, id := range ids {
@@ -66,10 +71,14 @@ func (s *Store) takeParcelsBack(tx *state.Tx) {
 	}
 }
 
-// beginCellRecovery is the part of RecoverAsNewCluster that concerns a cell. It ends the outgoing handoff.
+// beginCellRecovery marks this cell as recovering, for RecoverAsNewCluster in a cluster of several cells. The cell then
+// serves nothing until it has agreed with the other cells on which sessions are its own. Its handoff of sessions to
+// another cell is ended, and so is a handoff from another cell that has brought no session yet. newCluster is set if
+// the cluster's id changes too.
 func beginCellRecovery(tx *state.Tx, b Recovery, newCluster bool) {
 	cells := tx.Cells()
-	if old := cells.Copy(wire.FirstCell); old != nil && newCluster { // its keys are the former cluster's
+	// The settings in the copy of the first cell's record have the former cluster's keys.
+	if old := cells.Copy(wire.FirstCell); old != nil && newCluster {
 		now := proto.CloneOf(old)
 		now.Settings = nil
 		tx.ReplaceCopy(wire.FirstCell, now)
@@ -87,6 +96,8 @@ func beginCellRecovery(tx *state.Tx, b Recovery, newCluster bool) {
 	})
 }
 
+// applyFenceCell records that another cell is recovering, so that this cell refuses handoffs and messages from that
+// cell's former log.
 func applyFenceCell(tx *state.Tx, c *wire.FenceCell, res *wire.Result) {
 	cell, cells := c.GetCell(), tx.Cells()
 	switch known := cells.RecoveredUS(cell); {
@@ -106,6 +117,8 @@ func applyFenceCell(tx *state.Tx, c *wire.FenceCell, res *wire.Result) {
 	}
 }
 
+// applyReconcileCell decides which slots (hash buckets of session ids) a recovering cell keeps, from the reports of all
+// other cells. It also raises the cell's counters above all values that its former log may have used.
 func applyReconcileCell(tx *state.Tx, c *wire.ReconcileCell, res *wire.Result) {
 	cells := tx.Cells()
 	if res.Duplicate = !cells.Unreconciled(); res.Duplicate {
@@ -114,6 +127,7 @@ func applyReconcileCell(tx *state.Tx, c *wire.ReconcileCell, res *wire.Result) {
 	if res.Code, res.Cell = cells.CheckReconcile(c); res.Code != wire.Code_OK {
 		return
 	}
+	// base is far above each epoch, version and generation that any cell has seen.
 	id, list, own := cells.ID(), cells.ListAfterRecovery(c.GetFormer()), cells.Report(cells.ID())
 	base := own.GetHighest()
 	for _, p := range c.GetReports() {
@@ -126,6 +140,7 @@ func applyReconcileCell(tx *state.Tx, c *wire.ReconcileCell, res *wire.Result) {
 	} else {
 		adoptSettings(tx, cells.Copy(wire.FirstCell))
 	}
+	// Each slot goes to its newest claim. This cell also takes the unclaimed slots, unless it is new or retired.
 	retired := cells.Own().GetRetired() || c.GetFormer().GetRetired()
 	claims, running := decideClaims(append(slices.Clone(c.GetReports()), own))
 	slots := slotsOf(claims, id, !retired && list.Member(id).GetState() != wire.CellState_CELL_STATE_NEW, base)
@@ -146,12 +161,16 @@ func applyReconcileCell(tx *state.Tx, c *wire.ReconcileCell, res *wire.Result) {
 		}
 	})
 	dropRemovedCells(tx)
-	for _, p := range append(slices.Clone(c.GetReports()), own) { // the link to itself may bind messages that are to be purged
+	// Include the cell's link to itself, whose pending batch may hold messages that are to be purged.
+	for _, p := range append(slices.Clone(c.GetReports()), own) {
 		restartLink(tx, p, running[p.GetRecord().GetId()], base)
 	}
 }
 
-// decideClaims returns the newest claim on each slot, and by source the handoffs that no cell has completed.
+// decideClaims decides which cell is responsible for each slot (a hash bucket of session ids) after a recovery. Each
+// report lists the slots that one cell claims, and the newest claim wins. The slots of a handoff between cells that no
+// cell has completed stay with the handoff's source. running holds those unfinished handoffs, by the id of their source
+// cell.
 func decideClaims(reports []*wire.CellReport) (claims *state.Claims, running map[uint32]*wire.Handoff) {
 	claims, running = new(state.Claims), map[uint32]*wire.Handoff{}
 	var outgoing []*wire.Handoff
@@ -184,8 +203,9 @@ func decideClaims(reports []*wire.CellReport) (claims *state.Claims, running map
 	return claims, running
 }
 
-// slotsOf returns the slots that a cell has won, and with unclaimed also the slots that no cell claims. They get
-// a new generation, so that no claim in any backup is newer.
+// slotsOf returns the ranges of the slots (hash buckets of session ids) that claims assigns to a cell. If the parameter
+// unclaimed is true, the slots that no cell claims are included. All ranges get the given generation, which orders
+// claims. The caller passes a new, high generation, so that no claim in any backup is newer.
 func slotsOf(claims *state.Claims, cell uint32, unclaimed bool, generation uint64) (runs []*wire.SlotRange) {
 	var run *wire.SlotRange
 	for slot, c := range claims {
@@ -202,8 +222,9 @@ func slotsOf(claims *state.Claims, cell uint32, unclaimed bool, generation uint6
 	return runs
 }
 
-// restartLink makes the link to the cell of a report usable again. running is that cell's unfinished handoff, or nil.
-// Batches go on from the number base, which the former log has not used.
+// restartLink lets a recovering cell exchange messages and handoffs again with the cell that has sent the report p. It
+// settles the last batch of messages if that cell has received it, and numbers further batches from base on, which is
+// above all numbers of the former log. The parameter running is that cell's unfinished outgoing handoff, or nil.
 func restartLink(tx *state.Tx, p *wire.CellReport, running *wire.Handoff, base uint64) {
 	cell, theirs := p.GetRecord().GetId(), p.GetLink()
 	applySettleMessages(tx, &wire.SettleMessages{Cell: cell, Number: theirs.GetReceived(), Receipts: theirs.GetReceipts()}, &wire.Result{})
@@ -216,6 +237,8 @@ func restartLink(tx *state.Tx, p *wire.CellReport, running *wire.Handoff, base u
 	})
 }
 
+// applyPurgeSessions examines the next sessions of a recovering cell, and drops those for which another cell is now
+// responsible. The command that reaches the last session ends the recovery.
 func applyPurgeSessions(tx *state.Tx, _ *wire.PurgeSessions, res *wire.Result) {
 	cells := tx.Cells()
 	switch {
@@ -247,7 +270,8 @@ func applyPurgeSessions(tx *state.Tx, _ *wire.PurgeSessions, res *wire.Result) {
 	tx.PublishRecord(nil)
 }
 
-// nextSessions returns up to limit sessions that follow the session after in the table, or the first ones if after is empty.
+// nextSessions returns up to limit sessions in the order of their table. It begins behind the session with the given
+// id, or at the first session if that id is empty.
 func nextSessions(tx *state.Tx, after string, limit int) (list []*state.Session) {
 	var from table.Key
 	if after != "" {

@@ -21,8 +21,9 @@ func applyClose(tx *state.Tx, c *wire.CloseSession, res *wire.Result) {
 	}
 }
 
-// applyCloseUnowned needs no owner's consent, because no lease covers the session. Like an Assign, it waits for the leases
-// of a former cluster.
+// applyCloseUnowned closes a session that has no valid owner, because it sleeps or its owner's incarnation has ended.
+// No worker can still answer queries for such a session, so no owner has to propose the close. In a recovered cluster,
+// the command is refused with RETRY until the leases of the former cluster have expired.
 func applyCloseUnowned(tx *state.Tx, c *wire.CloseUnowned, res *wire.Result) {
 	switch s := findSession(tx, c.GetSession(), res); {
 	case s == nil:
@@ -38,7 +39,8 @@ func applyCloseUnowned(tx *state.Tx, c *wire.CloseUnowned, res *wire.Result) {
 	}
 }
 
-// applyExpire checks the TTL again, because the session may have changed since the leader proposed the command.
+// applyExpire ends a session whose TTL has passed, or first lets the application's expiry hook run. It checks the TTL
+// again, because the session may have changed since the leader proposed the command.
 func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	switch s := findSession(tx, c.GetSession(), res); {
 	case s == nil:
@@ -61,18 +63,22 @@ func applyExpire(tx *state.Tx, c *wire.Expire, res *wire.Result) {
 	}
 }
 
-// expiryHookUS is how long an expired session waits for its owner to run the expiry hook.
+// expiryHookUS is how long, in microseconds, a session is kept after its TTL has passed, so that its owner can run the
+// application's expiry hook.
 const expiryHookUS = 60_000_000
 
-// announceExpiry sends an expired session a message for its expiry hook, and postpones its end. The change position
-// stays, because the owner's copy of the session does not include the end of the TTL.
+// announceExpiry postpones the end of an expired session by expiryHookUS, and sends the session a message that makes
+// its owner run the application's expiry hook. It leaves s.Change, the version of the owner's copy of the session, as
+// it is, because that copy does not include the end of the TTL.
 func announceExpiry(tx *state.Tx, s *state.Session) {
 	s.ExpiresUS = state.SaturatingAdd(tx.TimeUS(), expiryHookUS)
 	enqueueMessage(tx, &wire.Message{To: s.ID, ExpiresUs: s.ExpiresUS})
 }
 
-// endSession removes a session, aborts its migration, lifts its session-wide revocation, returns its messages, and
-// records why it ended (H5, S10).
+// endSession removes a session that was closed or has expired. It aborts the session's migration with the given note as
+// the reason (H5), lifts the revocation of all its clients, and returns the messages in its inbox to their senders. It
+// keeps the given code on record for a while, so that later requests learn how the session ended, and a delayed Open
+// cannot create it again (S10).
 func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
 	abortMigrationOf(tx, s, note)
 	tx.RemoveSession(s, true)
@@ -85,18 +91,22 @@ func endSession(tx *state.Tx, s *state.Session, why wire.Code, note string) {
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})
 }
 
-// closedUntilUS returns the end of a record that must outlast an Open with the given deadline. It is a time of entries,
-// so that a jump of log time forgets no record.
+// closedUntilUS returns until when the store must remember that a session was closed, or that its Open was refused.
+// That is at least state.ClosedMemoryUS from now, and at least until openDeadlineUS, after which no delayed copy of the
+// Open is accepted. The result is in log time without the jumps that make up for outages, so that a jump does not
+// expire the record.
 func closedUntilUS(tx *state.Tx, openDeadlineUS uint64) uint64 {
 	openUntilUS := state.TimeLeft(openDeadlineUS, tx.Cells().OpenClockOffsetUS()) // the offset only rises
 	return max(openUntilUS, state.SaturatingAdd(tx.TimeUS(), state.ClosedMemoryUS)) - tx.JumpedUS()
 }
 
-// closeKeyBytesMax bounds the records of one credential's closes of one session.
+// closeKeyBytesMax bounds the bytes of the idempotency records that one credential may store by asking to close one
+// session. It allows 64 idempotency keys.
 const closeKeyBytesMax = 64 * wire.RecordOverheadBytes
 
-// applyBindClose records which session an idempotency key closes. The record is that of a back end, so it holds in all
-// later sessions of the id.
+// applyBindClose ties the idempotency key of a request to close a session to the session that had the id at the first
+// attempt, which is identified by its first epoch. A retry of the request gets that first epoch in res.Epoch, and so
+// cannot close a later session with the same id.
 func applyBindClose(tx *state.Tx, c *wire.BindClose, res *wire.Result) {
 	id, k, firstEpoch := c.GetSession(), c.GetKey(), c.GetFirstEpoch()
 	switch bound, used := tx.Record(id, firstEpoch, k), tx.ShareBytes(firstEpoch, k.GetShare()); {
@@ -110,7 +120,8 @@ func applyBindClose(tx *state.Tx, c *wire.BindClose, res *wire.Result) {
 		// There is nothing to close, so the lack of a record is no reason to refuse.
 	case firstEpoch != 0 && used >= closeKeyBytesMax:
 		res.Code = wire.Code_TOO_MANY_KEYS
-	default: // whatever the byte budget, so that a full cluster can be emptied (S9)
+	// The byte budget does not refuse this record, so that a full cluster can be emptied (S9).
+	default:
 		tx.RecordReply(id, firstEpoch, k, nil, false)
 		res.Epoch = firstEpoch
 	}

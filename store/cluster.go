@@ -40,6 +40,8 @@ func applyInitCluster(tx *state.Tx, c *wire.InitCluster, res *wire.Result) {
 // applyTick does nothing: the entry has already advanced log time.
 func applyTick(*state.Tx, *wire.Tick, *wire.Result) {}
 
+// isFollowersBarrier reports whether followers must learn at once that a Tick is committed. They must if a follower has
+// proposed the Tick, because that follower waits to apply it in order to catch up with the leader.
 func isFollowersBarrier(_ *wire.Command, forwarded bool) bool { return forwarded }
 
 func applySetLease(tx *state.Tx, c *wire.SetLease, res *wire.Result) {
@@ -82,13 +84,16 @@ func isValidEraseWithin(us uint64) bool {
 	return us == 0 || uint64(wire.EraseWithinMin.Microseconds()) <= us && us <= uint64(wire.EraseWithinMax.Microseconds())
 }
 
-// limits holds the limits in the cluster's row.
+// limits holds the cluster-wide limits that are stored in wire.ClusterRow: the budgets, the length of leases, the size
+// of a session's collections, the deadline for erasing deleted data, and the quotas for each identity and client
+// address.
 type limits struct {
 	byteBudget, diskBudget, leaseUS, itemBytesMax, eraseWithinUS uint64
 	identity, address                                            *wire.Quota
 }
 
-// set stores the limits, and reports whether they have changed. It stores a quota without any limit as nil.
+// set stores the limits in the replicated state, and reports whether any of them has changed. A quota whose fields are
+// all zero limits nothing, and is stored as nil.
 func (l limits) set(tx *state.Tx) (changed bool) {
 	for _, q := range []**wire.Quota{&l.identity, &l.address} {
 		if proto.Size(*q) == 0 {
@@ -107,8 +112,8 @@ func (l limits) set(tx *state.Tx) (changed bool) {
 	return true
 }
 
-// applyRaiseLevel enables the commands of a feature level. The level never falls, because rows may hold data that
-// depends on it.
+// applyRaiseLevel raises the cluster's feature level, which lets nodes propose the commands and fields of that level.
+// The level never falls, because the state may hold data that depends on it.
 func applyRaiseLevel(tx *state.Tx, c *wire.RaiseLevel, res *wire.Result) {
 	switch {
 	case c.GetLevel() == 0:

@@ -7,7 +7,8 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// planCollections checks a Write's changes of collections, and adds their growth to the plan.
+// planCollections checks a Write's changes to the session's collections (its lists and maps), and adds the bytes by
+// which they grow to the plan. It returns OK, or the code that refuses the Write.
 func (p *writePlan) planCollections(tx *state.Tx, s *state.Session, changes []*wire.CollectionChange) wire.Code {
 	if len(changes) > 0 && tx.WaitsForCopy(s.ID) {
 		return wire.Code_RETRY
@@ -66,7 +67,9 @@ func checkItems(change *wire.CollectionChange) wire.Code {
 	return wire.Code_OK
 }
 
-// isValidChange reports whether c agrees with all that the header knows of a collection. old and after may be nil.
+// isValidChange reports whether the change c of a list or a map is consistent with the collection's summary: its kind,
+// its number of items and its bytes. The store does not read the items themselves. The parameters old and after are the
+// summaries before and after the change, and are nil if the collection does not exist then.
 func isValidChange(old, after *wire.Collection, c *wire.CollectionChange) bool {
 	if c.GetClear() {
 		old = nil
@@ -88,7 +91,9 @@ func isValidChange(old, after *wire.Collection, c *wire.CollectionChange) bool {
 	return c.GetLast() == 0
 }
 
-// keepsListWhole reports whether a list still has no gaps after c: it loses its first items, and gains items at its end.
+// keepsListWhole reports whether the items of a list still have consecutive numbers after the change c. So c may
+// replace items, but may delete items only at the start of the list, and add items only at its end. The parameters old
+// and after describe the list before and after the change.
 func keepsListWhole(old, after *wire.Collection, c *wire.CollectionChange) bool {
 	if after.GetLast() < old.GetLast() || after.GetLast() > wire.ListNumberMax || after.GetCount() > after.GetLast() ||
 		after.First() < old.First() {

@@ -13,20 +13,23 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// properties says when a command is accepted, and who must learn of it. A declaration states all of them.
+// properties says when a kind of command is accepted, and whether followers must learn of its commit at once. Each call
+// of declare sets all fields.
 type properties struct {
 	// level is the feature level that has introduced the command. A node does not propose it in a cluster of a lower level.
 	level uint32
-	// init says whether the command needs InitCluster. If so, it is refused with NOT_INITIALISED before that.
+	// init says whether the command is accepted before InitCluster has been applied. With afterInit, it is refused with
+	// NOT_INITIALISED until then.
 	init initRule
-	// firstCell reports whether only the first cell accepts the command. Other cells refuse it with OTHER_CELL.
+	// firstCell reports whether only the cluster's first cell, in which all settings are made, accepts the command.
+	// Other cells then refuse it with OTHER_CELL.
 	firstCell func(c *wire.Command) bool
-	// waits reports whether the command is refused with RETRY, because this cell or another cell that it concerns is
-	// recovering (C10).
+	// waits reports whether the command must be refused with RETRY for now, because this cell, or another cell that the
+	// command concerns, was restored to an older state and has not finished its recovery (C10).
 	waits func(cells Cells, c *wire.Command) bool
-	// followers reports whether other nodes act on the command when they apply it, so that they must learn of its commit at
-	// once. All other commands matter only to their proposer, which gets the leader's result. forwarded is set if the
-	// proposer is a follower.
+	// followers reports whether other nodes act on the command when they apply it, so that the leader must tell them of
+	// its commit at once. All other commands matter only to their proposer, which gets the result from the leader.
+	// forwarded is set if the proposer is a follower.
 	followers func(c *wire.Command, forwarded bool) bool
 }
 
@@ -37,7 +40,7 @@ const (
 	beforeInit
 )
 
-// The usual values of the other properties.
+// The usual values of the fields firstCell, waits and followers of properties.
 
 func anyCell(*wire.Command) bool       { return false }
 func firstCellOnly(*wire.Command) bool { return true }
@@ -48,18 +51,20 @@ func waitsForRecovery(cells Cells, _ *wire.Command) bool { return cells.Recoveri
 func followersLag(*wire.Command, bool) bool   { return false }
 func followersAwait(*wire.Command, bool) bool { return true }
 
-// command is the declaration of one kind of command.
+// command describes one kind of command: its properties, its name, and the function that applies it.
 type command struct {
 	properties
 	name  protoreflect.Name
 	apply func(tx *state.Tx, c *wire.Command, res *wire.Result)
 }
 
-// commands holds the declarations by the type of Command.Kind.
+// commands holds the description of each kind of command, by the Go type of wire.Command.Kind. The init functions of
+// this package fill it through declare.
 var commands = map[reflect.Type]*command{}
 
-// declare declares the command with the message M, which get returns from a Command. apply fills in res, which starts
-// with the code OK and the command's position. It must change nothing if it sets another code (P8).
+// declare registers the kind of command whose message has the type M. The callback get extracts that message from a
+// wire.Command. The callback apply changes the state and fills in res, which starts with the code OK and the command's
+// position in the log. If apply sets another code, it must leave the state unchanged (P8).
 func declare[M proto.Message](get func(*wire.Command) M, apply func(tx *state.Tx, c M, res *wire.Result), p properties) {
 	c := &wire.Command{}
 	kinds := c.ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
@@ -75,7 +80,7 @@ func declare[M proto.Message](get func(*wire.Command) M, apply func(tx *state.Tx
 	}
 }
 
-// declarationOf returns nil for a command that this build does not know.
+// declarationOf returns what declare has registered for the kind of c, or nil if this build does not know that kind.
 func declarationOf(c *wire.Command) *command { return commands[reflect.TypeOf(c.GetKind())] }
 
 // CanApply reports whether this build can apply c. For RaiseLevel, the build must also support the new level.
@@ -91,8 +96,8 @@ func CheckLevel(c *wire.Command, level uint32) error {
 	return wire.CheckLevel(c, level)
 }
 
-// FollowersAwait reports whether followers must learn of a command's commit at once. forwarded is set if a follower has
-// proposed it.
+// FollowersAwait reports whether followers act on the command c when they apply it, so that the leader must tell them
+// of its commit at once instead of with the next entry. forwarded is set if a follower has proposed the command.
 func FollowersAwait(c *wire.Command, forwarded bool) bool {
 	d := declarationOf(c)
 	return d != nil && d.followers(c, forwarded)
@@ -127,7 +132,7 @@ const (
 	noteBytesMax = 256
 )
 
-// validLabel reports whether v is acceptable as an id or nonce.
+// validLabel reports whether v is acceptable as an id or a nonce: it is not empty, and has at most labelBytesMax bytes.
 func validLabel[T string | []byte](v T) bool { return len(v) > 0 && len(v) <= labelBytesMax }
 
 // truncateNote truncates text to noteBytesMax without splitting a rune, because a row cannot hold invalid UTF-8.
@@ -142,7 +147,8 @@ func truncateNote(v string) string {
 	return v[:n]
 }
 
-// update replaces a row of a cached table by a changed copy, and returns the copy. Readers may still hold the row.
+// update copies a row of the table t, passes the copy to the callback change, stores the copy and returns it. A row
+// must not be modified in place, because the table caches it and readers may still hold it.
 func update[V any, P interface {
 	*V
 	proto.Message

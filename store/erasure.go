@@ -5,23 +5,28 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// An erasure has two parts (P10). Its sweep removes the copies of deleted data from the replicated state. Then each node
-// removes from its own files what was deleted up to the sweep's last entry.
+// An erasure makes deleted data leave the nodes' files (P10), in two parts. First a sweep removes the copies of deleted
+// data that the replicated state still has, such as the replies and pushes of ended sessions. Then each node removes
+// from its own files what was deleted up to the sweep's last entry.
 
 func init() {
 	declare((*wire.Command).GetBeginErasure, applyBeginErasure, properties{2, afterInit, anyCell, runsInRecovery, followersLag})
 	declare((*wire.Command).GetSweepErasure, applySweepErasure, properties{2, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// The stages of a sweep, in their order. The numbers are stored.
+// The stages in which an erasure removes copies of deleted data from the replicated state, in their order: the replies
+// in idempotency records of ended sessions, the last pushes of ended sessions, and old replies to calls from nodes. The
+// numbers are stored in wire.Erasure.Stage, so they must not change.
 const (
 	sweepRecords = iota
 	sweepLastPushes
 	sweepNodeReplies
-	// The answers to Redis gateways come last. That stage also waits for the rows of ended handoffs, of which each entry removes some.
+	// A last stage without a name removes the stored replies to Redis gateways. It also waits until the sessions that
+	// ended handoffs have left behind are gone; each entry deletes some of them.
 )
 
-// applyBeginErasure may be applied twice: the second copy begins the sweep again.
+// applyBeginErasure begins an erasure, which removes the remaining copies of deleted data. A repeated command does no
+// harm: it starts the removal from the beginning.
 func applyBeginErasure(tx *state.Tx, c *wire.BeginErasure, _ *wire.Result) {
 	old := tx.Erasure()
 	state.Erasures.Put(tx, &wire.Erasure{
@@ -30,6 +35,8 @@ func applyBeginErasure(tx *state.Tx, c *wire.BeginErasure, _ *wire.Result) {
 	})
 }
 
+// applySweepErasure does one bounded step of an erasure's present stage, and goes on to the next stage when that one is
+// complete.
 func applySweepErasure(tx *state.Tx, c *wire.SweepErasure, res *wire.Result) {
 	old := tx.Erasure()
 	if old.GetBegun() != c.GetBegun() || old.GetSwept() == old.GetBegun() {

@@ -11,8 +11,9 @@ func init() {
 	declare((*wire.Command).GetInherit, applyInherit, properties{2, afterInit, anyCell, waitsForRecovery, followersAwait})
 }
 
-// applyInherit is Assign for a batch of sessions that have lost their owner. The heirs get the attachments too (F1), so
-// that clients return to them without a command.
+// applyInherit gives new owners, the heirs, to a batch of sessions whose owner's incarnation has ended. Unlike Assign,
+// it keeps the sessions' attachments (F1), so that clients can return to the heir without another commit. The indexes
+// of the sessions that cannot be assigned are listed in res.Skipped.
 func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
 	if n := len(c.GetSessions()); n == 0 || n > wire.IdleBatchMax || !isValidPlan(c.GetSessions(), c.GetHeirs()) {
 		res.Code = wire.Code_BAD_REQUEST
@@ -40,10 +41,13 @@ func applyInherit(tx *state.Tx, c *wire.Inherit, res *wire.Result) {
 	}
 }
 
-// ResumeInherited returns a result that stands for that of c, if c's client may go on with its inherited attachment
-// instead of attaching again. It changes nothing. It returns nil if the log must decide.
+// ResumeInherited lets a client return after a failover without a commit. If the client of the Attach c still has the
+// attachment that the new owner has inherited, and may use it, ResumeInherited returns a result like that of a
+// committed Attach, and the attachment's number. Otherwise it returns nil, and the owner must propose c. It changes
+// nothing.
 //
-// The caller must make sure that r has all commands that the owner has proposed for the session (F2).
+// The caller must make sure that the replica r has applied all commands that the owner has proposed for the session
+// (F2).
 func ResumeInherited(r *Reader, c *wire.Attach) (res *wire.Result, number uint64) {
 	s := r.Header(c.GetSession())
 	if s == nil || checkOwner(r, s, c) != wire.Code_OK {

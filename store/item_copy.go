@@ -9,13 +9,16 @@ func init() {
 	declare((*wire.Command).GetCopyItems, applyCopyItems, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
-// applyCopyItems leaves the session's header alone, so its owner does not notice the copy (S3).
+// applyCopyItems begins to copy the items of a large session's lists and maps to another cell, ahead of the session's
+// move there, or records that the other cell has received a piece of them. It does not change the session itself, so
+// the owner goes on serving and does not notice the copy (S3).
 func applyCopyItems(tx *state.Tx, c *wire.CopyItems, res *wire.Result) {
 	id, h := c.GetSession(), c.GetHandoff()
 	switch p := tx.Cells().ItemCopy(id); {
 	case !isSameHandoff(tx.Cells().Own().GetOutgoing(), h) || !h.Contains(wire.SlotOf(id)):
 		res.Code = wire.Code_HANDOFF_ENDED
-	case !tx.HasSession(id): // the last changes of an exported session stay as they are, because they are read in parts
+	// After the export, the list of changed items must stay as it is, because it is read in several parts.
+	case !tx.HasSession(id):
 		res.Code = tx.MissingSessionCode(id)
 	case c.GetCopy() == 0 && p == nil:
 		tx.BeginItemCopy(id)

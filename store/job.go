@@ -16,8 +16,9 @@ func init() {
 	declare((*wire.Command).GetEndJob, applyEndJob, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// updateJob changes a job if it is known, and returns it. Counters change even after the job has ended, so that its last
-// moves are counted.
+// updateJob passes a copy of the job (a drain or a rebalance) with the given id to the callback change, stores the copy
+// and returns it. It returns nil if there is no such job, as for the id 0. A job that has ended is changed too, so that
+// its last moves are counted.
 func updateJob(tx *state.Tx, id uint64, change func(*wire.Job)) *wire.Job {
 	j := tx.Job(id)
 	if j != nil {
@@ -59,8 +60,9 @@ func applyStartJob(tx *state.Tx, c *wire.StartJob, res *wire.Result) {
 	}
 }
 
-// startDrain marks the worker as draining and links it to the job, in one command. With two commands, a new leader could
-// find only the first applied and would have to repair that.
+// startDrain checks the StartJob of a drain. If the drain may begin, startDrain marks the worker as draining and links
+// it to the job j; otherwise it sets res.Code. One command starts the job and marks the worker, because with two
+// commands a new leader could find only the first applied, and would have to repair that.
 func startDrain(tx *state.Tx, j *wire.Job, c *wire.StartJob, res *wire.Result) {
 	isOtherActive := func(w *wire.WorkerRow) bool {
 		return w.Id != j.Worker && w.State == wire.WorkerState_WORKER_STATE_ACTIVE
@@ -102,10 +104,12 @@ func startRebalance(tx *state.Tx, j *wire.Job, c *wire.StartJob, res *wire.Resul
 	}
 }
 
-// plannedMoveBytes bounds the encoded size of a planned move, excluding its session id.
+// plannedMoveBytes is an upper bound on the encoded size of a wire.PlannedMove without its session id. It serves to
+// limit the size of a command that lists many moves.
 const plannedMoveBytes = 24
 
-// isValidPlan reports whether a plan is well formed. The moves must be sorted by session id, which also rules out duplicates.
+// isValidPlan reports whether a command's list of moves is well formed and within the limits. Each move must name its
+// target by an index into targets. The moves must be sorted by session id, which also rules out duplicates.
 func isValidPlan(moves []*wire.PlannedMove, targets []*wire.Owner) bool {
 	size := 0
 	for i, m := range moves {
@@ -119,7 +123,8 @@ func isValidPlan(moves []*wire.PlannedMove, targets []*wire.Owner) bool {
 		!slices.ContainsFunc(targets, func(o *wire.Owner) bool { return !validLabel(o.GetWorker()) })
 }
 
-// findOpenJob returns a job that has not ended. Otherwise it returns nil and sets res.Code.
+// findOpenJob returns the drain or rebalance with the given id, if it is running or paused. Otherwise it returns nil,
+// and sets res.Code to UNKNOWN_JOB or JOB_ENDED.
 func findOpenJob(tx *state.Tx, id uint64, res *wire.Result) *wire.Job {
 	switch res.Job = tx.Job(id); {
 	case res.Job == nil:
@@ -190,7 +195,8 @@ func applyEndJob(tx *state.Tx, c *wire.EndJob, res *wire.Result) {
 	res.Job = endJob(tx, c)
 }
 
-// reactivateDrainedWorker makes the worker of a drain active: immediately, or at its next registration if it is fenced.
+// reactivateDrainedWorker undoes a drain's effect on its worker, so that the worker gets sessions again. A draining
+// worker becomes active at once, and a fenced worker when it next registers.
 func reactivateDrainedWorker(tx *state.Tx, drain *wire.Job, reason string) {
 	switch w := tx.Worker(drain.Worker); {
 	case w.State == wire.WorkerState_WORKER_STATE_DRAINING:
@@ -202,7 +208,8 @@ func reactivateDrainedWorker(tx *state.Tx, drain *wire.Job, reason string) {
 	}
 }
 
-// endJob ends an open job, and returns it.
+// endJob ends the running or paused job (a drain or a rebalance) that c names, deletes its plan of moves, and returns
+// the ended job.
 func endJob(tx *state.Tx, c *wire.EndJob) *wire.Job {
 	j := updateJob(tx, c.GetJob(), func(j *wire.Job) {
 		j.State, j.Code, j.Reason, j.Failed, j.EndedUs = c.GetState(), c.GetCode(), truncateNote(c.GetReason()), c.GetFailed(), tx.TimeUS()
@@ -212,14 +219,17 @@ func endJob(tx *state.Tx, c *wire.EndJob) *wire.Job {
 	return j
 }
 
-// endDrainOf cancels the open drain of a worker that becomes active. w may be nil.
+// endDrainOf cancels the drain of the worker w with the given reason, if such a drain is running or paused. It is
+// called when the worker becomes active again or is removed. w may be nil.
 func endDrainOf(tx *state.Tx, w *wire.WorkerRow, why string) {
 	if state.IsOpen(tx.Job(w.GetJob())) {
 		endJob(tx, &wire.EndJob{Job: w.GetJob(), State: wire.JobState_JOB_STATE_CANCELLED, Reason: why})
 	}
 }
 
-// checkJobMayBeginMove refuses a move whose job is not running, because a director with stale state may still propose it (H7).
+// checkJobMayBeginMove returns OK if the drain or rebalance with the given id may begin a move from source, or if id is
+// 0, which means that the move belongs to no job. It refuses the move if the job is paused, has ended, is past its
+// deadline or drains another worker. A director with stale state may still propose such a move (H7).
 func checkJobMayBeginMove(tx *state.Tx, id uint64, source state.Owner) wire.Code {
 	switch j := tx.Job(id); {
 	case id == 0:
@@ -237,7 +247,9 @@ func checkJobMayBeginMove(tx *state.Tx, id uint64, source state.Owner) wire.Code
 	return wire.Code_OK
 }
 
-// countPauses adds to a job the pause that a move has caused for some sessions. A pause of 0 was not measured.
+// countPauses adds a move to the histogram of pauses of the drain or rebalance with the given id. us is how long the
+// move has paused its sessions, in microseconds, and sessions is their number. If us is 0, the pause was not measured,
+// and is not counted.
 func countPauses(tx *state.Tx, id, us uint64, sessions int) {
 	if us == 0 {
 		return

@@ -83,13 +83,15 @@ func applyRevokeJoinToken(tx *state.Tx, c *wire.RevokeJoinToken, res *wire.Resul
 	}
 }
 
-// isNameTaken reports whether an unfenced worker of any cell has the name, because a second certificate for the name could
-// impersonate that node. The name of a fenced worker is free, so that a lost node can be replaced. A name that no worker
-// has is taken if the same token has admitted it before, as when two new machines have one host name.
+// isNameTaken reports whether a node that joins with the token t must be refused the given name. A name is taken if an
+// unfenced worker of any cell has it, because a second certificate for the name could impersonate that node. The name
+// of a fenced worker is free, so that a lost node can be replaced. A name that no worker has is taken if t has already
+// admitted a node under it, as when two new machines have the same host name.
 func isNameTaken(tx *state.Tx, t *wire.JoinToken, name string) bool {
 	workers := tx.Workers()
 	for _, r := range tx.Cells().Others() {
-		if !tx.Cells().Unreconciled() { // otherwise the roster is a backup's, and nobody could fence its workers
+		// Early in a recovery, the other cells' workers are known only from a backup, and cannot be fenced.
+		if !tx.Cells().Unreconciled() {
 			workers = append(workers, r.GetWorkers()...)
 		}
 	}

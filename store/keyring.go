@@ -13,8 +13,9 @@ func init() {
 	declare((*wire.Command).GetRotateKeys, applyRotateKeys, properties{1, afterInit, firstCellOnly, waitsForRecovery, followersAwait})
 }
 
-// applyRotateKeys adds a generation. Until the first rotation the keyring is empty and generation 0 is implicit; that
-// rotation also records generation 0.
+// applyRotateKeys adds a generation of keys to the keyring, which holds the keys that all nodes share, such as those
+// for TLS session tickets. Until the first rotation the stored keyring is empty, and generation 0 is implicit. The
+// first rotation therefore also records generation 0.
 func applyRotateKeys(tx *state.Tx, c *wire.RotateKeys, res *wire.Result) {
 	kinds, next := cmp.Or(c.GetKinds(), wire.KeyKindsAll), tx.NextKeyringGeneration()
 	same := slices.IndexFunc(tx.Keyring(), func(g *wire.KeyGeneration) bool { return bytes.Equal(g.Nonce, c.GetNonce()) })
@@ -42,7 +43,9 @@ func applyRotateKeys(tx *state.Tx, c *wire.RotateKeys, res *wire.Result) {
 	}
 }
 
-// withGeneration adds a generation to a copy of the keyring, and marks the generations that it replaces.
+// withGeneration returns the given keyring with a new generation appended. It records the time of replacement in each
+// older generation that is no longer the newest for any kind of key, and drops the oldest replaced generation if the
+// keyring is too long. It modifies the keyring, so the caller must pass a copy.
 func withGeneration(keys []*wire.KeyGeneration, added *wire.KeyGeneration) []*wire.KeyGeneration {
 	if len(keys) == 0 {
 		keys = append(keys, &wire.KeyGeneration{Kinds: wire.KeyKindsAll})

@@ -11,7 +11,8 @@ func init() {
 	declare((*wire.Command).GetKeyWrite, applyKeyWrite, properties{1, afterInit, firstCellOnly, waitsForRecovery, publishes})
 }
 
-// applyKeyWrite runs a gateway's write on the keyspace.
+// applyKeyWrite applies the operations that a node's Redis gateway has proposed to the Redis keys, which belong to no
+// session.
 func applyKeyWrite(tx *state.Tx, c *wire.KeyWrite, res *wire.Result) {
 	if len(c.GetOps()) > 0 {
 		tx.NoteWriter(state.Writer{Prefix: string(c.GetUser())})
@@ -19,7 +20,8 @@ func applyKeyWrite(tx *state.Tx, c *wire.KeyWrite, res *wire.Result) {
 	res.Keys, res.Code = tx.Keyspace().Apply(c, tx.Position(), tx.TimeUS(), tx.BudgetLeft())
 }
 
-// publishes reports whether a KeyWrite has a PUBLISH, for which every node may have subscribers.
+// publishes reports whether the KeyWrite in c contains a Redis PUBLISH. Followers must then learn of the commit at
+// once, because every node may have subscribers.
 func publishes(c *wire.Command, _ bool) bool {
 	return slices.ContainsFunc(
 		c.GetKeyWrite().GetOps(),

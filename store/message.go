@@ -11,7 +11,7 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// checkSends validates a Write's messages without reference to the state.
+// checkSends validates the messages that a Write sends to other sessions, without reference to the state.
 func checkSends(sends []*wire.Message) wire.Code {
 	var total state.Size
 	for _, m := range sends {
@@ -28,9 +28,11 @@ func checkSends(sends []*wire.Message) wire.Code {
 	return wire.Code_OK
 }
 
-// hasRoomToSend reports whether a session may send the messages. A sender must also handle its returned messages before it
-// sends more, because a return is never refused. Its outgoing messages are bounded in total too, because any id of a cell
-// that is down has a queue (P9).
+// hasRoomToSend reports whether the given session may send the messages without exceeding a limit on waiting messages.
+// Each receiver's inbox is limited. So are the sender's failed messages that have come back and that it has not handled
+// yet; the store never refuses such a return, so it stops further sends instead. The sender's messages that wait for
+// other cells are limited in total, because it could otherwise fill a queue for each of countless ids in a cell that is
+// down (P9).
 func hasRoomToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
 	if len(sends) == 0 {
 		return true
@@ -47,8 +49,9 @@ func hasRoomToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
 		!cells.UnsentMessages(from).Exceeds(wire.InboxMax, wire.InboxBytesMax) && !sendsToBackloggedCell(tx, sends)
 }
 
-// numberMessage gives m its place in a queue and, in its first queue, its cause. Other cells, and other restores of the
-// same backup, use the same message ids. Their cluster id or their log id differs, and both are random.
+// numberMessage gives m a new Id, which orders the queue that m is about to enter. In m's first queue it also sets
+// m.Cause, from which the idempotency key of the message's handler derives. Other cells, and other restores of the same
+// backup, use the same ids, so the cause includes hashOfLog.
 func numberMessage(tx *state.Tx, m *wire.Message) {
 	m.Id = tx.AllocateEpoch()
 	if m.Cause == 0 {
@@ -56,12 +59,14 @@ func numberMessage(tx *state.Tx, m *wire.Message) {
 	}
 }
 
-// hashOfLog returns a number that differs between all cells and clusters, and between two restores of one backup.
+// hashOfLog returns a hash of the cluster's id and the id of this cell's Raft log, which are both random. So the result
+// differs between all cells and clusters, and between two restores of one backup.
 func hashOfLog(tx *state.Tx) uint64 {
 	return xxhash.Sum64(slices.Concat(tx.Cluster().GetClusterId(), tx.Cells().Row().GetLogId()))
 }
 
-// enqueueMessage appends m, which it modifies, to its inbox.
+// enqueueMessage appends m to the inbox of its receiver, or of its sender if m has failed, and has that session woken
+// if it sleeps. It modifies m, and stores it without a copy.
 func enqueueMessage(tx *state.Tx, m *wire.Message) {
 	m.SlotGeneration, m.SlotRecord, m.Open = 0, 0, nil
 	numberMessage(tx, m)
@@ -70,8 +75,9 @@ func enqueueMessage(tx *state.Tx, m *wire.Message) {
 	tx.Emit(Event{Kind: EventMessage, Session: state.InboxOf(m)})
 }
 
-// sendMessages enqueues the messages of a session's Write. A message to a session that does not exist returns at once,
-// unless it opens that session.
+// sendMessages enqueues the messages that a Write of the session s sends to other sessions. A message for a session of
+// another cell waits in the outgoing queue. A message for a session that does not exist goes back to s at once as
+// failed, unless the message asks to open its receiver.
 func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 	for _, p := range sends {
 		m := &wire.Message{
@@ -90,7 +96,8 @@ func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 			missing = tx.MissingSessionCode(m.To)
 		}
 		switch {
-		case missing == wire.Code_OTHER_CELL, tx.Cells().OutgoingQueues(m.From, m.To).OfSender.Count > 0: // it must not overtake
+		// A message must not overtake earlier messages of its sender that still wait in the outgoing queue.
+		case missing == wire.Code_OTHER_CELL, tx.Cells().OutgoingQueues(m.From, m.To).OfSender.Count > 0:
 			sendThroughCourier(tx, m)
 		case exists:
 			enqueueMessage(tx, m)
@@ -102,15 +109,18 @@ func sendMessages(tx *state.Tx, s *state.Session, sends []*wire.Message) {
 	}
 }
 
-// sendThroughCourier enqueues a new message, which it modifies, as an outgoing message.
+// sendThroughCourier puts a new message into the outgoing queue, from which the leader later delivers it to the cell of
+// its receiver. It records in m the version of the receiver's slot (its hash bucket of session ids), so that a session
+// that is opened later under the same id can refuse the message (C11).
 func sendThroughCourier(tx *state.Tx, m *wire.Message) {
 	sent := tx.Cells().SlotVersionOf(m.To)
 	m.SlotGeneration, m.SlotRecord = sent.Generation, sent.Record
 	enqueueOutgoing(tx, m)
 }
 
-// returnMessage enqueues m, which it modifies, for its sender, with the reason of its failure. It drops a message that has
-// failed before, or whose sender has ended, and reports that to the worker reporter.
+// returnMessage sends the message m back to its sender, after it has set the code and the text of the failure in m. If
+// m has failed before, or its sender has ended, m is dropped instead, and an event asks the worker with the id reporter
+// to report the loss. The message that announces a session's expiry has no sender, and is dropped silently.
 func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.Code, text string) {
 	if m.ExpiresUs != 0 {
 		return
@@ -127,7 +137,9 @@ func returnMessage(tx *state.Tx, reporter string, m *wire.Message, failure wire.
 	}
 }
 
-// applyDeliveryWrite applies the outcome of a message's handler, at most once and in the inbox's order.
+// applyDeliveryWrite applies the Write of the handler that has received a message from another session, and removes the
+// message from the inbox. Only the first message of the inbox is accepted, so each message takes effect at most once,
+// and in order.
 func applyDeliveryWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	d, inbox := c.GetDelivery(), tx.Inbox(s.ID, 0, 1)
 	if res.Duplicate = len(inbox) == 0 || inbox[0].Id > d.GetId(); res.Duplicate {
@@ -136,7 +148,8 @@ func applyDeliveryWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire
 	switch m := inbox[0]; {
 	case m.Id < d.GetId():
 		res.Code = wire.Code_SEQ_MISMATCH
-	case m.ExpiresUs != 0 && m.ExpiresUs != s.ExpiresUS: // an earlier handler has set a timer
+	// The message announces an expiry that no longer holds, because an earlier handler has set a timer.
+	case m.ExpiresUs != 0 && m.ExpiresUs != s.ExpiresUS:
 		state.Messages.Delete(tx, m)
 		res.Duplicate = true
 	case applyUnattendedWrite(tx, s, c, res):
@@ -144,7 +157,8 @@ func applyDeliveryWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire
 		if d.GetFailure() != wire.Code_OK {
 			returnMessage(tx, s.Owner.Worker, m, d.GetFailure(), d.GetFailureText())
 		}
-		if m.ExpiresUs != 0 && m.ExpiresUs == s.ExpiresUS { // unless the hook has set a timer
+		// The session ends after its expiry hook, unless the hook has set a timer, which stops the TTL.
+		if m.ExpiresUs != 0 && m.ExpiresUs == s.ExpiresUS {
 			endSession(tx, s, wire.Code_SESSION_EXPIRED, "session expired")
 		}
 	}

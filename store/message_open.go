@@ -9,19 +9,24 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// A message may open its receiver, in the command that adds it to the inbox. So the open takes effect once, like the message.
-// The new session sleeps until the leader wakes it for that message. It has no secret.
+// A message may ask to open its receiver if that session does not exist. The command that adds the message to the inbox
+// also opens the session, so the open takes effect once, like the message. The new session has no secret, and sleeps
+// until the leader wakes it for that message.
 
-// notOpenedText is the reason why such a message returns.
+// notOpenedText is the failure text with which a message goes back to its sender if it asked to open its receiver, and
+// a budget or a quota has refused the new session.
 const notOpenedText = "the receiver does not exist, and there is no room to open it"
 
-// isValidOpen validates the options, which may be nil, without reference to the state.
+// isValidOpen reports whether the options with which a message asks to open its receiver are well formed. o is nil, and
+// valid, for a message that opens nothing.
 func isValidOpen(o *wire.MessageOpen) bool {
 	return o == nil ||
 		wire.IsValidTTL(o.GetTtlUs()) && len(o.GetIdentity()) <= wire.IdentityBytesMax && len(o.GetToken()) <= wire.AppCodeBytesMax
 }
 
-// openAndEnqueue handles a new message of sender, which it modifies, whose receiver is missing in this cell.
+// openAndEnqueue opens the receiver of the new message m, which does not exist in this cell, and adds m to its inbox.
+// If the receiver cannot be opened yet, m waits in the outgoing queue. If a budget or a quota refuses the receiver, m
+// goes back to its sender as failed. openAndEnqueue modifies m.
 func openAndEnqueue(tx *state.Tx, sender *state.Session, m *wire.Message) {
 	switch code := openReceiver(tx, m); code {
 	case wire.Code_OK:
@@ -33,8 +38,12 @@ func openAndEnqueue(tx *state.Tx, sender *state.Session, m *wire.Message) {
 	}
 }
 
-// openReceiver opens the missing receiver of m. It refuses with BUDGET_EXCEEDED, QUOTA_EXCEEDED or, while the receiver's slot
-// changes its cell, RETRY. The rest of the sender's Write is not charged yet, so both together may exceed a limit by that Write.
+// openReceiver creates the session to which the message m is addressed, with the options in m. The new session has no
+// owner yet. openReceiver returns OK, BUDGET_EXCEEDED, QUOTA_EXCEEDED, or RETRY while the session's id is being handed
+// off to another cell.
+//
+// The rest of the sender's Write is not counted yet, so the new session and that Write together may exceed a limit by
+// the size of the Write.
 func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	o := m.GetOpen()
 	s := &state.Session{
@@ -44,8 +53,9 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 		TTLUS:        o.GetTtlUs(),
 		Shared:       o.GetShared(),
 		StateVersion: o.GetStateVersion(),
-		SecretHash:   make([]byte, wire.HashBytes), // of no secret that anybody knows
-		Nonce:        binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
+		// No known secret has this hash.
+		SecretHash: make([]byte, wire.HashBytes),
+		Nonce:      binary.BigEndian.AppendUint64(senderDigest(m), hashOfLog(tx)),
 	}
 	switch _, fits := sessionsToReplace(tx, s, func(func(*state.Session) bool) {}); {
 	case tx.Cells().CheckHome(s.ID) != wire.Code_OK || holdsOpen(tx, s.ID):
@@ -65,15 +75,17 @@ func openReceiver(tx *state.Tx, m *wire.Message) wire.Code {
 	return wire.Code_OK
 }
 
-// senderDigest names the life of a message's sender. It begins the nonce of a session that the message opens, which is
-// therefore longer than a client's nonce.
+// senderDigest returns a hash of the id and the first epoch of the session that has sent m. If m opens its receiver,
+// the receiver's nonce begins with this hash, so that isMeantFor can recognize later messages of the same sender. The
+// hash is longer than the nonce of a client's Open, so the two cannot be confused.
 func senderDigest(m *wire.Message) []byte {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(m.GetFrom()), m.GetFromEpoch()))
 	return sum[:wire.IDBytes+1]
 }
 
-// isMeantFor reports whether a message from another cell may reach s, although s may have been opened after it was sent (C11).
-// That holds if it would have opened s itself, or follows the message of its sender that has.
+// isMeantFor reports whether the message m from another cell may be delivered to s, even if s was opened after m was
+// sent. Such a message is usually refused, because it was meant for an earlier session with the same id (C11). It is
+// accepted if m itself asks to open its receiver, or if an earlier message of the same sender has opened s.
 func isMeantFor(s *state.Session, m *wire.Message) bool {
 	return m.GetOpen() != nil || bytes.HasPrefix(s.Nonce, senderDigest(m))
 }

@@ -15,15 +15,17 @@ func init() {
 	declare((*wire.Command).GetEnd, applyEndMigration, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// abortMigrationOf aborts the session's active migration, if any. Close, expiry and reassignment all call it, so that only
-// a pivot ends an epoch without aborting the migration (H5, S2).
+// abortMigrationOf aborts the migration that is moving the session s, if there is one, and records the given reason.
+// Close, expiry and reassignment all call it, so that no pivot can take effect after the session's epoch has ended in
+// another way (H5, S2).
 func abortMigrationOf(tx *state.Tx, s *state.Session, why string) {
 	if s.Migration != 0 {
 		abortMigration(tx, tx.Migration(s.Migration), why)
 	}
 }
 
-// abortMigration ends an active migration, so that its session can be moved again.
+// abortMigration marks the migration m, which has begun and not pivoted, as aborted, and records the given reason. Its
+// session can then be moved again. abortMigration returns the changed record.
 func abortMigration(tx *state.Tx, m *wire.Migration, why string) *wire.Migration {
 	m = update(tx, state.Migrations, m, func(m *wire.Migration) { m.Phase, m.Why, m.EndedUs = wire.Phase_PHASE_ABORTED, why, tx.TimeUS() })
 	if s := tx.Edit(m.Session); s != nil && s.Migration == m.Id {
@@ -85,7 +87,8 @@ func addMigration(tx *state.Tx, c *wire.BeginMigration) *wire.Migration {
 	return m
 }
 
-// isWellFormedBegin reports whether the labels of a BeginMigration fit into its record.
+// isWellFormedBegin reports whether the nonce, the token's hash and the metadata of a BeginMigration are within the
+// limits for a migration's record.
 func isWellFormedBegin(c *wire.BeginMigration) bool {
 	return validLabel(c.GetNonce()) && len(c.GetTokenHash()) <= labelBytesMax && wire.CheckMetadata(c.GetMetadata()) == nil
 }
@@ -121,7 +124,9 @@ func checkBeginMigration(tx *state.Tx, s *state.Session, c *wire.BeginMigration)
 	return checkJobMayBeginMove(tx, c.GetJob(), source)
 }
 
-// checkTarget returns OK if a move may give the session to a worker of this cell or of another one.
+// checkTarget returns OK if the given worker, which may be in this cell or another one, can take over the session s in
+// a move. Among other things, its incarnation must be valid, and its application must be able to read the version of
+// the session's state.
 func checkTarget(tx *state.Tx, s *state.Session, to state.Owner) wire.Code {
 	switch {
 	case isForeignTarget(tx, to):
@@ -134,8 +139,9 @@ func checkTarget(tx *state.Tx, s *state.Session, to state.Owner) wire.Code {
 	return wire.Code_OK
 }
 
-// findMigration returns a migration, and its session if that exists. It sets res.Migration, res.Before and res.After. If
-// there is no such migration, it sets res.Code.
+// findMigration returns the migration with the given id, and its session for editing, or a nil session if that does not
+// exist. It reports the migration and the session's version (s.Change) in res. If there is no such migration, it
+// returns nil twice, and sets res.Code to UNKNOWN_MIGRATION.
 func findMigration(tx *state.Tx, id uint64, res *wire.Result) (*wire.Migration, *state.Session) {
 	if res.Migration = tx.Migration(id); res.Migration == nil {
 		res.Code = wire.Code_UNKNOWN_MIGRATION
@@ -152,7 +158,9 @@ func hasPivoted(m *wire.Migration) bool {
 	return m.Phase == wire.Phase_PHASE_PIVOTED || m.Phase == wire.Phase_PHASE_COMPLETED
 }
 
-// applyPivot makes the migration's target the session's owner, or exports the session to it.
+// applyPivot makes the migration's target the session's owner. If the target is in another cell, the session is
+// exported instead: it leaves this cell, and the other cell imports it. A repeat of a pivot that has taken effect is a
+// duplicate, as long as the epoch that it began lasts.
 func applyPivot(tx *state.Tx, c *wire.CommitPivot, res *wire.Result) {
 	switch m, s := findMigration(tx, c.GetMigration(), res); {
 	case m == nil:
@@ -174,8 +182,10 @@ func applyPivot(tx *state.Tx, c *wire.CommitPivot, res *wire.Result) {
 	}
 }
 
-// checkPivot enforces H2. It refuses a pivot if the migration no longer applies to the session, or if the source could
-// still change the session.
+// checkPivot returns OK if the pivot c of the migration m may take effect (H2). The deadline must not have passed, the
+// session must still have the epoch and owner of the migration's beginning, the source must have frozen the session or
+// have lost its incarnation, the target must be valid, and the session must not have changed since the source's
+// snapshot. s is nil if the session no longer exists.
 func checkPivot(tx *state.Tx, m *wire.Migration, s *state.Session, c *wire.CommitPivot) wire.Code {
 	switch {
 	case tx.TimeUS() > m.DeadlineUs:
@@ -215,7 +225,9 @@ func pivotToTarget(tx *state.Tx, m *wire.Migration, s *state.Session, c *wire.Co
 	tx.Emit(Event{Kind: EventMigration, Session: m.Session, Worker: m.Target.Worker, Migration: m.Id})
 }
 
-// giveToTarget makes the target of a move the owner, and attaches the clients that have connected to it.
+// giveToTarget makes a move's target the owner of s in a new epoch, and adds the given change to the session's history
+// of owners. It replaces the session's attachments by attachments of the clients in warm, which have already connected
+// to the target.
 func giveToTarget(tx *state.Tx, s *state.Session, to state.Owner, change *wire.OwnerChange, warm [][]byte) {
 	clients := warmClients(s, warm)
 	var returnUS uint64
@@ -230,9 +242,10 @@ func giveToTarget(tx *state.Tx, s *state.Session, to state.Owner, change *wire.O
 	s.Migration = 0
 }
 
-// warmClients returns the clients that a pivot attaches at the target: the clients in warm, which have connected to the
-// target, if they have a window. Of the exclusive clients only the most recently attached remains, so that a displaced
-// client stays displaced.
+// warmClients returns the clients that a pivot attaches at the target. They are the client instances in warm, which
+// have connected to the target, as far as they have a deduplication window. In a session that allows one client at a
+// time, only the most recently attached of them remains, besides guests, so that a client that was displaced stays
+// displaced.
 func warmClients(s *state.Session, warm [][]byte) (clients []string) {
 	for _, b := range warm {
 		if w := s.Window(string(b)); w != nil && !w.IsOfNode() && !slices.Contains(clients, w.Client) {

@@ -18,7 +18,8 @@ func beginBatch(tx *state.Tx, c *wire.BeginMigration, res *wire.Result) {
 	tx.Emit(Event{Kind: EventMigration, Worker: c.GetSource().GetWorker(), Migration: res.Migration.Id})
 }
 
-// checkBeginBatch checks the preconditions of BeginMigration that concern no session.
+// checkBeginBatch returns OK if a BeginMigration for a batch of sessions may take effect. It checks source, target,
+// deadline and job. The command does not name the sessions, so only the pivot checks those.
 func checkBeginBatch(tx *state.Tx, c *wire.BeginMigration) wire.Code {
 	source, target := state.OwnerOf(c.GetSource()), state.OwnerOf(c.GetTarget())
 	switch {
@@ -38,7 +39,8 @@ func checkBeginBatch(tx *state.Tx, c *wire.BeginMigration) wire.Code {
 	return checkJobMayBeginMove(tx, c.GetJob(), source)
 }
 
-// applyBatchPivot applies a CommitPivot to the batch m. Only the first pivot that moves a session takes effect (H10).
+// applyBatchPivot applies a CommitPivot to m, a migration of a batch of sessions. Only the first pivot that moves at
+// least one session takes effect (H10). A repeat of that pivot is a duplicate, and any other pivot is refused.
 func applyBatchPivot(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.Result) {
 	hasBadID := func(p *wire.BatchedPivot) bool { return state.CheckSessionID(p.GetSession()) != wire.Code_OK }
 	switch batch := c.GetBatch(); {
@@ -56,8 +58,9 @@ func applyBatchPivot(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *
 	}
 }
 
-// pivotBatch gives each session that meets H2 to the target. If no session does, it refuses the command with the code
-// of the last one.
+// pivotBatch gives the target of the migration m each session of the batch that passes the checks of a single pivot
+// (H2), and skips the others. res.Batch gets one result for each session. If no session passes, the command is refused
+// with the code of the last session.
 func pivotBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.Result) {
 	var moved uint32
 	var refusal wire.Code
@@ -92,7 +95,9 @@ func pivotBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.
 	tx.Emit(Event{Kind: EventMigration, Worker: m.Target.Worker, Migration: m.Id})
 }
 
-// checkBatchedPivot checks one session of a batch as if the migration were its own. s is nil if it does not exist.
+// checkBatchedPivot returns OK if the pivot c of the batch m may move the session that p names. It applies the checks
+// of a single pivot, and refuses a session that has a migration of its own. s is the session, or nil if it does not
+// exist.
 func checkBatchedPivot(tx *state.Tx, m *wire.Migration, s *state.Session, c *wire.CommitPivot, p *wire.BatchedPivot) wire.Code {
 	if s != nil && s.Migration != 0 {
 		return wire.Code_MIGRATION_ACTIVE
@@ -108,8 +113,9 @@ func checkBatchedPivot(tx *state.Tx, m *wire.Migration, s *state.Session, c *wir
 	return checkPivot(tx, &own, s, &wire.CommitPivot{Attested: c.GetAttested(), Change: p.GetChange()})
 }
 
-// reportPivotedBatch fills in the result of a repeated pivot. It reports only the sessions that are still in the epoch
-// that the batch began, because the target activates them with the batch's live state (H4).
+// reportPivotedBatch fills in the result of a repeated pivot of the batch m. It reports a session as moved only if the
+// session is still in the epoch that the batch began, because the target activates the reported sessions with the live
+// state from the batch's snapshot (H4).
 func reportPivotedBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.Result) {
 	for _, p := range c.GetBatch() {
 		s := tx.Edit(p.GetSession())
@@ -121,7 +127,8 @@ func reportPivotedBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, re
 	}
 }
 
-// reportMovedSession adds a session to the result of a batch. before is its change position before the command.
+// reportMovedSession appends the result for a session that a batch's pivot has moved to res.Batch. The parameter before
+// is the session's version (s.Change) before the command.
 func reportMovedSession(tx *state.Tx, s *state.Session, before uint64, res *wire.Result) {
 	if tx.NeedsResults {
 		own := &wire.Result{Position: res.Position, Before: before, After: s.Change, Duplicate: res.Duplicate}

@@ -9,7 +9,9 @@ func init() {
 	declare((*wire.Command).GetMoveIdle, applyMoveIdle, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
-// applyMoveIdle gives a batch of sessions to their targets, at the request of their owner (S3, H9).
+// applyMoveIdle gives many idle sessions to other workers in one command, without a migration. Their owner proposes the
+// command, because only the owner knows that it has nothing of them in memory (S3, H9). A session that cannot move, for
+// example because a client has attached, is skipped.
 func applyMoveIdle(tx *state.Tx, c *wire.MoveIdle, res *wire.Result) {
 	source := state.OwnerOf(c.GetSource())
 	if !isValidPlan(c.GetMoves(), c.GetTargets()) || len(c.GetMoves()) > wire.IdleBatchMax {
@@ -38,8 +40,10 @@ func applyMoveIdle(tx *state.Tx, c *wire.MoveIdle, res *wire.Result) {
 	updateJob(tx, c.GetJob(), func(j *wire.Job) { j.Moved += moved })
 }
 
-// beginIdleBatch records the number of a MoveIdle or a Sleep. If the command must have no effect, it fills in res and
-// returns false.
+// beginIdleBatch reports whether a MoveIdle or a Sleep command of the given worker may take effect, and then records
+// the command's number. The worker's incarnation must be valid, and the number must be above that of its last such
+// command, so that a delayed copy cannot take away a session that the worker has activated since. Otherwise
+// beginIdleBatch fills in res.
 func beginIdleBatch(tx *state.Tx, source state.Owner, number uint64, res *wire.Result) bool {
 	switch {
 	case !tx.IsValid(source):

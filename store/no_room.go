@@ -8,12 +8,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A command that Apply refuses has already taken its bytes in the log of each node. So while a cell is short of disk, its
-// leader removes the data from the commands that it has no room for. Apply still decides whether such a command is a
-// duplicate, and otherwise refuses it.
+// A command that Apply refuses has already taken disk space in the log of each node. So while a cell is short of disk
+// space, its leader removes the data from the commands that do not fit, before it appends them. Apply still decides
+// whether such a command is a duplicate, and otherwise refuses it.
 
-// StoredBytes returns the size of a command that stores data of a user. It returns 0 for a command that a cell without
-// room still needs: one that only deletes or records a refusal, and all commands other than Write and KeyWrite.
+// StoredBytes returns the encoded size of c if c stores users' data, so that a leader that is short of disk space can
+// limit such commands. It returns 0 for the commands that must get through even then: those that only delete or record
+// a refusal, and all commands other than Write and KeyWrite.
 func StoredBytes(c *wire.Command) int {
 	w := c.GetWrite()
 	if w != nil && !deletesOnly(w) && !w.GetNode().GetRefused() || slices.ContainsFunc(c.GetKeyWrite().GetOps(), storesValue) {

@@ -72,8 +72,9 @@ func openSession(tx *state.Tx, c *wire.OpenSession, res *wire.Result) wire.Code 
 	return wire.Code_OK
 }
 
-// checkOpen returns OK, or the code that refuses a new session of size bytes. The order matters: a repeated Open of a
-// closed session reports how it ended, even past the deadline.
+// checkOpen returns OK if the Open c may create a session that takes size bytes, and otherwise the code that refuses
+// it. It does not check quotas. The order of the checks matters: a repeated Open of a session that has been closed
+// reports how the session ended, even after the Open's deadline.
 func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	id, cells := c.GetSession(), tx.Cells()
 	if code := state.CheckSessionID(id); code != wire.Code_OK {
@@ -108,15 +109,17 @@ func checkOpen(tx *state.Tx, c *wire.OpenSession, size int) wire.Code {
 	return code
 }
 
-// replacedMax bounds the idle sessions that expire early to make room for one new session, and idleMax those that an
-// Open looks at (S6).
+// An Open whose identity has reached its quota may make idle sessions of that identity expire early. replacedMax is the
+// most sessions that one Open ends in this way, and idleMax the most that it examines (S6).
 const (
 	replacedMax = 16
 	idleMax     = 64
 )
 
-// replaceableSessions returns the sessions that an Open may end, the longest idle first: the idle, disposable sessions of
-// its identity that its token covers and, once that has been checked, that no caller uses.
+// replaceableSessions yields the sessions that the Open c may end to stay within its identity's quota, the longest idle
+// first. They are the idle sessions of that identity that were opened as disposable, and that the Open's API token
+// covers, if it has one. The log does not know whether a session has listeners or queries. So the proposer checks that
+// and repeats the Open with c.Checked, and then only the sessions in c.Unused qualify.
 func replaceableSessions(tx *state.Tx, c *wire.OpenSession) iter.Seq[*state.Session] {
 	return func(yield func(*state.Session) bool) {
 		token, seen := tx.APITokenByName(c.GetToken()), 0
@@ -130,8 +133,9 @@ func replaceableSessions(tx *state.Tx, c *wire.OpenSession) iter.Seq[*state.Sess
 	}
 }
 
-// sessionsToReplace checks the quotas of a new session, and returns the sessions of replaceable that must expire to make
-// room for it.
+// sessionsToReplace checks whether the new session s fits the quotas of its identity, its address and its API token. If
+// the identity's quota is exceeded, it takes sessions from the iterator replaceable until s fits, and returns their
+// ids; the caller must end them. ok is false if s still exceeds a quota.
 //
 // A user who closes a browser tab leaves a session behind and loses its secret. When an identity reaches its quota, its
 // longest idle session therefore expires early.
@@ -163,18 +167,21 @@ func sessionsToReplace(tx *state.Tx, s *state.Session, replaceable iter.Seq[*sta
 // A client that gets no response to an Open sends it to another node. If that copy is refused, the first must not open
 // the session later (P8). So the refusal is kept among the records of closed sessions.
 
-// refusedOpensMax bounds the refusals on record. They count against the byte budget, but may exceed it.
+// refusedOpensMax is the most refused Opens that the store remembers at a time, in order to refuse their delayed copies
+// too. These records count against the cluster's budget of bytes, but are stored even if that budget is used up.
 const refusedOpensMax = 4096
 
-// refusalNonce returns the nonce under which the refusal of an Open is recorded. It depends on the secret, because all
-// Opens with one open token have the same nonce, and a refusal does not use up the token.
+// refusalNonce returns the nonce under which the refusal of an Open is recorded: a hash of the Open's nonce and its
+// secret's hash. The Open's own nonce would not do, because all Opens that present the same single-use token have the
+// same nonce, and a refusal must not use up that token.
 func refusalNonce(c *wire.OpenSession) []byte {
 	sum := sha256.Sum256(slices.Concat(c.GetNonce(), c.GetSecretHash()))
 	return sum[:wire.IDBytes]
 }
 
-// rememberRefusedOpen records the refusal of an Open that may have other copies, and returns the code for its result.
-// That is RETRY if there is no room for the record.
+// rememberRefusedOpen records that the Open c was refused with code, so that a delayed copy of c gets the same refusal
+// (R3). It does so only if another copy may exist, and the reason of the refusal could go away. It returns the code for
+// the result: the given code, or RETRY if too many refusals are on record.
 func rememberRefusedOpen(tx *state.Tx, c *wire.OpenSession, code wire.Code) wire.Code {
 	switch {
 	case !c.GetAgain() || !state.IsPassingRefusal(code) || tx.ClosedRecord(c.GetSession(), refusalNonce(c)) != nil:

@@ -16,13 +16,16 @@ func init() {
 	declare((*wire.Command).GetSettleMessages, applySettleMessages, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
+// waitsForSender reports whether a DeliverMessages must be refused for now, because this cell or the sending cell is
+// recovering.
 func waitsForSender(cells Cells, c *wire.Command) bool {
 	return cells.Recovering() || cells.IsFenced(c.GetDeliverMessages().GetSource())
 }
 
-// sendsToBackloggedCell reports whether one of a Write's messages is for a cell that gets no more. Messages outlive their
-// senders, so no bound on a sender keeps the messages for a cell that is down from using up the byte budget (P9). Once
-// outgoing messages take an eighth of the budget, each cell is limited to an equal part of that eighth.
+// sendsToBackloggedCell reports whether one of a Write's messages is for another cell for which too many messages wait
+// already. Once all outgoing messages take an eighth of the cluster's byte budget, each cell is limited to an equal
+// part of that eighth. A limit for each sender would not keep the messages for a cell that is down from using up the
+// budget, because messages outlive their senders (P9).
 func sendsToBackloggedCell(tx *state.Tx, sends []*wire.Message) bool {
 	cells, limit := tx.Cells(), tx.Cluster().GetByteBudget()/8
 	if cells.OutgoingBytes() <= limit {
@@ -34,13 +37,16 @@ func sendsToBackloggedCell(tx *state.Tx, sends []*wire.Message) bool {
 	})
 }
 
-// enqueueOutgoing appends m, which it modifies, to the messages that leave this cell.
+// enqueueOutgoing appends m to the outgoing queue, from which the leader delivers messages to the cells of their
+// receivers. It gives m a new id, and stores m without a copy.
 func enqueueOutgoing(tx *state.Tx, m *wire.Message) {
 	numberMessage(tx, m)
 	state.Outgoing.Put(tx, m)
 	tx.Emit(Event{Kind: EventOutgoingMessage})
 }
 
+// applyDispatchMessages chooses the next batch of outgoing messages for a cell, and binds the messages to that cell
+// until SettleMessages, so that no other cell gets them too (C9).
 func applyDispatchMessages(tx *state.Tx, c *wire.DispatchMessages, res *wire.Result) {
 	cells := tx.Cells()
 	switch link, receiver := cells.Link(c.GetCell()), cells.Copy(c.GetCell()); {
@@ -59,8 +65,10 @@ func applyDispatchMessages(tx *state.Tx, c *wire.DispatchMessages, res *wire.Res
 	}
 }
 
-// chooseBatch returns the first messages for the inboxes, about equally many for each. It leaves out inboxes that have
-// bound messages, and the messages of a session that is about to be exported, which would have to wait for them.
+// chooseBatch selects the outgoing messages for the next batch to another cell: the oldest messages for the sessions
+// whose ids are in inboxes, about equally many for each. It skips a receiver that still has a message in an unsettled
+// batch, so that messages stay in order. It also skips the messages from a session that is about to move to another
+// cell, because that move would have to wait for the batch.
 func chooseBatch(tx *state.Tx, inboxes []string) (batch []*wire.MessageRef) {
 	size, seen := 0, map[string]bool{}
 	for i, inbox := range inboxes {
@@ -89,6 +97,8 @@ func isMovingToOtherCell(tx *state.Tx, session string) bool {
 	return s != nil && s.Migration != 0
 }
 
+// applyDeliverMessages adds a batch of messages from another cell to their inboxes, and returns one receipt for each
+// message. It stores the receipts, so that a repeat of the batch gets the same receipts and delivers nothing.
 func applyDeliverMessages(tx *state.Tx, c *wire.DeliverMessages, res *wire.Result) {
 	cells := tx.Cells()
 	switch link := cells.Link(c.GetSource()); {
@@ -125,13 +135,17 @@ func applyDeliverMessages(tx *state.Tx, c *wire.DeliverMessages, res *wire.Resul
 	})
 }
 
-// isFinalFailure reports whether a receipt's code means that the message's receiver does not exist, and is not opened.
+// isFinalFailure reports whether the code with which another cell has refused a message is final, so that the message
+// goes back to its sender instead of being retried. That is so if the receiver does not exist, or a quota prevents
+// opening it.
 func isFinalFailure(code wire.Code) bool {
 	return code == wire.Code_UNKNOWN_SESSION || code == wire.Code_SESSION_CLOSED || code == wire.Code_SESSION_EXPIRED ||
 		code == wire.Code_QUOTA_EXCEEDED
 }
 
-// acceptMessage adds a message from another cell to its inbox, if that is here and has room.
+// acceptMessage adds a message from another cell to its inbox, and opens the receiver first if the message asks for
+// that. The returned receipt has the code OK, or says why the message was refused, for example because the receiver is
+// not in this cell or its inbox is full.
 func acceptMessage(tx *state.Tx, m *wire.Message) *wire.Receipt {
 	inbox, sent := state.InboxOf(m), state.SlotVersion{Generation: m.GetSlotGeneration(), Record: m.GetSlotRecord()}
 	switch s := tx.Header(inbox); {
@@ -161,6 +175,8 @@ func acceptMessage(tx *state.Tx, m *wire.Message) *wire.Receipt {
 	return &wire.Receipt{}
 }
 
+// applySettleMessages applies the receipts for a batch of messages in the sending cell. It deletes the delivered
+// messages, returns those that have failed for good, and leaves the others for a later batch.
 func applySettleMessages(tx *state.Tx, c *wire.SettleMessages, res *wire.Result) {
 	link := tx.Cells().Link(c.GetCell())
 	switch {
@@ -185,7 +201,8 @@ func applySettleMessages(tx *state.Tx, c *wire.SettleMessages, res *wire.Result)
 	}
 	tx.UpdateLink(c.GetCell(), func(l *wire.CellLink) { l.Batch = nil })
 	if tx.Cells().Copy(c.GetCell()).GetRetired() {
-		tx.PublishRecord(nil) // it may have released that cell
+		// This cell's record lists the retired cells from which it needs no more responses.
+		tx.PublishRecord(nil)
 	}
 }
 

@@ -14,12 +14,15 @@ func init() {
 	declare((*wire.Command).GetImportSessions, applyImportSessions, properties{1, afterInit, anyCell, runsInRecovery, followersAwait})
 }
 
-// isForeignTarget reports whether the target of a move is not a worker of this cell.
+// isForeignTarget reports whether the cluster has several cells and the given target of a move is not a worker of this
+// cell.
 func isForeignTarget(tx *state.Tx, to state.Owner) bool {
 	return tx.Cells().Enabled() && tx.Worker(to.Worker) == nil
 }
 
-// checkForeignTarget returns OK if the session's slot is leaving for the cell of to, and to can own the session.
+// checkForeignTarget returns OK if the session s may move to the given worker, which is in another cell. The session's
+// slot (its hash bucket of session ids) must be in the process of being handed off to that cell, the worker's
+// incarnation must be valid, and its application must be able to read the version of the session's state.
 func checkForeignTarget(tx *state.Tx, s *state.Session, to state.Owner) wire.Code {
 	w, cell := tx.Cells().ForeignWorker(to.Worker)
 	switch h := tx.Cells().Own().GetOutgoing(); {
@@ -33,15 +36,20 @@ func checkForeignTarget(tx *state.Tx, s *state.Session, to state.Owner) wire.Cod
 	return wire.Code_OK
 }
 
-// exportSession replaces a session by its parcel (C3, C6). The caller has checked the target, and that the owner can no
-// longer act (C2). Unless it returns OK, nothing has changed.
+// exportSession removes a session from this cell, and stores it as a parcel: the form in which another cell will import
+// it (C3, C6). The parameter to is the intended owner there, or zero if there is none. idle is set if the session has
+// no live state, so that the parcel is all of it.
+//
+// The caller has checked the target, and that the present owner can no longer act (C2). exportSession changes nothing
+// unless it returns OK.
 func exportSession(tx *state.Tx, s *state.Session, to state.Owner, idle bool) wire.Code {
 	p, cells := tx.NewParcel(s), tx.Cells()
 	cell := cells.Own().GetOutgoing().GetTarget()
 	p.Target, p.Idle, p.TargetRecoveredUs = to.Proto(), idle, cells.Copy(cell).GetRecoveredUs()
 	switch {
 	case slices.ContainsFunc(p.Outgoing, cells.IsBound):
-		return wire.Code_RETRY // C9
+		// A message of the session is on its way to another cell, and needs its receipt first (C9).
+		return wire.Code_RETRY
 	case proto.Size(p) > wire.ParcelBytesMax:
 		return wire.Code_STATE_TOO_LARGE
 	}
@@ -51,8 +59,9 @@ func exportSession(tx *state.Tx, s *state.Session, to state.Owner, idle bool) wi
 	return wire.Code_OK
 }
 
-// removeMessagesAndRevocations removes the inbox, the unbound outgoing messages and the revocations of a session that has
-// left this cell.
+// removeMessagesAndRevocations removes what this cell still holds for a session that has left it: the inbox, the
+// revocations, and the messages that the session has sent to other cells, except for those in a batch that awaits its
+// receipts.
 func removeMessagesAndRevocations(tx *state.Tx, s *state.Session) {
 	for _, m := range tx.Inbox(s.ID, 0, -1) {
 		state.Messages.Delete(tx, m)
@@ -66,6 +75,9 @@ func removeMessagesAndRevocations(tx *state.Tx, s *state.Session) {
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})
 }
 
+// applyImportSessions adds sessions that another cell has exported to this cell. The rows of a session may arrive in
+// earlier commands, as pages and pieces, and are staged until the session's parcel arrives. Each session is imported at
+// most once (C4).
 func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result) {
 	cells := tx.Cells()
 	headers, ok := checkImport(c)
@@ -118,8 +130,8 @@ func applyImportSessions(tx *state.Tx, c *wire.ImportSessions, res *wire.Result)
 	}
 }
 
-// useReservation takes what an import has added from the bytes that ExpectSlots has reserved. before is the charge of all
-// rows before the import.
+// useReservation reduces the disk budget that ExpectSlots has reserved for the sessions arriving from another cell, by
+// the bytes that the present import has added. The parameter before is the value of tx.RowBytes before the import.
 func useReservation(tx *state.Tx, before uint64) {
 	tx.Flush()
 	if reserved := tx.Cells().Row().GetReservedBytes(); reserved > 0 && tx.RowBytes() > before {
@@ -127,7 +139,8 @@ func useReservation(tx *state.Tx, before uint64) {
 	}
 }
 
-// checkImport returns the headers in a command's parcels. ok is false if the command is malformed.
+// checkImport validates an ImportSessions without reference to the state, and decodes the main row (the header) of each
+// session that the command carries. ok is false if the command is malformed.
 func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 	arrives := func(session string) bool { return c.GetHandoff().Contains(wire.SlotOf(session)) }
 	areValid := func(rows []*wire.Row, inSpace bool) bool {
@@ -151,8 +164,9 @@ func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 		)
 }
 
-// reportImported adds a session to res, and returns true, if its import has made the target of its move the owner, and
-// that epoch lasts. exportedIn is the session's last epoch in its former cell.
+// reportImported reports whether a session has come from another cell by a move, and still has the owner and epoch that
+// its import gave it. If so, it also describes the session in res, so that this owner can activate it. exportedIn is
+// the session's last epoch in its former cell.
 func reportImported(tx *state.Tx, session string, exportedIn uint64, res *wire.Result) bool {
 	history := tx.History(session)
 	if n := len(history); n < 2 || history[n-2].Epoch != exportedIn || history[n-1].Reason != state.ReasonOtherCell {
@@ -162,8 +176,11 @@ func reportImported(tx *state.Tx, session string, exportedIn uint64, res *wire.R
 	return true
 }
 
-// addParcelContent adds s, whose parcel is p, to the tables. The parcel's target becomes the owner if it has all of the
-// session. Otherwise the session has no owner, as after a crash, or sleeps on.
+// addParcelContent adds the session s to this cell, with the messages and revocations from p, the parcel in which s was
+// exported. c is the import command, or nil if a recovery undoes the export.
+//
+// The worker that the parcel names as its target becomes the owner if it is valid and has the session's live state, or
+// if there was no live state. Otherwise the session has no owner, as after a crash, or stays asleep.
 func addParcelContent(tx *state.Tx, s *state.Session, p *wire.Parcel, c *wire.ImportSessions) {
 	tx.RaiseEpochs(p.GetEpochs())
 	if to := state.OwnerOf(p.GetTarget()); (c.GetLive() || p.GetIdle()) && tx.IsValid(to) && tx.CanRead(to, s) {

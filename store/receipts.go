@@ -7,12 +7,16 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// Until a batch of messages is settled, only the link of the accepting cell shows that it was delivered. A session
-// that leaves that cell takes the effects of its messages along, so they outlast a restore of the cell, and the
-// receipts must too (C12). The cell's record carries them: the target has that record before it imports the session
-// (C8), and a recovering cell gets it back.
+// A cell that accepts a batch of messages from another cell stores a receipt for each message, so that a repeat of the
+// batch delivers nothing. If the cell is restored to an older state, it loses the receipts together with the messages'
+// effects, and the repeat is harmless. But a session that has meanwhile moved to another cell keeps those effects, so
+// the receipts must survive the restore too (C12). The cell therefore publishes them in its record, of which the other
+// cells have copies. The target of the move has that record before it imports the session (C8), and a recovering cell
+// gets its record back.
 
-// publishReceipts adds to this cell's record the last batch of each link that has brought the session a message.
+// publishReceipts is called when a session leaves this cell. For each other cell whose last batch of messages has
+// reached the session, it copies the batch's receipts into the record that this cell publishes to all cells. The
+// receipts then survive a restore of this cell, so that a repeat of the batch does not reach the session twice (C12).
 func publishReceipts(tx *state.Tx, session string) {
 	cells, hash := tx.Cells(), wire.SessionHash(session)
 	for _, link := range slices.Collect(state.Links.All(tx)) {
@@ -30,8 +34,10 @@ func publishReceipts(tx *state.Tx, session string) {
 	}
 }
 
-// regainReceipts makes a recovering cell's link refuse or answer the batches that its former log may have accepted.
-// p is the report of the link's cell, and own is this cell's record with the receipts of the former log.
+// regainReceipts updates l, a recovering cell's state of the exchange of messages with another cell, so that a batch of
+// messages that the former log has accepted is not delivered again. The repeat of such a batch is refused, or gets its
+// original receipts. p is the other cell's report of what it has sent, and own is this cell's record, with the receipts
+// that the former log had published.
 func regainReceipts(l *wire.CellLink, p *wire.CellReport, own *wire.CellRecord) {
 	sent, settled := p.GetLink().GetSent(), p.GetLink().GetSent()
 	if p.GetBatchPending() {
@@ -42,7 +48,8 @@ func regainReceipts(l *wire.CellLink, p *wire.CellReport, own *wire.CellRecord) 
 	case l.Received == sent:
 	case i >= 0:
 		l.Received, l.Receipts, l.Inboxes = sent, own.Received[i].GetReceipts(), nil
-	case l.Received != settled: // it is higher if that cell has lost commits too
+	// l.Received is higher than settled if the other cell has lost commits too.
+	case l.Received != settled:
 		l.Received, l.Receipts, l.Inboxes = settled, nil, nil
 	}
 }

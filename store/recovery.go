@@ -9,43 +9,54 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// leaseWaitUS is how long a recovered cluster gives no session an owner: the longest possible lease on the slowest
-// possible clock (lease.VoterWait).
+// leaseWaitUS is how long, in microseconds, a recovered cluster waits before it gives any session an owner. Workers of
+// the former cluster may answer queries until their leases end, so the wait covers the longest possible lease on the
+// slowest possible clock (lease.VoterWait).
 const leaseWaitUS = uint64(6 * time.Second / time.Microsecond)
 
 // Recovery holds the parameters for creating a new cluster from the state of a cluster
 // that was backed up or has lost its majority (S1).
 type Recovery struct {
-	ClusterID []byte // id of the new cluster. A cell keeps its own id, unless all cells are restored
-	LogID     []byte // id of a cell's new log
+	// ClusterID is the id of the new cluster. If only some cells of a cluster are recovered, it is the cluster's
+	// present id.
+	ClusterID []byte
+	// LogID is a new random id for the cell's Raft log. It is needed only in a cluster of several cells.
+	LogID []byte
 	// Floor is the highest epoch that any external system may have seen, or 0. The new
 	// cluster's epochs are higher.
 	Floor uint64
 	// Index is the log index of the new state. It must be above Store.Index.
 	Index uint64
-	Voter string // id of the only server
-	// Root is the wrapped root key of the keyring's next generation; see NextKeyringGeneration.
+	// Voter is the id of the new cluster's only Raft voter.
+	Voter string
+	// Root is the encrypted root key from which the new cluster derives its shared keys. It must have been encrypted
+	// for the generation that NextKeyringGeneration returns. Nonce is a random id of that generation.
 	Root, Nonce []byte
-	WallUS      int64 // wall-clock time of the recovery; only displayed, like By
-	By          string
-	// ByteBudget and DiskBudget are the new cluster's budgets; 0 keeps the former budget.
+	// WallUS is the time of the recovery in Unix microseconds, and By names who has requested it. Both are recorded for
+	// operators.
+	WallUS int64
+	By     string
+	// ByteBudget and DiskBudget are the new cluster's limits on the bytes that nodes may hold in memory and on disk. 0
+	// keeps the former limit.
 	ByteBudget, DiskBudget uint64
-	// NoBackups removes the target from the backup policy, as for a copy that must not write to its original's archive.
+	// NoBackups removes the destination from the backup policy. Set it for a copy of a cluster, which must not upload
+	// to the backup storage of the original.
 	NoBackups bool
-	// PredatesLockOut is set if a lock-out has followed the state. That pauses the backup policy, which may be the thief's.
+	// PredatesLockOut is set if the state is older than a lock-out, in which an operator has shut a stolen machine out
+	// of the cluster. Backups are then paused, because the thief may have set the state's backup policy.
 	PredatesLockOut bool
 }
 
-// RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the
-// former cluster can act. It replaces the cluster id and the keyring, fences every
-// incarnation, ends migrations and jobs, detaches sessions, changes their wire.Life, and adds state.EpochLeap to the
-// epoch counter. No session gets an owner until every lease of the former cluster has
-// expired.
+// RecoverAsNewCluster turns the state into the state of a new cluster, in which no node of the former cluster can act.
+// It replaces the cluster id and the shared keys, fences every incarnation, ends migrations and jobs, detaches all
+// clients, marks each session as set back to an older state (see wire.Life), and adds state.EpochLeap to the epoch
+// counter. No session gets an owner until every lease of the former cluster has expired.
 //
-// A cell is recovering afterwards; see cell_recovery.go. If it stays in its cluster, it keeps the keyring.
+// In a cluster of several cells, the cell serves only after it has also agreed with the other cells; see
+// cell_recovery.go. A cell that stays in its cluster keeps the cluster's id and keys.
 //
-// RecoverAsNewCluster is not a log command: it runs before the new log exists. It fails with
-// BAD_REQUEST, and changes nothing, if Floor is out of bounds or a field is missing.
+// RecoverAsNewCluster is not a log command: it runs before the new log exists. It fails with BAD_REQUEST, and changes
+// nothing, if b.Floor is out of bounds or a field of b is missing.
 func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	next, isCell := max(s.Epochs(), b.Floor), s.Cells().Enabled()
 	newCluster := !slices.Equal(b.ClusterID, s.Cluster().GetClusterId())
@@ -106,7 +117,8 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	return nil
 }
 
-// endMigrationsAndJobs ends all unfinished migrations and jobs, with the reason why.
+// endMigrationsAndJobs aborts all migrations that have not pivoted, completes those that have, and cancels all drains
+// and rebalances. The parameter why is the reason that is recorded.
 func endMigrationsAndJobs(tx *state.Tx, why string) {
 	for _, m := range tx.ActiveMigrations() {
 		if m.Phase == wire.Phase_PHASE_BEGUN {
@@ -121,7 +133,7 @@ func endMigrationsAndJobs(tx *state.Tx, why string) {
 	tx.Flush()
 }
 
-// recoverSessions marks all sessions as recovered.
+// recoverSessions calls markRecovered for every session, and stores the changes in batches.
 func (s *Store) recoverSessions(tx *state.Tx) {
 	for batch := nextSessions(tx, "", purgeMax); len(batch) > 0; batch = nextSessions(tx, batch[len(batch)-1].ID, purgeMax) {
 		for _, header := range batch {
@@ -132,12 +144,15 @@ func (s *Store) recoverSessions(tx *state.Tx) {
 	}
 }
 
-// currentRecovery returns wire.Life.Recovery for the sessions that this log opens or recovers. It is never 0.
+// currentRecovery returns the value of Session.Recovery for the sessions that this Raft log opens or recovers. The
+// value differs after each recovery, so a client can tell that its session was set back to an older state (see
+// wire.Life). It is never 0.
 func currentRecovery(tx *state.Tx) uint32 { return max(uint32(hashOfLog(tx)), 1) }
 
-// markRecovered records that a session is older than a state that clients may have seen. It ends the attachments, and
-// the TTL then begins when the clients have had time to reconnect. In a cell, which stays in its cluster, it also drops
-// the windows: a client that is ahead of its window would wait for ever for its lost writes.
+// markRecovered records that a session was set back to an older state than its clients may have seen. It ends the
+// attachments; the TTL then begins when the clients have had time to reconnect. In a cluster of several cells, whose id
+// may stay the same, it also drops the deduplication windows. Otherwise a client's next write would wait for ever for
+// its earlier writes, which the recovery has lost.
 func markRecovered(tx *state.Tx, s *state.Session) {
 	if s.HasAttachedClient() {
 		detachAllClients(tx, s, leaseWaitUS+state.ReconnectGraceUS)

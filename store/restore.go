@@ -16,16 +16,22 @@ func init() {
 	declare((*wire.Command).GetEndRestore, applyEndRestore, properties{1, afterInit, anyCell, waitsForRecovery, followersAwait})
 }
 
-// A session is restored from a backup in pages, and appears in one command (S15). The pages hold keys, timers and items,
-// not rows: they come from an operator's machine, so they pass the checks of a Write, and the store builds the header.
+// One session is restored from a backup into a running cluster in three steps. BeginRestore creates an invisible draft,
+// each StageRestore adds a page of content to it, and EndRestore makes the draft the session in one command (S15). The
+// pages hold keys, timers and items instead of raw rows. They come from an operator's machine, so they must pass the
+// checks of a Write.
 //
-// The log numbers each restore. So a late BeginRestore can only begin an empty restore that no other command names, and
-// that expires. A restore does not follow its slot to another cell: it expires, and the operator's command begins again.
+// The log gives each restore a number, which the later commands name. So a delayed BeginRestore can only create an
+// empty draft that no command uses, and that expires. A draft does not follow its session's id to another cell: it
+// expires, and the operator's command begins again.
 
-// restoreBytesMax keeps sums of a restore's expected size from overflowing.
+// restoreBytesMax caps the size that a BeginRestore announces for its session, so that sums with that size cannot
+// overflow.
 const restoreBytesMax = 1 << 60
 
-// formerLeaseUS is longer than any lease.
+// formerLeaseUS is a time in microseconds that is longer than any lease. If a restored session replaces a session that
+// has an owner, its TTL starts this much later, so that it cannot expire while that owner may still answer queries for
+// the replaced session.
 const formerLeaseUS = 10_000_000
 
 func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
@@ -73,7 +79,8 @@ func applyBeginRestore(tx *state.Tx, c *wire.BeginRestore, res *wire.Result) {
 	}
 }
 
-// checkSlotAtRest returns OK if this cell is the home of a session's slot, and no handoff is moving that slot.
+// checkSlotAtRest returns OK if this cell is responsible for the session's slot (its hash bucket of session ids). It
+// returns RETRY while the slot is being handed off between cells, and OTHER_CELL if another cell has the slot.
 func checkSlotAtRest(tx *state.Tx, session string) wire.Code {
 	if own, slot := tx.Cells().Own(), wire.SlotOf(session); own.GetOutgoing().Contains(slot) || own.GetIncoming().Contains(slot) {
 		return wire.Code_RETRY
@@ -81,7 +88,9 @@ func checkSlotAtRest(tx *state.Tx, session string) wire.Code {
 	return tx.Cells().CheckHome(session)
 }
 
-// checkRestoredSession returns OK if the draft, at a size in bytes, may become the session of its id.
+// checkRestoredSession returns OK if the session that v restores from a backup may be created with size bytes. No
+// session may have the id, other than the one that v is meant to replace. That session's owner must be able to read the
+// restored state, and the quotas must hold.
 func checkRestoredSession(tx *state.Tx, v *state.Restore, size int) wire.Code {
 	switch s, old := &v.Draft, tx.Header(v.Draft.ID); {
 	case old != nil && old.FirstEpoch != v.Replaces:
@@ -94,7 +103,8 @@ func checkRestoredSession(tx *state.Tx, v *state.Restore, size int) wire.Code {
 	return wire.Code_OK
 }
 
-// exceedsQuotaInPlaceOf reports whether a new session of size bytes exceeds a quota once old has ended.
+// exceedsQuotaInPlaceOf reports whether the new session s, with size bytes, would exceed the quota of its identity,
+// address or API token if it replaced the session old. If s replaces nothing, old is an empty session.
 func exceedsQuotaInPlaceOf(tx *state.Tx, s *state.Session, size int, old *state.Session) bool {
 	exceeds := func(a state.Allowance, hasOld bool) bool {
 		switch {
@@ -110,7 +120,8 @@ func exceedsQuotaInPlaceOf(tx *state.Tx, s *state.Session, size int, old *state.
 		exceeds(tx.TokenAllowance(s.Token), old.Token == s.Token)
 }
 
-// findRestore returns the restore that a command names, or nil.
+// findRestore returns the unfinished restore of a session from a backup that has the given nonce and number, or nil if
+// there is none.
 func findRestore(tx *state.Tx, session string, nonce []byte, number uint64) *state.Restore {
 	if v := tx.Restore(session, nonce); v != nil && v.Number == number {
 		return v
@@ -134,8 +145,9 @@ func applyStageRestore(tx *state.Tx, c *wire.StageRestore, res *wire.Result) {
 	}
 }
 
-// CheckRestorePage validates a page without reference to the state. Call it before the page is proposed: a page with
-// too many parts would make its entry unreadable.
+// CheckRestorePage validates one part of the keys, timers and items of a session that is restored from a backup,
+// without reference to the state. Call it before the page is proposed, because nodes could not decode a log entry whose
+// page has too many keys and items.
 func CheckRestorePage(page *wire.RestorePage) wire.Code {
 	items := page.GetCollection().GetItems()
 	switch {
@@ -151,7 +163,8 @@ func CheckRestorePage(page *wire.RestorePage) wire.Code {
 	return checkWrite(&wire.Write{Changes: page.GetKeys(), Timers: page.GetTimers()})
 }
 
-// checkPageFits returns OK if a page continues the draft, within the limits of a session and the disk budget.
+// checkPageFits returns OK if a page of keys, timers and items may be added to the unfinished restore v. Its items must
+// follow those of the earlier pages, and the session must stay within its limits and the cluster's disk budget.
 func checkPageFits(tx *state.Tx, v *state.Restore, page *wire.RestorePage) wire.Code {
 	var plan writePlan
 	if c := page.GetCollection(); c != nil {
@@ -221,10 +234,12 @@ func checkRestoredRevocations(tx *state.Tx, list []*wire.Revocation) wire.Code {
 	return wire.Code_OK
 }
 
-// addRestoredSession makes s a new life of its id, and ends the present life, if there is one.
+// addRestoredSession adds s, a session that was restored from a backup. If a session with the same id exists, it is
+// closed, and s counts as another session, with a new first epoch.
 //
-// The owner of that life may answer queries under its lease until it applies this command. So it becomes the owner of s:
-// no other node can serve s before that owner has noticed, or is fenced (P1, P4). Otherwise s sleeps.
+// The owner of the closed session may answer queries under its lease until it applies this command. So that worker
+// becomes the owner of s: no other node can then serve s before the worker has noticed the change, or is fenced (P1,
+// P4). If there is no valid owner, s sleeps.
 func addRestoredSession(tx *state.Tx, s *state.Session, c *wire.EndRestore) {
 	var owner state.Owner
 	if old := tx.Edit(s.ID); old != nil {

@@ -19,10 +19,13 @@ func init() {
 	declare((*wire.Command).GetReplaceSecret, applyReplaceSecret, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
-// namesNoSession reports whether a command concerns an identity in all sessions, which is a setting of the cluster.
+// namesNoSession reports whether a Revoke or a LiftRevocation has no session id, and so applies to an identity in all
+// sessions. Such a revocation is a setting of the cluster, which only the first cell may change.
 func namesNoSession(c *wire.Command) bool { return c.Session() == "" }
 
-// waitsIfOfSession lets a recovering first cell get back its revocations of identities.
+// waitsIfOfSession reports whether a Revoke must be refused for now, because it names a session and this cell is
+// recovering. A Revoke of an identity in all sessions is accepted, because the first cell uses that command during its
+// recovery to get back the revocations that it has lost.
 func waitsIfOfSession(cells Cells, c *wire.Command) bool {
 	return cells.Recovering() && !namesNoSession(c)
 }
@@ -68,8 +71,8 @@ func applyLiftRevocation(tx *state.Tx, c *wire.LiftRevocation, res *wire.Result)
 	}
 }
 
-// applyReplaceSecret replaces a session's secret. It leaves the change position alone, because the owner's copy of the
-// session does not depend on the secret.
+// applyReplaceSecret replaces a session's secret, and lifts the revocation of all its clients. It leaves s.Change, the
+// version of the owner's copy of the session, as it is, because that copy does not depend on the secret.
 func applyReplaceSecret(tx *state.Tx, c *wire.ReplaceSecret, res *wire.Result) {
 	switch s := tx.Edit(c.GetSession()); {
 	case s == nil:
@@ -97,9 +100,11 @@ func isValidRevocationRange(r *wire.RevocationRange) bool {
 	})
 }
 
-// copyRevocations applies the ranges of a CopyRoster that has no records.
+// copyRevocations applies a CopyRoster that carries the first cell's revocations of identities. In each range of
+// identity hashes that the command has, it replaces this cell's revocations by those of the command.
 //
-// Invariant: the version of the copied ranges only rises. So a delayed range cannot lift a later revocation (P7).
+// A command with an older version than an earlier command is refused, so that a delayed copy cannot lift a later
+// revocation (P7).
 func copyRevocations(tx *state.Tx, c *wire.CopyRoster, res *wire.Result) {
 	switch {
 	case tx.Cells().ID() == wire.FirstCell || len(c.GetRecords()) > 0 ||

@@ -12,8 +12,8 @@ func init() {
 	declare((*wire.Command).GetNoteRun, applyNoteRun, properties{1, afterInit, anyCell, runsInRecovery, followersLag})
 }
 
-// findSession returns a session for editing, and sets res.Before and res.After. If there is none, it returns nil and
-// sets res.Code.
+// findSession returns the session with the given id for editing. It sets res.Before and res.After to the session's
+// version (Session.Change). If there is no such session, it returns nil, and sets res.Code to the reason.
 func findSession(tx *state.Tx, id string, res *wire.Result) *state.Session {
 	s := tx.Edit(id)
 	if s == nil {
@@ -31,8 +31,9 @@ type ownersCommand interface {
 	GetOwner() *wire.Owner
 }
 
-// findOwnedSession is findSession for a command from a session's owner (S2). Epoch and owner must match the session,
-// and the owner's incarnation must be current and not fenced.
+// findOwnedSession returns, for editing, the session that a command of its owner names. The command's epoch and owner
+// must match the session, and the owner's incarnation must be current and not fenced (S2). Otherwise findOwnedSession
+// returns nil and sets res.Code.
 func findOwnedSession(tx *state.Tx, c ownersCommand, res *wire.Result) *state.Session {
 	s := findSession(tx, c.GetSession(), res)
 	if s == nil {
@@ -59,13 +60,15 @@ func checkOwner(r *Reader, s *state.Session, c ownersCommand) wire.Code {
 	return wire.Code_OK
 }
 
-// markChanged sets the session's change position to the position of the current command, and reports it in res.
+// markChanged records that the current command has changed the session. It sets s.Change, which serves as the session's
+// version, to the command's position in the log, and reports the new version in res.After.
 func markChanged(tx *state.Tx, s *state.Session, res *wire.Result) {
 	s.Change = tx.Position()
 	res.After = s.Change
 }
 
-// reportSession adds the session to a result, from which its owner activates it.
+// reportSession puts the session's epoch and a description of the session into res. The owner builds its activation
+// from that description. A replica whose results nobody reads omits the description.
 func reportSession(tx *state.Tx, s *state.Session, res *wire.Result) {
 	res.Epoch = s.Epoch
 	if tx.NeedsResults {
@@ -73,7 +76,8 @@ func reportSession(tx *state.Tx, s *state.Session, res *wire.Result) {
 	}
 }
 
-// applyClaim changes nothing.
+// applyClaim changes nothing. It returns the session in res if the proposer is still its owner in the given epoch, so
+// that the owner can build or refresh its activation.
 func applyClaim(tx *state.Tx, c *wire.Claim, res *wire.Result) {
 	if s := findOwnedSession(tx, c, res); s != nil {
 		reportSession(tx, s, res)
@@ -84,8 +88,8 @@ func applyLocate(tx *state.Tx, c *wire.Locate, res *wire.Result) {
 	res.Location = tx.Location(c.GetSession())
 }
 
-// applyAssign gives a session without a valid owner a new owner (S2), and is never refused for space. The result has no
-// row, because one entry may assign thousands of sessions.
+// applyAssign gives a new owner to a session that has no valid owner (S2). It is never refused for lack of space. The
+// result does not describe the session, because one entry may assign thousands of sessions.
 func applyAssign(tx *state.Tx, c *wire.Assign, res *wire.Result) {
 	s, to := findSession(tx, c.GetSession(), res), state.OwnerOf(c.GetOwner())
 	if s == nil {
@@ -100,7 +104,9 @@ func applyAssign(tx *state.Tx, c *wire.Assign, res *wire.Result) {
 	res.Epoch = s.Epoch
 }
 
-// checkAssign returns OK if a session may end an epoch, and go to a new owner without the consent of its former owner.
+// checkAssign returns OK if the session s may go to the given worker without the consent of its former owner. The
+// session must still be in the given epoch and have no valid owner, and the new owner must be valid and able to read
+// the version of the session's state.
 func checkAssign(tx *state.Tx, s *state.Session, epoch uint64, to state.Owner) wire.Code {
 	switch {
 	case s.Epoch != epoch:
@@ -117,7 +123,8 @@ func checkAssign(tx *state.Tx, s *state.Session, epoch uint64, to state.Owner) w
 	return wire.Code_OK
 }
 
-// assignCause is the part of Assign and Inherit that enters a session's history.
+// assignCause is what the commands Assign and Inherit say about the cause of a change of owner. It is recorded in the
+// session's history of owners.
 type assignCause interface {
 	GetReason() string
 	GetBy() string
@@ -135,9 +142,10 @@ func reassign(tx *state.Tx, s *state.Session, to state.Owner, c assignCause) {
 	)
 }
 
-// applyNoteRun records which suspected handlers the owner is running. If the owner crashes, the next owner finds the
-// record. A delayed command cannot bring back a run that has ended. The change position stays the same, because the
-// owner's copy of the session does not depend on the record.
+// applyNoteRun records which handlers the owner is running that are suspected of crashing the process. If the owner
+// crashes, the next owner finds the record, and so knows which handlers ran at the time. The commands are numbered, so
+// a delayed command cannot bring back a run that has ended. s.Change, the version of the owner's copy of the session,
+// stays the same, because that copy does not depend on the record.
 func applyNoteRun(tx *state.Tx, c *wire.NoteRun, res *wire.Result) {
 	switch s := findOwnedSession(tx, c, res); {
 	case s == nil:

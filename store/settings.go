@@ -13,12 +13,15 @@ import (
 // The settings of a cluster change only in its first cell, whose record carries them. Each other cell copies them into
 // its own tables, so it serves while the first cell is down. For revocations see copyRevocations.
 
-// adoptSettings replaces this cell's settings by those of a valid record, if it is the first cell's.
+// adoptSettings copies the cluster's settings, such as keys, API tokens and limits, from the record r that another cell
+// has published into this cell's tables. It does nothing unless r is the record of the first cell, in which all
+// settings are made. The caller has validated r.
 func adoptSettings(tx *state.Tx, r *wire.CellRecord) {
 	p := r.GetSettings()
 	if r.GetId() != wire.FirstCell || p == nil {
 		return
 	}
+	// The times in the settings are in the first cell's log time. Convert them by way of Unix time.
 	shift := r.GetUnixOffsetUs() - tx.UnixOffsetUS()
 	localTime := func(us uint64) uint64 {
 		switch {

@@ -10,7 +10,8 @@ func init() {
 	declare((*wire.Command).GetExportUnowned, applyExportUnowned, properties{1, afterInit, anyCell, waitsForRecovery, followersLag})
 }
 
-// applySleep takes a batch of idle sessions from their owner, at its own request (S3, H9). Assign wakes them.
+// applySleep puts a batch of idle sessions to sleep: they lose their owner until an Assign wakes them. The owner itself
+// proposes the command (S3, H9). A session that has changed meanwhile, or has work to do, is skipped.
 func applySleep(tx *state.Tx, c *wire.Sleep, res *wire.Result) {
 	owner := state.OwnerOf(c.GetOwner())
 	if len(c.GetSessions()) > wire.IdleBatchMax {
@@ -31,8 +32,9 @@ func applySleep(tx *state.Tx, c *wire.Sleep, res *wire.Result) {
 	}
 }
 
-// applyExportUnowned needs no owner's consent, because no lease covers a session that sleeps, or whose owner's incarnation
-// has ended (C2, D6).
+// applyExportUnowned removes sessions without a valid owner from this cell, for a handoff to another cell. Such a
+// session sleeps, or its owner's incarnation has ended. No worker can still answer its queries, so no freeze is needed
+// (C2, D6). Other sessions in the command are skipped.
 func applyExportUnowned(tx *state.Tx, c *wire.ExportUnowned, res *wire.Result) {
 	switch h := c.GetHandoff(); {
 	case len(c.GetSessions()) > wire.IdleBatchMax:

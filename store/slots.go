@@ -18,27 +18,36 @@ func init() {
 	declare((*wire.Command).GetForgetSlots, applyForgetSlots, properties{1, afterInit, anyCell, targetMayLackSessions, followersLag})
 }
 
+// waitsForSource reports whether an ExpectSlots must be refused for now, because this cell or the handoff's source cell
+// is recovering.
 func waitsForSource(cells Cells, c *wire.Command) bool {
 	return cells.Recovering() || cells.IsFenced(c.GetExpectSlots().GetHandoff().GetSource())
 }
 
+// waitsForTarget reports whether an OfferSlots must be refused for now, because this cell or the handoff's target cell
+// is recovering.
 func waitsForTarget(cells Cells, c *wire.Command) bool {
 	return cells.Recovering() || cells.IsFenced(c.GetOfferSlots().GetHandoff().GetTarget())
 }
 
+// targetMayLackSessions reports whether a ForgetSlots must be refused for now, because the handoff's target cell is
+// recovering. That cell may have lost the sessions, so this cell must keep its copies.
 func targetMayLackSessions(cells Cells, c *wire.Command) bool {
 	return cells.IsFenced(c.GetForgetSlots().GetHandoff().GetTarget())
 }
 
-// holdUSMax bounds how long one OfferSlots makes slots refuse Opens.
+// holdUSMax is the longest time, in microseconds, for which one OfferSlots command may block the opening of sessions
+// whose ids are being handed off to another cell. The block lets the last sessions leave while no new sessions arrive.
 const holdUSMax = 10_000_000
 
-// isSameHandoff reports whether current, which may be nil, is the handoff that a command names.
+// isSameHandoff reports whether the handoff between cells that is in progress, current, is the handoff that a command
+// names. It returns false if current is nil.
 func isSameHandoff(current, named *wire.Handoff) bool {
 	return current != nil && proto.Equal(current, named)
 }
 
-// countSlotsIn returns how many slots of a handoff are in the runs.
+// countSlotsIn returns how many of the slots (hash buckets of session ids) that the handoff h transfers between cells
+// lie in the given ranges of slots.
 func countSlotsIn(runs []*wire.SlotRange, h *wire.Handoff) (n uint32) {
 	for _, run := range runs {
 		from, to := max(run.GetFirst(), h.GetFirst()), min(run.GetFirst()+run.GetCount(), h.GetFirst()+h.GetCount())
@@ -47,7 +56,8 @@ func countSlotsIn(runs []*wire.SlotRange, h *wire.Handoff) (n uint32) {
 	return n
 }
 
-// withoutSlots returns the runs without the slots of a handoff.
+// withoutSlots returns the given ranges of slots (hash buckets of session ids) without the slots that the handoff h
+// transfers between cells. It splits a range if necessary.
 func withoutSlots(runs []*wire.SlotRange, h *wire.Handoff) (rest []*wire.SlotRange) {
 	for _, run := range runs {
 		first, end := run.GetFirst(), run.GetFirst()+run.GetCount()
@@ -61,11 +71,15 @@ func withoutSlots(runs []*wire.SlotRange, h *wire.Handoff) (rest []*wire.SlotRan
 	return rest
 }
 
-// holdsOpen reports whether the session's slot refuses Opens for the moment, because it is about to be ceded.
+// holdsOpen reports whether opening the session must be refused for the moment, because its slot (its hash bucket of
+// session ids) is being handed off to another cell, and the handoff waits for the slot's last sessions to leave.
 func holdsOpen(tx *state.Tx, session string) bool {
 	return tx.TimeUS() < tx.Cells().Row().GetHoldUntilUs() && tx.Cells().Own().GetOutgoing().Contains(wire.SlotOf(session))
 }
 
+// applyExpectSlots is the first command of a handoff, which transfers a range of slots (hash buckets of session ids)
+// with their sessions from one cell to another. In the target cell, it records the handoff and reserves disk budget for
+// the sessions. See "Handoff" in internal/leader/cells/DESIGN.md.
 func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 	cells := tx.Cells()
 	switch h, own := c.GetHandoff(), cells.Own(); {
@@ -94,20 +108,24 @@ func applyExpectSlots(tx *state.Tx, c *wire.ExpectSlots, res *wire.Result) {
 	}
 }
 
-// isAbandoned reports whether the roster shows that the source of a handoff will never offer it.
+// isAbandoned reports whether this cell's copy of the source cell's record shows that the handoff h will never begin
+// there: the source was removed, has retired, or has gone on to another handoff.
 func isAbandoned(cells Cells, h *wire.Handoff) bool {
 	source := cells.Copy(h.GetSource())
 	return cells.List().HasRemoved(h.GetSource()) || source.GetRetired() ||
 		source.GetGeneration() >= h.GetGeneration() && !isSameHandoff(source.GetOutgoing(), h)
 }
 
-// dropAbandonedArrival ends an incoming handoff that was never offered, and so has brought no session.
+// dropAbandonedArrival makes this cell stop expecting sessions from another cell, if that cell will never begin the
+// handoff, and no session has arrived.
 func dropAbandonedArrival(tx *state.Tx) {
 	if h := tx.Cells().Own().GetIncoming(); h != nil && tx.Cells().Imported() == 0 && isAbandoned(tx.Cells(), h) {
 		tx.PublishRecord(func(r *wire.CellRecord) { r.Incoming = nil })
 	}
 }
 
+// applyOfferSlots begins a handoff in the source cell, which may then export the sessions in the handoff's slots (hash
+// buckets of session ids). A repeat with c.HoldUs blocks the opening of sessions in those slots for that time.
 func applyOfferSlots(tx *state.Tx, c *wire.OfferSlots, res *wire.Result) {
 	switch h, own := c.GetHandoff(), tx.Cells().Own(); {
 	case own == nil || !state.IsValidHandoff(h) || h.GetSource() != own.GetId() || c.GetHoldUs() > holdUSMax:
@@ -126,6 +144,8 @@ func applyOfferSlots(tx *state.Tx, c *wire.OfferSlots, res *wire.Result) {
 	}
 }
 
+// applyCedeSlots ends the source cell's service of a handoff's slots (hash buckets of session ids), once all their
+// sessions are exported. It stores the OwnSlots command that the target cell must commit next.
 func applyCedeSlots(tx *state.Tx, c *wire.CedeSlots, res *wire.Result) {
 	switch h, cells := c.GetHandoff(), tx.Cells(); {
 	case !isSameHandoff(cells.Own().GetOutgoing(), h):
@@ -141,6 +161,8 @@ func applyCedeSlots(tx *state.Tx, c *wire.CedeSlots, res *wire.Result) {
 	}
 }
 
+// applyOwnSlots makes the target cell of a handoff responsible for the slots (hash buckets of session ids), once it has
+// imported as many sessions as the source cell has exported.
 func applyOwnSlots(tx *state.Tx, c *wire.OwnSlots, res *wire.Result) {
 	switch h := c.GetHandoff(); {
 	case !isSameHandoff(tx.Cells().Own().GetIncoming(), h):
@@ -158,6 +180,8 @@ func applyOwnSlots(tx *state.Tx, c *wire.OwnSlots, res *wire.Result) {
 	}
 }
 
+// applyForgetSlots ends a handoff in the source cell, once that cell knows that the target cell has taken over. The
+// source then drops its copies of the exported sessions.
 func applyForgetSlots(tx *state.Tx, c *wire.ForgetSlots, res *wire.Result) {
 	switch h := c.GetHandoff(); {
 	case !isSameHandoff(tx.Cells().Row().GetCeded().GetHandoff(), h):

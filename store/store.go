@@ -9,8 +9,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Store applies the log to the replicated state, which its Reader reads. It does no locking; the caller (package fsm)
-// does. Reads may run concurrently with each other, but not with any method that Store declares itself.
+// Store applies the log to the replicated state. The embedded Reader has the queries on that state. Store does no
+// locking; the caller (package fsm) does. The methods of Reader may run concurrently with each other, but not with any
+// other method of Store.
 type Store struct {
 	*state.Reader
 	machine *state.Machine
@@ -21,10 +22,12 @@ func storeOf(m *state.Machine) *Store { return &Store{m.Reader(), m} }
 // New returns an empty store in memory, with no cluster id and log time 0.
 func New() *Store { return storeOf(state.New()) }
 
-// NewOutline returns a store that serves only to Load and describe a snapshot, in little memory; see state.NewOutline.
+// NewOutline returns an empty store for inspecting a snapshot in little memory. After Load it has the snapshot's hash,
+// counts and small tables, but no sessions, and must not be changed.
 func NewOutline() *Store { return storeOf(state.NewOutline()) }
 
-// Open returns the store in an engine, which is empty or holds the state after some entry. It reads no session.
+// Open returns a store whose state is kept in the storage engine e. The engine is empty, or holds the state after some
+// log entry. Open does not read the sessions, so its cost does not grow with their number.
 func Open(e table.Engine) (*Store, error) {
 	m, err := state.Open(e)
 	if err != nil {
@@ -47,14 +50,17 @@ func Load(next func() (*wire.SnapshotRecord, error)) (*Store, error) {
 // a newer build wrote the records.
 func (s *Store) Load(next func() (*wire.SnapshotRecord, error)) error { return s.machine.Load(next) }
 
-// Snapshot takes a snapshot in constant time (S11).
+// Snapshot returns the present state, which the caller can write out while later entries are applied. It takes constant
+// time (S11). The caller must close the snapshot.
 func (s *Store) Snapshot() *Snapshot { return s.machine.Snapshot() }
 
-// Apply applies the entry at log index, and returns one result per command, in order, and the events. A refused command
-// has a result like any other and changes nothing. Results share memory with the tables and must not be modified.
+// Apply applies the entry e, which has the given log index. It returns one result for each command, in order, and the
+// events that tell other parts of the node what has changed. A refused command has a result like any other, and changes
+// nothing. Results share memory with the tables, and must not be modified.
 //
-// It panics if index is not above the last index, if the entry holds more than wire.EntryCommandsMax commands, or if a
-// command is not CanApply. The caller must check these and stop the node first (S5).
+// Apply panics if index is not above the last applied index, if the entry holds more than wire.EntryCommandsMax
+// commands, or if CanApply is false for a command. The caller must check these conditions first, and stop the node
+// (S5).
 func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	tx := s.beginEntry(index, e)
 	tx.NeedsResults = true
@@ -67,7 +73,8 @@ func (s *Store) Apply(index uint64, e *wire.Entry) ([]*wire.Result, []Event) {
 	return results, s.machine.Commit()
 }
 
-// ApplyWithoutResults is Apply for an entry whose results nobody reads, as on a follower.
+// ApplyWithoutResults makes the same changes and returns the same events as Apply, but saves the work of building
+// results. Use it for an entry whose results nobody reads, as on a follower.
 func (s *Store) ApplyWithoutResults(index uint64, e *wire.Entry) []Event {
 	tx := s.beginEntry(index, e)
 	tx.NeedsResults = false
@@ -86,11 +93,12 @@ func (s *Store) beginEntry(index uint64, e *wire.Entry) *state.Tx {
 	return s.machine.BeginEntry(index, e)
 }
 
-// SetVoters applies the Raft configuration at log index, given the ids of its voters. It must be called in log order,
-// like Apply, and returns events like Apply. Only a change of the voters starts a new voter configuration, so that a
-// non-voter's joining does not interrupt a fence.
+// SetVoters applies the Raft configuration entry with the given log index, whose voters have the given ids. It must be
+// called in log order, like Apply, and returns events like Apply. A configuration with the same voters is not recorded
+// as a change, because a change of the voters invalidates the agreement to a pending fence, and a non-voter's joining
+// should not do that.
 //
-// It panics if index is not above the last one.
+// SetVoters panics if index is not above the last applied index.
 func (s *Store) SetVoters(index uint64, voters []string) []Event {
 	if index <= s.Index() {
 		panic("store: a configuration at or below the last entry")
@@ -107,5 +115,6 @@ func (s *Store) SetVoters(index uint64, voters []string) []Event {
 // valid until the next Apply.
 func (s *Store) PushedSessions() []string { return s.machine.PushedSessions() }
 
-// TakeKeyEvents returns the keyspace's events of the entries since the last call.
+// TakeKeyEvents returns the events about Redis keys, such as expiries, deletions and published messages, that the
+// entries since the last call have caused.
 func (s *Store) TakeKeyEvents() []KeyEvent { return s.machine.TakeKeyEvents() }

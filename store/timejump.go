@@ -13,12 +13,17 @@ func init() {
 // jumps, which make up for outages (S12).
 
 const (
-	// jumpsKept bounds the recorded jumps of log time. A jump that is no longer recorded does not extend any session's TTL.
+	// jumpsKept is how many jumps of log time are remembered. Log time jumps ahead after an outage of the whole
+	// cluster, and the record of a jump restarts the TTLs that began between the outage's start and the jump. A jump
+	// that is no longer recorded does not extend any session's TTL.
 	jumpsKept = 16
-	// wallOffsetMaxUS bounds the offset of a SyncTime, so that no sum overflows. It is 9,000 years.
+	// wallOffsetMaxUS is the largest difference between Unix time and the time in log entries that a SyncTime may
+	// report, in microseconds. It is 9,000 years, and only keeps sums from overflowing.
 	wallOffsetMaxUS = 1 << 58
 )
 
+// applySyncTime compares the voters' wall clocks with log time, which stands still while the cluster is down. If the
+// wall clocks have run ahead, log time jumps by the difference, so that TTLs and timers count the outage (S12).
 func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 	_, known := wire.JumpDecision_name[int32(c.GetDecision())]
 	switch old := tx.WallClock(); {
@@ -43,7 +48,10 @@ func applySyncTime(tx *state.Tx, c *wire.SyncTime, res *wire.Result) {
 	}
 }
 
-// syncClock records a SyncTime at log time nowUS in clock, and returns the jump that log time must make.
+// syncClock records in clock the wall-clock time that the SyncTime c reports, and returns by how many microseconds log
+// time must jump ahead to make up for an outage, or 0. nowUS is the present log time. A jump that is very long, or that
+// only one clock reports where several did before, is only recorded as pending until an operator confirms or dismisses
+// it.
 func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS uint64) {
 	gap := c.GetOffsetUs() - clock.OffsetUs
 	outage := gap >= wire.TimeJumpMin.Microseconds()
@@ -75,9 +83,10 @@ func syncClock(clock *wire.WallClock, c *wire.SyncTime, nowUS uint64) (jumpUS ui
 	return uint64(gap)
 }
 
-// postponeDeadlines adds an imminent jump to the deadlines that must not use it: the wait for a former cluster's leases,
-// migrations, jobs, and the time in which the use of a join token may be repeated. Closed records need no change, because
-// they go by the time of entries.
+// postponeDeadlines is called before log time jumps ahead by jumpUS to make up for an outage. It moves by the same
+// amount the deadlines that the jump must not bring closer: the wait for a former cluster's leases, the deadlines of
+// migrations and jobs, and the time in which a node may repeat its use of a join token. The records of closed sessions
+// need no change, because their expiry ignores jumps.
 func postponeDeadlines(tx *state.Tx, jumpUS uint64) {
 	if tx.AwaitsRecoveredClients() {
 		tx.UpdateCluster(func(row *wire.ClusterRow) { row.AssignAfterUs += jumpUS })
@@ -102,8 +111,10 @@ func postponeDeadlines(tx *state.Tx, jumpUS uint64) {
 	}
 }
 
-// reduceOpenClockLead takes a jump of log time out of the open clock's lead. Other cells may have raised the open clock by
-// the outage already, which would then count twice and end the open tokens of all cells early.
+// reduceOpenClockLead is called when log time jumps ahead by jumpUS after an outage. The deadlines for opening sessions
+// refer to the open clock, which is log time plus a lead that keeps it up with the other cells. Those cells may already
+// have raised this cell's lead by the length of the outage. So the lead is reduced by the jump; otherwise the outage
+// would count twice, and tokens for opening sessions would expire early in all cells.
 func reduceOpenClockLead(tx *state.Tx, jumpUS uint64) {
 	if lead := tx.Cells().OpenClockOffsetUS(); lead > 0 {
 		tx.UpdateCellRow(func(row *wire.CellRow) { row.ClockOffsetUs = lead - min(lead, jumpUS) })

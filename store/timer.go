@@ -8,13 +8,15 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// timerEdit is the effect of a Write on one timer. old and new are nil if the timer does not exist at that point.
+// timerEdit is the effect of a Write on one of a session's timers, which schedule its alarms and tasks. The fields old
+// and new hold the timer before and after the Write, and are nil if the timer does not exist then.
 type timerEdit struct {
 	id       *wire.TimerID
 	old, new *wire.Timer
 }
 
-// planTimers returns one edit for each timer that a Write runs or changes.
+// planTimers returns one edit for each timer that a Write sets or cancels, and for the timer whose handler has produced
+// the Write, if any. That timer is removed, unless the Write sets it again.
 func planTimers(tx *state.Tx, s *state.Session, c *wire.Write) (edits []timerEdit) {
 	changes := c.GetTimers()
 	if ran := c.GetTimer(); ran != nil {
@@ -27,7 +29,8 @@ func planTimers(tx *state.Tx, s *state.Session, c *wire.Write) (edits []timerEdi
 	return edits
 }
 
-// timerGrowth returns by how many timers, and by how many bytes, edits make a session larger.
+// timerGrowth returns by how many timers, and by how many bytes, the edits make a session larger. Both numbers may be
+// negative.
 func timerGrowth(edits []timerEdit) (count, bytes int) {
 	for _, e := range edits {
 		if e.new != nil {
@@ -41,8 +44,10 @@ func timerGrowth(edits []timerEdit) (count, bytes int) {
 	return count, bytes
 }
 
-// recordsFailureOnly reports whether a Write, whose timers grow by the given bytes, only notes in a timer that the
-// timer's handler has failed. A task's result may have used up the free bytes of the timer's state.
+// recordsFailureOnly reports whether the Write c does nothing but note in a timer that the timer's handler has failed.
+// The parameter grown is the number of bytes that c adds to the session's timers. Such a note must never be refused for
+// lack of space, so the caller does not count those bytes. The note usually fits the bytes that each timer has free of
+// charge, but a task's result may have used those up.
 func recordsFailureOnly(c *wire.Write, grown int) bool {
 	if c.GetTimer() == nil || len(c.GetTimers()) != 1 ||
 		len(c.GetChanges())+len(c.GetCollections())+len(c.GetPushes())+len(c.GetSends()) > 0 {

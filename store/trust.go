@@ -12,7 +12,8 @@ func init() {
 	declare((*wire.Command).GetSetTrust, applySetTrust, properties{1, afterInit, firstCellOnly, runsInRecovery, followersAwait})
 }
 
-// applySetTrust compares the version, so that a delayed copy cannot undo a revocation. Package trust decides the content.
+// applySetTrust replaces the list of the credentials of operators and machines, whose content package trust decides.
+// The new list must have the next version, so that a delayed copy of the command cannot undo a revocation.
 func applySetTrust(tx *state.Tx, c *wire.SetTrust, res *wire.Result) {
 	lockOut, keys := c.GetLockOut(), c.GetLockOut().GetKeys()
 	switch {
@@ -31,8 +32,9 @@ func applySetTrust(tx *state.Tx, c *wire.SetTrust, res *wire.Result) {
 	}
 }
 
-// applyLockOut removes the keys and tokens that the locked-out machine may know. The command lists the API tokens that
-// stay, so a token that was created after the lock-out was planned is removed as well. So is such a part of the backup policy.
+// applyLockOut shuts a stolen machine out of the cluster. It replaces the shared keys, and removes all join tokens. It
+// also removes the API tokens and the parts of the backup policy that the command does not list as kept. Because the
+// command lists what stays, whatever the thief has created after the lock-out was planned is removed too.
 func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	keys := c.GetKeys()
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
@@ -54,12 +56,16 @@ func applyLockOut(tx *state.Tx, c *wire.LockOut) {
 	}
 }
 
-// isMakerOutdated reports whether the maker of a token or of a backup policy was admitted by a node that did not know the last lock-out.
+// isMakerOutdated reports whether m, the operator or node that creates a token or a backup policy, was authenticated
+// under a certificate authority that has since been replaced to lock out a stolen machine. The command must then be
+// refused, because m may be the thief.
 func isMakerOutdated(tx *state.Tx, m *wire.Maker) bool {
 	return tx.Trust().GetSuccession().HasReplaced(m.GetAuthority())
 }
 
-// CredentialsIn returns the records of credentials that a command carries: its own, or those of the first cell.
+// CredentialsIn returns the records of operators' and machines' credentials that a command carries. A SetTrust has such
+// records, and so do the commands that copy the first cell's settings to a cell. A node that restarts reads them from
+// its log before it has applied the entries.
 func CredentialsIn(c *wire.Command) []*wire.Credential {
 	list := slices.Concat(
 		c.GetSetTrust().GetTrust().GetCredentials(),

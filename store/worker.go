@@ -24,14 +24,16 @@ func init() {
 // A worker's UntilRegister means that its next registration makes it active. Fencing an active worker sets it. A fenced
 // worker without it was being drained, and the drain survives the restart.
 
-// updateWorker changes a worker, and reports that.
+// updateWorker passes a copy of the worker's row w to the callback change, stores the copy, and emits an EventWorker.
 func updateWorker(tx *state.Tx, w *wire.WorkerRow, change func(*wire.WorkerRow)) {
 	update(tx, state.Workers, w, change)
 	tx.Emit(Event{Kind: EventWorker, Worker: w.GetId()})
 }
 
-// provesEndOf reports whether a process at p proves that the process at old has ended. Both must hold the same local lock
-// file, which the kernel grants to one process at a time. A lock on a network file system proves nothing.
+// provesEndOf reports whether the registration of a new process proves that the worker's former process has ended. p
+// and old identify the lock files that the new and the former process have held on their data directories. The proof
+// needs both to be the same file on a local file system, under the same boot of the kernel, which grants the lock to
+// one process at a time. A lock on a network file system proves nothing.
 func provesEndOf(p, old *wire.Place) bool {
 	return proto.Equal(p, old) && p.GetLocal() && p.GetBoot() != "" && p.GetInode() != 0
 }
@@ -183,20 +185,25 @@ func applyReportApps(tx *state.Tx, c *wire.ReportApps, res *wire.Result) {
 	}
 }
 
-// ReportsNothingNew reports whether a worker's row would stay as it is.
+// ReportsNothingNew reports whether the worker's row w already has the apps that c reports, so that the worker need not
+// propose c.
 func ReportsNothingNew(c *wire.ReportApps, w *wire.WorkerRow) bool {
 	apps, expiry := appsAfter(c, w)
 	return slices.Equal(apps, w.GetApps()) && slices.Equal(expiry, w.GetExpiryApps())
 }
 
-// appsAfter returns the Apps and ExpiryApps of a worker after a report. An app that is away keeps its expiry hook.
+// appsAfter returns the values of w.Apps and w.ExpiryApps after the report c. They are the prefixes of the session ids
+// for which the worker has an app, and of those whose app has an expiry hook. A prefix stays in ExpiryApps while its
+// app is disconnected, so that sessions do not expire without their hook meanwhile.
 func appsAfter(c *wire.ReportApps, w *wire.WorkerRow) (apps, expiry []string) {
 	now := &wire.WorkerRow{Apps: wire.ReducePrefixes(slices.Clone(c.GetPrefixes()))}
 	expiry = slices.Concat(c.GetExpiryPrefixes(), slices.DeleteFunc(slices.Clone(w.GetExpiryApps()), now.HasApp))
 	return now.Apps, wire.ReducePrefixes(expiry[:min(len(expiry), wire.AppPrefixesMax)])
 }
 
-// formerApps returns the FormerApps of a worker, which may be nil, after its apps have changed to the sorted list now.
+// formerApps returns the prefixes of session ids for which the worker w has had an app, but has none any more, the most
+// recently lost first. The parameter now is the sorted list of the prefixes for which it has an app from now on. w may
+// be nil.
 func formerApps(w *wire.WorkerRow, now []string) []string {
 	former := slices.DeleteFunc(slices.Concat(w.GetApps(), w.GetFormerApps()), func(prefix string) bool {
 		_, stays := slices.BinarySearch(now, prefix)
@@ -205,7 +212,9 @@ func formerApps(w *wire.WorkerRow, now []string) []string {
 	return former[:min(len(former), wire.AppPrefixesMax)]
 }
 
-// applyReadMarker confirms that an incarnation is still valid at this log position, which makes a read from its memory linearizable.
+// applyReadMarker changes nothing. Its result is OK if the proposer's incarnation is still valid at this point of the
+// log. The worker then knows that it has not been fenced, so a query that it answers from memory without a lease is
+// linearizable.
 func applyReadMarker(tx *state.Tx, c *wire.ReadMarker, res *wire.Result) {
 	res.Code = tx.CheckReadMarker(c).Code
 }

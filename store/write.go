@@ -13,23 +13,30 @@ func init() {
 	declare((*wire.Command).GetWrite, applyWrite, properties{1, afterInit, anyCell, runsInRecovery, concernsOtherNodes})
 }
 
-// changesMax is the number of changes that one Write may carry: as many as there can be keys in a state.
+// changesMax is the most changes of keys that one Write may carry. It equals the largest number of keys that fit into a
+// session's state.
 const changesMax = wire.StateBytesMax / wire.EntryOverheadBytes
 
-// stateBytesMax is wire.StateBytesMax, except in tests of sessions that are larger.
+// stateBytesMax is the limit on the bytes of a session's keys and timers. It is a variable only so that tests can raise
+// it above wire.StateBytesMax.
 var stateBytesMax = wire.StateBytesMax
 
-// concernsOtherNodes reports whether a Write has pushes or expulsions for event streams, which every node may serve, or
-// messages for another owner. A connected client's pushes are left out, because they are the hot path of rooms: followers apply them
-// with the next entry, or after the commit timeout.
+// concernsOtherNodes reports whether followers must learn at once that the Write in c is committed. They must if the
+// Write sends or returns a message, whose receiver may have another owner, or if it has pushes or expels users, because
+// every node may serve the session's HTTP event streams from its replica.
+//
+// The pushes of a connected client's request are the exception, because they are too frequent in a busy room. Followers
+// apply them with the next entry, or after Raft's commit timeout.
 func concernsOtherNodes(c *wire.Command, _ bool) bool {
 	w := c.GetWrite()
 	return len(w.GetPushes()) > 0 && w.GetClient() == nil || len(w.GetSends()) > 0 || w.GetDelivery().GetFailure() != wire.Code_OK ||
 		len(w.GetExpel()) > 0
 }
 
-// applyWrite checks that a Write comes from the session's owner. Its origin then decides whether it is a duplicate, and
-// planWrite checks the rules that hold for all origins.
+// applyWrite applies a Write, which holds all effects of one run of a handler. It checks that the Write comes from the
+// session's owner, and then branches on what has caused the run: a client's request, a node's call, a timer, a message
+// or a hook. Each branch recognizes duplicates in its own way, and calls planWrite for the rules that hold for all
+// Writes.
 func applyWrite(tx *state.Tx, c *wire.Write, res *wire.Result) {
 	tx.NoteWriter(state.Writer{Sessions: true})
 	s := findOwnedSession(tx, c, res)
@@ -53,8 +60,9 @@ func applyWrite(tx *state.Tx, c *wire.Write, res *wire.Result) {
 	}
 }
 
-// applyTimerWrite applies the outcome of a timer's handler, at most once. A repeated or delayed command finds the timer
-// removed, or set again at another position.
+// applyTimerWrite applies the Write of a handler that ran because a timer was due, at most once. The Write names the
+// log position at which the timer was set. A repeated or delayed command finds the timer removed, or set again at
+// another position, and is a duplicate.
 func applyTimerWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	switch t := tx.Timer(s, c.GetTimer().GetId()); {
 	case t == nil || t.GetSet() != c.GetTimer().GetSet():
@@ -66,7 +74,8 @@ func applyTimerWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Re
 	}
 }
 
-// applyUnattendedWrite applies a Write that has no caller and no reply. It reports whether the Write was accepted.
+// applyUnattendedWrite applies a Write for which no caller waits, and which has no reply: that of a timer, a message or
+// a hook. It reports whether the Write was accepted, and otherwise sets res.Code.
 func applyUnattendedWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) bool {
 	p, code := planWrite(tx, s, c, pushesReceived(s, "", 0))
 	if code == wire.Code_OK {
@@ -88,18 +97,24 @@ func applyUnattendedWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 type writePlan struct {
 	changes []*wire.Change // sorted by key, with only the last change of each key
 	timers  []timerEdit
-	outbox  state.Size // of the earlier pushes that stay in the outbox
-	// grown is the growth of the session in bytes. Until isExact, it does not subtract the values that changes replace:
-	// few Writes come near a limit, and the others need not read them.
+	// outbox is the number and size of the earlier pushes that the session will still hold for clients that have not
+	// acknowledged them. It does not include the Write's own pushes.
+	outbox state.Size
+	// grown is the number of bytes by which the session grows. It is an upper bound until makeExact has subtracted the
+	// old values of the changed keys, and has set isExact. Few Writes come near a limit, and the others need not read
+	// those values.
 	grown   int
 	isExact bool
-	// itemBytes is the part of grown that the items of collections make up.
+	// itemBytes is the part of grown that is due to the items of the session's lists and maps. These bytes count
+	// against the disk budget, but not against the budget for memory.
 	itemBytes int
-	// overdraft is set if the Write only deletes, and its idempotency record does not fit the budgets.
+	// overdraft is set if the Write only deletes, and the record of its idempotency key exceeds the cluster's budgets.
+	// The record is stored nevertheless, so that a full cluster can be emptied.
 	overdraft bool
 }
 
-// makeExact subtracts the replaced values from the growth. It reports false if it has done so before.
+// makeExact turns p.grown from an upper bound into the exact growth of the session, by reading and subtracting the old
+// values of the keys that the Write changes. It returns false, and does nothing, if p.grown is exact already.
 func (p *writePlan) makeExact(tx *state.Tx, s *state.Session) bool {
 	if p.isExact {
 		return false
@@ -111,7 +126,8 @@ func (p *writePlan) makeExact(tx *state.Tx, s *state.Session) bool {
 	return true
 }
 
-// sawState reports whether the session has the state that a Write's handler saw (R1).
+// sawState reports whether the session still has the state on which the Write's handler ran (R1). The Write names that
+// state by the log position of its last change, or says that the preceding command in the same entry has produced it.
 func sawState(tx *state.Tx, s *state.Session, c *wire.Write) bool {
 	if c.GetFollows() {
 		return s.Change == tx.Position()-1
@@ -119,7 +135,10 @@ func sawState(tx *state.Tx, s *state.Session, c *wire.Write) bool {
 	return s.Change == c.GetSeen()
 }
 
-// planWrite checks a Write, and plans its changes to keys, timers, items and outbox. Pushes up to floor have been received.
+// planWrite checks a Write against the session's limits, and computes its effects on keys, timers, collections and held
+// pushes, without changing anything. floor is the number of the last push that all attached clients have acknowledged.
+// planWrite returns OK, or the code that refuses the Write. The caller checks budgets and quotas afterwards, with
+// checkRoom.
 func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p writePlan, code wire.Code) {
 	if code := checkWrite(c); code != wire.Code_OK {
 		return p, code
@@ -136,6 +155,7 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	if !hasRoomToSend(tx, s.ID, c.GetSends()) {
 		return p, wire.Code_INBOX_FULL
 	}
+	// Add up the growth of keys and timers, which share one limit. A Write that adds no bytes passes even above it.
 	p.changes, p.timers = lastChangeOfEach(c.GetChanges(), compareKeys), planTimers(tx, s, c)
 	for _, change := range p.changes {
 		if !change.GetDelete() {
@@ -161,10 +181,12 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	return p, p.planOutbox(tx, s, c, floor)
 }
 
-// planOutbox plans which pushes leave the outbox: those up to floor, and those that must make room.
+// planOutbox plans which pushes leave the session's outbox, which holds pushes until the clients have acknowledged
+// them. The pushes with numbers up to floor are acknowledged, and leave.
 //
-// A full outbox drops its oldest pushes, and clients that missed them are notified of a gap. The exception is the
-// Write of an exclusive client: it fails instead, because only that client is behind.
+// If the Write's new pushes still do not fit, the oldest pushes are dropped, and clients that missed them are notified
+// of a gap. The exception is a Write from the one client of a session that is not shared: it fails with OUTBOX_FULL
+// instead, because that client itself is behind.
 func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) wire.Code {
 	if len(c.GetPushes())+s.Pushes.Outbox.Count == 0 {
 		return wire.Code_OK
@@ -185,8 +207,10 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 	return wire.Code_OK
 }
 
-// checkRoom returns an error code if the plan would exceed a budget or a quota. Pushes that wait for a client which
-// is not attached never cause that: the plan releases them instead.
+// checkRoom returns BUDGET_EXCEEDED or QUOTA_EXCEEDED if the planned Write would exceed a budget of the cluster or a
+// quota, and otherwise OK. It may change the plan to make the Write fit: if no client is attached, it gives up the
+// pushes that the session holds for the next client, and it lets the idempotency record of a deletion exceed the
+// budgets.
 func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
 	code := p.checkBudgetAndQuota(tx, s, c, p.grown)
 	if code != wire.Code_OK && p.makeExact(tx, s) {
@@ -203,8 +227,9 @@ func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wir
 	return code
 }
 
-// upgradeAllowance is how many bytes an upgrade may add beyond the budgets. No quota applies to an upgrade. Until a session
-// is upgraded, no handler can read it or delete from it, so a refusal would keep its user from making room.
+// upgradeAllowance is how many bytes a Write may add beyond the cluster's budgets if it upgrades a session's state to
+// the application's newer version. No quota applies to such a Write. Until a session is upgraded, no handler can read
+// it or delete from it, so a refusal would keep its user from freeing space.
 const upgradeAllowance = 4 << 10
 
 func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.Write, grown int) wire.Code {
@@ -228,7 +253,9 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 	return wire.Code_OK
 }
 
-// apply applies a Write's planned changes, sends its messages, and starts or stops the TTL accordingly.
+// apply makes the changes that planWrite has planned for the Write c, and sends the Write's messages and pushes. It
+// stops the session's TTL if the session is now in use, for example because it has a timer, and starts the TTL if it no
+// longer is.
 func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) {
 	sendMessages(tx, s, c.GetSends())
 	for _, change := range p.changes {
@@ -261,7 +288,8 @@ func (p *writePlan) apply(tx *state.Tx, s *state.Session, c *wire.Write, res *wi
 	reportChange(tx, s, res)
 }
 
-// reportChange is markChanged for a Write, a Cancel or an Ack. It also reports the sizes that the owner cannot derive
+// reportChange records that a Write, a Cancel or an Ack has changed the session, and reports the session's new version
+// in res. It also reports the size of the state and the number of unacknowledged pushes, which the owner cannot derive
 // from the command.
 func reportChange(tx *state.Tx, s *state.Session, res *wire.Result) {
 	markChanged(tx, s, res)
@@ -288,7 +316,9 @@ func checkWrite(c *wire.Write) wire.Code {
 	return code
 }
 
-// checkPushes is the part of checkWrite for pushes. A push that has lost its recipient must not reach all clients (P7).
+// checkPushes validates the number and the sizes of a Write's pushes, without reference to the state. The list of
+// recipients must be empty or have one element for each push, so that a private push cannot lose its recipient and
+// reach all clients (P7).
 func checkPushes(c *wire.Write) wire.Code {
 	switch pushes, recipients := len(c.GetPushes()), len(c.GetRecipients()); {
 	case pushes > wire.OutboxMax:
@@ -307,7 +337,8 @@ func checkPushes(c *wire.Write) wire.Code {
 	return wire.Code_OK
 }
 
-// checkMembers returns OK if the changes are well formed, and the members that they add fit the session.
+// checkMembers returns OK if a Write's changes to the session's members (the users who have joined it) are well formed,
+// and leave the session with at most wire.MembersMax members.
 func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) wire.Code {
 	count := s.Members()
 	for _, c := range changes {
@@ -354,7 +385,8 @@ func storesData(c *wire.Write) bool {
 
 func compareKeys(a, b *wire.Change) int { return strings.Compare(a.GetKey(), b.GetKey()) }
 
-// lastChangeOfEach sorts changes, and keeps the last of those that compare as equal.
+// lastChangeOfEach returns the changes sorted by the callback compare. Of several changes that compare as equal, such
+// as changes of one key, it keeps only the last. It does not modify its argument.
 func lastChangeOfEach[C any](changes []C, compare func(a, b C) int) []C {
 	if len(changes) < 2 {
 		return changes
