@@ -11,7 +11,8 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// Tables holds the decoded tables of one cell, without the keyspace and the tables of handoffs.
+// Tables holds a decoded copy of one cell's replicated state, for tests to inspect and compare. It omits the keys of
+// Redis clients, and the sessions that are on their way between cells.
 type Tables struct {
 	Position, TimeUS, Epochs, Bytes uint64
 

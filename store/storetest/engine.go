@@ -12,8 +12,8 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Engine is a table.Engine that behaves like one on disk. It shares no memory with its callers, and only its
-// commits outlast Reopen. It counts the entries that are read.
+// Engine is an in-memory table.Engine that behaves like an engine on disk: it shares no memory with its callers, and
+// Reopen loses the changes after the last Commit. It also counts the keys that are read.
 type Engine struct {
 	source
 	committed *btree.Map[string, string]
@@ -27,7 +27,7 @@ func NewEngine(onRead func(key []byte)) *Engine {
 	return &Engine{source: source{new(btree.Map[string, string]), new(atomic.Int64), onRead}, committed: new(btree.Map[string, string])}
 }
 
-// Reopen returns an engine with the state at the last commit, which has not been read yet.
+// Reopen simulates a restart. It returns a new engine with the state at the last Commit, whose count of Reads is 0.
 func (e *Engine) Reopen() *Engine {
 	return &Engine{source: source{e.committed.Copy(), new(atomic.Int64), e.onRead}, committed: e.committed}
 }
@@ -100,7 +100,7 @@ func (v *view) Close() {
 	*v = view{}
 }
 
-// source is the readable part of an Engine, and its View.
+// source implements the reads of an Engine, and of its views.
 type source struct {
 	entries *btree.Map[string, string]
 	reads   *atomic.Int64
@@ -132,7 +132,7 @@ func (s source) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	})
 }
 
-// spacesID is the first byte of the keys in spaces; see package table.
+// spacesID is the first byte of the engine keys of all rows in a table.Space. It repeats a constant of package table.
 const spacesID = 3
 
 // TableOf returns the id of the table, index or sum to which a key of an engine belongs.

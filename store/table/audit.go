@@ -6,22 +6,25 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// Mismatch says which part of an engine does not agree with its rows.
+// Mismatch is the error that Audit returns if a stored hash, byte count, index or sum does not agree with the rows. Its
+// text says which.
 type Mismatch string
 
 func (m Mismatch) Error() string { return string(m) }
 
-// audit adds up what the rows of an engine imply.
+// audit holds the running totals of one call of Reader.Audit.
 type audit struct {
 	r    *Reader
 	pace func(bytes int) error
 	list derived
-	// excess is, by id, a checksum of the index entries and sums that the rows imply, minus that of those that are there.
+	// excess holds a checksum for each id of an index or sum. The audit adds the entries that the rows should have
+	// produced, and subtracts the entries that the engine has. A result other than 0 is a mismatch.
 	excess [256]uint64
 }
 
-// Audit reads all rows, in constant memory, and returns a Mismatch unless hashes, charges, indexes and sums follow from
-// them. It calls pace with the size of each row, and stops at its error.
+// Audit checks the integrity of the stored state. It recomputes the hashes, byte counts, indexes and sums from all
+// rows, in constant memory, and returns a Mismatch if the stored values differ. It calls pace with the size of each row
+// that it reads, so that the caller can limit the rate. If pace returns an error, Audit stops and returns that error.
 func (r *Reader) Audit(pace func(bytes int) error) error {
 	a, all := &audit{r: r, pace: pace}, tally{}
 	for _, t := range tables {
@@ -53,7 +56,9 @@ func (a *audit) scan(prefix Key, visit func(key, value []byte) error) (err error
 	return err
 }
 
-// addHolder adds a row that is in no space, and checks its spaces.
+// addHolder audits one top-level row, which is a row outside any Space, and adds its hash and charged bytes to all. If
+// the row holds spaces, addHolder also audits their rows, and compares them with the hash and size that each Space
+// records.
 func (a *audit) addHolder(t declared, all *tally, key, value []byte) error {
 	spaces, err := t.audit(a, nil, all, key, value, true)
 	for _, s := range spaces {
@@ -76,7 +81,9 @@ func (a *audit) addHolder(t declared, all *tally, key, value []byte) error {
 	return err
 }
 
-// audit adds a row, whose key begins with the table's id, to sum. It returns the row's spaces.
+// audit decodes one row, and adds its hash and charged bytes to sum. If indexed is set, it also records in a.excess the
+// index entries and sums that the row should have produced. It returns the spaces that the row holds. The key begins
+// with the table's id. The argument in is the space that contains the row, or nil.
 func (t *Table[V]) audit(a *audit, in *Space, sum *tally, key, value []byte, indexed bool) ([]*Space, error) {
 	v, err := t.Decode(key[1:], value)
 	if err != nil {
@@ -114,7 +121,8 @@ func entryChecksum(key, value []byte) uint64 {
 	return t.hash
 }
 
-// countsChecksum is linear in counts, so the checksum of a sum is the sum of the checksums of its terms.
+// countsChecksum returns a checksum of one entry of a Sum. The checksum is linear in counts, so the checksum of a
+// stored total equals the sum of the checksums of what each row has added to it.
 func countsChecksum(key []byte, counts Counts) (sum uint64) {
 	factor := xxhash.Sum64(key) | 1
 	for _, n := range counts {
@@ -137,7 +145,8 @@ func (t *Table[V]) subtractDerived(a *audit) error {
 	return nil
 }
 
-// subtractDerived compares an index or a sum with what the rows imply.
+// subtractDerived reads the stored entries of the index or sum with the given id, and subtracts their checksums from
+// a.excess. It returns a Mismatch unless they cancel out the entries that the audited rows should have produced.
 func (a *audit) subtractDerived(id byte, checksum func(key, value []byte) uint64) error {
 	err := a.scan(Key{id}, func(key, value []byte) error {
 		a.excess[id] -= checksum(key, value)

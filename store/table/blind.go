@@ -2,19 +2,21 @@ package table
 
 import "github.com/cespare/xxhash/v2"
 
-// Former describes the row that a change replaces.
+// Former describes the stored row that PutBlind or DeleteBlind replaces. With this description they can update the hash
+// and the byte count of a Space without reading the row.
 type Former struct {
-	ValueHash uint64 // HashValue of its encoding
-	Charge    int
+	ValueHash uint64 // HashValue of the row's encoding
+	Charge    int    // the result of Table.Charge for the row
 }
 
 // HashValue returns the hash of a row's encoding.
 func HashValue(value []byte) uint64 { return xxhash.Sum64(value) }
 
-// PutBlind is Put without a read. former describes the row with the same key, or is nil if there is none. Nothing checks
-// that: with a wrong description the space no longer has the hash of its rows.
+// PutBlind stores a row without reading the row that it replaces, which saves a read from disk. The caller describes
+// the replaced row in former, or passes nil if the key is new. Nothing checks the description. If it is wrong, the hash
+// that the Space records no longer matches its rows.
 //
-// The table lies in spaces, and has no index, sum or expiry.
+// The table must be declared with InSpace, and must have no index, sum or expiry.
 func (p Rows[V]) PutBlind(w Writable, v *V, former *Former) {
 	tx := w.writer()
 	p.space.allocate(tx)
@@ -27,14 +29,17 @@ func (p Rows[V]) PutBlind(w Writable, v *V, former *Former) {
 	}
 }
 
-// DeleteBlind is like PutBlind for Delete. The row must exist.
+// DeleteBlind deletes the row that has the key of v, without reading it. The row must exist, and former must describe
+// it. The restrictions of PutBlind apply.
 func (p Rows[V]) DeleteBlind(w Writable, v *V, former *Former) {
 	tx := w.writer()
 	p.beginBlind(tx, v, former)
 	tx.engine.Delete(tx.fullKey)
 }
 
-// beginBlind sets tx.fullKey, and takes the former row out of the space's tally. It returns the key without the space.
+// beginBlind does the part that PutBlind and DeleteBlind share. It builds the row's engine key in tx.fullKey, and
+// subtracts the replaced row, if any, from the hash and the byte count of the Space. It returns the engine key without
+// the prefix of the Space.
 func (p Rows[V]) beginBlind(tx *Tx, v *V, former *Former) (relative Key) {
 	prefix := p.space.prefix(tx.fullKey[:0])
 	tx.fullKey = p.t.Key(append(prefix, p.t.ID), v)

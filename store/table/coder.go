@@ -16,25 +16,29 @@ import (
 // the engine's memory, and must not be modified.
 type Coder struct {
 	decoding bool
-	buf      []byte // the bytes so far, or the whole row
-	at       int    // the end of the last field that is not zero, or the start of the next field
-	text     string // a copy of a small row, which its decoded strings share
-	key      Key
-	err      error
+	buf      []byte // when encoding, the output so far; when decoding, the whole row
+	// at is an offset in buf. When encoding, it is the end of the last field that is not zero, where the row will be
+	// cut off. When decoding, it is the start of the next field.
+	at   int
+	text string // a copy of a small row, which its decoded strings share
+	key  Key
+	err  error
 }
 
 var errMalformed = errors.New("the row is malformed")
 
-// sharedTextMax bounds the rows whose strings share one allocation.
+// sharedTextMax is the size of the largest encoded row whose decoded strings share one copy of the row. In a larger row
+// each string is copied separately, so that a short string does not keep the whole row in memory.
 const sharedTextMax = 16 << 10
 
-// Decoding reports whether the coder fills the fields, and if so returns the row's key.
+// Decoding reports whether the coder is decoding, not encoding. When decoding, it also returns the row's key, from
+// which the caller can fill the fields that are stored only there.
 func (c *Coder) Decoding() (key Key, ok bool) { return c.key, c.decoding }
 
 // Fail makes the decoding of the row fail.
 func (c *Coder) Fail() { c.err, c.at = errMalformed, len(c.buf) }
 
-// Uint codes a number in as few bytes as it needs.
+// Uint encodes or decodes an unsigned number as a varint.
 func (c *Coder) Uint(p *uint64) {
 	switch {
 	case c.decoding:
@@ -64,7 +68,8 @@ func (c *Coder) decodeUint(p *uint64) {
 	}
 }
 
-// Number codes a small number that is not negative, such as a count or an enum.
+// Number encodes or decodes a number that is not negative, such as a count or an enum. Decoding fails if the stored
+// number does not fit T.
 func Number[T ~int | ~int32 | ~uint32](c *Coder, p *T) {
 	v := uint64(*p)
 	c.Uint(&v)
@@ -75,7 +80,7 @@ func Number[T ~int | ~int32 | ~uint32](c *Coder, p *T) {
 	}
 }
 
-// Int codes a number that may be negative.
+// Int encodes or decodes a number that may be negative.
 func (c *Coder) Int(p *int64) {
 	v := uint64(*p<<1) ^ uint64(*p>>63)
 	c.Uint(&v)
@@ -84,7 +89,7 @@ func (c *Coder) Int(p *int64) {
 	}
 }
 
-// Bool codes a truth value.
+// Bool encodes or decodes a boolean.
 func (c *Coder) Bool(p *bool) {
 	var v uint64
 	if *p {
@@ -96,7 +101,7 @@ func (c *Coder) Bool(p *bool) {
 	}
 }
 
-// span decodes a length, and returns the range of that many following bytes.
+// span decodes a length prefix, and advances over that many bytes. It returns their offsets [from, to) in c.buf.
 func (c *Coder) span() (from, to int) {
 	var n uint64
 	c.Uint(&n)
@@ -117,7 +122,7 @@ func encodeText[T string | []byte](c *Coder, v T) {
 	c.at = len(c.buf)
 }
 
-// Bytes codes a byte slice. An empty one is decoded as nil.
+// Bytes encodes or decodes a byte slice with a length prefix. An empty slice is decoded as nil.
 func (c *Coder) Bytes(p *[]byte) {
 	if !c.decoding {
 		encodeText(c, *p)
@@ -126,7 +131,7 @@ func (c *Coder) Bytes(p *[]byte) {
 	}
 }
 
-// Rest codes a byte slice that takes all remaining bytes of the row.
+// Rest encodes or decodes a byte slice without a length prefix. It must be the last field of the row.
 func (c *Coder) Rest(p *[]byte) {
 	if c.decoding {
 		*p = c.buf[c.at:len(c.buf):len(c.buf)]
@@ -136,7 +141,7 @@ func (c *Coder) Rest(p *[]byte) {
 	c.at = len(c.buf)
 }
 
-// String codes a string.
+// String encodes or decodes a string with a length prefix.
 func (c *Coder) String(p *string) {
 	if !c.decoding {
 		encodeText(c, *p)
@@ -154,7 +159,8 @@ func (c *Coder) String(p *string) {
 	}
 }
 
-// List codes the length of a slice, and then each element. Decoding fails above math.MaxUint16 elements.
+// List encodes or decodes a slice: first its length, and then each element with the given function. Decoding fails
+// above math.MaxUint16 elements.
 func List[T any](c *Coder, p *[]T, code func(*T, *Coder)) {
 	n := len(*p)
 	Number(c, &n)
@@ -170,10 +176,10 @@ func List[T any](c *Coder, p *[]T, code func(*T, *Coder)) {
 	}
 }
 
-// Message codes a row that is a protobuf message. It takes all remaining bytes of the row.
+// Message encodes or decodes a protobuf message. The message must be the last field of the row, or the whole row.
 //
-// Replicas compare hashes of these bytes. Protobuf has no canonical encoding, so a test in package store holds the
-// library to the one that it has now.
+// Replicas compare hashes of the encoded bytes, but protobuf has no canonical encoding. So a test in package store
+// fails if a new version of the library encodes differently.
 func Message[V any, P interface {
 	*V
 	proto.Message

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// decodedSumsMax bounds the sums that a Tx keeps decoded, to about 2 MiB.
+// decodedSumsMax is the most entries that the cache decodedSums holds. They take about 2 MiB.
 const decodedSumsMax = 1 << 14
 
-// decodedSums holds the sums that a Tx has used. The commands of an entry share most of their sums, so the engine gets
-// the changes only when the entry ends. No result depends on it.
+// decodedSums is a write-back cache for the entries of all Sums. The commands of one log entry mostly change the same
+// sums, so the changes are collected here, and written to the engine once, at the commit. Results are the same whether
+// or not a sum is cached.
 type decodedSums struct {
 	engine  Engine
 	byKey   map[string]*decodedSum // by the key in the engine
@@ -20,14 +21,16 @@ type decodedSums struct {
 }
 
 type decodedSum struct {
-	key            Key
-	counts, stored Counts // stored is what the engine has
-	isChanged      bool   // the sum is in the list of changed sums
+	key Key
+	// counts is the current value of the sum, and stored is the value that the engine has.
+	counts, stored Counts
+	isChanged      bool // the sum is in the list of changed sums
 }
 
 func (d *decodedSums) isFull() bool { return len(d.byKey) >= decodedSumsMax }
 
-// find returns the sum at key, and keeps it if there is room. It does not change the engine.
+// find returns the sum with the given engine key, from the cache or else from the engine. It adds the sum to the cache
+// unless the cache is full. It does not change the engine.
 func (d *decodedSums) find(key Key) *decodedSum {
 	sum := d.byKey[string(key)]
 	if sum != nil {
@@ -60,7 +63,7 @@ func (d *decodedSums) add(key Key, plus, minus Counts) {
 	}
 }
 
-// write writes the changed sums to the engine. It then drops all sums if there is no room for more.
+// write writes the changed sums to the engine. If the cache is full, it then empties the cache.
 func (d *decodedSums) write() {
 	for _, sum := range d.changed {
 		d.writeSum(sum)
@@ -86,13 +89,14 @@ func (d *decodedSums) writeSum(sum *decodedSum) {
 	}
 }
 
-// hasChanged reports whether the engine lacks a change of the Sum with an id.
+// hasChanged reports whether the Sum with the given id has changes that are not yet written to the engine.
 func (d *decodedSums) hasChanged(id byte) bool {
 	return slices.ContainsFunc(d.changed, func(sum *decodedSum) bool { return sum.key[0] == id })
 }
 
-// scan is Sum.Scan with the changes that the engine lacks. It cannot write them first, because its caller may be in the
-// loop of another scan.
+// scan implements Sum.Scan for a Sum that has unwritten changes: it merges the changes with the entries in the engine.
+// It cannot write the changes first, because its caller may be inside another scan, during which the engine must not
+// change.
 func (d *decodedSums) scan(id byte, keys Range, yield func(Key, Counts) bool) {
 	sums := map[string]Counts{}
 	keys.scan(d.engine, Key{id}, func(rest Key, value []byte) bool {

@@ -3,29 +3,34 @@ package table
 import "slices"
 
 const (
-	// decodedBytesMax bounds the memory of the rows that Edit keeps decoded: about 60,000 headers of sessions.
+	// decodedBytesMax bounds the estimated memory of the cache decodedRows. That suffices for the main rows of about
+	// 60,000 sessions.
 	decodedBytesMax = 64 << 20
-	// A decoded row counts twice its encoding, and this many bytes.
+	// decodedOverheadBytes is part of the estimate of a cached row's memory, which is twice the size of its encoding
+	// plus this many bytes.
 	decodedOverheadBytes = 768
 )
 
-// decodedRows holds the rows that Edit has returned, so that the next change need not decode them. No result depends on it.
+// decodedRows caches the rows that Table.Edit has returned, so that the next change of such a row need not decode it
+// again. Results are the same whether or not a row is cached.
 type decodedRows struct {
 	byKey map[string]*decodedRow // by the key in the engine
 	bytes int
 }
 
-// decodedRow is a row, and what follows from the row as the engine holds it.
+// decodedRow is an entry of the cache decodedRows. The caller of Edit changes row in place. The other fields still
+// describe the version in the engine, so that Put can take that version out of the hash, the byte count and the indexes
+// without reading it.
 type decodedRow struct {
 	row          any
-	size, charge int // size is that of its encoding
+	size, charge int // size is the length of the row's encoding
 	hash         uint64
 	derived      derived
 }
 
 func (r *decodedRow) bytes() int { return 2*r.size + decodedOverheadBytes }
 
-// add adds a row. It first drops all rows if they exceed the bound.
+// add caches a row under its engine key. If the cache exceeds decodedBytesMax, add empties it first.
 func (d *decodedRows) add(key Key, r *decodedRow) {
 	if d.bytes > decodedBytesMax {
 		clear(d.byKey)
@@ -41,8 +46,9 @@ func (d *decodedRows) drop(key Key) {
 	}
 }
 
-// Edit is Get for a row that the caller may change. The table has Hot. The caller puts or deletes the row before it calls
-// Edit for it again, and must not use it afterwards.
+// Edit returns the row with the given key for the caller to modify, or nil if there is none. Unlike Get it caches the
+// decoded row, so the table must be declared with Hot. The caller must pass the row to Put or Delete before it calls
+// Edit with the same key again, and must not use the row after that Put or Delete.
 func (t *Table[V]) Edit(w Writable, key Key) *V {
 	tx, p := w.writer(), t.In(nil)
 	tx.fullKey = p.fullKey(tx.fullKey[:0], key)
@@ -60,7 +66,8 @@ func (t *Table[V]) Edit(w Writable, key Key) *V {
 	return v
 }
 
-// Peek is Get for a caller that neither modifies nor keeps the row. It decodes nothing if Edit keeps the row.
+// Peek returns the row with the given key, or nil. If Edit has cached the row, Peek returns the cached row instead of
+// decoding a copy, so the caller must neither modify nor keep the result.
 func (t *Table[V]) Peek(r Readable, key Key) *V {
 	if decoded := r.reader().decoded; decoded != nil {
 		if kept := decoded.byKey[string(t.In(nil).fullKey(NewKey(), key))]; kept != nil {
@@ -70,7 +77,8 @@ func (t *Table[V]) Peek(r Readable, key Key) *V {
 	return t.Get(r, key)
 }
 
-// putDecoded is Put for a row that Edit still keeps. It reports false, and changes nothing, for any other row.
+// putDecoded is the fast path of Put for a row that Edit has returned and still caches: it stores the row without
+// reading the former version. For any other row it changes nothing and returns false.
 func (t *Table[V]) putDecoded(tx *Tx, v *V) bool {
 	tx.fullKey = t.Key(append(tx.fullKey[:0], t.ID), v)
 	r := tx.decoded.byKey[string(tx.fullKey)]

@@ -16,22 +16,23 @@ type Source interface {
 // Only Swap and Take read what they replace, which may cost a read from disk.
 type Engine interface {
 	Source
-	// Swap stores a value, and returns the value that it replaces. That may be a copy in the memory of spare, which
-	// may be nil.
+	// Swap stores a value, and returns the value that it replaces. The engine may copy the old value into the buffer
+	// spare, to avoid an allocation. The buffer may be nil.
 	Swap(key, value, spare []byte) (old []byte, existed bool)
-	// Take removes a key, and returns its value like Swap.
+	// Take removes a key, and returns the value that the key had. It may use the buffer spare as Swap does.
 	Take(key, spare []byte) (old []byte, existed bool)
 	// Set stores a value.
 	Set(key, value []byte)
-	// Insert is Set for a key that does not exist. If the key is deleted soon, it need not reach the disk.
+	// Insert stores a value under a key that must not exist yet. An engine on disk uses that knowledge: if the key is
+	// deleted soon, neither change has to reach the disk.
 	Insert(key, value []byte)
 	// Delete removes a key.
 	Delete(key []byte)
-	// Discard removes all keys that begin with prefix, now or later. They must not be used again, except in
-	// earlier views.
+	// Discard removes all keys that begin with prefix. The engine may delete them in the background, so the caller must
+	// never read or write such keys again. Views that were taken earlier can still read them.
 	Discard(prefix []byte)
-	// Commit ends the changes of one log entry. An engine that is opened again must hold the state
-	// at one of its commits.
+	// Commit marks the end of the changes of one log entry. An engine that is reopened, for example after a crash, must
+	// hold the state at one of these marks, never a part of an entry.
 	Commit()
 	// View returns the present state in constant time. Later changes do not show in it, and it may be
 	// read while the engine changes.
@@ -41,6 +42,6 @@ type Engine interface {
 // View is the state of an engine at one moment.
 type View interface {
 	Source
-	// Close frees what only the view needs. The view must not be used afterwards.
+	// Close releases the old data that the engine keeps only for this view. The view must not be used afterwards.
 	Close()
 }

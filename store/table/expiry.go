@@ -2,15 +2,15 @@ package table
 
 import "math"
 
-// sweepMax bounds the rows of one table that an entry removes. It is twice the commands of an entry, so that a sweep
-// catches up.
+// sweepMax is the most expired rows that one log entry removes from one table. It is twice the maximum number of
+// commands in an entry, so that rows can be removed faster than they are added.
 const sweepMax = 8192
 
-// Clock names one of the two times of the log.
+// Clock selects the time by which rows expire: log time with or without the jumps that make up for outages.
 type Clock int
 
 const (
-	// LogTime jumps ahead after an outage.
+	// LogTime is log time. After an outage of the cluster it jumps ahead by the time that was missed.
 	LogTime Clock = iota
 	// EntryTime is log time without its jumps: it stands still while the cluster is down.
 	EntryTime
@@ -22,14 +22,16 @@ type Times [2]uint64
 // Expiry declares when the rows of a table are removed.
 type Expiry[V any] struct {
 	Clock Clock
-	// At returns the field that holds the row's time, in microseconds. A row whose time is 0 does not expire.
+	// At returns a pointer to the row's field that holds its expiry time, in microseconds of Clock. A row whose time is
+	// 0 does not expire.
 	At func(v *V) *uint64
-	// GraceUS is how long the row stays after that time.
+	// GraceUS is how many microseconds the row stays after the time that At returns.
 	GraceUS uint64
-	// Prompt is set if NextExpiry reports the rows, so that the leader commits an entry when one is due. Other rows
-	// wait for the next entry.
+	// Prompt makes the rows expire on time in an idle cluster: NextExpiry reports them, and the leader then commits a
+	// log entry when a row is due. Without Prompt, an expired row stays until the next entry.
 	Prompt bool
-	// Removed, if set, is called after the removal of each row, with the argument of Sweep and the result of Rows.Delete.
+	// Removed, if set, is called for each expired row after Sweep has deleted it. w is the Writable that was passed to
+	// Sweep. A row of a Space is valid only until the next change of any row.
 	Removed func(w Writable, v *V)
 }
 
@@ -38,7 +40,8 @@ type expiryRule struct {
 	prompt bool
 }
 
-// end returns the time at which v is removed, or 0.
+// end returns the time at which Sweep removes the row, which is its expiry time plus GraceUS. It returns 0 if the row
+// does not expire.
 func (e *Expiry[V]) end(v *V) uint64 {
 	if *e.At(v) == 0 {
 		return 0
@@ -48,7 +51,8 @@ func (e *Expiry[V]) end(v *V) uint64 {
 
 func saturatingAdd(a, b uint64) uint64 { return a + min(b, math.MaxUint64-a) }
 
-// expiryKey appends to k the key of v in the expiry index. It returns nil if there is none.
+// expiryKey appends to k the engine key of the row's entry in the expiry index. It returns nil if the row does not
+// expire.
 func (p Rows[V]) expiryKey(k, rowKey Key, v *V) Key {
 	at := p.t.Expiry.end(v)
 	if at == 0 {
@@ -62,8 +66,9 @@ func (p Rows[V]) expiryKey(k, rowKey Key, v *V) Key {
 	return append(k, rowKey...)
 }
 
-// Sweep removes a bounded number of expired rows from each table. spaceOf returns the space of a holder, in a row
-// that the caller will put.
+// Sweep removes the rows that have expired by now, at most sweepMax from each table. For a row that lies in a Space, it
+// calls spaceOf with the name of the space's holder, such as a session id. The removal changes the Space that spaceOf
+// returns, so the caller must afterwards store the row that contains that Space.
 func Sweep(w Writable, now Times, spaceOf func(holder string) *Space) {
 	for _, t := range tables {
 		t.sweep(w, now, spaceOf)
@@ -102,8 +107,9 @@ func (t *Table[V]) sweep(w Writable, now Times, spaceOf func(holder string) *Spa
 	}
 }
 
-// NextExpiry returns the log time at which the first row of a Prompt table expires. jumpedUS is log time minus the
-// time of entries. ok is false if there is no such row.
+// NextExpiry returns the earliest log time at which a row expires, among the tables declared with Expiry.Prompt. ok is
+// false if there is no such row. jumpedUS is the total of all jumps of log time, and converts times of EntryTime to log
+// time.
 func NextExpiry(r Readable, jumpedUS uint64) (us uint64, ok bool) {
 	for _, t := range tables {
 		d := t.describe()
@@ -124,15 +130,19 @@ func NextExpiry(r Readable, jumpedUS uint64) (us uint64, ok bool) {
 	return us, ok
 }
 
-// Shift converts the times of one cell's log to another's. From and To are taken to be the same moment, although To
-// is later. So a converted time may be late, but is never early.
+// Shift converts the times in a row from the log of one cell to the log of another, when the row is imported. Each cell
+// has its own log time. From holds the source's times at the export, and To the target's times at the import. The two
+// are treated as the same moment, although the import is later. So a converted deadline may be late, but is never
+// early.
 type Shift struct {
 	From, To Times
-	// Position is the position of the importing command, which replaces the positions of the other log.
+	// Position is the log position of the importing command. Positions in the source's log mean nothing in the
+	// target's, so imported rows get this position instead.
 	Position uint64
 }
 
-// Apply converts a time. It keeps 0, which stands for none, and returns 0 for no other time.
+// Apply converts a time in microseconds from the source's log to the target's. The time 0 means "not set", and stays 0.
+// Any other time becomes at least 1.
 func (s Shift) Apply(clock Clock, us uint64) uint64 {
 	from, to := s.From[clock], s.To[clock]
 	switch {
@@ -144,7 +154,7 @@ func (s Shift) Apply(clock Clock, us uint64) uint64 {
 	return max(to-min(to, from-us), 1)
 }
 
-// rebase converts a row that has come from another cell.
+// rebase converts the times and log positions in a row that was imported from another cell to those of this cell's log.
 func (t *Table[V]) rebase(v *V, s Shift) {
 	if e := t.Expiry; e != nil {
 		*e.At(v) = s.Apply(e.Clock, *e.At(v))

@@ -9,15 +9,17 @@ import (
 // Index orders the rows of a table, or some of them, by a second key.
 type Index[V any] struct {
 	ID byte
-	// Key appends the row's key in the index to k, or returns nil to leave the row out. The key must be unique,
-	// except in a table that lies in spaces.
+	// Key appends the row's key in the index to k, or returns nil to leave the row out. The key must be unique, unless
+	// the table is declared with InSpace: then the space and the row's own key are appended to it.
 	Key func(k Key, v *V) Key
-	// PerSpace gives each space an index of its own. Read it with In.
+	// PerSpace gives each Space, and so each session, a separate index. Index.In returns the range of keys of one
+	// Space.
 	PerSpace bool
 }
 
-// Scan returns the keys of a range in order, without the range's prefix. For a table that lies in spaces it also
-// returns the holder of each row's space. The loop must not change any table.
+// Scan returns the index keys in a range, in order and without the range's prefix. If the table is declared with
+// InSpace, the second value names the holder of the row's Space, such as a session id. Otherwise it is empty. The body
+// of the loop must not change any table.
 func (x *Index[V]) Scan(r Readable, keys Range) iter.Seq2[Key, string] {
 	return func(yield func(Key, string) bool) {
 		keys.scan(r.reader().src, Key{x.ID}, func(rest Key, holder []byte) bool { return yield(rest, string(holder)) })
@@ -35,7 +37,8 @@ func (x *Index[V]) First(r Readable, keys Range) (key Key, ok bool) {
 // In returns the range of a PerSpace index that belongs to a space.
 func (x *Index[V]) In(s *Space) Range { return Range{Prefix: NewKey().Uint(s.id)} }
 
-// entryKey appends to k the key in the engine of the index entry for v. It returns nil if there is no entry.
+// entryKey appends to k the engine key of the index entry for the row v. It returns nil if the index leaves the row
+// out. The argument in is the Space that contains the row, or nil.
 func (x *Index[V]) entryKey(k Key, in *Space, rowKey Key, v *V) Key {
 	k = append(k, x.ID)
 	if x.PerSpace {
@@ -47,18 +50,20 @@ func (x *Index[V]) entryKey(k Key, in *Space, rowKey Key, v *V) Key {
 	return append(k.Uint(in.id), rowKey...)
 }
 
-// Counts holds the numbers of one key of a Sum. They wrap around, so they may also add up hashes.
+// Counts holds the up to four totals that a Sum keeps for one key. They wrap around on overflow, so a Sum may also add
+// up hashes.
 type Counts [4]int64
 
-// Sum adds up numbers of the rows of a table, by a key.
+// Sum declares running totals over the rows of a table, grouped by a key, like SUM with GROUP BY in SQL. An example is
+// the number of sessions of each owner. Put and Delete keep the totals up to date.
 type Sum[V any] struct {
 	ID byte
-	// Term appends to k the key to which the row adds, and returns it with the row's numbers. It returns a nil key
-	// to leave the row out.
+	// Term returns what one row contributes: the key of its group, appended to k, and the numbers to add to the group's
+	// totals. It returns a nil key to leave the row out.
 	Term func(k Key, v *V) (Key, Counts)
 }
 
-// Get returns the sum for a key.
+// Get returns the totals for a key. They are zero if no row contributes to that key.
 func (s *Sum[V]) Get(r Readable, key Key) Counts {
 	from := r.reader()
 	full := append(append(from.keyBuffer(1+len(key)), s.ID), key...)
@@ -69,8 +74,8 @@ func (s *Sum[V]) Get(r Readable, key Key) Counts {
 	return decodeCounts(value)
 }
 
-// Scan returns the sums of a range that are not zero, in order. Their keys lack the range's prefix. The loop must
-// not change any table.
+// Scan returns the keys in a range with their totals, in order and without the range's prefix. It omits keys whose
+// totals are all zero. The body of the loop must not change any table.
 func (s *Sum[V]) Scan(r Readable, keys Range) iter.Seq2[Key, Counts] {
 	return func(yield func(Key, Counts) bool) {
 		from := r.reader()
@@ -91,7 +96,7 @@ func decodeCounts(value []byte) (c Counts) {
 	return c
 }
 
-// encodeCounts encodes c in the memory of value, which is empty. Zeros at the end take no bytes.
+// encodeCounts encodes c into the buffer value, which must have length 0. Trailing zeros take no bytes.
 func encodeCounts(value []byte, c Counts) []byte {
 	end := 0
 	for _, n := range c {
@@ -103,7 +108,8 @@ func encodeCounts(value []byte, c Counts) []byte {
 	return value[:end]
 }
 
-// moveEntry replaces an index entry. Either key may be nil.
+// moveEntry deletes the index entry with the key old, and inserts an entry with the key now. A nil key skips that half.
+// The argument in is the Space that contains the indexed row, or nil.
 func (tx *Tx) moveEntry(old, now Key, in *Space) {
 	if bytes.Equal(old, now) {
 		return
@@ -116,8 +122,10 @@ func (tx *Tx) moveEntry(old, now Key, in *Space) {
 	}
 }
 
-// derived lists what follows from one row: its key in each index, its key and numbers for each sum, and its key in the
-// expiry index. Each key comes after its length, which is 0 if there is none. The list of a missing row is empty.
+// derived is a packed list of the index entries and sums that one row produces. Comparing the lists of a row before and
+// after a change shows what must be updated. In this order, the list has the row's key in each index, its key and
+// numbers for each sum, and its key in the expiry index. Each key is preceded by its length, which is 0 if the row is
+// left out. A row that does not exist has an empty list.
 type derived []byte
 
 const (
@@ -125,10 +133,12 @@ const (
 	countsBytes = 8 * len(Counts{})
 )
 
-// beginKey appends the room for a length.
+// beginKey starts a new key in the list, by appending a placeholder for its length. The caller appends the key to the
+// result, and passes that to endKey.
 func (d derived) beginKey() Key { return binary.LittleEndian.AppendUint32(Key(d), 0) }
 
-// endKey returns the list with the key that was appended to the result of beginKey. k is nil if there is no key.
+// endKey completes the key that beginKey has started, by filling in its length, and returns the longer list. k is the
+// result of beginKey with the key appended, or nil to record that the row has no key here.
 func (d derived) endKey(k Key) derived {
 	if k == nil {
 		return derived(d.beginKey())
@@ -159,7 +169,7 @@ func (d *derived) cutTerm() (k Key, c Counts) {
 	return k, c
 }
 
-// derive returns the list for a row, which may be nil, in the memory of d.
+// derive lists the index entries and sums that the row v produces, reusing the buffer d. The list is empty if v is nil.
 func (p Rows[V]) derive(d derived, key Key, v *V) derived {
 	d = d[:0]
 	if v == nil {
@@ -183,7 +193,8 @@ func (p Rows[V]) derive(d derived, key Key, v *V) derived {
 	return d
 }
 
-// updateDerived changes indexes and sums for a row whose list has changed from old to now.
+// updateDerived updates the indexes, the sums and the expiry index after a change of a row. old and now are the results
+// of derive for the row before and after the change.
 func (p Rows[V]) updateDerived(tx *Tx, old, now derived) {
 	if bytes.Equal(old, now) {
 		return
@@ -208,7 +219,8 @@ func (p Rows[V]) updateDerived(tx *Tx, old, now derived) {
 	}
 }
 
-// reindex changes indexes and sums for a row that has changed from old to now. Either may be nil.
+// reindex updates the indexes, the sums and the expiry index after the row with the given key has changed from old to
+// now. old is nil for a new row, and now is nil for a deleted row.
 func (p Rows[V]) reindex(tx *Tx, key Key, old, now *V) {
 	if p.t.hasDerived() {
 		tx.derived = [2]derived{p.derive(tx.derived[0], key, old), p.derive(tx.derived[1], key, now)}

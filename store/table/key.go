@@ -10,7 +10,7 @@ import (
 // kinds of fields sort like their fields, from left to right.
 type Key []byte
 
-// NewKey returns an empty key with room for the usual fields.
+// NewKey returns an empty key with enough capacity for most keys.
 func NewKey() Key { return make(Key, 0, 48) }
 
 // Uint appends a number: its length in bytes, and then these bytes.
@@ -23,8 +23,8 @@ func (k Key) Uint(v uint64) Key {
 	return k
 }
 
-// Text appends a string that other fields may follow. It ends with a zero byte, so the bytes 0 and 1 are
-// written as 1 1 and 1 2.
+// Text appends a string that other fields may follow. A zero byte ends the field, so within the string the byte 0 is
+// escaped as the bytes 1 1, and the byte 1 as the bytes 1 2.
 func (k Key) Text(s string) Key {
 	if strings.IndexByte(s, 0) < 0 && strings.IndexByte(s, 1) < 0 {
 		return append(append(k, s...), 0)
@@ -42,7 +42,8 @@ func (k Key) Text(s string) Key {
 // Tail appends a string as the last field.
 func (k Key) Tail(s string) Key { return append(k, s...) }
 
-// Reversed appends fields that were built with Uint or Text, so that they sort in descending order.
+// Reversed appends the given fields with all bits inverted, so that they sort in descending order. The fields must have
+// been built with Uint or Text.
 func (k Key) Reversed(fields Key) Key {
 	for _, b := range fields {
 		k = append(k, ^b)
@@ -63,7 +64,8 @@ func (k Key) PrefixEnd() Key {
 	return nil
 }
 
-// CutUint splits a field that Uint appended from the start of k. It returns 0 if there is none.
+// CutUint decodes the number that Uint has written at the start of k, and returns it with the rest of the key. It
+// returns 0 and nil if k is too short.
 func (k Key) CutUint() (v uint64, rest Key) {
 	if len(k) == 0 || int(k[0]) >= len(k) {
 		return 0, nil
@@ -76,7 +78,7 @@ func (k Key) CutUint() (v uint64, rest Key) {
 
 var textUnescaper = strings.NewReplacer("\x01\x01", "\x00", "\x01\x02", "\x01")
 
-// CutText splits a field that Text appended from the start of k.
+// CutText decodes the string that Text has written at the start of k, and returns it with the rest of the key.
 func (k Key) CutText() (s string, rest Key) {
 	field, rest, _ := bytes.Cut(k, []byte{0})
 	if s = string(field); strings.IndexByte(s, 1) >= 0 {
@@ -89,7 +91,8 @@ func (k Key) CutText() (s string, rest Key) {
 // zero value selects all keys.
 type Range struct{ Prefix, From Key }
 
-// scan yields the entries of r below base. Their keys lack base and r.Prefix.
+// scan calls yield for each key of src that begins with base and whose remainder lies in the range. It strips base and
+// r.Prefix from the keys.
 func (r Range) scan(src Source, base Key, yield func(rest Key, value []byte) bool) {
 	n := len(base) + len(r.Prefix)
 	from := append(append(append(make(Key, 0, n+len(r.From)), base...), r.Prefix...), r.From...)

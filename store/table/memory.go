@@ -11,9 +11,11 @@ import (
 )
 
 const (
-	// blockBytesMax bounds the entries of a block that has more than one.
+	// blockBytesMax is the size of packed keys and values above which a block is split. Only a block with a single
+	// entry can be larger.
 	blockBytesMax = 1024
-	// slackMax bounds the unused bytes of a block that is changed in place.
+	// slackMax is the most unused bytes that a change in place may leave in a block. A block that would waste more is
+	// reallocated.
 	slackMax = 160
 )
 
@@ -22,10 +24,14 @@ const (
 // a view shares it.
 type Memory struct {
 	blocks
-	// generation rises with each view. Only the blocks of the present generation may be changed in place.
+	// generation implements copy-on-write for views. Each block records the generation at which it was allocated, and
+	// View increments the generation. So a block with the current generation belongs to no view, and only such a block
+	// may be changed in place.
 	generation atomic.Uint64
-	viewMu     sync.Mutex // View marks the tree as shared, and may run concurrently with itself
-	// recent is the block of the last Find, until the tree changes. A command changes neighbouring rows of its session.
+	// viewMu serializes calls of View, which may run concurrently, but modify the tree to mark it as shared.
+	viewMu sync.Mutex
+	// recent caches the block that the last Find has returned, and is reset when the tree changes. It often saves a
+	// search, because a command changes neighbouring rows of one session.
 	recent block
 }
 
@@ -36,10 +42,11 @@ func NewMemory() *Memory {
 	return m
 }
 
-// blocks is the readable part of a Memory, and its View.
+// blocks is the B-tree of a Memory with the methods that read it. A copy of the tree serves as the Memory's View.
 type blocks struct{ tree *btree.BTreeG[block] }
 
-// blockOf returns the block in which key belongs. Below the first block that is an empty one.
+// blockOf returns the block whose range of keys contains the given key. It returns an empty block if the key is lower
+// than the bounds of all blocks.
 func (t blocks) blockOf(key []byte) (found block) {
 	t.tree.Descend(blockAt(key), func(b block) bool {
 		found = b
@@ -59,7 +66,9 @@ func (t blocks) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	t.scan(from, to, noGeneration, yield)
 }
 
-// scan yields copies of the entries in the blocks of a generation, and all other entries themselves.
+// scan calls yield for each key in [from, to), as Source.Scan does. The blocks whose generation equals changing may
+// later be changed in place, so scan passes copies of their keys and values. It passes those of other blocks without
+// copying.
 func (t blocks) scan(from, to []byte, changing uint64, yield func(key, value []byte) bool) {
 	visit := func(b block, entries []byte) bool {
 		mayChange := b.generation() == changing
@@ -94,7 +103,8 @@ func (m *Memory) Get(key []byte) ([]byte, bool) {
 	return m.detach(b, value, nil), to > from
 }
 
-// detach returns a part of a block or, if the block may change, a copy that may lie in spare.
+// detach makes a slice of block b's memory safe to keep. If the block may still be changed in place, detach returns a
+// copy of the slice, in the buffer spare if it fits. Otherwise it returns the slice itself.
 func (m *Memory) detach(b block, part, spare []byte) []byte {
 	if b.generation() == m.generation.Load() {
 		return append(spare[:0], part...)
@@ -107,17 +117,20 @@ func (m *Memory) Scan(from, to []byte, yield func(key, value []byte) bool) {
 	m.scan(from, to, m.generation.Load(), yield)
 }
 
-// Slot is the place of a key in a Memory. It is valid until the next change or view.
+// Slot is the result of Memory.Find: the place where a key is stored, or would be inserted. It is valid until the
+// Memory changes or View is called.
 type Slot struct {
-	// Value is the key's value, if Exists. Unlike the result of Get it changes with the engine.
+	// Value is the key's value, if Exists is set. It points into the engine's memory, which later changes may
+	// overwrite. Use Memory.Keep to retain it.
 	Value  []byte
 	Exists bool
 
 	block    block
-	from, to int // the range of the block's entries
+	from, to int // byte offsets of the key's entry in block.entries(); equal if the key is missing
 }
 
-// Find returns the slot of a key, so that one search serves to read the key and to change it.
+// Find locates a key. The caller can read the value in the result, and then pass the result to Fill or Clear, so that a
+// read and a change need only one search.
 func (m *Memory) Find(key []byte) Slot {
 	if m.isNearRecent(key) {
 		entries := m.recent.entries()
@@ -130,16 +143,19 @@ func (m *Memory) Find(key []byte) Slot {
 	return Slot{value, to > from, m.recent, from, to}
 }
 
-// isNearRecent reports whether key has the first byte of the recent block's bound, and is not below that bound.
+// isNearRecent reports whether it is worth looking for a key in m.recent before searching the tree. That is so if the
+// key is not below the block's lower bound, and has the same first byte, which is the id of a table.
 func (m *Memory) isNearRecent(key []byte) bool {
 	at := blockAt(key)
 	return at.head>>56 == m.recent.head>>56 && !lessBlock(at, m.recent)
 }
 
-// Keep returns a part of a slot's value that does not change. It may be a copy in the memory of spare.
+// Keep makes part, a subslice of s.Value, safe to use after later changes of the engine. If a copy is needed, Keep
+// makes it in the buffer spare if it fits.
 func (m *Memory) Keep(s *Slot, part, spare []byte) []byte { return m.detach(s.block, part, spare) }
 
-// Fill gives the key of a slot a value of the given size, and returns it. The caller fills it at once.
+// Fill stores a key with a new value of the given size, at the place s that Find has returned for that key. It returns
+// the memory of the value, which the caller must write before any other use of the engine.
 func (m *Memory) Fill(s *Slot, key []byte, size int) (value []byte) {
 	b, from, to := s.block, s.from, s.to
 	if entries := b.entries(); from == len(entries) && from > blockBytesMax { // do not copy a large neighbour
@@ -154,7 +170,7 @@ func (m *Memory) Fill(s *Slot, key []byte, size int) (value []byte) {
 	return gap[len(gap)-size:]
 }
 
-// Clear removes the key of a slot.
+// Clear removes the key for which Find has returned s. It does nothing if the key does not exist.
 func (m *Memory) Clear(s *Slot) {
 	switch {
 	case s.from == s.to:
@@ -211,8 +227,9 @@ func (m *Memory) Discard(prefix []byte) {
 	}
 }
 
-// resize replaces a range of a block's entries by a gap of n bytes, which the caller fills. If the block cannot be
-// changed in place it returns a new one, which the caller stores.
+// resize replaces the bytes [from, to) of a block's entries with a gap of n bytes, for the caller to fill. It changes
+// the block in place if it can. Otherwise it returns a new block and sets isNew, and the caller must pass that block to
+// store.
 func (m *Memory) resize(b block, from, to, n int) (_ block, gap []byte, isNew bool) {
 	old := b.entries()
 	size := len(old) - (to - from) + n
@@ -228,8 +245,8 @@ func (m *Memory) resize(b block, from, to, n int) (_ block, gap []byte, isNew bo
 	return b, entries[from : from+n], isNew
 }
 
-// newBlock returns a block with room for entries of the given size. A large one is never changed in place, so that its
-// value can be read without a copy.
+// newBlock allocates a block whose entries take size bytes. A block above blockBytesMax gets generation 0, so that it
+// is never changed in place and its large value can be read without a copy.
 func (m *Memory) newBlock(bound []byte, size int) block {
 	if size > blockBytesMax {
 		return allocateBlock(bound, size, 0)

@@ -1,13 +1,15 @@
 package table
 
-// sieve is an engine in memory that forgets some rows at once.
+// sieve is an in-memory Engine that discards the writes to some tables. forgets is indexed by the first byte of a key,
+// which is the id of a table, an index or a sum.
 type sieve struct {
 	*Memory
 	forgets [256]bool
 }
 
-// NewSieve returns an engine in memory that keeps no row in a space, no expiry, and nothing of the tables, indexes and
-// sums with the given ids. A Loader can check a snapshot of any size on it.
+// NewSieve returns an in-memory engine that discards most of what is written to it: all rows in spaces, the expiry
+// index, and the tables, indexes and sums with the given ids. With such an engine a Loader can verify a snapshot that
+// would not fit in memory.
 func NewSieve(ids ...byte) Engine {
 	s := &sieve{Memory: NewMemory()}
 	for _, id := range append(ids, expiryID, spacesID) {

@@ -19,8 +19,9 @@ func tableOf(key []byte) (declared, error) {
 	return byID[key[0]], nil
 }
 
-// Export calls write for each row, until write returns an error. The tables follow each other by id, and their rows by
-// key. After each row come the rows of its spaces.
+// Export calls write for each row of all tables, to make a snapshot. It stops at the first error of write, and returns
+// it. Top-level rows are ordered by table id and then by key. Each of them is followed by the rows of the spaces that
+// it holds.
 func (r *Reader) Export(write func(Row) error) (err error) {
 	visit := func(key, value []byte) bool {
 		err = write(Row{key, value})
@@ -47,7 +48,8 @@ func (r *Reader) Export(write func(Row) error) (err error) {
 	return err
 }
 
-// CutSpace splits a row of an Export into the number of its space, or 0 if it is in none, and the row within that space.
+// CutSpace strips the prefix of a Space from the key of a row that Export has written. It returns the number of the
+// space, and the row with the shorter key. For a top-level row it returns 0 and the unchanged row.
 func (row Row) CutSpace() (space uint64, rest Row) {
 	if len(row.Key) > 0 && row.Key[0] == spacesID {
 		space, row.Key = Key(row.Key[1:]).CutUint()
@@ -58,8 +60,9 @@ func (row Row) CutSpace() (space uint64, rest Row) {
 // Loader fills an empty engine with the rows of an Export, and builds their indexes and sums.
 type Loader struct {
 	tx   *Tx
-	last Key // of the last row that is in no space
-	// The spaces of that row as it describes them, and as their rows have built them so far.
+	last Key // the key of the last top-level row
+	// want holds the spaces of the last top-level row, with the hashes and sizes that the row records. got holds the
+	// same spaces, with the hashes and sizes of the rows that have been loaded into them so far.
 	want, got []*Space
 	suspended bool
 }
@@ -117,7 +120,8 @@ func (l *Loader) checkSpaces() error {
 	return nil
 }
 
-// Finish checks the last row's spaces. lastSpace is that of the exporting reader. The caller compares the hash, and commits.
+// Finish ends the load, and verifies the spaces of the last top-level row. lastSpace is the value of Reader.LastSpace
+// in the exported state. The caller must then compare the state hash with that of the snapshot, and commit the Tx.
 func (l *Loader) Finish(lastSpace uint64) error {
 	if lastSpace < l.tx.r.totals.lastSpace {
 		return errors.New("a space is above the counter of spaces")

@@ -6,21 +6,25 @@ import (
 	"slices"
 )
 
-// spacePrefixMax bounds the bytes that the keys of a space begin with.
+// spacePrefixMax is the maximum length of the prefix that all engine keys of a Space share: the byte spacesID, and the
+// space's number.
 const spacePrefixMax = 1 + 9
 
-// Space is a range of keys that holds the rows of one session, of any number of tables. The zero value is empty.
+// Space is a range of engine keys that holds rows of one session. The rows may belong to any tables that are declared
+// with InSpace. The zero value is an empty space.
 //
-// A space is a field of a row, its holder, and has the hash and the charge of its rows. They count towards the
-// totals only through the holder's encoding and Charge. So a space leaves the state when its holder does, and each
-// node deletes the rows later. A space may pass from one holder to another without any change of its rows.
+// A Space is a field of a top-level row, called its holder, and records the hash and the charged bytes of its rows.
+// Those rows count towards the state's hash and size only through the holder's encoding and Charge. So deleting the
+// holder removes the whole space from the replicated state at once, and each node can delete the rows later. For the
+// same reason a space can pass to another holder without any change of its rows.
 type Space struct {
-	id uint64 // 0 until the space has had a row
+	id uint64 // the number in the prefix of the space's keys; 0 until the first row is added
 	tally
 	holder string
 }
 
-// Code passes the space to a Coder. holder is the name that indexes and Sweep report for the space.
+// Code encodes or decodes the space's number, hash and byte count, as a field of the row that holds the space. holder
+// names that row, usually by a session id. Index.Scan and Sweep report this name for the rows in the space.
 func (s *Space) Code(c *Coder, holder string) {
 	s.holder = holder
 	c.Uint(&s.id)
@@ -30,7 +34,8 @@ func (s *Space) Code(c *Coder, holder string) {
 	}
 }
 
-// Holder returns the name that Code was given. s may be nil.
+// Holder returns the name of the row that holds the space, usually a session id, as it was passed to Code. It returns
+// "" if s is nil.
 func (s *Space) Holder() string {
 	if s == nil {
 		return ""
@@ -38,19 +43,21 @@ func (s *Space) Holder() string {
 	return s.holder
 }
 
-// Number returns the space's number in this cell, which is never used again, or 0 if it has had no row.
+// Number returns the number that identifies the space in this cell. Numbers are never reused. A space gets its number
+// with its first row, and the result is 0 before that.
 func (s *Space) Number() uint64 { return s.id }
 
-// Bytes returns the charge of the space's rows.
+// Bytes returns the sum of Table.Charge over the space's rows: the bytes that they count against the storage budgets.
 func (s *Space) Bytes() int { return int(s.bytes) }
 
 // Hash returns a hash of the space's rows. It is 0 for an empty space, and does not depend on the cell.
 func (s *Space) Hash() uint64 { return s.hash }
 
-// HasSameRows reports whether two spaces have the same hash and the same charge.
+// HasSameRows reports whether two spaces hold the same rows, judging by their hashes and byte counts.
 func (s *Space) HasSameRows(other *Space) bool { return s.tally == other.tally }
 
-// TakeOver gives s the rows of from, whose holder the caller deletes. It does not drop the rows of s.
+// TakeOver transfers all rows of another space to s, in constant time. The caller must delete the row that holds the
+// other space. Rows that s had before are not deleted from the engine.
 func (s *Space) TakeOver(from *Space) { s.id, s.tally = from.id, from.tally }
 
 // allocate gives the space a number, if it has none.
@@ -61,7 +68,8 @@ func (s *Space) allocate(tx *Tx) {
 	}
 }
 
-// prefix appends to k the bytes with which the space's keys begin. s may be nil.
+// prefix appends to k the prefix that all engine keys of the space share. A nil s stands for the top level, which has
+// no prefix.
 func (s *Space) prefix(k Key) Key {
 	if s == nil {
 		return k
@@ -69,8 +77,9 @@ func (s *Space) prefix(k Key) Key {
 	return append(k, spacesID).Uint(s.id)
 }
 
-// Suspend takes the space's rows out of all indexes and sums, and keeps them from expiring. A suspended space must not
-// be changed. The cost grows only with the rows of the tables that have an index, a sum or an expiry.
+// Suspend takes the space's rows out of all indexes and sums, and keeps them from expiring. Call it before the space is
+// dropped or exported to another cell. The rows of a suspended space must not be changed with Put or Delete. Suspend
+// reads only the rows of tables that have an index, a sum or an expiry.
 func (s *Space) Suspend(w Writable) {
 	for _, t := range tables {
 		t.suspend(w.writer(), s)
@@ -86,7 +95,8 @@ func (t *Table[V]) suspend(tx *Tx, in *Space) {
 	}
 }
 
-// Resume undoes Suspend for a space whose rows have the times of another log, and converts them.
+// Resume puts the rows of a suspended space back into the indexes and sums, and lets them expire again. It also
+// converts their times and log positions with shift, because they refer to the log from which the space was exported.
 func (s *Space) Resume(w Writable, shift Shift) {
 	for _, t := range tables {
 		t.resume(w.writer(), s, shift)
@@ -104,7 +114,8 @@ func (t *Table[V]) resume(tx *Tx, in *Space, s Shift) {
 	}
 }
 
-// Drop empties a suspended space in constant time.
+// Drop removes all rows of the space, in constant time. It does not update indexes and sums, so call Suspend first if
+// the rows may be in any.
 func (s *Space) Drop(w Writable) {
 	if s.id != 0 {
 		w.writer().engine.Discard(s.prefix(nil))
@@ -115,8 +126,9 @@ func (s *Space) Drop(w Writable) {
 // Row is a row in its encoded form. Its key begins with the id of its table.
 type Row struct{ Key, Value []byte }
 
-// Page returns the rows of the space that follow the key after, until they have maxBytes. more is false if no
-// further row follows.
+// Page returns the next encoded rows of the space, in key order, for a copy to another cell. It begins after the key
+// given in after, and stops once keys and values have reached maxBytes, so the last row may exceed that limit. more
+// reports whether further rows follow.
 func (s *Space) Page(r Readable, after []byte, maxBytes int) (rows []Row, more bool) {
 	for row := range s.RowsAfter(r, after) {
 		if maxBytes <= 0 {
@@ -127,7 +139,8 @@ func (s *Space) Page(r Readable, after []byte, maxBytes int) (rows []Row, more b
 	return rows, false
 }
 
-// RowsAfter returns the rows of the space that follow the key after. The loop must not change any table.
+// RowsAfter returns the space's encoded rows whose keys are greater than after, in order. The body of the loop must not
+// change any table.
 func (s *Space) RowsAfter(r Readable, after []byte) iter.Seq[Row] {
 	return func(yield func(Row) bool) {
 		if s.id != 0 {
@@ -142,13 +155,14 @@ func (s *Space) RowsAfter(r Readable, after []byte) iter.Seq[Row] {
 	}
 }
 
-// Value returns the value of the space's Row with a key, and whether there is one.
+// Value returns the encoded value of one row of the space, and whether the row exists. The key begins with the id of
+// the row's table, as Row.Key does.
 func (s *Space) Value(r Readable, key []byte) ([]byte, bool) {
 	return r.reader().src.Get(append(s.prefix(nil), key...))
 }
 
-// Check returns an error unless the row is well formed, and belongs to a table that lies in spaces or, if inSpace is
-// not set, to a table that travels.
+// Check validates a row that another cell has sent. It returns an error if the row is malformed, or belongs to the
+// wrong kind of table. If inSpace is set, the table must be declared with InSpace, and otherwise with Travels.
 func (row Row) Check(inSpace bool) error {
 	t, err := tableOf(row.Key)
 	if err != nil {
@@ -160,13 +174,17 @@ func (row Row) Check(inSpace bool) error {
 	return t.check(row.Key[1:], row.Value)
 }
 
-// Stage adds a row of another cell's Page to a suspended space. A repeat changes nothing. The row has passed Check.
+// Stage adds a row that Page has returned in another cell to s, which collects the rows of a session that is being
+// imported. The row enters no index or sum until Resume is called. Adding the same row again changes nothing. The row
+// must have passed Row.Check.
 func (s *Space) Stage(w Writable, row Row) {
 	_, _, _ = byID[row.Key[0]].putEncoded(w.writer(), s, row.Key[1:], row.Value, false)
 }
 
-// Traveling returns the rows of all tables with Travels whose keys lie in [from, to), and follow the row with the key
-// after, until they have maxBytes. more is false if no further row follows.
+// Traveling returns a page of the rows that must be copied when sessions move to another cell: the rows with keys in
+// [from, to) of all tables that are declared with Travels. after is the Row.Key of the last row of the previous page,
+// or empty for the first page. The page ends once keys and values have reached maxBytes. more reports whether further
+// rows follow.
 func Traveling(r Readable, from, to Key, after []byte, maxBytes int) (rows []Row, more bool) {
 	for _, t := range tables {
 		d := t.describe()
@@ -187,7 +205,8 @@ func Traveling(r Readable, from, to Key, after []byte, maxBytes int) (rows []Row
 	return rows, more
 }
 
-// Adopt adds a row that Traveling returned in another cell, unless its key exists. The row has passed Check.
+// Adopt stores a row that Traveling has returned in another cell, after converting its times with s. It does nothing if
+// a row with the same key exists. The row must have passed Row.Check.
 func Adopt(w Writable, row Row, s Shift) {
 	byID[row.Key[0]].adopt(w.writer(), row.Key[1:], row.Value, s)
 }

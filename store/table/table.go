@@ -21,40 +21,45 @@ type Table[V any] struct {
 	// are part of the format of snapshots.
 	ID   byte
 	Name string
-	// Key appends the row's key to k.
+	// Key appends the row's primary key to k.
 	Key func(k Key, v *V) Key
-	// Code passes the row's fields to c. Use Message for a protobuf message.
+	// Code encodes or decodes a row, by passing a pointer to each field to c in a fixed order. Use Message for a row
+	// that is a protobuf message.
 	Code func(v *V, c *Coder)
 	// Valid, if set, reports whether a row from a snapshot or from another cell is well formed.
 	Valid func(v *V) bool
-	// Charge, if set, returns the bytes that the row counts against the byte budget. The charge of a row in a
-	// space goes to that space.
+	// Charge, if set, returns the bytes that the row counts against the cluster's storage budgets. The charges of the
+	// rows in a Space are added up in that Space, and all others in Reader.Bytes.
 	Charge func(v *V) int
-	// Expiry, if set, removes rows when their time has come.
+	// Expiry, if set, gives each row a time at which Sweep removes it.
 	Expiry *Expiry[V]
-	// Rebase, if set, converts the times and positions in a row that has come from another cell's log. The time
-	// of Expiry is converted in any case.
+	// Rebase, if set, converts the times and log positions in a row that was imported from another cell to those of
+	// this cell's log. It need not convert the field that Expiry.At returns, which is always converted.
 	Rebase  func(v *V, s Shift)
 	Indexes []*Index[V]
 	Sums    []*Sum[V]
 
-	// InSpace is set if the rows belong to a session. Reach them with In.
+	// InSpace is set if each row belongs to a session, and is stored in one of the session's Spaces. Such rows are read
+	// and written through Table.In.
 	InSpace bool
-	// Spaces, if set, returns the spaces that a row holds.
+	// Spaces must be set if the rows have fields of type Space. It returns pointers to those fields.
 	Spaces func(v *V) []*Space
-	// Suspended is set if these spaces are suspended; see Space.Suspend.
+	// Suspended is set if the rows inside the spaces that Spaces returns are in no index or sum, and do not expire.
+	// That is the case for sessions that are on their way between two cells. See Space.Suspend.
 	Suspended bool
-	// Travels is set for rows about a session that outlive it. Their keys begin with the session's slot and id,
-	// and a handoff copies them to the slot's new cell; see Traveling.
+	// Travels is set if the rows are about a session but outlive it, as idempotency records do. Their keys must begin
+	// with the session's slot (the hash bucket of its id) and its id. When the slot is handed to another cell, the rows
+	// are copied there; see Traveling.
 	Travels bool
-	// Cached keeps all rows decoded in memory. Readers then share the rows, and must not modify them. Put keeps
-	// the row that it is given.
+	// Cached keeps all rows of the table decoded in memory. Readers then share the rows, and must not modify them. Put
+	// caches the pointer that it is given, so its caller must not modify that row afterwards either.
 	Cached bool
-	// Hot, if set, reports whether a row is likely to change again soon. Edit keeps such rows decoded, within a bound.
+	// Hot, if set, reports whether a row is likely to change again soon. After Edit and Put, such a row stays decoded
+	// in a cache of bounded size.
 	Hot func(v *V) bool
 }
 
-// declared is the part of a table that does not depend on the type of its rows.
+// declared is a Table without its type parameter, so that tables with different types of rows can be kept in one list.
 type declared interface {
 	describe() description
 	putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed bool) (spaces []*Space, existed bool, err error)
@@ -77,7 +82,7 @@ type description struct {
 }
 
 var (
-	names  [256]string   // of all tables, indexes and sums, by id
+	names  [256]string   // the names of all tables, indexes and sums, by id
 	byID   [256]declared // the tables
 	tables []declared    // in the order of their ids
 )
@@ -128,7 +133,7 @@ func (t *Table[V]) Has(r Readable, key Key) bool {
 // Scan returns the rows of a range in the order of their keys. The loop must not change any table.
 func (t *Table[V]) Scan(r Readable, keys Range) iter.Seq[*V] { return t.In(nil).Scan(r, keys) }
 
-// All is Scan for all rows.
+// All returns all rows in the order of their keys. The body of the loop must not change any table.
 func (t *Table[V]) All(r Readable) iter.Seq[*V] { return t.Scan(r, Range{}) }
 
 // Put adds a row, or replaces the row that has the same key.
@@ -141,8 +146,9 @@ func (t *Table[V]) Put(w Writable, v *V) {
 // Delete removes the row that has the key of v, and returns that row or nil. It does not drop the row's spaces.
 func (t *Table[V]) Delete(w Writable, v *V) *V { return t.In(nil).Delete(w, v) }
 
-// In returns the table's rows in a space. Their changes update the space, so the caller must put the row that
-// holds the space afterwards.
+// In returns the part of the table that lies in the given Space. s must be nil exactly if the table is not declared
+// with InSpace. Changing these rows updates the hash and byte count in s, so the caller must afterwards store the row
+// that contains s.
 func (t *Table[V]) In(s *Space) Rows[V] {
 	if t.InSpace != (s != nil) {
 		panic(fmt.Sprintf("table: %q is used with a space, or without one, against its declaration", t.Name))
@@ -161,7 +167,7 @@ func (p Rows[V]) fullKey(k, key Key) Key {
 	return append(append(p.space.prefix(k), p.t.ID), key...)
 }
 
-// Get is like Table.Get.
+// Get returns the row with the given key, or nil. The caller may modify the row, unless the table is Cached.
 func (p Rows[V]) Get(r Readable, key Key) *V {
 	from := r.reader()
 	if cache := from.cacheOf(p.t.ID); cache != nil {
@@ -176,7 +182,7 @@ func (p Rows[V]) Get(r Readable, key Key) *V {
 	return p.t.mustDecode(from.coder(), full[len(full)-len(key):], value)
 }
 
-// Scan is like Table.Scan.
+// Scan returns the rows of a range in the order of their keys. The body of the loop must not change any table.
 func (p Rows[V]) Scan(r Readable, keys Range) iter.Seq[*V] {
 	return func(yield func(*V) bool) {
 		from, c := r.reader(), new(Coder)
@@ -193,18 +199,18 @@ func (p Rows[V]) Scan(r Readable, keys Range) iter.Seq[*V] {
 	}
 }
 
-// All is like Table.All.
+// All returns all rows in the order of their keys. The body of the loop must not change any table.
 func (p Rows[V]) All(r Readable) iter.Seq[*V] { return p.Scan(r, Range{}) }
 
-// Put is like Table.Put. It returns the row that it replaces, or nil. In a space, that row is valid only until the next
-// change of any row.
+// Put adds a row, or replaces the row that has the same key. It returns the replaced row, or nil. For a table in a
+// Space the result lies in a reused buffer, and is valid only until the next change of any row.
 func (p Rows[V]) Put(w Writable, v *V) (old *V) {
 	tx := w.writer()
 	tx.key = p.t.Key(tx.key[:0], v)
 	return p.change(tx, tx.key, v, p.t.encodeIn(tx, v), true)
 }
 
-// encodeIn encodes a row into the buffer of tx.
+// encodeIn encodes a row into the scratch buffer of tx. The result is valid until tx encodes the next row.
 func (t *Table[V]) encodeIn(tx *Tx, v *V) []byte {
 	tx.coder = Coder{buf: tx.value[:0]}
 	value := t.encode(&tx.coder, v)
@@ -214,15 +220,17 @@ func (t *Table[V]) encodeIn(tx *Tx, v *V) []byte {
 	return value
 }
 
-// Delete is like Table.Delete. The row that it returns is valid as long as that of Put.
+// Delete removes the row that has the key of v, and returns that row or nil. For a table in a Space the result lies in
+// a reused buffer, and is valid only until the next change of any row.
 func (p Rows[V]) Delete(w Writable, v *V) *V {
 	tx := w.writer()
 	tx.key = p.t.Key(tx.key[:0], v)
 	return p.change(tx, tx.key, nil, nil, true)
 }
 
-// change replaces the row at key by v, whose encoding is value, or deletes it if v is nil. All changes of rows
-// pass through here. It returns the former row.
+// change stores the row v, whose encoding is value, under the given key, or deletes the key if v is nil. It updates the
+// hash, the byte count and the caches. If indexed is set, it also updates the indexes and sums. It returns the former
+// row, or nil.
 func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old *V) {
 	t, totals := p.t, &tx.r.totals.tally
 	if p.space != nil {
@@ -266,8 +274,8 @@ func (p Rows[V]) change(tx *Tx, key Key, v *V, value []byte, indexed bool) (old 
 	return old
 }
 
-// decodeFormer decodes the row that a change has replaced. Small rows in spaces change with each request, so their
-// memory is reused.
+// decodeFormer decodes the row that a Put or Delete has replaced. Small rows in spaces change with each request, so
+// they are decoded into one reused value for each table, which the next change overwrites.
 func (p Rows[V]) decodeFormer(tx *Tx, key Key, value []byte) *V {
 	if p.space == nil || len(value) > len(tx.spare) {
 		return p.t.mustDecode(&tx.coder, key, value)
@@ -298,7 +306,8 @@ func (t *Table[V]) decode(v *V, c *Coder, key Key, value []byte) error {
 	return c.err
 }
 
-// mustDecode decodes a row that the engine holds. Each such row was encoded or checked by this package.
+// mustDecode decodes a row that was read from the engine, and panics if the row is malformed. That cannot happen with
+// intact data, because this package has encoded or validated each row that it stored.
 func (t *Table[V]) mustDecode(c *Coder, key Key, value []byte) *V {
 	return t.mustDecodeInto(new(V), c, key, value)
 }
@@ -337,7 +346,9 @@ func (t *Table[V]) Decode(key Key, value []byte) (*V, error) {
 	return v, nil
 }
 
-// putEncoded adds a row from a snapshot or from another cell. It keeps the row's encoding, and so its hash.
+// putEncoded validates and stores an encoded row from a snapshot or from another cell. It stores the bytes as they are,
+// so that the row keeps its hash. The argument in is the Space that receives the row, or nil, and indexed says whether
+// to update indexes and sums. It returns the spaces that the row holds, and whether a row with that key existed.
 func (t *Table[V]) putEncoded(tx *Tx, in *Space, key Key, value []byte, indexed bool) (spaces []*Space, existed bool, err error) {
 	v, err := t.Decode(key, value)
 	if err != nil {

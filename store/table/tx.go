@@ -9,16 +9,17 @@ import (
 // scratchBytesMax bounds the buffer that a Tx keeps for encoding rows.
 const scratchBytesMax = 64 << 10
 
-// tally holds the hash and the charge of a set of rows. The hash is the xor of the rows' hashes, so a change costs
-// as much as the changed row.
+// tally holds the hash of a set of rows, and the sum of their Table.Charge. The hash is the XOR of the rows' hashes, so
+// a change updates it without reading other rows.
 type tally struct{ hash, bytes uint64 }
 
-// add adds a row to the set, or removes it if it is there. The charge of a removal is negative.
+// add adds a row to the tally. To remove a row, pass the same key and value with the negated charge: the second XOR
+// cancels the first.
 func (t *tally) add(key, value []byte, charge int) {
 	t.addHashed(hashRow(key, HashValue(value)), charge)
 }
 
-// addHashed is add for a row with the given hashRow.
+// addHashed adds or removes a row as add does, given the row's hash from hashRow.
 func (t *tally) addHashed(hash uint64, charge int) {
 	t.hash ^= hash
 	t.bytes += uint64(charge)
@@ -31,7 +32,8 @@ func hashRow(key []byte, valueHash uint64) uint64 {
 	return xxhash.Sum64(pair[:])
 }
 
-// totals describes all rows that are in no space.
+// totals holds the hash and the charged bytes of all top-level rows, and the number of the last Space that was
+// allocated. The rows in spaces are included through the top-level rows that hold the spaces.
 type totals struct {
 	tally
 	lastSpace uint64
@@ -49,25 +51,28 @@ type Readable interface{ reader() *Reader }
 // Writable is a Tx, or a type that embeds a Writable.
 type Writable interface{ writer() *Tx }
 
-// Reader reads the tables: those of a Tx between its changes, or those of a view.
+// Reader reads the tables: either the current state of a Tx, while no change is running, or the fixed state that
+// Tx.View has captured.
 type Reader struct {
 	src    Source
 	totals *totals
-	caches *[256]map[string]any // decoded rows by table and key; nil in a view
-	// decoded has the rows that Edit keeps. It is nil in a view.
+	// caches holds the decoded rows of the Cached tables, by table id and key. It is nil in a view.
+	caches *[256]map[string]any
+	// decoded is the cache of the rows that Table.Edit has returned. It is nil in a view.
 	decoded *decodedRows
-	// These are set only in the reader of the goroutine that uses the Tx.
+	// buffers and sums are not safe for concurrent use. They are set only in the result of Tx.Reader, and are nil in a
+	// shared reader and in a view.
 	buffers *readBuffers
 	sums    *decodedSums
 }
 
-// readBuffers holds the memory that the read of one row needs.
+// readBuffers holds scratch memory that is reused, so that reading a row allocates less.
 type readBuffers struct {
 	key   [256]byte
 	coder Coder
 }
 
-// keyBuffer returns an empty key for the next read, with room for n bytes or more.
+// keyBuffer returns an empty buffer in which to build a key of about n bytes. The next read may reuse the buffer.
 func (r *Reader) keyBuffer(n int) Key {
 	if r.buffers == nil {
 		return make(Key, 0, n)
@@ -94,10 +99,12 @@ func (r *Reader) cacheOf(id byte) map[string]any {
 // Hash returns the hash of all rows.
 func (r *Reader) Hash() uint64 { return r.totals.hash }
 
-// Bytes returns the charge of all rows.
+// Bytes returns the sum of Table.Charge over all top-level rows: the bytes that the tables count against the storage
+// budgets.
 func (r *Reader) Bytes() uint64 { return r.totals.bytes }
 
-// LastSpace returns the number of spaces that have been in use. It is part of the state.
+// LastSpace returns the number of the Space that was allocated last. This counter is part of the replicated state, so
+// that all replicas number their spaces alike.
 func (r *Reader) LastSpace() uint64 { return r.totals.lastSpace }
 
 // Tx changes the tables of an engine. Only one goroutine may use it at a time.
@@ -105,21 +112,23 @@ type Tx struct {
 	r       Reader
 	engine  Engine
 	decoded decodedRows
-	// nextExpiry holds for each table a time before which none of its rows expires.
+	// nextExpiry holds, by table id, a time before which no row of that table expires. Until then Sweep need not read
+	// the table's expiry index.
 	nextExpiry [256]uint64
 
-	// Buffers that one change uses.
+	// These are scratch buffers, which each Put and Delete reuses.
 	key, fullKey Key
 	value        []byte
 	derived      [2]derived
 	coder        Coder
-	// The former value of a row in a space lies in spare, and is decoded into the row in former that has its table's id.
+	// spare and former avoid allocations when a change replaces a row in a Space. spare receives the old encoded value,
+	// and former holds, by table id, the row into which that value is decoded.
 	spare  [blockBytesMax]byte
 	former [256]any
 }
 
-// Open returns the tables of an engine, which is empty or holds the state at a commit. It reads only the totals and
-// the cached tables.
+// Open returns a Tx for the tables in an engine. The engine must be empty, or hold the state at a commit. Open reads
+// only the totals and the Cached tables.
 func Open(e Engine) *Tx {
 	tx := &Tx{engine: e, decoded: decodedRows{byKey: map[string]*decodedRow{}}, key: NewKey()}
 	tx.r = Reader{src: e, totals: new(totals), caches: new([256]map[string]any), decoded: &tx.decoded, buffers: new(readBuffers)}
@@ -142,7 +151,8 @@ func (tx *Tx) SharedReader() *Reader {
 	return &Reader{src: tx.engine, totals: tx.r.totals, caches: tx.r.caches, decoded: &tx.decoded}
 }
 
-// Commit ends the changes of a log entry.
+// Commit ends the changes of a log entry. It writes the changed sums and the totals to the engine, and calls
+// Engine.Commit.
 func (tx *Tx) Commit() {
 	tx.r.sums.write()
 	tx.coder = Coder{buf: tx.value[:0]}
@@ -162,13 +172,15 @@ func (tx *Tx) View() *Reader {
 // Close frees a reader that Tx.View has returned.
 func (r *Reader) Close() { r.src.(View).Close() }
 
-// Raw is a range of the engine's keys for state that keeps its own hash and writes its own snapshots.
+// Raw gives direct access to a range of the engine's keys, outside all tables. Its content is neither hashed nor
+// exported, so its user must keep its own hash and write its own snapshots. The Redis keyspace uses it.
 type Raw struct {
 	id     byte
 	engine Engine
 }
 
-// DeclareRaw reserves an id, and returns the function that gives a Tx's range for it.
+// DeclareRaw reserves the engine keys that begin with id for direct access. It returns a function that gives that
+// access for a Tx. Call it while packages are initialized. It panics if the id is in use.
 func DeclareRaw(id byte, name string) func(*Tx) Raw {
 	claimID(id, name)
 	return func(tx *Tx) Raw { return Raw{id, tx.engine} }
