@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Databases is the number of databases, as in Redis. They share the table: keys outside database 0
-// have a prefix with the database's number.
+// Databases is the number of Redis databases, among which a client chooses with SELECT. All of them share one Table:
+// keys outside database 0 have a prefix with the database's number.
 const Databases = 16
 
 // Flags of COUNT and FLUSH; see wire.KeyOp.
@@ -53,8 +53,9 @@ func (t *Table) updateCensus(r row, sign int64) {
 	}
 }
 
-// runCount returns the number of keys in a database. With CountAll it returns the bytes that all keys
-// are charged, and two items for each database: its keys, and its keys with a TTL.
+// runCount implements DBSIZE: it returns the number of keys in the operation's database. With the flag CountAll it
+// returns instead the bytes that all keys count against the byte budget, and two reply items for each database: its
+// number of keys, and its number of keys with a TTL.
 func (e *eval) runCount(op *wire.KeyOp) *wire.KeyReply {
 	e.finishEdit()
 	if op.GetFlags()&CountAll == 0 {
@@ -98,6 +99,6 @@ func (e *eval) runFlush(op *wire.KeyOp) *wire.KeyReply {
 	return numberReply(0)
 }
 
-// flushWork is the CPU cost, in units of work, that is charged for removing all keys: the
-// trees are replaced and the writers are hashed again.
+// flushWork is the CPU cost that FLUSHALL counts against the work limit, in units of about a nanosecond. It does not
+// depend on the number of keys: the trees are replaced, and only the writers' deduplication records are hashed again.
 const flushWork = writersMax * 100

@@ -7,8 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// runRecord returns a key's record, with the current log time as the reply's number. The reply's
-// items are the current revision and the revision of the key's last change.
+// runRecord returns a key's packed record, from which NewDraft builds a copy of the key. The reply's number is the
+// current log time. Its two items are the table's revision, and the revision of the key's last change.
 func (e *eval) runRecord(op *wire.KeyOp) *wire.KeyReply {
 	f := e.findKey(op.GetKey())
 	reply := noneReply()
@@ -29,7 +29,7 @@ type Draft struct {
 	writes  []*wire.KeyOp
 }
 
-// ReadRecordOps returns the operations that read the keys' records for NewDraft.
+// ReadRecordOps returns operations that read the given keys with all their metadata. Pass their replies to NewDraft.
 func ReadRecordOps(keys [][]byte) []*wire.KeyOp {
 	ops := make([]*wire.KeyOp, len(keys))
 	for i, key := range keys {
@@ -44,8 +44,7 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 		return nil, false
 	}
 	t := New()
-	// room is only half the maximum, so that it cannot overflow when a shrinking value adds to
-	// it.
+	// A draft has no byte budget. The limit is only half the maximum, so that it cannot overflow when a value shrinks.
 	d = &Draft{eval: eval{t: t, room: math.MaxInt64 / 2, meter: newMeter(WorkMax), draft: true}}
 	for i, r := range records {
 		if len(r.GetItems()) != 2 || !r.GetNone() && !t.loadRecord(string(keys[i]), string(r.GetValue())) {
@@ -60,7 +59,8 @@ func NewDraft(keys [][]byte, records []*wire.KeyReply) (d *Draft, ok bool) {
 	return d, true
 }
 
-// loadRecord adds or replaces the record of a key. It reports false if the record is malformed.
+// loadRecord stores a key from its packed record (see item), replacing the key if it exists. It reports false if the
+// record is malformed.
 func (t *Table) loadRecord(key, rec string) bool {
 	if len(rec) < atKey+len(key) || keyLength(rec) != len(key) || keyOf(rec) != key {
 		return false
@@ -93,10 +93,11 @@ func (d *Draft) RunOps(ops []*wire.KeyOp) []*wire.KeyReply {
 	return replies
 }
 
-// WorkUsed returns the work of the draft's operations so far.
+// WorkUsed returns the CPU cost of the draft's operations so far, in units of about a nanosecond, up to WorkMax.
 func (d *Draft) WorkUsed() uint64 { return min(d.eval.used, WorkMax) }
 
-// ExceededWorkLimit reports whether the draft has refused operations.
+// ExceededWorkLimit reports whether the CPU cost of the draft's operations has exceeded WorkMax. The draft then refuses
+// operations, and must not be written.
 func (d *Draft) ExceededWorkLimit() bool { return d.eval.used > WorkMax }
 
 // Len returns the number of operations so far that changed something.
@@ -112,8 +113,9 @@ func (d *Draft) Write(more []*wire.KeyOp) []*wire.KeyOp {
 	return GuardedOps(d.expects, slices.Concat(d.writes, more))
 }
 
-// StripConditionReplies strips the conditions' replies from the replies to Write. If ok is false,
-// a key had changed: the write had no effect, and the caller must retry with a new draft.
+// StripConditionReplies takes the replies to the operations that Write has returned, and removes the leading replies,
+// which belong to the checks that the keys are unchanged. If ok is false, a key had changed: the write had no effect,
+// and the caller must retry with a new draft.
 func (d *Draft) StripConditionReplies(replies []*wire.KeyReply) (changes []*wire.KeyReply, ok bool) {
 	return replies[len(d.expects):], ConditionsHeld(replies[:len(d.expects)])
 }

@@ -11,13 +11,15 @@ import (
 // change would let a transaction with a thousand changes to a large set stall the log for
 // seconds.
 type edit struct {
-	found                     // the key as stored in the table
-	*finder                   // finds the stored fields
-	former  map[string]string // stored fields that have changed, packed; empty if removed
-	fresh   []field           // added fields
-	places  map[string]int    // index in fresh of each added field that was not removed again
-	size    int               // packed size of all fields
-	fields  int               // number of fields
+	found   // the key as stored in the table
+	*finder // finds the stored fields
+	// former holds the stored fields that the write has changed, by name. The value is the new field in packed form, or
+	// "" if the field was removed.
+	former map[string]string
+	fresh  []field        // added fields
+	places map[string]int // index in fresh of each added field that was not removed again
+	size   int            // packed size of all fields
+	fields int            // number of fields
 	// charged is the bytes that the byte budget counts for the key.
 	charged uint64
 	changed bool
@@ -49,8 +51,8 @@ func (e *eval) openEdit(key []byte, kind byte) (d *edit, ok bool) {
 	return d, true
 }
 
-// finishEdit ends the open edit, if there is one: its key gets a new record. A key without fields is
-// removed.
+// finishEdit stores the buffered changes in e.open, if there are any, as the key's new record, and clears e.open. It
+// deletes the key if no field is left.
 func (e *eval) finishEdit() {
 	d := e.open
 	e.open = nil
@@ -110,8 +112,8 @@ func (d *edit) removeField(f field) {
 	d.changed = true
 }
 
-// chargeGrowth charges n more bytes of fields to the budget, or returns the code of the exceeded
-// limit.
+// chargeGrowth accounts for a growth of the edited key's fields by n bytes, which may be negative. If the key would
+// exceed a size limit, the byte budget or a quota, chargeGrowth changes nothing and returns the error code.
 func (e *eval) chargeGrowth(d *edit, n int) wire.Code {
 	if code := checkSize([]byte(d.key), d.size+n); code != wire.Code_OK {
 		return code
@@ -130,7 +132,8 @@ func (e *eval) chargeGrowth(d *edit, n int) wire.Code {
 	return wire.Code_OK
 }
 
-// repackChangedFields returns the packed fields with the changes in d.former.
+// repackChangedFields returns the key's stored fields in packed form, with the replacements and removals in d.former
+// applied. It does not include the added fields.
 func (d *edit) repackChangedFields() string {
 	packed, by := d.packed, d.former
 	if len(by) == 0 {

@@ -40,9 +40,12 @@ type eval struct {
 	// clock is the log time that the leader would give an entry at this moment. Remaining TTLs are
 	// computed from it.
 	clock uint64
+	// write is set if the operations come from the log, and may change the table.
 	write bool
-	room  int64
-	// ended is set if an operation read a key that has expired at clock but not at now.
+	// room is the number of bytes by which the keys may still grow within the byte budget.
+	room int64
+	// ended is set if an operation has read a key whose TTL ends after now, but no later than clock. The answer of a
+	// query would then be stale, so Query returns nil.
 	ended bool
 	meter
 	// removed has the hashes of the keys that the write has removed, and flushed is set once it has
@@ -51,7 +54,7 @@ type eval struct {
 	flushed bool
 	draft   bool  // the table is a Draft's private copy
 	open    *edit // buffered changes to one collection; nil if there are none
-	// finders caches the finders of the last few collections that were read, by key.
+	// finders caches, by key, the lookup structures of the last few hashes, sets and lists that were read.
 	finders map[string]*finder
 }
 
@@ -67,15 +70,17 @@ func (t *Table) Query(q *wire.KeyQuery, now, clock uint64) *wire.KeyAnswer {
 	return a
 }
 
-// Get returns the value of a string key without copying it. If it reports false, the caller must use
-// Query.
+// Get is a fast path for GET: it returns the value of a string key without copying it. now and clock are the times that
+// Query takes. It returns false if the key is missing, has another type or has just expired, and the caller must then
+// use Query.
 func (t *Table) Get(key []byte, now, clock uint64) (value string, ok bool) {
 	e := eval{t: t, now: now, clock: max(now, clock)}
 	f := e.findKey(key)
 	return f.value, f.ok && f.kind == kindString && !e.ended
 }
 
-// runOps runs operations. If they need too much work, the caller has to undo their changes.
+// runOps runs the operations in order, and returns a reply for each. If they exceed the work limit, all replies are
+// OVERLOADED, and the caller must undo the changes that were already made.
 func (e *eval) runOps(ops []*wire.KeyOp) *wire.KeyAnswer {
 	replies := make([]*wire.KeyReply, 0, len(ops))
 	finished := e.runWithinWorkLimit(func() {
@@ -95,7 +100,8 @@ func (e *eval) runOps(ops []*wire.KeyOp) *wire.KeyAnswer {
 	return &wire.KeyAnswer{Replies: replies, Work: e.used}
 }
 
-// countSkipped returns how many operations after op are skipped and share its reply.
+// countSkipped returns how many of the following operations must be skipped, given the reply r to op. A failed EXPECT
+// skips the operations that it guards, and RETRY skips all. The skipped operations get the same reply.
 func countSkipped(op *wire.KeyOp, r *wire.KeyReply) int {
 	switch {
 	case r.GetCode() == wire.Code_RETRY: // the query is retried as a write, which runs all operations
@@ -190,8 +196,8 @@ func (e *eval) findKey(key []byte) found {
 	return f
 }
 
-// storeWithinLimits stores the item i in place of the looked-up key f. If that would exceed a
-// limit, it returns the limit's code instead.
+// storeWithinLimits stores the item i, and replaces the row that the lookup f has found, if any. If the item would
+// exceed a size limit, the byte budget or a quota, it stores nothing and returns the error code.
 func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	if code := checkSize([]byte(i.key), len(i.value)); code != wire.Code_OK {
 		return code
@@ -208,14 +214,15 @@ func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	return wire.Code_OK
 }
 
-// storeItem stores the item i in place of the looked-up key f, at the revision of this write.
+// storeItem stores the item i without checking limits, and replaces the row that the lookup f has found, if any. It
+// stamps the item with the revision that the running write will have.
 func (e *eval) storeItem(i item, f found) {
 	e.spendWork(workOp + len(i.value) + len(f.row.rec)/hashedPerWork)
 	i.revision, i.flags = e.t.history.revision+1, i.flags&^flagWatched
 	e.t.putItem(i, f.row, f.replaces)
 }
 
-// hashedPerWork is how many bytes of a removed record are hashed for a unit of work.
+// hashedPerWork is the number of bytes that can be hashed in one unit of work, which is about a nanosecond.
 const hashedPerWork = 8
 
 func (e *eval) deleteRow(r row) {
@@ -256,7 +263,8 @@ func (e *eval) runType(op *wire.KeyOp) *wire.KeyReply {
 	return noneReply()
 }
 
-// runLength returns the bytes of a string or the fields of a collection, without reading the value.
+// runLength returns the length of a string, or the number of elements of a hash, set, list or sorted set. The
+// operation's argument names the expected type.
 func (e *eval) runLength(op *wire.KeyOp) *wire.KeyReply {
 	if d := e.open; d != nil && d.key == string(op.GetKey()) && kindNames[d.kind] == string(firstArg(op)) {
 		return numberReply(int64(d.fields))

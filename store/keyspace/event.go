@@ -2,7 +2,8 @@ package keyspace
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// Event is a notification for subscribers of channels. It is not part of the replicated state.
+// Event is a notification for the Redis clients that subscribe to channels: a published message, or the expiry or
+// deletion of a key. It is not part of the replicated state.
 type Event struct {
 	Kind EventKind
 	Key  string // for Published, the channel
@@ -12,12 +13,15 @@ type Event struct {
 // EventKind is the type of an Event.
 type EventKind uint8
 
-// Replacing, renaming or flushing keys emits no event.
+// The kinds of events. Replacing, renaming or flushing keys emits no event.
 const (
-	Expired   EventKind = iota + 1 // the TTL of a key has ended
-	Deleted                        // a key or its last member was deleted
-	Published                      // a client has published a message
-	// Missed: a snapshot has replaced the state, so events before it may be missing.
+	// Expired means that the TTL of a key has ended.
+	Expired EventKind = iota + 1
+	// Deleted means that a key, or its last member, was deleted.
+	Deleted
+	// Published means that a client has published a message.
+	Published
+	// Missed means that a snapshot has replaced the state, so earlier events may be missing.
 	Missed
 )
 

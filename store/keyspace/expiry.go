@@ -13,10 +13,11 @@ type deadline struct{ us, hash uint64 }
 
 func lessDeadline(a, b deadline) bool { return a.us < b.us || a.us == b.us && a.hash < b.hash }
 
-// deadlines has a deadline for each key with a TTL.
+// deadlines is the expiry index. It has an entry for each key with a TTL, ordered by expiry time.
 type deadlines struct {
 	tree *btree.BTreeG[deadline]
-	// more counts the additional keys that share a deadline because their hashes collide.
+	// more counts the additional keys that share one entry of tree, because they have the same expiry time and the same
+	// hash.
 	more map[deadline]int
 }
 
@@ -47,15 +48,15 @@ func (t *Table) NextDeadline() (us uint64, ok bool) {
 	return d.us, ok
 }
 
-// sweepMax and sweepBytesMax bound the expired keys that one entry removes, so that applying it is
-// bounded.
 const (
+	// sweepMax and sweepBytesMax bound the number and the total size of the expired keys that one log entry removes, so
+	// that applying an entry takes bounded time.
 	sweepMax      = 512
 	sweepBytesMax = 4 << 20
 )
 
-// RemoveExpired removes keys whose TTL has ended at log time now. Each entry of the log begins
-// with it.
+// RemoveExpired removes keys whose TTL has ended by the log time now, up to sweepMax keys. It is called at the start of
+// each log entry. It also counts the next batch of keys for a quota that was added recently.
 func (t *Table) RemoveExpired(now uint64) {
 	t.continueQuotaCounts()
 	for keys, bytes := 0, 0; keys < sweepMax && bytes < sweepBytesMax; keys++ {
@@ -74,7 +75,8 @@ func (t *Table) RemoveExpired(now uint64) {
 	}
 }
 
-// firstRowWithDeadline returns the first row with the deadline d.
+// firstRowWithDeadline returns the row to which an entry of the expiry index refers: the first row with the entry's
+// hash and expiry time.
 func (t *Table) firstRowWithDeadline(d deadline) (due row) {
 	t.rows.Ascend(row{hash: d.hash, rec: emptyKey}, func(r row) bool {
 		due = r

@@ -56,8 +56,9 @@ func (e *eval) runHGetAll(op *wire.KeyOp) *wire.KeyReply {
 	return reply
 }
 
-// fieldLookup returns a function that finds the value of a field. ok is false if the key holds another
-// type.
+// fieldLookup returns a function that looks up fields of the given key by name. ok is false if the key holds another
+// type than kind. lookups is the number of calls that the caller expects to make, which decides whether an index is
+// worth building. In a write, fieldLookup also opens the key for changes, as e.open.
 func (e *eval) fieldLookup(key []byte, kind byte, lookups int) (find func(name string) (value string, ok bool), ok bool) {
 	if e.write {
 		d, ok := e.openEdit(key, kind)
@@ -75,7 +76,8 @@ func (e *eval) fieldLookup(key []byte, kind byte, lookups int) (find func(name s
 	return d.getField, true
 }
 
-// currentRecord returns the record of the key that lookup was last called for, without ending its edit.
+// currentRecord returns the stored record of the key that was last passed to fieldLookup. Unlike findKey, it leaves the
+// buffered changes of that key open.
 func (e *eval) currentRecord(key []byte) *item {
 	if e.open != nil {
 		return &e.open.item
@@ -84,15 +86,16 @@ func (e *eval) currentRecord(key []byte) *item {
 	return &f.item
 }
 
-// comparedPerWork is how many compared bytes count as one unit of work.
+// comparedPerWork is the number of bytes that can be compared in one unit of work, which is about a nanosecond.
 const comparedPerWork = 32
 
-// findersMax bounds the cached finders of one query or write, because an index is several times as
-// large as its fields.
+// findersMax bounds the finders that one query or write caches, because a finder's index takes several times the memory
+// of the fields.
 const findersMax = 8
 
-// finderFor returns the finder for a key's packed fields. The operations of one query or write share
-// it; otherwise a transaction with a thousand reads of a large hash would stall the cluster.
+// finderFor returns a finder, which looks up fields by name, for the value that findKey has returned for the key. The
+// operations of one query or write share the finder and its index. Otherwise a transaction with a thousand reads of a
+// large hash would stall the cluster.
 func (e *eval) finderFor(key []byte, of found) *finder {
 	e.spendWork(len(of.value) / comparedPerWork)
 	if f := e.finders[string(key)]; f != nil && f.packed == of.value {
@@ -141,7 +144,7 @@ func (d *finder) getField(name string) (value string, ok bool) {
 	return value, ok
 }
 
-// runHSet returns how many fields are new.
+// runHSet implements HSET, and returns the number of fields that it has added.
 func (e *eval) runHSet(op *wire.KeyOp) *wire.KeyReply {
 	args := op.GetArgs()
 	if len(args) == 0 || len(args)%2 != 0 {
@@ -169,7 +172,8 @@ func (e *eval) runHSet(op *wire.KeyOp) *wire.KeyReply {
 	return e.setFields(op, kindHash, given)
 }
 
-// setFields sets fields, of which no two have the same name, and returns how many are new.
+// setFields sets the given fields in the operation's key, which is a hash, a set or a sorted set according to kind. The
+// names must be distinct. The reply is the number of fields that were added.
 func (e *eval) setFields(op *wire.KeyOp, kind byte, given []field) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kind, len(given))
 	if !ok {
@@ -232,7 +236,8 @@ func (e *eval) runHIncr(op *wire.KeyOp) *wire.KeyReply {
 
 func (e *eval) runHDel(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindHash) }
 
-// deleteFields returns how many fields it removed.
+// deleteFields removes the fields that the operation's arguments name from a hash, a set or a sorted set. The reply is
+// the number of fields that were removed.
 func (e *eval) deleteFields(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	find, ok := e.fieldLookup(op.GetKey(), kind, len(op.GetArgs()))
 	if !ok {

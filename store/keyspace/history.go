@@ -15,19 +15,25 @@ const (
 	ExpectUnchanged = 2 // the key has not changed since a revision
 )
 
-// removalsMax bounds the remembered removals.
+// removalsMax is the number of recent deletions of keys that history remembers.
 const removalsMax = 1 << 15
 
-// history determines whether a key has changed since a revision. An existing key has the revision of
-// its last change in its record. For missing keys, history keeps the latest removals.
+// history determines whether a key has changed since a given revision of the table, for WATCH and for optimistic
+// transactions. An existing key has the revision of its last change in its record. For keys that no longer exist,
+// history keeps the most recent deletions.
 type history struct {
 	revision uint64 // rises whenever a write, or the removal of expired keys, changes a key
-	horizon  uint64 // removals up to this revision may be forgotten
-	// removals are in order. Elements are never overwritten, so copies share them.
+	// horizon is the revision up to which deletions may have been forgotten. Any missing key counts as changed at that
+	// revision.
+	horizon uint64
+	// removals lists the remembered deletions, oldest first. Its elements are never overwritten, so a snapshot can
+	// share the slice.
 	removals []removal
 	latest   map[uint64]uint64 // revision of each key's last removal, by the hash of the key
 	sum      uint64
-	dropped  uint64 // the number of removals that were forgotten; it only numbers the others for a Mirror
+	// dropped counts the deletions that were forgotten. It is not replicated, and only gives the remaining deletions
+	// stable numbers in a Mirror: removals[i] has the number dropped+i.
+	dropped uint64
 }
 
 type removal struct{ hash, revision uint64 }
@@ -61,7 +67,8 @@ func (h *history) addRemoval(r removal) {
 	h.sum ^= hashPair(r.hash, r.revision)
 }
 
-// History returns the table's revision and removals for a snapshot, nil if no key was ever written.
+// History returns the table's revision and its remembered deletions of keys, for a snapshot. It returns nil if no key
+// was ever written.
 func (t *Table) History() *wire.KeyHistory {
 	if t.history.revision == 0 {
 		return nil
@@ -73,7 +80,8 @@ func (t *Table) History() *wire.KeyHistory {
 	return p
 }
 
-// LoadHistory restores the history from a snapshot. It reports false if there are too many removals.
+// LoadHistory restores the table's revision and its remembered deletions of keys from a snapshot. It reports false if
+// there are too many deletions.
 func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
 	if len(p.GetRemovals()) > removalsMax {
 		return false
@@ -85,8 +93,8 @@ func (t *Table) LoadHistory(p *wire.KeyHistory) bool {
 	return true
 }
 
-// lastChangeRevision returns the revision of a key's last change, or an upper bound if that is
-// forgotten.
+// lastChangeRevision returns the table's revision at which a key was last written or deleted. If the deletion is no
+// longer remembered, it returns an upper bound. f is the result of findKey for the key.
 func (e *eval) lastChangeRevision(key []byte, f found) uint64 {
 	if f.replaces {
 		return uint64At(f.row.rec, atRevision)
@@ -115,11 +123,13 @@ func (e *eval) runWatch(op *wire.KeyOp) *wire.KeyReply {
 	return &wire.KeyReply{None: !f.ok, Number: int64(e.t.history.revision)}
 }
 
-// mayOmitWrite reports whether a write that would not change the key may be skipped. A draft skips no
-// writes, because they run later, when the key may be watched.
+// mayOmitWrite reports whether a write that would leave the key's value unchanged may be skipped. It must not be
+// skipped if a client has run WATCH on the key. A Draft never skips a write, because its writes are applied later, when
+// the key may be watched.
 func (e *eval) mayOmitWrite(i *item) bool { return !e.draft && i.flags&flagWatched == 0 }
 
-// UnchangedCondition returns the condition that a key has not changed since WATCH returned watched.
+// UnchangedCondition returns an EXPECT operation, which checks that a key has not changed since a WATCH operation.
+// watched is the reply to that WATCH.
 func UnchangedCondition(key []byte, watched *wire.KeyReply) *wire.KeyOp {
 	op := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_EXPECT, Key: key, Flags: ExpectUnchanged, Number: watched.GetNumber()}
 	if !watched.GetNone() {
@@ -137,7 +147,7 @@ func GuardedOps(conditions, ops []*wire.KeyOp) []*wire.KeyOp {
 	return all
 }
 
-// ConditionsHeld reports whether the conditions with these replies all held.
+// ConditionsHeld takes the replies to EXPECT operations, and reports whether all of their conditions were true.
 func ConditionsHeld(replies []*wire.KeyReply) bool {
 	return !slices.ContainsFunc(replies, (*wire.KeyReply).GetNone)
 }

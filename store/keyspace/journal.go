@@ -8,15 +8,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// change is an entry in the journal of a write: an inserted or removed row, or the contents that a
-// flush replaced.
+// change is an entry in the undo journal of a write. It records one inserted or removed row or, if flushed is set, the
+// table's contents before a FLUSHALL.
 type change struct {
 	row      row
 	inserted bool
 	flushed  *contents
 }
 
-// contents is the part of a table that a flush replaces.
+// contents is the part of a Table that FLUSHALL replaces: the keys, and the indexes and counters that derive from them.
 type contents struct {
 	rows   *btree.BTreeG[row]
 	expiry deadlines
@@ -76,7 +76,8 @@ func (t *Table) runWrite(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnsw
 	return a
 }
 
-// commitRevision advances the table's revision and records the write's removals.
+// commitRevision ends a write that has changed keys. It increments the table's revision, and records the keys that the
+// write has deleted, so that WATCH can detect these changes.
 func (e *eval) commitRevision() {
 	h := &e.t.history
 	h.revision++

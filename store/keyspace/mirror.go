@@ -11,7 +11,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Mirror is an ordered store to which a table writes its changes, so that the table can be opened again.
+// Mirror is an ordered key-value store that holds a copy of a Table, which itself lives in memory. The table writes its
+// changes to the mirror, and Open rebuilds the table from it after a restart.
 type Mirror interface {
 	Set(key, value []byte)
 	Delete(key []byte)
@@ -28,11 +29,14 @@ const (
 	mirrorKey
 )
 
-// changes holds what a Mirror lacks, and what it has of the history and the quotas. Its methods accept nil.
+// changes tracks what WriteChanges must write to the Mirror. keys and writers name the entries that have changed since
+// the last call. The other fields describe the history and the quotas as the mirror has them. The methods do nothing on
+// a nil pointer, which a table without a mirror has.
 type changes struct {
 	keys    map[string]bool
 	writers map[uint64]bool
-	// The mirror has the removals with numbers in [firstRemoval, endRemoval).
+	// firstRemoval and endRemoval delimit the remembered deletions of keys that the mirror has: those with numbers in
+	// [firstRemoval, endRemoval). See history.dropped for the numbers.
 	firstRemoval, endRemoval uint64
 	revision                 uint64
 	quotas                   []*wire.KeyQuota
@@ -78,8 +82,8 @@ func Open(m Mirror) (t *Table, err error) {
 	return t, err
 }
 
-// LoadRecord adds a quota, a writer, history or a key from a snapshot, in which they have this order. It reports false if
-// the record is malformed, repeated or of another kind.
+// LoadRecord adds one record of a snapshot to the table. The records must come in this order: quotas, writers, history,
+// keys. It reports false if the record is malformed, repeated or of another kind.
 func (t *Table) LoadRecord(rec *wire.SnapshotRecord) bool {
 	switch k := rec.GetKind().(type) {
 	case *wire.SnapshotRecord_KeyQuota:
@@ -98,7 +102,7 @@ func (t *Table) LoadRecord(rec *wire.SnapshotRecord) bool {
 func (t *Table) WriteChanges(m Mirror) {
 	c := t.changed
 	set := func(key []byte, rec *wire.SnapshotRecord) {
-		value, _ := proto.Marshal(rec) // it has no text that could be invalid, except a quota's prefix from the log
+		value, _ := proto.Marshal(rec) // only invalid UTF-8 could fail, and the only string has passed through the log
 		m.Set(key, value)
 	}
 	for _, key := range slices.Sorted(maps.Keys(c.keys)) {

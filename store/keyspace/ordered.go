@@ -54,8 +54,9 @@ func rangeOf(op *wire.KeyOp) Range {
 	return r
 }
 
-// orderedFields returns the fields of a key's list or sorted set. ok is false if the key holds another
-// type.
+// orderedFields returns a finder over the elements of the operation's key, in order. kind says whether the key must be
+// a list or a sorted set, and ok is false if it holds another type. In a write, orderedFields also opens the key for
+// changes, as e.open.
 func (e *eval) orderedFields(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	if !e.write {
 		f := e.findKey(op.GetKey())
@@ -69,8 +70,9 @@ func (e *eval) orderedFields(op *wire.KeyOp, kind byte) (d *finder, ok bool) {
 	return open.finder, true
 }
 
-// replaceOrderedFields replaces the fields that orderedFields returned, or returns the code of
-// the exceeded limit.
+// replaceOrderedFields replaces all elements of the list or sorted set that is open for changes with the elements of
+// the given finder. If the key would exceed a size limit, the byte budget or a quota, it changes nothing and returns
+// the error code.
 func (e *eval) replaceOrderedFields(by *finder) wire.Code {
 	if code := e.chargeGrowth(e.open, len(by.packed)-e.open.size); code != wire.Code_OK {
 		return code
@@ -97,7 +99,7 @@ func (d *edit) sortChangedMembers() {
 	d.former, d.fresh, d.places = map[string]string{}, nil, map[string]int{}
 }
 
-// workSorted is the work that is charged for each member that is sorted.
+// workSorted is the CPU cost of sorting one member of a sorted set, in units of about a nanosecond.
 const workSorted = 200
 
 func compareFields(a, b field) int {
@@ -143,7 +145,8 @@ func (d *finder) fieldOffsets() []int32 {
 	return d.begins
 }
 
-// splice returns a finder in which added replaces the fields in [from, to).
+// splice returns a new finder, in which the fields with the indexes [from, to) are replaced with the added fields. It
+// does not change d.
 func (d *finder) splice(from, to int, added []field) *finder {
 	old := d.fieldOffsets()
 	d.meter.spendWork(len(d.packed)/2 + 2*len(old))
@@ -212,8 +215,8 @@ func (e *eval) readRange(op *wire.KeyOp, kind byte) *wire.KeyReply {
 	return e.fieldListReply(op, d.packed[d.fieldOffsets()[from]:d.fieldOffsets()[to]], to-from)
 }
 
-// fieldListReply returns the count packed fields as a reply, or only their number if op has
-// RangeCount.
+// fieldListReply builds the reply to an operation on a range of a list or sorted set. packed holds the selected
+// elements, and count is their number. With the flag RangeCount the reply is only that number.
 func (e *eval) fieldListReply(op *wire.KeyOp, packed string, count int) *wire.KeyReply {
 	if op.GetFlags()&RangeCount != 0 {
 		return numberReply(int64(count))
@@ -440,8 +443,8 @@ func unpackScore(packed string) float64 {
 	return math.Float64frombits(bits &^ (1 << 63))
 }
 
-// scoreNumber returns the bits of a packed score as a number for a reply. An element of a list
-// has no score.
+// scoreNumber converts a packed score to the form that a reply carries: the IEEE 754 bits of the score as an int64. It
+// returns 0 for the empty string, because the elements of lists and plain sets have no score.
 func scoreNumber(packed string) int64 {
 	if packed == "" {
 		return 0

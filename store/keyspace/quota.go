@@ -23,7 +23,9 @@ type quota struct {
 	prefix string
 	bytes  uint64
 	used   uint64 // bytes of the keys counted so far
-	next   uint64 // hash of the first uncounted key; 0 if all are counted
+	// next is the hash of the key at which counting continues, or 0 if all keys are counted. The keys that existed
+	// before the quota are counted in batches, in the order of their hashes.
+	next uint64
 }
 
 // SetQuota sets the quota of a prefix, or removes it if the bytes are 0. It reports false if there
@@ -56,8 +58,8 @@ func (t *Table) Quotas() (list []*wire.KeyQuota, used []uint64) {
 	return list, used
 }
 
-// countNextBatch adds the sizes of the next batch of existing keys, starting at hash, to the
-// usage of a new quota.
+// countNextBatch adds the sizes of existing keys to the usage of a new quota. It examines about countMax keys,
+// beginning at the given hash, and sets q.next to the hash at which the next batch begins.
 func (q *quota) countNextBatch(t *Table, hash uint64) {
 	q.next = 0
 	counted, last := 0, hash
@@ -81,8 +83,9 @@ func (t *Table) continueQuotaCounts() {
 	}
 }
 
-// addUsageIfCounted adds bytes to q.used if the key has the prefix and is in the counted range.
-// To subtract n, add -n.
+// addUsageIfCounted adds bytes to the quota's usage if the row's key has the quota's prefix. It skips a key that the
+// initial count has not reached yet, because countNextBatch will add that key. To subtract n bytes, pass -n, which
+// wraps around.
 func (q *quota) addUsageIfCounted(r row, bytes uint64) {
 	if (q.next == 0 || r.hash < q.next) && strings.HasPrefix(keyOf(r.rec), q.prefix) {
 		q.used += bytes

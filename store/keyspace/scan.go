@@ -10,9 +10,9 @@ const (
 	// cursorShift is how many low bits of a key's hash a SCAN cursor omits. 52 bits remain,
 	// because some clients hold the cursor in a floating-point number.
 	cursorShift = 12
-	// ScanWork is the work after which a SCAN returns its cursor.
+	// ScanWork is the CPU cost, in units of about a nanosecond, after which a SCAN ends its page and returns a cursor.
 	ScanWork = 400_000
-	// PatternBytesMax bounds a pattern.
+	// PatternBytesMax is the maximum length of a glob pattern.
 	PatternBytesMax = 2 * wire.KeyBytesMax
 )
 
@@ -72,7 +72,8 @@ func newScanner(op *wire.KeyOp) scanner {
 	return s
 }
 
-// matchRow returns the name that a selected key has in its database.
+// matchRow reports whether the scan selects a row: the key is in the scan's database, has not expired, and matches the
+// prefix, type and pattern. It returns the key as the client knows it, without the database's prefix.
 func (s *scanner) matchRow(e *eval, r row) (key string, ok bool) {
 	e.spendWork(workKey)
 	db, key := SplitQualifiedKey(keyOf(r.rec))
@@ -85,14 +86,15 @@ func (s *scanner) matchRow(e *eval, r row) (key string, ok bool) {
 	return key, MatchGlob(s.pattern, key)
 }
 
-// MatchGlobWork bounds the work of MatchGlob. Only the part of a pattern after its first star is
-// matched more than once.
+// MatchGlobWork returns an upper bound for the CPU cost of MatchGlob with these arguments, in units of about a
+// nanosecond. Only the part of a pattern after its first star is matched more than once.
 func MatchGlobWork(pattern, s string) int {
 	_, repeated, _ := strings.Cut(pattern, "*")
 	return 2 * (len(pattern) + (len(repeated)+1)*len(s))
 }
 
-// emptyKey is the record that comes before all others of its hash.
+// emptyKey is a packed record whose key is empty. It sorts before all other rows with the same hash, so it serves as
+// the start of a search by hash.
 var emptyKey = string(make([]byte, atKey))
 
 // MatchGlob reports whether s matches a Redis glob pattern: * ? [a-z] [^a], and \ to escape a
@@ -124,7 +126,8 @@ func MatchGlob(pattern, s string) bool {
 	return p == len(pattern)
 }
 
-// matchOne matches the pattern's first element, of n bytes, with c.
+// matchOne reports whether the byte c matches the first element of a glob pattern: a literal, an escape, ? or a class
+// such as [a-z]. n is the length of that element in the pattern.
 func matchOne(pattern string, c byte) (n int, ok bool) {
 	if pattern == "" {
 		return 0, false

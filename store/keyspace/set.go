@@ -2,12 +2,13 @@ package keyspace
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// runSIsMember returns an empty value for each member that exists.
+// runSIsMember checks which of the operation's arguments are members of the set. The reply has an item for each
+// argument: an empty value for a member, and None otherwise.
 func (e *eval) runSIsMember(op *wire.KeyOp) *wire.KeyReply { return e.fieldValues(op, kindSet) }
 
 func (e *eval) runSRem(op *wire.KeyOp) *wire.KeyReply { return e.deleteFields(op, kindSet) }
 
-// runSAdd returns how many members are new.
+// runSAdd implements SADD, and returns the number of members that it has added.
 func (e *eval) runSAdd(op *wire.KeyOp) *wire.KeyReply {
 	given := make([]field, 0, len(op.GetArgs()))
 	named := make(map[string]bool, len(op.GetArgs()))
@@ -28,7 +29,8 @@ func (e *eval) runSMembers(op *wire.KeyOp) *wire.KeyReply {
 	return e.membersReply(f.value, f.count)
 }
 
-// membersReply returns the names of count packed fields. Each item's number is the member's score.
+// membersReply returns a reply with one item for each of the count fields in packed. An item's value is the member, and
+// its number is the member's score, or 0 if the key is not a sorted set.
 func (e *eval) membersReply(packed string, count int) *wire.KeyReply {
 	reply, rest := e.newItemsReply(count, packed)
 	for _, item := range reply.GetItems() {

@@ -15,23 +15,26 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// overhead is the bytes charged to a key in addition to its record, for its entries in the trees.
+// overhead is the number of bytes that each key counts against the byte budget in addition to its record. It covers the
+// key's entries in the trees.
 const overhead = wire.EntryOverheadBytes
 
 // Table holds all keys. It has no lock: queries may run concurrently with each other, but not with
 // Apply or Snapshot.
 type Table struct {
-	changed *changes // nil unless Open returned the table
+	// changed tracks the changes that are not yet written to the Mirror. It is nil unless Open has returned the table.
+	changed *changes
 	contents
 	history history
 	writers map[uint64]*writer
-	// userBytes is the size of the answers that are kept for the writers of Redis users.
+	// userBytes is the total size of the answers that are kept to deduplicate the writes of Redis users with a key
+	// prefix. userBytesMax bounds it.
 	userBytes int
 	// events are the events that TakeEvents has not returned yet.
 	events []Event
 	// scratch is the buffer in which records are packed. Queries do not use it.
 	scratch []byte
-	// journal holds the changes of the write that is running, while journaling is set.
+	// journal is the undo log of the running write. Changes are recorded in it only while journaling is set.
 	journal    []change
 	journaling bool
 }
@@ -52,8 +55,8 @@ func newContents() contents {
 	return contents{rows: btree.NewBTreeGOptions(lessRow, btree.Options{NoLocks: true}), expiry: newDeadlines()}
 }
 
-// hashKey returns the hash that orders the rows. Keys with equal hashes are scanned and swept
-// together, so clients must not be able to make many of them.
+// hashKey returns the hash by which rows are ordered. It is cryptographic, because keys with equal hashes are scanned
+// and expired together, and a client that could create many collisions could stall the cluster.
 func hashKey(key []byte) uint64 {
 	sum := sha256.Sum256(key)
 	return binary.BigEndian.Uint64(sum[:])
@@ -141,7 +144,8 @@ func (t *Table) findRow(key []byte) (row, bool) {
 	return t.rows.Get(row{hash: hashKey(key), rec: string(append(seek, key...))})
 }
 
-// putItem stores i as the row of its key. If replaces is set, it removes old first.
+// putItem packs i and stores it as the row of its key. If replaces is set, old is the key's present row, which putItem
+// removes first.
 func (t *Table) putItem(i item, old row, replaces bool) {
 	if replaces {
 		t.removeRow(old)
@@ -202,8 +206,8 @@ func (t *Table) Hash() uint64 { return t.sum ^ t.history.hash() }
 // UsedBytes returns the bytes that all keys are charged against the byte budget.
 func (t *Table) UsedBytes() uint64 { return t.used }
 
-// Snapshot returns a read-only snapshot of the table. Its cost depends on the writers' unacknowledged
-// answers, not on the number of keys.
+// Snapshot returns a read-only copy of the table, which later changes do not affect. The keys are shared with
+// copy-on-write, so the cost depends only on the number of answers that are kept for deduplication.
 func (t *Table) Snapshot() *Table {
 	c := &Table{
 		contents: contents{rows: t.rows.Copy(), sum: t.sum, used: t.used},
@@ -221,7 +225,8 @@ func (t *Table) Snapshot() *Table {
 // reused, to avoid an allocation per key, and is valid only until fn returns.
 func (t *Table) ForEachRow(fn func(*wire.KeyRow) bool) { t.rows.Scan(asRowVisitor(fn)) }
 
-// DrainRows is ForEachRow for a table that Snapshot returned. It removes each key before it calls fn.
+// DrainRows calls fn with each key, as ForEachRow does, but removes each key from the table first, so that its memory
+// can be freed. Call it only on a table that Snapshot has returned.
 func (t *Table) DrainRows(fn func(*wire.KeyRow) bool) {
 	visit := asRowVisitor(fn)
 	for {
@@ -304,7 +309,8 @@ type field struct {
 // size returns the length of the packed field.
 func (f field) size() int { return 8 + len(f.name) + len(f.value) }
 
-// initFieldCount sets i.count. It reports false if the fields are malformed.
+// initFieldCount counts the packed fields in i.value, and stores the number in i.count. It reports false if the fields
+// are malformed.
 func (i *item) initFieldCount() bool {
 	i.count = 0
 	for rest := i.value; rest != "" && i.kind != kindString; i.count++ {

@@ -16,15 +16,18 @@ const (
 	slackMaxUS  = 600_000_000 // the slack is a tenth of the TTL, up to this
 )
 
-// timeLeft returns the time until the key expires, including its slack.
+// timeLeft returns the microseconds from the given log time until the key expires. They include the slack: the extra
+// time that a key gets when a client repeats its TTL.
 func (i *item) timeLeft(clock uint64) uint64 { return i.expires - min(i.expires, clock) }
 
-// hasSlack reports whether the key has more time left than its last TTL.
+// hasSlack reports whether the key has more time left than the TTL that was last requested. That extra time, the slack,
+// is added when a client repeats a TTL, so that further repeats need no write.
 func (i *item) hasSlack(clock uint64) bool {
 	return i.flags&flagAbsolute == 0 && i.timeLeft(clock) > i.ttl
 }
 
-// reportedTTL returns the remaining time that the TTL command reports, which excludes the slack.
+// reportedTTL returns the remaining microseconds as the TTL command reports them. The result never exceeds the relative
+// TTL that was last requested, although a refreshed key may live longer.
 func (i *item) reportedTTL(clock uint64) uint64 {
 	if i.hasSlack(clock) {
 		return i.ttl
@@ -32,14 +35,16 @@ func (i *item) reportedTTL(clock uint64) uint64 {
 	return i.timeLeft(clock)
 }
 
-// isRefresh reports whether op repeats the key's relative TTL. An empty string never counts as
-// refreshed: it exists only for its expiry, which other keys may have to outlive.
+// isRefresh reports whether op sets the same relative TTL that the key was given last, and that TTL is at least
+// slackFromUS. A refresh may extend the key's life by more than the TTL. A key that holds the empty string is therefore
+// never refreshed: applications create such a key only for its expiry, which their other keys may have to outlive.
 func (i *item) isRefresh(op *wire.KeyOp) bool {
 	return op.GetDeadlineMs() == 0 && i.flags&flagAbsolute == 0 && op.GetTtlUs() == i.ttl && i.ttl >= slackFromUS &&
 		(i.kind != kindString || i.value != "")
 }
 
-// canMergeRefresh reports whether op is a refresh that need not change the key.
+// canMergeRefresh reports whether op can be answered without a write, because it only repeats the key's TTL, and an
+// earlier refresh has already given the key more time than that.
 func (e *eval) canMergeRefresh(i *item, op *wire.KeyOp) bool {
 	return e.mayOmitWrite(i) && i.isRefresh(op) && i.hasSlack(e.clock)
 }
@@ -47,7 +52,8 @@ func (e *eval) canMergeRefresh(i *item, op *wire.KeyOp) bool {
 // deadlinePassed reports whether op sets a deadline in the past.
 func deadlinePassed(op *wire.KeyOp) bool { return op.GetDeadlineMs() != 0 && op.GetTtlUs() == 0 }
 
-// setExpiry sets or clears a key's TTL according to op. If refresh is set, it adds the slack.
+// setExpiry sets or clears a key's TTL according to op. If refresh is set, the key lives a tenth longer than requested,
+// at most slackMaxUS, so that the next repeats of this TTL need no write.
 func (e *eval) setExpiry(i *item, op *wire.KeyOp, refresh bool) {
 	ttl := op.GetTtlUs()
 	refresh = refresh && i.timeLeft(e.now) != ttl // otherwise the TTL was set at this very time

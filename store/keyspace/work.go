@@ -44,7 +44,8 @@ func (m *meter) spendWork(work int) {
 	}
 }
 
-// spendReply counts the work of reply items whose values have the given total size.
+// spendReply accounts for a reply with the given number of items and bytes of values. Like spendWork it panics with
+// overLimit if the work limit is exceeded, and also if the values of the whole answer exceed answerBytes.
 func (m *meter) spendReply(items, bytes int) {
 	if m.returned += bytes; m.returned > answerBytes {
 		m.spendWork(WorkMax)
@@ -74,7 +75,8 @@ func RefusedForCost(replies []*wire.KeyReply) bool {
 	return len(replies) > 0 && replies[0].GetCode() == wire.Code_OVERLOADED
 }
 
-// DefaultWorkLimit returns a limit of work that suffices for operations on values of ordinary size.
+// DefaultWorkLimit returns a limit for the CPU cost of the given operations, in units of about a nanosecond. The limit
+// suffices if the stored values are of ordinary size.
 func DefaultWorkLimit(ops []*wire.KeyOp) uint64 {
 	const perOp = 128_000
 	work := 0

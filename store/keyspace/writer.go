@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	// writersMax bounds the number of remembered writers, which are nodes and agents; see evictWriter.
+	// writersMax bounds the number of writers, which are the Redis gateways whose writes the table deduplicates. Beyond
+	// it, evictWriter forgets one.
 	writersMax = 1024
-	// userBytesMax bounds the answers that are kept for the writers of all users.
+	// userBytesMax bounds the total size of the answers that are kept to deduplicate the writes of Redis users with a
+	// key prefix. Beyond it, writers are evicted.
 	userBytesMax = 256 << 20
 	// answersMax bounds the answers that are kept for one writer, and answerBytesMax
 	// their bytes.
@@ -24,8 +26,9 @@ const (
 	answerBytesMax = 16 << 20
 )
 
-// writer deduplicates the writes of one gateway, so that each takes effect once however often it is
-// proposed. It keeps the answers with sequence numbers from ack on.
+// writer deduplicates the writes of one Redis gateway, so that each takes effect once however often it is proposed. The
+// gateway numbers its writes, and the writer keeps the answer to each write until the gateway acknowledges it. ack is
+// the lowest number that is not acknowledged.
 type writer struct {
 	id      uint64
 	user    string // key prefix of its Redis user; empty for a node or a user without a prefix
@@ -39,8 +42,8 @@ type writer struct {
 type answered struct {
 	packed []byte // the marshalled wire.KeyAnswer; unmarshalled, it can be 50 times as large
 	sum    uint64
-	// ops and work are lower bounds for the operation count and the work limit of the original
-	// write.
+	// ops and work are lower bounds for the number of operations and for the work limit of the write that got this
+	// answer. isLargerThanRepeat compares them with those of a retry.
 	ops  int
 	work uint64
 }
@@ -51,9 +54,9 @@ func (a *answered) unmarshalAnswer() *wire.KeyAnswer {
 	return answer
 }
 
-// isLargerThanRepeat reports whether the original write, which a answers, was larger than c,
-// which claims to be its retry. A cheap write must not cause a large answer to be
-// unmarshalled.
+// isLargerThanRepeat reports whether the write that got this answer had more operations or a higher work limit than c,
+// which has the same sequence number. Then c is no true retry, and is refused. Otherwise a cheap write could make all
+// replicas unmarshal a large answer.
 func (a answered) isLargerThanRepeat(c *wire.KeyWrite) bool {
 	return a.ops > len(c.GetOps()) || a.work > newMeter(c.GetWorkMax()).limit
 }
@@ -71,8 +74,9 @@ func (w *writer) hash() uint64 {
 	return xxhash.Sum64(append(b, w.user...)) ^ w.sum
 }
 
-// chargedBytes returns the bytes that the writer's answers count towards userBytesMax. Each answer
-// has a fixed overhead, because a snapshot copies their index under the state machine's lock.
+// chargedBytes returns the bytes that the writer's answers count towards userBytesMax. Each answer counts 1 KiB more
+// than its size. That limits their number, because a snapshot copies the map of answers while it holds the state
+// machine's lock.
 func (w *writer) chargedBytes() int { return w.bytes + len(w.answers)<<10 }
 
 func (w *writer) isAnswerCacheFull() bool {
@@ -140,7 +144,9 @@ func appendReplies(b []byte, list []*wire.KeyReply) []byte {
 	return b
 }
 
-// Apply runs a write at the given log position and log time. room is the remaining byte budget.
+// Apply runs a write from the log, at the given log position and log time, and returns its answer. A retry gets the
+// first answer without running again. A write with sequence number 0 only registers its writer, and has no answer. The
+// last parameter is the number of bytes by which the keys may grow within the byte budget.
 func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire.KeyAnswer, wire.Code) {
 	if c.GetWriter() == 0 || len(c.GetOps()) > wire.EntryCommandsMax {
 		return nil, wire.Code_BAD_REQUEST
@@ -197,8 +203,9 @@ func (t *Table) registerWriter(w *writer) {
 	t.chargeAnswers(w, 1)
 }
 
-// chargeAnswers adds the kept answers of a user's writer to userBytes, or subtracts them if sign is
-// -1. It evicts writers while userBytes exceeds its limit.
+// chargeAnswers adds the size of the writer's kept answers to t.userBytes if sign is 1, and subtracts it if sign is -1.
+// It then evicts writers until t.userBytes is within userBytesMax. It ignores a writer that belongs to no user with a
+// key prefix.
 func (t *Table) chargeAnswers(w *writer, sign int) {
 	if w.user == "" {
 		return
@@ -230,9 +237,10 @@ func (t *Table) evictWriter(cost func(*writer) int) {
 	t.chargeAnswers(w, -1)
 }
 
-// EraseAnswers drops the answers of one writer that has sent nothing since a log position. Answers may hold values that
-// were deleted, and only the writer's next write would drop them. A retry then fails with REPLY_GONE. EraseAnswers reports
-// true if no such writer has an answer.
+// EraseAnswers helps to erase deleted data (P10). The answers that are kept for deduplication may hold values that have
+// since been deleted, and normally only their writer's next write drops them. Each call drops all answers of one writer
+// that has sent nothing since the log position idleSince. A retry of these writes then fails with REPLY_GONE. The
+// result is true if no such writer had answers left.
 func (t *Table) EraseAnswers(idleSince uint64) (done bool) {
 	for _, id := range slices.Sorted(maps.Keys(t.writers)) {
 		w := t.writers[id]
@@ -252,10 +260,10 @@ func (t *Table) EraseAnswers(idleSince uint64) (done bool) {
 	return true
 }
 
-// HasWriters reports whether any writer is known.
+// HasWriters reports whether any Redis gateway has registered to write keys.
 func (t *Table) HasWriters() bool { return len(t.writers) > 0 }
 
-// Writers returns the writers sorted by id, for a snapshot.
+// Writers returns the deduplication records of the Redis gateways, sorted by id, for a snapshot.
 func (t *Table) Writers() iter.Seq[*wire.KeyWriter] {
 	return func(yield func(*wire.KeyWriter) bool) {
 		for _, id := range slices.Sorted(maps.Keys(t.writers)) {
@@ -275,7 +283,8 @@ func (w *writer) proto() *wire.KeyWriter {
 	return p
 }
 
-// LoadWriter adds a writer from a snapshot. It reports false if the writer is invalid.
+// LoadWriter adds the deduplication record of a Redis gateway from a snapshot. It reports false if the record is
+// invalid.
 func (t *Table) LoadWriter(p *wire.KeyWriter) bool {
 	if p.GetId() == 0 || t.writers[p.GetId()] != nil || len(t.writers) >= writersMax || len(p.GetAnswers()) > answersMax+1 {
 		return false
