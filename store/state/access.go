@@ -2,30 +2,38 @@ package state
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// Access is what a client has proved: who it is, and which secret of which session it had, or what its login gave it.
+// Access describes the credentials with which a client was admitted to a session: its identity, and either the version
+// of the session's secret that it knew, or its login. CheckAccess decides whether they are still valid.
 type Access struct {
 	Identity string
-	IssuedUS int64 // Unix time of its credentials, or 0 if that is unknown
-	// FirstEpoch and SecretVersion are those of the session when the secret was checked. FirstEpoch 0 stands for the
-	// session that has the id now.
+	IssuedUS int64 // when the credentials were issued, in Unix microseconds; 0 if unknown
+	// FirstEpoch and SecretVersion are the values that the session had when the client's secret was checked. FirstEpoch
+	// distinguishes the session from later ones with the same id. If it is 0, any session with the id matches.
 	FirstEpoch, SecretVersion uint64
-	// MayBeNewer is set if the secret may have been checked against a later state than the reader's.
+	// MayBeNewer is set if the secret may have been checked on a replica that is ahead of the one that CheckAccess
+	// reads. A higher FirstEpoch or SecretVersion than this replica knows is then accepted.
 	MayBeNewer bool
-	// Login is set if the client has no secret. SecretVersion then means nothing.
+	// Login is set if the application has admitted the client by its user's login, without the session's secret.
+	// SecretVersion is then ignored.
 	Login *wire.Login
 }
 
-// AccessState is what CheckAccess reads: a Reader, or a copy of these facts from a session's cell.
+// AccessState is the replicated state that CheckAccess reads. A Reader implements it. For a session in another cell,
+// the caller passes a copy of the same facts, fetched from that cell.
 type AccessState interface {
 	Location(session string) *wire.Location
 	Revoked(session, identity string, issuedUS int64) bool
 }
 
-// CheckAccess returns OK if access to a session is still valid (P7). Otherwise it returns SESSION_CLOSED if another
-// session has the id, BAD_SECRET, REVOKED, or RETRY if a login must be authorized again.
-// If no session has the id, only revocations count.
+// CheckAccess returns OK if a client's access to a session is still valid (P7). Otherwise it returns:
 //
-// The log, the owner of a session and the HTTP API all decide by this function.
+//	SESSION_CLOSED  the id now belongs to another session
+//	BAD_SECRET      the session's secret was replaced
+//	REVOKED         a revocation covers the client's credentials
+//	RETRY           the application must authorize the client's login again
+//
+// If no session has the id, only revocations are checked. The commands in the log, the owner of a session and the HTTP
+// API all use this function, so that they agree.
 func CheckAccess(st AccessState, session string, a Access) wire.Code {
 	s, loginCounts := st.Location(session), true
 	switch {

@@ -6,8 +6,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Each worker reports the prefixes of the session ids for which it has an app. A session belongs where an app for it is,
-// unless no active worker has one. The reports are always a moment late, so no command is refused because of them.
+// Each worker reports the prefixes of the session ids that its connected apps serve. A session should be owned by a
+// worker that has an app for it, unless no active worker has one. The reports always lag a little, so they guide the
+// choice of owners, but no command is refused because of them.
 
 func isActive(w *wire.WorkerRow) bool { return w.GetState() == wire.WorkerState_WORKER_STATE_ACTIVE }
 
@@ -34,7 +35,8 @@ func AppsOfActive(workers []*wire.WorkerRow) (prefixes []string) {
 	return wire.ReducePrefixes(prefixes)
 }
 
-// workersOfAllCells returns this cell's workers, and those of the roster.
+// workersOfAllCells returns the workers of this cell, followed by those of the other cells as far as this cell knows
+// them.
 func (r *Reader) workersOfAllCells() []*wire.WorkerRow {
 	workers := r.Workers()
 	for _, record := range r.Cells().Others() {
@@ -43,8 +45,10 @@ func (r *Reader) workersOfAllCells() []*wire.WorkerRow {
 	return workers
 }
 
-// MissingApps returns, by worker id, the sorted prefixes for which a worker needs an app, and has none. An active worker needs the
-// apps of all other active workers. Any worker needs an app for its sessions, if one has served their kind and may return.
+// MissingApps returns, by worker id, the sorted prefixes of session ids for which a worker needs an app but has none
+// connected. An active worker needs every app that another active worker has. Any valid worker also needs an app for
+// the sessions that it owns, if some worker has had such an app. A prefix counts only while an API token allows an app
+// to serve it.
 func (r *Reader) MissingApps() map[string][]string {
 	all := r.workersOfAllCells()
 	present, known := &wire.WorkerRow{Apps: AppsOfActive(all)}, []string(nil)
@@ -66,13 +70,14 @@ func (r *Reader) MissingApps() map[string][]string {
 	return missing
 }
 
-// HasHadApp reports whether any worker is known to have had an app for a session.
+// HasHadApp reports whether any worker, in any cell, has or once had an app that serves the given session id.
 func (r *Reader) HasHadApp(session string) bool {
 	return slices.ContainsFunc(r.workersOfAllCells(), func(w *wire.WorkerRow) bool { return w.HadApp(session) })
 }
 
-// HasExpiryHook reports whether the app for a session has an expiry hook. If no worker has the app, it reports whether the
-// app had one when it left.
+// HasExpiryHook reports whether the app that serves a session has a handler that must run before the session expires.
+// If no worker has the app at present, it reports whether the app had such a handler when it disconnected, provided
+// that an API token still allows the app to return.
 func (r *Reader) HasExpiryHook(session string) bool {
 	isPresent, had := false, false
 	for w := range Workers.All(r) {
@@ -90,7 +95,8 @@ func (r *Reader) IsOfUnknownType(session string) bool {
 	return len(AppsOfActive(r.Workers())) > 0 && !r.HasHadApp(session)
 }
 
-// AppMissingIn returns a prefix for which this cell has an app, and another cell has none. It returns "" if there is no such prefix.
+// AppMissingIn returns a prefix of session ids that an app in this cell serves, but no app in the given cell does. It
+// returns "" if there is no such prefix.
 func (c Cells) AppMissingIn(cell uint32) string {
 	theirs := &wire.WorkerRow{Apps: AppsOfActive(c.Copy(cell).GetWorkers())}
 	for _, prefix := range AppsOfActive(c.r.Workers()) {

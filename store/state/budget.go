@@ -8,8 +8,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// The disk budget bounds all rows and the keyspace. The byte budget bounds the part of them that nodes may hold in
-// memory. The other bytes are cold: sleeping sessions, items, and what a handoff or a restore keeps or has staged.
+// A cell has two limits on its data. The disk budget bounds all rows and the Redis keys. The byte budget bounds only
+// the part that nodes may hold in memory. The bytes that count against the disk budget alone are called cold: sleeping
+// sessions, the items of collections, and the sessions that a handoff to another cell or a restore holds temporarily.
 
 var (
 	coldInSessions    = coldSum(100, (*Session).coldBytes)
@@ -43,18 +44,20 @@ func (r *Reader) coldBytes() uint64 {
 	return uint64(n)
 }
 
-// RowBytes returns the charge of all rows. It omits the keyspace.
+// RowBytes returns the bytes that all rows count against the disk budget. It does not include the keys of Redis
+// clients.
 func (r *Reader) RowBytes() uint64 { return r.tables.Reader().Bytes() }
 
 func (r *Reader) allBytes() uint64 { return r.RowBytes() + r.keyspace.UsedBytes() }
 
-// ByteBudget returns the bytes of awake sessions, without their items, and of keys, and their shared limit.
+// ByteBudget returns the usage and the limit of the byte budget, which bounds the data that nodes may hold in memory.
+// The usage includes the keys of Redis clients, but neither sleeping sessions nor the items of collections.
 func (r *Reader) ByteBudget() (used, limit uint64) {
 	return r.allBytes() - r.coldBytes(), r.cluster.GetByteBudget()
 }
 
-// DiskBudget returns the bytes of all sessions, their items and the keys, and their shared limit. used includes what an
-// incoming handoff has reserved.
+// DiskBudget returns the usage and the limit of the disk budget, which bounds all replicated data. The usage includes
+// the bytes that are reserved for sessions that are about to arrive from another cell.
 func (r *Reader) DiskBudget() (used, limit uint64) {
 	return r.allBytes() + r.cell.GetReservedBytes(), r.cluster.GetDiskBudget()
 }
@@ -62,7 +65,8 @@ func (r *Reader) DiskBudget() (used, limit uint64) {
 // left returns the unused part of a budget, which is negative if the budget is exceeded.
 func left(used, limit uint64) int64 { return int64(min(limit, math.MaxInt64)) - int64(used) }
 
-// diskLeft returns the unused part of the disk budget. There is none while the cell is short of disk.
+// diskLeft returns the unused bytes of the disk budget, which are negative if the budget is exceeded. While
+// IsShortOfDisk is true, the result is at most 0.
 func (r *Reader) diskLeft() int64 {
 	n := left(r.DiskBudget())
 	if r.IsShortOfDisk() {
@@ -93,24 +97,28 @@ func (r *Reader) IsShortOfDisk() bool {
 	return low > 0 && sound <= len(r.cluster.GetVoters())/2
 }
 
-// HasLowDisk reports whether the current incarnation of a worker has reported that its free disk is below the reserve.
+// HasLowDisk reports whether the current incarnation of a worker has reported that its free disk space is below the
+// reserve.
 func (r *Reader) HasLowDisk(worker string) bool {
 	return slices.ContainsFunc(r.cluster.GetLowDisks(), func(o *wire.Owner) bool { return o.GetWorker() == worker && r.IsValidOwner(o) })
 }
 
-// BudgetLeft returns by how many bytes awake sessions and keys may grow. It is negative if a budget is exceeded.
+// BudgetLeft returns by how many bytes the data that nodes hold in memory may still grow: the smaller remainder of the
+// byte budget and the disk budget. It is negative if a budget is exceeded.
 func (r *Reader) BudgetLeft() int64 { return min(left(r.ByteBudget()), r.diskLeft()) }
 
-// WouldExceedBudget reports whether growing by n bytes, none of which are cold, would pass a budget (S9).
+// WouldExceedBudget reports whether n more bytes of data that nodes hold in memory would exceed the byte budget or the
+// disk budget (S9).
 func (r *Reader) WouldExceedBudget(n int) bool { return r.WouldExceedBudgets(n, 0) }
 
-// WouldExceedBudgets is WouldExceedBudget for n bytes of which cold bytes count only against the disk budget. Either
-// may be negative.
+// WouldExceedBudgets reports whether a growth by n bytes would exceed the disk budget or the byte budget. The second
+// argument is the part of n that stays on disk, such as items of collections, and so counts against the disk budget
+// only. Either argument may be negative.
 func (r *Reader) WouldExceedBudgets(n, cold int) bool {
 	if n > 0 && int64(n) > r.diskLeft() {
 		return true
 	}
-	// Most Writes need not read the sums.
+	// If the growth fits even with the cold bytes counted, as it mostly does, the sums of cold bytes need not be read.
 	warm := int64(n - cold)
 	return warm > 0 && warm > left(r.allBytes(), r.cluster.GetByteBudget()) && warm > left(r.ByteBudget())
 }

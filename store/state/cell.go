@@ -12,19 +12,22 @@ import (
 
 // See internal/leader/cells/DESIGN.md for the protocol between cells, and for the invariants C1 to C12.
 
-// cellTable holds this cell's own state. It is empty until the cluster has had a second cell.
+// cellTable holds a single row with this cell's own state, such as its slots and its handoffs. It is empty until the
+// cluster has had a second cell.
 var cellTable = table.Declare(&table.Table[wire.CellRow]{
 	ID: 81, Name: "cell", Key: singleton[wire.CellRow], Code: table.Message[wire.CellRow],
 	Valid: func(c *wire.CellRow) bool { return c.GetRecord() != nil && IsValidRecord(c.GetRecord()) },
 })
 
-// SetCellRow gives a cell its first row.
+// SetCellRow stores the row with this cell's own state. Call it to create that row, and UpdateCellRow to change it.
 func (tx *Tx) SetCellRow(row *wire.CellRow) {
 	tx.cell = row
 	cellTable.Put(tx, row)
 }
 
-// UpdateCellRow replaces the cell's row by a changed copy. If that ends a handoff, the handoff's rows become void.
+// UpdateCellRow calls change with a copy of this cell's own state, and stores the copy. If the change ends a handoff of
+// slots to or from another cell, the rows about that handoff become obsolete, and are deleted in batches as log entries
+// commit.
 func (tx *Tx) UpdateCellRow(change func(*wire.CellRow)) {
 	old, next := tx.cell.GetRecord(), proto.CloneOf(tx.cell)
 	change(next)
@@ -37,7 +40,9 @@ func (tx *Tx) UpdateCellRow(change func(*wire.CellRow)) {
 	tx.SetCellRow(next)
 }
 
-// PublishRecord changes this cell's record, and raises its version. change is nil if only derived fields have changed.
+// PublishRecord changes this cell's record, which is the part of its state that the other cells copy, and increments
+// the record's version so that they do. Pass a nil change if only data has changed that Cells.Record adds from other
+// tables, such as the workers. PublishRecord does nothing in a cluster that has never had a second cell.
 func (tx *Tx) PublishRecord(change func(*wire.CellRecord)) {
 	if tx.cell == nil {
 		return
@@ -57,33 +62,40 @@ func (tx *Tx) PublishRecord(change func(*wire.CellRecord)) {
 	tx.EmitCopied(Event{Kind: EventCells})
 }
 
-// RaiseOpenClock sets the open clock to us, if that is later.
+// RaiseOpenClock advances the clock against which the deadlines of Opens are checked to the given time in microseconds,
+// unless it is already later. See Cells.OpenClockUS.
 func (tx *Tx) RaiseOpenClock(us uint64) {
 	if us > tx.Cells().OpenClockUS() {
 		tx.UpdateCellRow(func(row *wire.CellRow) { row.ClockOffsetUs = us - tx.TimeUS() })
 	}
 }
 
-// Cells reads the state of cells. It is valid as long as its Reader is.
+// Cells has the queries about the cells of the cluster, as this cell knows them. It is valid as long as its Reader is.
+//
+// A session's id hashes to a slot, and each slot belongs to one cell, its home. A handoff moves a range of slots with
+// their sessions to another cell. Each cell publishes a record of its workers, slots and handoffs, and keeps copies of
+// the other cells' records, which form its roster.
 type Cells struct{ r *Reader }
 
-// Cells returns the reader of the state of cells.
+// Cells returns the queries about the cells of the cluster.
 func (r *Reader) Cells() Cells { return Cells{r} }
 
-// Enabled reports whether the cluster has ever had a second cell. Until then the other methods describe a first cell
-// that is the home of all slots, and has no record.
+// Enabled reports whether the cluster has ever had a second cell. Until then no state about cells is stored, and the
+// other methods answer as the first cell, to which all sessions belong.
 func (c Cells) Enabled() bool { return c.r.cell != nil }
 
 // ID returns this cell's id.
 func (c Cells) ID() uint32 { return c.Own().GetId() }
 
-// Row returns this cell's own state, or nil.
+// Row returns this cell's own state, or nil if the cluster has never had a second cell.
 func (c Cells) Row() *wire.CellRow { return c.r.cell }
 
-// Own returns the stored fields of this cell's record, or nil.
+// Own returns the record that this cell publishes to the other cells, as it is stored: without the fields that Record
+// adds from other tables. It returns nil if the cluster has never had a second cell.
 func (c Cells) Own() *wire.CellRecord { return c.r.cell.GetRecord() }
 
-// stored returns Own or the roster's copy.
+// stored returns the stored record of a cell: this cell's own record, or its copy of another cell's. It returns nil for
+// an unknown cell.
 func (c Cells) stored(id uint32) *wire.CellRecord {
 	if id == c.ID() {
 		return c.Own()
@@ -94,13 +106,16 @@ func (c Cells) stored(id uint32) *wire.CellRecord {
 // List returns the list of all cells as this cell knows it, or nil.
 func (c Cells) List() *wire.CellList { return c.stored(wire.FirstCell).GetCells() }
 
-// OpenClockUS returns the time against which deadlines of Opens are checked (C7).
+// OpenClockUS returns the open clock, in microseconds: the time against which the deadlines of Open commands are
+// checked. It is log time plus an offset. When sessions arrive from another cell, the clock is raised to that cell's,
+// so that an Open whose deadline has passed there cannot succeed here (C7).
 func (c Cells) OpenClockUS() uint64 { return SaturatingAdd(c.r.TimeUS(), c.OpenClockOffsetUS()) }
 
-// OpenClockOffsetUS returns the open clock minus log time.
+// OpenClockOffsetUS returns by how many microseconds OpenClockUS is ahead of log time.
 func (c Cells) OpenClockOffsetUS() uint64 { return c.r.cell.GetClockOffsetUs() }
 
-// Record returns the record of this cell, or the roster's copy of another cell's. It returns nil for an unknown cell.
+// Record returns what a cell publishes to the other cells: its slots, handoffs and workers. For this cell it builds the
+// record from the current tables, and for another cell it returns the stored copy. It returns nil for an unknown cell.
 func (c Cells) Record(id uint32) *wire.CellRecord {
 	if id != c.ID() || !c.Enabled() {
 		return c.Copy(id)
@@ -108,7 +123,7 @@ func (c Cells) Record(id uint32) *wire.CellRecord {
 	r := proto.CloneOf(c.Own())
 	r.FeatureLevel = c.r.FeatureLevel()
 	if c.Recovering() {
-		r.Version = 0 // no roster copies it
+		r.Version = 0 // so that no other cell copies the record
 	}
 	for w := range Workers.All(c.r) {
 		r.Workers = append(r.Workers, &wire.WorkerRow{
@@ -130,7 +145,8 @@ func (c Cells) Record(id uint32) *wire.CellRecord {
 	return r
 }
 
-// Settings returns the values that the first cell's record carries to all cells.
+// Settings returns the settings of the whole cluster, such as budgets, quotas, keys and API tokens. They are changed
+// only in the first cell, which publishes them for the other cells to copy.
 func (r *Reader) Settings() *wire.Settings {
 	keyQuotas, _ := r.KeyQuotas()
 	for _, q := range keyQuotas {
@@ -144,8 +160,8 @@ func (r *Reader) Settings() *wire.Settings {
 	}
 }
 
-// Versions returns the versions of this cell's record and of the roster's records, sorted by cell. It omits this cell's
-// while that is recovering.
+// Versions returns the version of each cell's published record as this cell knows it, including its own, sorted by
+// cell. It omits this cell while this cell is recovering.
 func (c Cells) Versions() (list []*wire.CellVersion) {
 	if !c.Enabled() {
 		return nil
@@ -159,8 +175,9 @@ func (c Cells) Versions() (list []*wire.CellVersion) {
 	return list
 }
 
-// CellOf returns this cell if it has the session or may say that the session does not exist. Otherwise it returns the
-// cell to try next, with here false. That may be this cell while the roster is incomplete.
+// CellOf says where to send a request for a session. If this cell has the session, or knows that it does not exist,
+// CellOf returns this cell's id and true. Otherwise it returns the cell to try next and false. That cell may be this
+// cell again, while it has not yet learnt which cell is responsible.
 func (c Cells) CellOf(session string) (cell uint32, here bool) {
 	if c.Enabled() && !c.r.HasSession(session) {
 		if cell, elsewhere := c.OtherCellOf(session); elsewhere {
@@ -170,8 +187,9 @@ func (c Cells) CellOf(session string) (cell uint32, here bool) {
 	return c.ID(), true
 }
 
-// OtherCellOf is for a session that this cell does not have. It reports whether only another cell can answer for the
-// session, and returns the cell to try next (C1).
+// OtherCellOf says where to look for a session that this cell does not have. If elsewhere is true, the session may
+// exist in another cell, and the first result is the cell to try next. If it is false, this cell may answer that the
+// session does not exist (C1).
 func (c Cells) OtherCellOf(session string) (cell uint32, elsewhere bool) {
 	if !c.Enabled() {
 		return 0, false
@@ -182,7 +200,8 @@ func (c Cells) OtherCellOf(session string) (cell uint32, elsewhere bool) {
 	return c.OtherHomeOf(session)
 }
 
-// OtherHomeOf is OtherCellOf for an Open.
+// OtherHomeOf says where to open a session that this cell does not have. If elsewhere is true, this cell must not open
+// the session, and the first result is the cell to try next.
 func (c Cells) OtherHomeOf(session string) (cell uint32, elsewhere bool) {
 	slot := wire.SlotOf(session)
 	if c.Recovering() {
@@ -198,7 +217,8 @@ func (c Cells) OtherHomeOf(session string) (cell uint32, elsewhere bool) {
 	return newest.Cell, !newest.Known || newest.Cell != c.ID()
 }
 
-// CheckHome returns OK if this cell may open a session, or change its records, although it may not have the session.
+// CheckHome returns OK if this cell is responsible for a session id: it has the session, or it is the cell that may
+// open it. Otherwise it returns OTHER_CELL.
 func (c Cells) CheckHome(session string) wire.Code {
 	if !c.Enabled() || c.r.HasSession(session) {
 		return wire.Code_OK
@@ -209,13 +229,14 @@ func (c Cells) CheckHome(session string) wire.Code {
 	return wire.Code_OK
 }
 
-// HasSlots reports whether a cell has slots, or expects some.
+// HasSlots reports whether a cell is responsible for any slots (the hash buckets of session ids), or is about to
+// receive some from another cell.
 func (c Cells) HasSlots(cell uint32) bool {
 	r := c.stored(cell)
 	return len(r.GetSlots()) > 0 || r.GetIncoming() != nil
 }
 
-// SessionsIn counts the sessions in the slots of a handoff.
+// SessionsIn returns how many of this cell's sessions lie in the range of slots that h hands from one cell to another.
 func (c Cells) SessionsIn(h *wire.Handoff) (n int) {
 	for key, counts := range sessionsInSlot.Scan(c.r, table.Range{From: table.NewKey().Uint(uint64(h.GetFirst()))}) {
 		if slot, _ := key.CutUint(); !h.Contains(uint32(slot)) {
@@ -226,18 +247,21 @@ func (c Cells) SessionsIn(h *wire.Handoff) (n int) {
 	return n
 }
 
-// IsEmpty reports whether this cell has no slot, no handoff and no outgoing message, so that it may retire.
+// IsEmpty reports whether this cell may retire from the cluster: it is responsible for no session ids, is not about to
+// receive any, and has no messages left to deliver to other cells.
 func (c Cells) IsEmpty() bool {
 	return c.Enabled() && !c.HasSlots(c.ID()) && c.OutgoingMessages() == 0
 }
 
-// hasReleased reports whether another cell is retired, and this cell needs no response from it any more.
+// hasReleased reports whether another cell has retired, and this cell waits for no response from it: neither to a batch
+// of messages, nor in a handoff of sessions.
 func (c Cells) hasReleased(other *wire.CellRecord) bool {
 	outgoing := c.Own().GetOutgoing()
 	return other.GetRetired() && len(c.Link(other.GetId()).GetBatch()) == 0 && (outgoing == nil || outgoing.GetTarget() != other.GetId())
 }
 
-// CanRemove reports whether a cell is retired, and released by all cells that may have sent it anything.
+// CanRemove reports whether a cell can be removed from the cluster: it has retired, and no cell that may have sent it
+// messages or sessions still waits for a response.
 func (c Cells) CanRemove(id uint32) bool {
 	return c.hasReleased(c.Copy(id)) && !slices.ContainsFunc(c.List().GetMembers(), func(m *wire.CellMember) bool {
 		r := c.Copy(m.GetId())

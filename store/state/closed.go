@@ -14,7 +14,8 @@ const ClosedMemoryUS = 60_000_000
 var Closed = table.Declare(&table.Table[wire.Closed]{
 	ID: 40, Name: "closed sessions", Code: table.Message[wire.Closed], Travels: true,
 	Key: func(k table.Key, c *wire.Closed) table.Key { return closedKey(k, c.GetSession(), c.GetNonce()) },
-	// Repeated opens and closes must not grow the tables without bound. Closing frees more, so it is never refused (S9).
+	// The records count against the byte budget, so that repeated opens and closes cannot grow the table without bound.
+	// A close frees more bytes than its record takes, so it is never refused (S9).
 	Charge: func(c *wire.Closed) int { return len(c.GetSession()) + len(c.GetNonce()) + wire.EntryOverheadBytes },
 	Expiry: &table.Expiry[wire.Closed]{
 		Clock: table.EntryTime, At: func(c *wire.Closed) *uint64 { return &c.UntilUs }, GraceUS: 1, Prompt: true,
@@ -27,26 +28,29 @@ var refusedOpens = &table.Sum[wire.Closed]{ID: 41, Term: func(k table.Key, c *wi
 	return k, table.Counts{one(IsPassingRefusal(c.GetWhy()))}
 }}
 
-// closedKey orders the records of an id by descending nonce.
+// closedKey appends to k the key of a row of the table Closed. The rows of one session id sort by descending nonce.
 func closedKey(k table.Key, session string, nonce []byte) table.Key {
 	return SessionKey(k, session).Reversed(table.NewKey().Text(string(nonce)))
 }
 
-// IsPassingRefusal reports whether an Open that was refused with code could be accepted a moment later.
+// IsPassingRefusal reports whether code refuses an Open for a temporary reason, such as a full quota, so that the same
+// Open could be accepted a moment later.
 func IsPassingRefusal(code wire.Code) bool {
 	return code == wire.Code_SESSION_EXISTS || code == wire.Code_BUDGET_EXCEEDED || code == wire.Code_QUOTA_EXCEEDED
 }
 
-// ClosedRecord returns the record of the Open with a nonce, or nil.
+// ClosedRecord returns the record that says why the session that was opened with the given id and nonce has ended, or
+// why that Open was refused. It returns nil if there is no such record, or if it has expired.
 func (r *Reader) ClosedRecord(session string, nonce []byte) *wire.Closed {
 	return Closed.Get(r, closedKey(table.NewKey(), session, nonce))
 }
 
-// RefusedOpens returns the number of records of refusals.
+// RefusedOpens returns how many rows of the table Closed record a refused Open, rather than the end of a session.
 func (r *Reader) RefusedOpens() int { return int(refusedOpens.Get(r, nil)[0]) }
 
-// LookupOpen reports whether the Open with this nonce has taken effect, as far as closed sessions are remembered.
-// secretHash is nil if the session has ended.
+// LookupOpen reports whether the Open command with the given session id and nonce has been applied: its session exists,
+// or the table Closed still has a record of it. secretHash is the hash of the session's secret, or nil if the session
+// does not exist.
 func (r *Reader) LookupOpen(session string, nonce []byte) (secretHash []byte, opened bool) {
 	if s := r.Header(session); s != nil && string(s.Nonce) == string(nonce) {
 		return s.SecretHash, true
@@ -54,8 +58,9 @@ func (r *Reader) LookupOpen(session string, nonce []byte) (secretHash []byte, op
 	return nil, r.ClosedRecord(session, nonce) != nil
 }
 
-// MissingSessionCode returns why a session does not exist: closed or expired if that is on record, otherwise
-// UNKNOWN_SESSION. Of several records for the id it uses the last by nonce. It returns OTHER_CELL if this cell cannot tell.
+// MissingSessionCode returns the error code for a session that this cell does not have. That is OTHER_CELL if the
+// session may be in another cell, SESSION_CLOSED or SESSION_EXPIRED if its end is still remembered, and otherwise
+// UNKNOWN_SESSION. If several ends are remembered for the id, the one with the highest nonce counts.
 func (r *Reader) MissingSessionCode(id string) wire.Code {
 	if _, elsewhere := r.Cells().OtherCellOf(id); elsewhere {
 		return wire.Code_OTHER_CELL

@@ -15,10 +15,12 @@ var clusterTable = table.Declare(&table.Table[wire.ClusterRow]{
 	Valid: func(c *wire.ClusterRow) bool { return IsValidKeyring(c.GetKeys()) },
 })
 
-// Cluster returns the cluster's own row. ClusterId is empty until InitCluster.
+// Cluster returns the row with the cluster's id, voters and settings. Its ClusterId is empty until the command
+// InitCluster has been applied.
 func (r *Reader) Cluster() *wire.ClusterRow { return r.cluster }
 
-// UpdateCluster replaces the cluster's row by a changed copy.
+// UpdateCluster calls change with a copy of the row that Cluster returns, and stores the copy. Readers that hold the
+// former row are not affected.
 func (tx *Tx) UpdateCluster(change func(*wire.ClusterRow)) {
 	next := proto.CloneOf(tx.cluster)
 	change(next)
@@ -26,7 +28,8 @@ func (tx *Tx) UpdateCluster(change func(*wire.ClusterRow)) {
 	clusterTable.Put(tx, next)
 }
 
-// FeatureLevel returns the level of commands that the cluster uses; see wire.FeatureLevel.
+// FeatureLevel returns the cluster's feature level: the version of the log's commands and rules that is in use. See
+// wire.FeatureLevel.
 func (r *Reader) FeatureLevel() uint32 { return r.cluster.GetFeatureLevel() }
 
 // Voters returns the log index of the current voter configuration, or 0, and the sorted ids of its voters.
@@ -47,7 +50,8 @@ func ClampLease(us uint64) uint64 {
 	return min(max(us, wire.LeaseUSMin), wire.LeaseUSMax)
 }
 
-// AuditRecords returns the audit records of a session, oldest first, or all records for the empty id.
+// AuditRecords returns the records of operators' accesses to a session, oldest first. With an empty id it returns the
+// records of all sessions.
 func (r *Reader) AuditRecords(session string) []*wire.OperatorAct {
 	return slices.DeleteFunc(
 		slices.Clone(r.cluster.GetActs()),
@@ -55,13 +59,15 @@ func (r *Reader) AuditRecords(session string) []*wire.OperatorAct {
 	)
 }
 
-// WallClock returns the record of the voters' wall clocks and of jumps, or nil if there is none yet.
+// WallClock returns how log time relates to the voters' wall clocks, and the recent jumps by which log time has caught
+// up after outages. It returns nil until the clocks have first been compared.
 func (r *Reader) WallClock() *wire.WallClock { return r.cluster.GetWallClock() }
 
-// JumpedUS returns the total of all jumps: log time minus the time of entries.
+// JumpedUS returns the total microseconds by which log time has jumped ahead to make up for outages. It equals TimeUS
+// minus EntryTimeUS.
 func (r *Reader) JumpedUS() uint64 { return r.WallClock().GetJumpedUs() }
 
-// LastJumpEndUS returns the log time at which the last jump ended, or 0.
+// LastJumpEndUS returns the value to which log time last jumped to make up for an outage, or 0 if it has never jumped.
 func (r *Reader) LastJumpEndUS() uint64 {
 	if jumps := r.WallClock().GetJumps(); len(jumps) > 0 {
 		return jumps[len(jumps)-1].GetToUs()
@@ -69,10 +75,12 @@ func (r *Reader) LastJumpEndUS() uint64 {
 	return 0
 }
 
-// UnixOffsetUS returns Unix time minus log time. A jump of log time does not change it.
+// UnixOffsetUS returns Unix time minus log time, in microseconds. The jump of log time after an outage does not change
+// the offset, because the jump makes up for exactly the time that was missed.
 //
-// Settings convert their times with it. Time left would end early in a cell that copies them between an outage
-// and the jump for it, and late if a third cell has kept the record for a while.
+// Cells use the offset to convert the times in the settings that they copy from the first cell, such as the expiry of
+// an API token. Copying the time that is left would be simpler, but wrong: a token would expire early in a cell that
+// copies it between an outage and the jump for that outage, and late if a third cell has held the copy for a while.
 func (tx *Tx) UnixOffsetUS() int64 {
 	if tx.WallClock() == nil {
 		return tx.wallUS - int64(tx.TimeUS())
@@ -84,13 +92,15 @@ func (tx *Tx) UnixOffsetUS() int64 {
 // earlier, unless its TTL passed while the cluster was down.
 const ReconnectGraceUS = uint64(time.Minute / time.Microsecond)
 
-// AssignAfterUS returns the log time before which a recovered cluster gives no session an owner, or 0.
+// AssignAfterUS returns the log time before which a recovered cluster gives no session an owner, because the leases of
+// the former cluster may still be valid. It is 0 if there is no such wait.
 func (r *Reader) AssignAfterUS() uint64 { return r.cluster.GetAssignAfterUs() }
 
 // AwaitsFormerClusterLeases reports whether a recovered cluster is still waiting for the former cluster's leases to expire.
 func (r *Reader) AwaitsFormerClusterLeases() bool { return r.TimeUS() < r.AssignAfterUS() }
 
-// AwaitsRecoveredClients reports whether clients may still be looking for a recovered cluster.
+// AwaitsRecoveredClients reports whether the cluster was recovered so recently that clients may still be looking for
+// it: ReconnectGraceUS has not yet passed since AssignAfterUS.
 func (r *Reader) AwaitsRecoveredClients() bool {
 	return r.AssignAfterUS() != 0 && r.TimeUS() < r.AssignAfterUS()+ReconnectGraceUS
 }

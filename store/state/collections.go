@@ -10,9 +10,10 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// A collection is a list or a map of a session. The header describes it, and holds the space with its items. No command
-// reads an item: each change describes the value that it replaces, which the owner has read in the state that its Write
-// names (R1).
+// A collection is a list or a map of a session. The session's main row (Session) describes the collection, and holds
+// the table.Space with its items. No command reads an item, because that could be a read from disk. Instead each change
+// states the size and the hash of the value that it replaces. The owner has read that value, and the store refuses the
+// Write if the session has changed since (R1).
 
 // ItemsID is the id of the table of items.
 const ItemsID = 120
@@ -30,7 +31,8 @@ var items = table.Declare(&table.Table[entry]{
 	Charge: (*entry).size,
 })
 
-// collection is the part of a header that describes one collection; see wire.Collection.
+// collection describes one list or map of a session, as part of the Session row, and holds the space with its items.
+// count is the number of items. last is the number of the last item that was appended to a list.
 type collection struct {
 	name        string
 	isList      bool
@@ -63,7 +65,7 @@ func (s *Session) hasValidCollections() bool {
 	return len(s.collections) <= wire.AllCollectionsMax
 }
 
-// Collection describes the collection with a name, or returns nil.
+// Collection returns the kind and the size of the session's list or map with the given name, or nil if there is none.
 func (s *Session) Collection(name string) *wire.Collection {
 	if i, ok := s.findCollection(name); ok {
 		return s.collections[i].describe()
@@ -71,7 +73,7 @@ func (s *Session) Collection(name string) *wire.Collection {
 	return nil
 }
 
-// Collections describes the session's collections, sorted by name.
+// Collections returns the kind and the size of each of the session's lists and maps, sorted by name.
 func (s *Session) Collections() (list []*wire.Collection) {
 	for i := range s.collections {
 		list = append(list, s.collections[i].describe())
@@ -79,7 +81,8 @@ func (s *Session) Collections() (list []*wire.Collection) {
 	return list
 }
 
-// CollectionCounts returns the number of the session's collections, and of those that are not the output of a task.
+// CollectionCounts returns the number of the session's lists and maps. The first result counts all of them. The second
+// omits the lists in which Baton stores the output of tasks.
 func (s *Session) CollectionCounts() (all, own int) {
 	for _, l := range s.collections {
 		if !wire.IsOutputList(l.name) {
@@ -89,7 +92,8 @@ func (s *Session) CollectionCounts() (all, own int) {
 	return len(s.collections), own
 }
 
-// ItemBytes returns the charge of the items of all collections: the EntryBytes of each. It is part of Bytes.
+// ItemBytes returns the total size of the items in the session's lists and maps, each counted as EntryBytes does. Bytes
+// includes this size.
 func (s *Session) ItemBytes() (n int) {
 	for i := range s.collections {
 		n += s.collections[i].items.Bytes()
@@ -97,15 +101,17 @@ func (s *Session) ItemBytes() (n int) {
 	return n
 }
 
-// CollectionCharge returns the bytes that a collection counts besides its items.
+// CollectionCharge returns the bytes that a list or map with the given name counts against the byte budget, in addition
+// to its items.
 func CollectionCharge(name string) int { return len(name) + wire.EntryOverheadBytes }
 
-// ItemBytesMax returns the limit on the ItemBytes of each session.
+// ItemBytesMax returns the limit on the total size of the items in one session's lists and maps.
 func (r *Reader) ItemBytesMax() uint64 {
 	return cmp.Or(r.cluster.GetItemBytesMax(), wire.ItemBytesDefault)
 }
 
-// Replacing returns the description of an item's value for the change that replaces it.
+// Replacing returns the size and the hash of an item's current value. A change that overwrites or deletes the item
+// carries them, so that the store need not read the item.
 func Replacing(value []byte) *wire.Replaced {
 	return &wire.Replaced{Bytes: uint32(len(value)), Hash: table.HashValue(value)}
 }
@@ -114,7 +120,7 @@ func replacedCharge(c *wire.ItemChange) int {
 	return EntryBytes(c.GetKey(), nil) + int(c.GetReplaced().GetBytes())
 }
 
-// CountItemChange adds a change of an item to the count and the bytes of its collection.
+// CountItemChange updates l.Count and l.Bytes for one item that is added, replaced or deleted.
 func CountItemChange(l *wire.Collection, c *wire.ItemChange) {
 	if c.GetReplaced() != nil {
 		l.Count, l.Bytes = l.Count-1, l.Bytes-uint64(replacedCharge(c))
@@ -128,7 +134,8 @@ func CountItemChange(l *wire.Collection, c *wire.ItemChange) {
 // also exists without items, so that its numbers continue.
 func Exists(l *wire.Collection) bool { return l.GetCount() > 0 || l.GetLast() > 0 }
 
-// CollectionAfter describes a collection after a change, or returns nil if it no longer exists. old may be nil.
+// CollectionAfter computes the description that a list or map has after a change, without applying the change. old is
+// the description before, or nil for a new collection. The result is nil if the collection no longer exists.
 func CollectionAfter(old *wire.Collection, c *wire.CollectionChange) *wire.Collection {
 	l := &wire.Collection{Name: c.GetName(), List: c.GetList(), Last: c.GetLast()}
 	if !c.GetClear() {
@@ -143,7 +150,8 @@ func CollectionAfter(old *wire.Collection, c *wire.CollectionChange) *wire.Colle
 	return l
 }
 
-// CollectionsAfter is CollectionAfter for all collections of a session, sorted by name. It does not modify all.
+// CollectionsAfter computes the descriptions that a session's lists and maps have after the given changes. The first
+// argument has the descriptions before, and is not modified. Both it and the result are sorted by name.
 func CollectionsAfter(all []*wire.Collection, changes []*wire.CollectionChange) []*wire.Collection {
 	all = slices.Clone(all)
 	for _, c := range changes {
@@ -164,7 +172,8 @@ func CollectionsAfter(all []*wire.Collection, changes []*wire.CollectionChange) 
 	return all
 }
 
-// ChangeCollection applies a valid change. Its cost does not depend on the size of the collection.
+// ChangeCollection applies a change to one of the session's lists or maps, and creates or removes the collection as
+// needed. The caller has validated the change. The cost does not depend on the size of the collection.
 func (tx *Tx) ChangeCollection(s *Session, c *wire.CollectionChange) {
 	after := CollectionAfter(s.Collection(c.GetName()), c)
 	i, found := s.findCollection(c.GetName())

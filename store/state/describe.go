@@ -7,7 +7,8 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Summary is a session without its state, windows and history. It is cheap to build.
+// Summary describes a session without its keys, deduplication windows and history. It is cheap to build, because it
+// needs only the session's main row.
 type Summary struct {
 	ID    string
 	Owner *wire.Owner
@@ -19,15 +20,18 @@ type Summary struct {
 	// ExpiresUS is the log time at which the TTL ends, 0 while it does not run.
 	ExpiresUS uint64
 	TTLUS     uint64
-	// DueUS is the log time at which the first timer is due, DueAlwaysUS, or 0 if the session has no work without a client.
+	// DueUS is the log time at which the session's first timer is due. It is DueAlwaysUS if the session has members or
+	// is closing, and 0 if the owner has nothing to do until a client calls.
 	DueUS uint64
-	// KeptFailures is the number of failures that wait for an operator.
+	// KeptFailures is the number of failed alarms, tasks and messages that the session keeps until an operator deals
+	// with them.
 	KeptFailures int
-	// Bytes is the session's charge against the disk budget. ColdBytes of them do not count against the byte budget.
+	// Bytes is the size that the session counts against the disk budget. ColdBytes is the part of it that nodes need
+	// not hold in memory, and that does not count against the byte budget.
 	Bytes, ColdBytes uint64
-	// ItemBytes is the part of Bytes that its items make up.
+	// ItemBytes is the part of Bytes that the items of the session's lists and maps take.
 	ItemBytes uint64
-	// Change is the position of the last command that changed the row.
+	// Change is the log position of the last command that changed what the owner knows of the session.
 	Change uint64
 	// Migration is the id of the active migration, or 0.
 	Migration uint64
@@ -35,11 +39,12 @@ type Summary struct {
 	Identity string
 	// Shared is true if several clients may attach at once.
 	Shared bool
-	// StateVersion is the lowest state version of a worker that may own the session.
+	// StateVersion is the version of the application's state format in which the session is stored. Only a worker with
+	// at least that version may own the session.
 	StateVersion uint32
 	// Valid is true if the owner's incarnation is current and not fenced.
 	Valid bool
-	// Asleep is true if the session sleeps. Its Owner is empty then.
+	// Asleep is true if the session has been idle and has given up its owner. Owner is empty then.
 	Asleep bool
 }
 
@@ -83,10 +88,12 @@ func (r *Reader) Location(id string) *wire.Location {
 	}
 }
 
-// SmallBytesMax is the size up to which a session travels whole in the results of commands.
+// SmallBytesMax is the size up to which the result of a command includes all of a session's data. For a larger session
+// the result has only the main row, and the owner reads the rest from its own replica.
 const SmallBytesMax = 16 << 10
 
-// Row describes a whole session, or returns nil if there is none. Its cost grows with the size of the session.
+// Row returns a session with its keys, replies, timers, members and unacknowledged pushes, or nil if it does not exist.
+// The items of collections are not included. The cost grows with the size of the session.
 func (r *Reader) Row(id string) *wire.SessionRow {
 	s := r.Header(id)
 	if s == nil {
@@ -95,7 +102,8 @@ func (r *Reader) Row(id string) *wire.SessionRow {
 	return describeWhole(r, s)
 }
 
-// Describe describes a session for the result of a command. The row is partial unless the session is small.
+// Describe returns a session as a message for the result of a command. Up to SmallBytesMax the message is complete,
+// like that of Row. For a larger session it lacks keys, replies, timers, members and pushes, and has Partial set.
 func (r *Reader) Describe(s *Session) *wire.SessionRow {
 	if s.Rows.Bytes()+s.Pushes.Outbox.size(wire.EntryOverheadBytes) > SmallBytesMax {
 		return describeHeader(r, s)
@@ -103,7 +111,8 @@ func (r *Reader) Describe(s *Session) *wire.SessionRow {
 	return describeWhole(r, s)
 }
 
-// describeHeader returns a partial row.
+// describeHeader returns a session as a message without its keys, replies, timers, members and pushes. The message has
+// Partial set.
 func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 	p := &wire.SessionRow{
 		Id:             s.ID,
@@ -160,8 +169,9 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 	return p
 }
 
-// addWork adds the session's replies, timers and members to a row. The row may describe a later header than s, as long
-// as none of these have been added in between.
+// addWork reads the replies, timers and members of the session s, and adds them to the partial description p. The
+// description may be of a later version of the session than s, provided that no reply, timer or member was added in
+// between.
 func addWork(r table.Readable, s *Session, p *wire.SessionRow) {
 	for _, c := range p.Clients {
 		if w := s.Window(string(c.Client)); w != nil && w.Replies.Count > 0 {

@@ -9,15 +9,18 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Replies and pushes are copies of a session's data that outlast a deletion. The sweep of an erasure visits them in
-// bounded steps, and removes those that no retry and no listener needs any more (P10).
+// Stored replies and pushes may contain data that the application has since deleted. An erasure therefore begins with a
+// sweep, which visits them in steps of bounded size, and removes those that no retry and no listener needs any more
+// (P10).
 
-// Erasures holds the one row with the state of the cell's erasures. There is none before the first erasure.
+// Erasures holds a single row with the progress of this cell's erasures, which remove all remaining copies of deleted
+// data. The row is missing before the first erasure.
 var Erasures = table.Declare(&table.Table[wire.Erasure]{
 	ID: 150, Name: "erasure", Key: singleton[wire.Erasure], Code: table.Message[wire.Erasure], Cached: true,
 })
 
-// Erasure returns the state of the cell's erasures, or nil.
+// Erasure returns the progress of this cell's erasures, which remove all remaining copies of deleted data. It returns
+// nil before the first erasure.
 func (r *Reader) Erasure() *wire.Erasure { return Erasures.Get(r, nil) }
 
 // EraseWithin returns how long deleted data may stay in the files of a running node.
@@ -28,22 +31,26 @@ func (r *Reader) EraseWithin() time.Duration {
 // MessageErased is the message of a reply whose content an erasure has removed.
 const MessageErased = "the call has taken effect, and its reply was erased"
 
-// One step of a sweep visits at most sweepStepRows rows, or about sweepStepBytes of replies and pushes (S6).
 const (
+	// sweepStepRows and sweepStepBytes bound the rows, and the bytes of replies and pushes, that one command of an
+	// erasure visits (S6).
 	sweepStepRows  = 512
 	sweepStepBytes = 1 << 20
 )
 
-// sweepStep counts the work of one step.
+// sweepStep counts the rows and bytes that one command of an erasure has visited.
 type sweepStep struct{ Size }
 
 func (s *sweepStep) visit(bytes int) { s.Size = s.Plus(Size{1, bytes}) }
 
 func (s *sweepStep) isFull() bool { return s.Count >= sweepStepRows || s.Bytes >= sweepStepBytes }
 
-// EraseRecords does one step of a sweep, from the key from on. It removes the replies from the idempotency records of
-// ended sessions that were made up to cutoffUS, a time of entries. The records stay, so that no call runs twice. It also
-// removes the records with replies that a handoff has left behind. next is nil after the last record.
+// EraseRecords does one bounded step of erasing the replies in idempotency records. It begins at the given key, and
+// returns the key for the next step, or nil after the last record. It considers only records that were made by
+// cutoffUS, a value of EntryTimeUS.
+//
+// If a record's session has ended, the reply is removed but the record stays, so that the call does not run twice. If
+// the session's id now belongs to another cell, which has its own copy, the whole record is deleted.
 func (tx *Tx) EraseRecords(from table.Key, cutoffUS uint64) (next table.Key) {
 	var step sweepStep
 	var candidates []*Record
@@ -74,7 +81,8 @@ func hasContent(payload []byte, message string) bool {
 	return len(payload) > 0 || message != "" && message != MessageErased
 }
 
-// hasEnded reports whether this cell knows that the session with an id and a first epoch has ended.
+// hasEnded reports whether this cell knows that a session has ended. firstEpoch distinguishes the session from others
+// that have had its id. The result is false if the session may be in another cell.
 func (r *Reader) hasEnded(id string, firstEpoch uint64) bool {
 	if s := r.Header(id); s != nil {
 		return s.FirstEpoch != firstEpoch
@@ -83,7 +91,8 @@ func (r *Reader) hasEnded(id string, firstEpoch uint64) bool {
 	return !elsewhere
 }
 
-// hasGivenAway reports whether a slot is another cell's, and no handoff or recovery of this cell needs its records.
+// hasGivenAway reports whether a slot (a hash bucket of session ids) belongs to another cell, and this cell no longer
+// needs its idempotency records for a handoff or a recovery.
 func (c Cells) hasGivenAway(slot uint32) bool {
 	if !c.Enabled() || c.Recovering() || c.Own().GetOutgoing().Contains(slot) || c.Own().GetIncoming().Contains(slot) {
 		return false
@@ -92,7 +101,9 @@ func (c Cells) hasGivenAway(slot uint32) bool {
 	return claim.Known && claim.Cell != c.ID()
 }
 
-// EraseLastPushes is EraseRecords for the pushes of ended sessions.
+// EraseLastPushes does one bounded step of deleting the pushes that are kept for sessions that have ended. It deletes
+// those that were pushed by cutoffUS, a value of EntryTimeUS. It begins at the given key, and returns the key for the
+// next step, or nil after the last session.
 func (tx *Tx) EraseLastPushes(from table.Key, cutoffUS uint64) (next table.Key) {
 	var step sweepStep
 	for !step.isFull() {
@@ -126,8 +137,10 @@ func (tx *Tx) EraseLastPushes(from table.Key, cutoffUS uint64) (next table.Key) 
 	return from
 }
 
-// EraseNodeReplies is EraseRecords for the replies to nodes in open sessions. A node acknowledges a reply only with its
-// next call to the session, which may never come. The content goes after wire.RecordLife, like that of an idempotency record.
+// EraseNodeReplies does one bounded step of erasing the replies that open sessions keep for calls from nodes. A node
+// acknowledges a reply only with its next call to the session, which may never come. So the content of such a reply is
+// removed once it is older than wire.RecordLife. The step begins at the given key of the table Sessions, and returns
+// the key for the next step, or nil after the last session.
 func (tx *Tx) EraseNodeReplies(from table.Key) (next table.Key) {
 	var step sweepStep
 	var ids []string

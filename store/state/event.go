@@ -6,41 +6,43 @@ import "github.com/baton-cluster/baton/internal/wire"
 type EventKind uint8
 
 const (
-	// EventSession: a session was opened, closed, expired or put to sleep, its owner or epoch
-	// changed, or its migration began or ended. Attachments and writes cause no event.
+	// EventSession means that a session was opened, closed, expired or put to sleep, that its owner or epoch changed,
+	// or that its migration began or ended. Attachments and writes cause no event.
 	EventSession EventKind = iota + 1
-	// EventWorker: a worker registered, was fenced, changed state, or reported other apps.
+	// EventWorker means that a worker registered, was fenced, changed its state, or reported a different set of apps.
 	EventWorker
-	// EventMigration: a migration began, pivoted or ended.
+	// EventMigration means that a migration began, pivoted or ended.
 	EventMigration
-	// EventRestored: everything may have changed; a snapshot replaced the tables.
+	// EventRestored means that a snapshot has replaced the tables, so everything may have changed.
 	EventRestored
-	// EventCluster: the cluster got its identity.
+	// EventCluster means that the cluster was initialized, and got its id.
 	EventCluster
-	// EventJob: a job began, changed or ended, or its counters changed.
+	// EventJob means that a drain or a rebalance began, changed or ended, or that its counters changed.
 	EventJob
-	// EventVoters: the voters changed.
+	// EventVoters means that the set of voters changed.
 	EventVoters
-	// EventKeys: a generation was added to or dropped from the keyring.
+	// EventKeys means that a generation of the cluster's encryption keys was added or dropped.
 	EventKeys
-	// EventAccess: access to Session, or of Identity, or both, was revoked, or a handler of Session has expelled a user.
+	// EventAccess means that clients may have lost their access, and must be checked again. Either a revocation was
+	// added for Event.Session, Event.Identity or both, or a handler of Event.Session has expelled a user.
 	EventAccess
-	// EventMessage: a message was added to the inbox of Session.
+	// EventMessage means that a message was added to the inbox of Event.Session.
 	EventMessage
-	// EventMessageDropped: an undeliverable Message has no sender or hook to return to. Worker should
-	// report it.
+	// EventMessageDropped means that Event.Message could not be delivered, and was dropped because it has no sender or
+	// hook to return to. The worker in Event.Worker should report it.
 	EventMessageDropped
-	// EventTimeJumped: log time has jumped ahead, so timers that were derived from it are late.
+	// EventTimeJumped means that log time has jumped ahead after an outage. Timeouts that a node has computed from log
+	// time would now fire too late, and must be computed again.
 	EventTimeJumped
-	// EventAPITokens: an API token was created or revoked, or has expired.
+	// EventAPITokens means that an API token was created or revoked, or has expired.
 	EventAPITokens
-	// EventCells: this cell's record or the roster changed.
+	// EventCells means that the published state of a cell has changed: this cell's own, or its copy of another cell's.
 	EventCells
-	// EventForeignWorker: a worker of another cell changed or was removed.
+	// EventForeignWorker means that a worker of another cell changed or was removed.
 	EventForeignWorker
-	// EventOutgoingMessage: a message waits to leave this cell.
+	// EventOutgoingMessage means that a message waits to be sent to a session in another cell.
 	EventOutgoingMessage
-	// EventInherited: Worker has got sessions with attached clients in a failover.
+	// EventInherited means that Event.Worker has taken over sessions with attached clients in a failover.
 	EventInherited
 )
 
@@ -55,7 +57,9 @@ type Event struct {
 	Message   *wire.Message
 }
 
-// Emit reports a change. If the change shows in this cell's record, it also raises the record's version.
+// Emit queues an event, which Machine.Commit returns at the end of the entry. If the event concerns data that other
+// cells copy from this cell, such as workers and API tokens, Emit also increments the version of this cell's published
+// record.
 func (tx *Tx) Emit(e Event) {
 	tx.EmitCopied(e)
 	switch e.Kind {
@@ -64,5 +68,6 @@ func (tx *Tx) Emit(e Event) {
 	}
 }
 
-// EmitCopied reports the change of a setting that was copied from the first cell, and so is not in this cell's record.
+// EmitCopied queues an event as Emit does, but never increments the version of this cell's published record. Use it for
+// a setting that was copied from the first cell, which this cell does not publish.
 func (tx *Tx) EmitCopied(e Event) { tx.events = append(tx.events, e) }

@@ -5,11 +5,13 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// A login's access lasts until a handler expels its user. The header records the last expulsions, so that each node can
-// tell whether an answer of the session's type is older, whichever node has asked for it. The record is bounded, and the
-// Open has paid for it (S9).
+// A client that the application has admitted by its login keeps its access until a handler expels its user. The Session
+// row records the most recent expulsions. So any node can tell whether an authorization was granted before the user was
+// expelled, whichever node had asked for it. The record has a bounded size, for which the Open has paid in advance
+// (S9).
 
-// Expel records that the answers which users have got so far no longer count.
+// Expel expels users from a session: the authorizations that their logins have received so far become invalid, and the
+// application must be asked again.
 func (tx *Tx) Expel(s *Session, users []string) {
 	if len(users) > 0 {
 		s.Expulsions = s.Expulsions.After(users)

@@ -7,7 +7,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// InheritAttachments carries the attachments over to a new epoch, under numbers that no owner gives out (S7).
+// InheritAttachments renumbers the session's attachments when a failover gives it a new owner and epoch. The numbers
+// begin at wire.InheritedFirst, so they cannot collide with numbers that an owner gives to new attachments (S7).
 func (s *Session) InheritAttachments() {
 	s.AttachHigh = 0
 	for i := range s.Attachments {
@@ -21,14 +22,16 @@ func (s *Session) HasInheritedAttachment() bool {
 	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return wire.IsInherited(a.Number) })
 }
 
-// Inheritance is the attachments that a session has brought to its owner in a failover, and still has.
+// Inheritance lists the attachments that a session had when its current owner took it over in a failover, and that it
+// still has.
 type Inheritance struct {
 	Session     string
 	Epoch       uint64
 	Attachments []Attachment
 }
 
-// Inheritance returns the zero value unless the session belongs to o.
+// Inheritance returns the attachments that a session still has from before the failover that gave it to the owner o. It
+// returns the zero value if the session does not exist or has another owner.
 func (r *Reader) Inheritance(o *wire.Owner, id string) Inheritance {
 	s := r.peekHeader(id)
 	if s == nil || s.Owner != OwnerOf(o) {
@@ -43,8 +46,8 @@ func (r *Reader) Inheritance(o *wire.Owner, id string) Inheritance {
 	return in
 }
 
-// Inheritances returns those with attachments on one page of an owner's sessions in use. last is the page's last id, or
-// empty if no page follows.
+// Inheritances examines one page of the owner's sessions that are in use, and returns those that still have attachments
+// from before a failover. last is the id to pass as Page.After for the next page, or empty if no page follows.
 func (r *Reader) Inheritances(o *wire.Owner, p Page) (list []Inheritance, last string) {
 	ids := appendPage(nil, p, r, sessionsInUse, OwnerOf(o).key(nil), anyID)
 	for _, id := range ids {
@@ -58,21 +61,23 @@ func (r *Reader) Inheritances(o *wire.Owner, p Page) (list []Inheritance, last s
 	return list, last
 }
 
-// recentWrites remembers some of the sessions that each owner has written last. It is a hint for the order of a failover,
-// and not part of the replicated state: no rule reads it, and snapshots omit it. Owners may share a row, and sessions a
-// place in it.
+// recentWrites remembers the ids of some sessions that each owner has written recently, so that a failover can reassign
+// those first. It is a lossy hash table: the owner's incarnation selects the row, the session's first epoch selects the
+// column, and collisions overwrite. It is only a hint and is not replicated: no command reads it, and snapshots omit
+// it.
 type recentWrites [16][256]string
 
 func (w *recentWrites) rowOf(o Owner) *[256]string { return &w[o.Incarnation%uint64(len(w))] }
 
-// NoteWrite records a session for RecentOwnerlessSessions.
+// NoteWrite remembers that a session was just written, so that RecentOwnerlessSessions returns it if its owner is lost.
 func (tx *Tx) NoteWrite(s *Session) {
 	row := tx.recentWrites.rowOf(s.Owner)
 	row[(s.FirstEpoch*0x9e3779b97f4a7c15)>>56] = s.ID // Fibonacci hashing: in a cluster of cells, first epochs share their low bits
 }
 
-// RecentOwnerlessSessions returns up to 256 sessions of each lost owner, sorted by id. They are probably among those that
-// it wrote last, so their callers are probably waiting.
+// RecentOwnerlessSessions returns, sorted by id, up to 256 sessions of each owner whose incarnation has ended. They are
+// among the sessions that the owner wrote last, so their callers are probably waiting, and a failover should reassign
+// them first.
 func (r *Reader) RecentOwnerlessSessions() (list []Summary) {
 	for _, g := range r.ownerGroups() {
 		if !r.isLost(g.owner) {

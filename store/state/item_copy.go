@@ -10,33 +10,42 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// The source's side of the copy of a session's items to the target of a handoff; see "Large sessions" in
-// internal/leader/cells/DESIGN.md. In a copy, the key of an item is the number of its space, and then the key of its row.
+// A session is unavailable while it moves to another cell. So the items of its lists and maps are copied ahead, in
+// pieces, while the session still serves. This file is the source cell's side: it scans the items once, and marks those
+// that change meanwhile, to send them again. See "Large sessions" in internal/leader/cells/DESIGN.md.
+//
+// Within a copy, an item's key is the number of its table.Space followed by the key of its row.
 
 const (
-	// ChangedBytesMax is the size of the changes not yet copied beyond which a session's Writes of items wait.
+	// ChangedBytesMax bounds how far a session may outrun the copy of its items to another cell. While more bytes of
+	// changes than this are unsent, Writes that change items must wait.
 	ChangedBytesMax = 1 << 20
-	// CopyPatienceUS is how long they wait, in the time of entries. A copy that makes no progress for so long is dropped.
+	// CopyPatienceUS is the longest time that Writes wait for a copy of items that makes no progress, in microseconds
+	// of EntryTimeUS. After that the copy is abandoned, and the Writes go on.
 	CopyPatienceUS = 3_000_000
 )
 
-// ItemCopy is the progress of the copy of one session's items. It ends with the session or the handoff.
+// ItemCopy tracks the copy of one session's items to another cell, which runs while the session still serves, before
+// the session itself moves. The row is removed when the session ends, or when the handoff to that cell does.
 type ItemCopy struct {
 	handoffKey
-	Began uint64 // the position of the command that began it
-	// ScannedAll is set once the target has each item that has not changed since the copy began.
+	Began uint64 // the log position of the command that began the copy; it identifies the copy
+	// ScannedAll is set once the scan has sent all items to the target cell. Only the items that have changed since the
+	// copy began may still be missing there.
 	ScannedAll bool
 	scannedTo  []byte
-	changed    table.Space // of changedItems
-	// waitsSinceUS is the time of the last piece, or of the last Write that added a change, if that is later.
+	changed    table.Space // holds a changedItem for each item that must be sent again
+	// waitsSinceUS is the EntryTimeUS from which CopyPatienceUS runs: when the target last confirmed a piece, or when a
+	// Write last changed an item, whichever is later.
 	waitsSinceUS uint64
 }
 
-// changedItem records that the target may lack the last change of an item.
+// changedItem marks an item that has changed while its session's items were being copied to another cell, and so must
+// be sent again. position is the log position of its last change.
 type changedItem struct {
 	key      string
 	position uint64
-	bytes    int // of its new value
+	bytes    int // the size of the item's new value
 }
 
 var (
@@ -63,11 +72,11 @@ var (
 			c.Uint(&v.position)
 			table.Number(c, &v.bytes)
 		},
-		Charge: func(v *changedItem) int { return EntryBytes(v.key, nil) + v.bytes }, // no budget counts it
+		Charge: func(v *changedItem) int { return EntryBytes(v.key, nil) + v.bytes }, // only for ItemCopy.ChangedBytes
 	})
 )
 
-// ItemCopy returns the copy of a session's items, or nil.
+// ItemCopy returns the progress of copying a session's items to another cell, or nil if no such copy is running.
 func (c Cells) ItemCopy(session string) *ItemCopy {
 	if h := c.Own().GetOutgoing(); h == nil || !h.Contains(wire.SlotOf(session)) {
 		return nil
@@ -76,21 +85,26 @@ func (c Cells) ItemCopy(session string) *ItemCopy {
 	return itemCopies.Get(c.r, h.key(table.NewKey()))
 }
 
-// ChangedBytes returns the size of the changes that the target may lack.
+// ChangedBytes returns the size of the items that have changed during the copy, and that the target cell has not yet
+// confirmed.
 func (p *ItemCopy) ChangedBytes() int { return p.changed.Bytes() }
 
-// WaitsForCopy reports whether a session must change no item at present, because it has outrun the copy of its items.
+// WaitsForCopy reports whether Writes that change the session's items must wait. That is so while its items are being
+// copied to another cell and more than ChangedBytesMax of changes are unsent, for at most CopyPatienceUS without
+// progress.
 func (r *Reader) WaitsForCopy(session string) bool {
 	p := r.Cells().ItemCopy(session)
 	return p != nil && p.ChangedBytes() > ChangedBytesMax && r.EntryTimeUS() < p.waitsSinceUS+CopyPatienceUS
 }
 
-// BeginItemCopy begins a copy for a session that has none.
+// BeginItemCopy begins to copy a session's items to the cell to which the session is about to move. No such copy may be
+// running for the session.
 func (tx *Tx) BeginItemCopy(session string) {
 	itemCopies.Put(tx, &ItemCopy{handoffKey: tx.Cells().departing(session), Began: tx.Position()})
 }
 
-// dropItemCopy ends a copy. p may be nil.
+// dropItemCopy abandons or ends the copy of a session's items to another cell, and deletes its progress. It does
+// nothing if p is nil.
 func (tx *Tx) dropItemCopy(p *ItemCopy) {
 	if p != nil {
 		itemCopies.Delete(tx, p)
@@ -98,15 +112,17 @@ func (tx *Tx) dropItemCopy(p *ItemCopy) {
 	}
 }
 
-// DropStalledCopy ends the copy of a session's items if its changes exceed their bound. Call it before a Write changes
-// items: WaitsForCopy is then false, so the copy has made no progress for long.
+// DropStalledCopy abandons the copy of a session's items to another cell if more than ChangedBytesMax of changes are
+// unsent. Call it before applying a Write that changes items. Such a Write is accepted only if WaitsForCopy is false,
+// so a copy that is this far behind has stalled for CopyPatienceUS.
 func (tx *Tx) DropStalledCopy(session string) {
 	if p := tx.Cells().ItemCopy(session); p != nil && p.ChangedBytes() > ChangedBytesMax {
 		tx.dropItemCopy(p)
 	}
 }
 
-// noteChangedItems records changes of the items in a space, if the session has a copy.
+// noteChangedItems marks changed items to be sent again, if the session's items are being copied to another cell. The
+// given space is that of the collection to which the items belong.
 func (tx *Tx) noteChangedItems(session string, in *table.Space, changes []*wire.ItemChange) {
 	p := tx.Cells().ItemCopy(session)
 	if p == nil {
@@ -120,7 +136,9 @@ func (tx *Tx) noteChangedItems(session string, in *table.Space, changes []*wire.
 	itemCopies.Put(tx, p)
 }
 
-// SettlePiece records that the target has a piece of the copy p. A repeat does no harm.
+// SettlePiece advances the copy p of a session's items, after the target cell has confirmed one piece of it. c says
+// which items the piece had. An item that has changed again since the piece was read stays marked for sending. Applying
+// the same command twice does no harm.
 func (tx *Tx) SettlePiece(p *ItemCopy, c *wire.CopyItems) {
 	var sent []*changedItem
 	for v := range changedItems.In(&p.changed).All(tx) {
@@ -141,13 +159,14 @@ func (tx *Tx) SettlePiece(p *ItemCopy, c *wire.CopyItems) {
 	itemCopies.Put(tx, p)
 }
 
-// Piece is a piece of a copy, with the command that settles it once the target has it.
+// Piece is one batch of a session's items that is copied to another cell. Settle is the command that the source cell
+// proposes once the target has the batch, to record the progress.
 type Piece struct {
 	*wire.ItemPiece
 	Settle *wire.CopyItems
-	Bytes  int // the charge of its items
+	Bytes  int // the size of the items, including their overhead
 
-	spaces []*table.Space // by number
+	spaces []*table.Space // the spaces of the session's collections, sorted by number
 }
 
 func (c Cells) newPiece(s *Session, p *ItemCopy) *Piece {
@@ -171,7 +190,8 @@ func (p *Piece) add(key, value []byte) {
 	p.Rows, p.Bytes = append(p.Rows, &wire.Row{Key: key, Value: value}), p.Bytes+len(key)+len(value)+wire.EntryOverheadBytes
 }
 
-// NextItems returns a piece with about maxBytes of the items that the copy p of s has not reached yet.
+// NextItems reads the next batch for the copy p of a session's items to another cell: about maxBytes of the items that
+// the scan has not reached yet.
 func (c Cells) NextItems(s *Session, p *ItemCopy, maxBytes int) *Piece {
 	piece := c.newPiece(s, p)
 	reached, after := table.Key(p.scannedTo).CutUint()
@@ -194,7 +214,8 @@ func (c Cells) NextItems(s *Session, p *ItemCopy, maxBytes int) *Piece {
 	return piece
 }
 
-// NextChanges is like NextItems for the first items that have changed.
+// NextChanges reads a batch for the copy p of a session's items to another cell: about maxBytes of the items that have
+// changed during the copy, with their current values, beginning at the lowest key.
 func (c Cells) NextChanges(s *Session, p *ItemCopy, maxBytes int) *Piece {
 	piece, _ := c.changesAfter(s, p, nil, maxBytes)
 	return piece
@@ -221,7 +242,9 @@ func (c Cells) changesAfter(s *Session, p *ItemCopy, after table.Key, maxBytes i
 	return piece, false
 }
 
-// lastChanges is changesAfter for an exported session, whose items change no more. No other piece is later.
+// lastChanges reads about maxBytes of the changed items that remain to be copied when a session has been exported to
+// another cell. It begins after the given key, and more reports whether further items follow. The items can no longer
+// change, so the piece gets the highest possible position, and the target never refuses it as outdated.
 func (c Cells) lastChanges(s *Session, p *ItemCopy, after table.Key, maxBytes int) (piece *Piece, more bool) {
 	piece, more = c.changesAfter(s, p, after, maxBytes)
 	piece.Position = math.MaxUint64

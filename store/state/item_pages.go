@@ -24,8 +24,9 @@ func (Empty) Get(string) ([]byte, bool) { return nil, false }
 // Keys implements Ordered.
 func (Empty) Keys(string) iter.Seq2[string, []byte] { return func(func(string, []byte) bool) {} }
 
-// ReadPage returns the items that r selects in the collection l, up to r.Limit, wire.PageItemsMax and
-// wire.PageBytesMax. The page shares the values of from.
+// ReadPage returns the items of the collection l that the request r selects, reading them from the given Ordered. The
+// page is limited by r.Limit, wire.PageItemsMax and wire.PageBytesMax, but has at least one item if any is selected.
+// The values are not copied.
 func ReadPage(l *wire.Collection, from Ordered, r *wire.Read) *wire.Page {
 	page, bytes := &wire.Page{}, 0
 	for key, value := range selectItems(l, from, r) {
@@ -62,7 +63,8 @@ func selectItems(l *wire.Collection, from Ordered, r *wire.Read) iter.Seq2[strin
 	}
 }
 
-// selectBackwards needs no descending scan, because the numbers of a list have no gaps.
+// selectBackwards calls yield for the items of a list that r selects, from the last to the first. The engine has no
+// descending scan, but the items of a list are numbered without gaps, so each can be read by its number.
 func selectBackwards(l *wire.Collection, from Ordered, r *wire.Read, yield func(string, []byte) bool) {
 	n := l.GetLast()
 	if r.GetBefore() != "" {

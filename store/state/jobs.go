@@ -7,13 +7,15 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Jobs holds the drains and rebalances without their plans, newest first.
+// Jobs holds the jobs, which are drains and rebalances, newest first. The list of moves of a rebalance is stored
+// separately, in Plans.
 var Jobs = table.Declare(&table.Table[wire.Job]{
 	ID: 68, Name: "jobs", Key: jobKey, Code: table.Message[wire.Job], Cached: true,
 	Indexes: []*table.Index[wire.Job]{jobsByNonce, openJobs, endedJobs}, Sums: []*table.Sum[wire.Job]{jobCounts},
 })
 
-// Plans holds id, plan and targets of each open rebalance. A plan is long, and each pivot changes its job.
+// Plans holds the planned moves of each unfinished rebalance. Its rows have only the fields Id, Plan and Targets. They
+// are kept apart from Jobs because a plan is long, and the job's row is rewritten at each pivot.
 var Plans = table.Declare(&table.Table[wire.Job]{
 	ID: 69, Name: "plans", Key: jobKey, Code: table.Message[wire.Job], Cached: true,
 	Valid: func(j *wire.Job) bool {
@@ -38,7 +40,7 @@ var (
 		}
 		return k.Uint(j.GetId())
 	}}
-	// jobCounts counts the open and the ended jobs.
+	// jobCounts has two totals: the number of running or paused jobs, and the number of ended jobs.
 	jobCounts = &table.Sum[wire.Job]{ID: 73, Term: func(k table.Key, j *wire.Job) (table.Key, table.Counts) {
 		return k, table.Counts{one(IsOpen(j)), one(!IsOpen(j))}
 	}}
@@ -72,7 +74,7 @@ func (r *Reader) OpenJobs() (list []*wire.Job) {
 // OpenJobCount returns the number of jobs that are running or paused.
 func (r *Reader) OpenJobCount() int { return int(jobCounts.Get(r, nil)[0]) }
 
-// PruneJobs drops the oldest ended jobs beyond the limit.
+// PruneJobs deletes the oldest ended jobs, until at most wire.EndedJobsMax remain.
 func (tx *Tx) PruneJobs() {
 	for range jobCounts.Get(tx, nil)[1] - wire.EndedJobsMax {
 		key, _ := endedJobs.First(tx, table.Range{})
@@ -88,7 +90,8 @@ type PlanStep struct {
 	To      *wire.Owner
 }
 
-// PlanStep returns the move at index place of a job's plan. It returns false if the index is out of range or the job has ended.
+// PlanStep returns one planned move of the rebalance with the given id. The second argument is the move's index in the
+// plan. The result is false if the index is out of range or the job has ended.
 func (r *Reader) PlanStep(id uint64, place int) (PlanStep, bool) {
 	j := Plans.Get(r, newestFirst(table.NewKey(), id))
 	if place < 0 || place >= len(j.GetPlan()) {

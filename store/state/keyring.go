@@ -7,16 +7,21 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The keyring is a list in the cluster's row. Invariant: a generation's ReplacedUs is 0 exactly while it is the newest
-// for at least one of its kinds. Such a generation is never dropped.
+// The keyring is the list of generations of the cluster's root key, stored in the cluster's row. A generation covers
+// some kinds of derived keys, and the newest generation of each kind is the one that encrypts. Invariant: a
+// generation's ReplacedUs is 0 exactly while it is the newest for at least one of its kinds. Such a generation is never
+// dropped.
 
-// KeyRetentionUS is wire.KeyRetention in log time.
+// KeyRetentionUS is how long a generation of encryption keys is kept for decrypting after it was replaced, in
+// microseconds of log time.
 const KeyRetentionUS = uint64(wire.KeyRetention / time.Microsecond)
 
-// Keyring returns the keyring, sorted by generation. An empty result means that only generation 0 exists.
+// Keyring returns the generations of the cluster's root encryption key, oldest first. It is empty if the key was never
+// rotated, so that only generation 0 exists.
 func (r *Reader) Keyring() []*wire.KeyGeneration { return r.cluster.GetKeys() }
 
-// NextKeyringGeneration returns the number of the keyring's next generation.
+// NextKeyringGeneration returns the number that the next rotation of the cluster's encryption keys gives to its
+// generation.
 func (r *Reader) NextKeyringGeneration() uint64 {
 	if keys := r.Keyring(); len(keys) > 0 {
 		return keys[len(keys)-1].GetGeneration() + 1
@@ -35,7 +40,7 @@ func (r *Reader) NextKeyringExpiry() (us uint64, ok bool) {
 	return us, ok
 }
 
-// sweepKeyring drops the replaced generations whose retention has ended.
+// sweepKeyring drops the generations of encryption keys that were replaced at least KeyRetentionUS ago.
 func (tx *Tx) sweepKeyring() {
 	if until, ok := tx.NextKeyringExpiry(); !ok || tx.TimeUS() < until {
 		return
@@ -57,7 +62,9 @@ func IsNewestGeneration(keys []*wire.KeyGeneration, at int) bool {
 	return kinds != 0
 }
 
-// IsValidKeyring reports whether a list has the keyring's invariants.
+// IsValidKeyring reports whether a list of key generations is well formed: they are in ascending order, each has a root
+// key of the right size and known kinds, and exactly those that later generations have fully replaced have ReplacedUs
+// set.
 func IsValidKeyring(keys []*wire.KeyGeneration) bool {
 	for i, g := range keys {
 		size := wire.WrappedRootBytes

@@ -30,7 +30,7 @@ var entries = table.Declare(&table.Table[entry]{
 // overhead covers the bookkeeping of small entries.
 func EntryBytes(key string, value []byte) int { return len(key) + len(value) + wire.EntryOverheadBytes }
 
-// size returns the entry's charge, or 0 if e is nil.
+// size returns the bytes that the entry counts against the budgets (see EntryBytes), or 0 if e is nil.
 func (e *entry) size() int {
 	if e == nil {
 		return 0
@@ -38,7 +38,8 @@ func (e *entry) size() int {
 	return EntryBytes(e.key, e.value)
 }
 
-// KeyBytes returns the EntryBytes of a session's key, or 0 if it has no such key.
+// KeyBytes returns the bytes that a session's key and its current value count against the budgets, or 0 if the session
+// has no such key.
 func (r *Reader) KeyBytes(s *Session, key string) int {
 	return entries.In(&s.Rows).Get(r, table.Key(key)).size()
 }

@@ -14,15 +14,16 @@ var (
 		}
 		return k.Text(s.Identity).Tail(s.ID)
 	}}
-	// exportedByIdentity has each parcel under its identity, which may be empty.
+	// exportedByIdentity indexes the sessions that were exported to another cell by the identity that opened them,
+	// which may be empty.
 	exportedByIdentity = &table.Index[exportedSession]{ID: 112, Key: func(k table.Key, e *exportedSession) table.Key {
 		return k.Uint(e.number).Text(e.header.Identity).Tail(e.id)
 	}}
 )
 
-// ListSessions returns a page of the ids of the sessions that were opened with an identity, or of all sessions if that is
-// empty. It reads only indexes. It includes the sessions that the outgoing handoff has exported, because they may be in
-// no cell at the moment.
+// ListSessions returns a page of the ids of the sessions that the given identity has opened, or of all sessions if the
+// identity is empty. It includes the sessions that this cell has exported in an unfinished handoff to another cell,
+// because that cell may not have them yet.
 func (r *Reader) ListSessions(identity string, p Page) (ids []string) {
 	departures := r.Cells().Row().GetDepartures()
 	if identity != "" {
@@ -41,7 +42,8 @@ func (r *Reader) ListSessions(identity string, p Page) (ids []string) {
 
 func anyID(string) bool { return true }
 
-// exportedIDs returns a page of the ids of the parcels.
+// exportedIDs returns a page of the ids of the sessions that this cell has exported in its current handoff to another
+// cell.
 func (c Cells) exportedIDs(p Page) (ids []string) {
 	from := table.NewKey().Text(p.Prefix)
 	if p.After >= p.Prefix {

@@ -5,8 +5,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// The owner records a session's members, so that their join and leave hooks alternate whatever crashes. They count
-// against the byte budget, but neither it nor a quota refuses them (S9).
+// members holds the users who have joined a session and have not left yet. The owner records them in the log, so that
+// the application's join and leave hooks alternate for each user, even across crashes. The rows count against the byte
+// budget, but are never refused because of a budget or a quota (S9).
 var members = table.Declare(&table.Table[wire.Member]{
 	ID: 25, Name: "members", InSpace: true, Code: table.Message[wire.Member],
 	Key:    func(k table.Key, m *wire.Member) table.Key { return k.Tail(m.GetId()) },
@@ -14,7 +15,8 @@ var members = table.Declare(&table.Table[wire.Member]{
 	Rebase: func(m *wire.Member, shift table.Shift) { m.Set = shift.Position },
 })
 
-// MemberAfter returns the member that the change c sets in a Write at a position, or nil if c deletes it.
+// MemberAfter returns the row that a member has after the change c, or nil if c deletes the member. position is the log
+// position of the Write that carries the change.
 func MemberAfter(c *wire.MemberChange, position uint64) *wire.Member {
 	if c.GetDelete() {
 		return nil

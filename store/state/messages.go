@@ -7,9 +7,10 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Messages holds the messages that wait for a session, by inbox and id. The sender's Write adds a message, and the
-// receiver's Write removes it, so a message takes effect once without any record of past deliveries (M1). It outlives
-// its sender, and never changes a session behind its owner's back (S3).
+// Messages holds the messages between sessions that wait for delivery, ordered by the receiving session and then by id.
+// The sender's Write adds a message, and the receiver's Write removes it, so a message takes effect once without any
+// record of past deliveries (M1). A message stays if its sender ends. It is stored outside the receiving session,
+// because only a session's owner may change that session (S3).
 var Messages = table.Declare(&table.Table[wire.Message]{
 	ID: 50, Name: "messages", Code: table.Message[wire.Message], Charge: MessageCharge,
 	Key:  func(k table.Key, m *wire.Message) table.Key { return k.Text(InboxOf(m)).Uint(m.GetId()) },
@@ -34,24 +35,26 @@ func OriginOf(m *wire.Message) string {
 	return m.GetFrom()
 }
 
-// messageOverheadBytes prepays a message's ids, method, traceparent and failure text, so that a failure is never
-// refused for lack of space (S9).
+// messageOverheadBytes is what each message counts against the byte budget in addition to its payload. It covers the
+// ids, the method and the trace context, and pays in advance for the text of a failure, so that returning a failed
+// message is never refused for lack of space (S9).
 const messageOverheadBytes = 1024
 
 // MessageCharge returns the bytes that a message counts against the byte budget.
 func MessageCharge(m *wire.Message) int { return len(m.GetPayload()) + messageOverheadBytes }
 
-// MessageSize returns the size of one message in a queue.
+// MessageSize returns what one message counts against the limits of a queue: a count of 1, and the bytes of its
+// payload.
 func MessageSize(m *wire.Message) Size { return Size{1, len(m.GetPayload())} }
 
-// queueSums holds the sizes of the bounded queues of a table of messages.
+// queueSums holds the running totals over a table of messages from which the limits on queues are checked.
 type queueSums struct {
-	ofSender *table.Sum[wire.Message] // by inbox and sender, without returned messages
-	ofInbox  *table.Sum[wire.Message] // by inbox, and by whether they have returned
-	all      *table.Sum[wire.Message] // count and charge
+	ofSender *table.Sum[wire.Message] // count and bytes by receiver and sender, without failed messages
+	ofInbox  *table.Sum[wire.Message] // count and bytes by InboxOf, separately for failed messages
+	all      *table.Sum[wire.Message] // count and MessageCharge of all messages
 }
 
-// newQueueSums declares the sums with three ids from firstID on.
+// newQueueSums declares the three sums of a table of messages. They take the ids firstID to firstID+2.
 func newQueueSums(firstID byte) queueSums {
 	return queueSums{
 		ofSender: &table.Sum[wire.Message]{ID: firstID, Term: func(k table.Key, m *wire.Message) (table.Key, table.Counts) {
@@ -73,15 +76,17 @@ func queueCounts(m *wire.Message) table.Counts { return table.Counts{1, int64(le
 
 func queueSize(n table.Counts) Size { return Size{int(n[0]), int(n[1])} }
 
-// Queues holds the sizes of the messages for one receiver, without returned messages.
+// Queues holds the count and the bytes of the messages that wait for one receiving session: OfSender those from one
+// particular sender, and OfAll those from all senders. Failed messages that are returning to their sender do not count.
 type Queues struct{ OfSender, OfAll Size }
 
-// Plus adds the sizes of other.
+// Plus returns the sum of q and other.
 func (q Queues) Plus(other Queues) Queues {
 	return Queues{q.OfSender.Plus(other.OfSender), q.OfAll.Plus(other.OfAll)}
 }
 
-// HasRoom reports whether the sender may add messages of a size.
+// HasRoom reports whether the sender may add messages with the given count and bytes, without exceeding the limit for
+// one sender or the limit for the receiver's inbox.
 func (q Queues) HasRoom(added Size) bool {
 	return !q.OfSender.Plus(added).Exceeds(wire.SendsMax, wire.SendBytesMax) &&
 		!q.OfAll.Plus(added).Exceeds(wire.InboxMax, wire.InboxBytesMax)
@@ -94,7 +99,8 @@ func (q queueSums) read(r *Reader, from, to string) Queues {
 	}
 }
 
-// WaitingQueues returns the sizes of the messages that wait in the inbox of to.
+// WaitingQueues returns the count and the bytes of the messages in the inbox of the session named by to: those that the
+// session named by from has sent, and those of all senders.
 func (r *Reader) WaitingQueues(from, to string) Queues { return waiting.read(r, from, to) }
 
 // ReturnedMessages returns the size of a session's own messages that have failed, and wait in its inbox.
@@ -102,14 +108,15 @@ func (r *Reader) ReturnedMessages(session string) Size {
 	return queueSize(waiting.ofInbox.Get(r, table.NewKey().Text(session).Uint(1)))
 }
 
-// IsExpiryAnnounced reports whether a session only waits for its expiry hook. It then refuses clients and calls, as it
-// would without the hook. The announcement is a message without a sender.
+// IsExpiryAnnounced reports whether a session's TTL has ended, and the session exists only until the application's
+// expiry hook has run. It already refuses clients and calls, as an expired session does. The hook is triggered by a
+// message without a sender in the session's inbox.
 func (r *Reader) IsExpiryAnnounced(s *Session) bool {
 	return s.ExpiresUS != 0 && waiting.ofSender.Get(r, table.NewKey().Text(s.ID))[0] > 0
 }
 
-// Inbox returns up to limit messages that wait for a session and have an id above after, in the order of delivery. A
-// negative limit is none.
+// Inbox returns up to limit messages that wait for a session and whose ids are greater than after, in the order of
+// delivery. A negative limit means no limit.
 func (r *Reader) Inbox(session string, after uint64, limit int) (list []*wire.Message) {
 	if limit == 0 {
 		return nil

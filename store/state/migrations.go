@@ -5,8 +5,8 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Migrations holds the migrations, newest first. An active migration is in phase BEGUN (H3), and an open one in BEGUN
-// or PIVOTED.
+// Migrations holds the unfinished migrations and the most recently ended ones, newest first. A migration is unfinished
+// in the phases BEGUN and PIVOTED. Only in BEGUN is its outcome undecided, and its session refers to it (H3).
 var Migrations = table.Declare(&table.Table[wire.Migration]{
 	ID: 62, Name: "migrations", Code: table.Message[wire.Migration], Cached: true,
 	Key:     func(k table.Key, m *wire.Migration) table.Key { return newestFirst(k, m.GetId()) },
@@ -36,7 +36,7 @@ var (
 		}
 		return k.Uint(m.GetEndedUs()).Uint(m.GetId())
 	}}
-	// migrationCounts counts the active and the ended migrations.
+	// migrationCounts has two totals: the number of migrations in phase BEGUN, and the number of ended migrations.
 	migrationCounts = &table.Sum[wire.Migration]{ID: 67, Term: func(k table.Key, m *wire.Migration) (table.Key, table.Counts) {
 		return k, table.Counts{one(m.GetPhase() == wire.Phase_PHASE_BEGUN), one(hasEnded(m))}
 	}}
@@ -47,7 +47,8 @@ func newestFirst(k table.Key, id uint64) table.Key {
 	return k.Reversed(table.Key(field[:0]).Uint(id))
 }
 
-// idOfNonce returns the id in an index whose keys are a nonce and an id, or 0.
+// idOfNonce returns the id of the job or migration that was started with the given nonce, or 0 if there is none. The
+// keys of the index x must consist of a nonce and an id.
 func idOfNonce[V any](r *Reader, x *table.Index[V], nonce []byte) uint64 {
 	key, _ := x.First(r, table.Range{Prefix: table.NewKey().Text(string(nonce))})
 	id, _ := key.CutUint()
@@ -76,7 +77,8 @@ func (r *Reader) ActiveMigrations() []*wire.Migration {
 	return r.ActiveMigrationsExcept(func([]byte) bool { return false }, noLimit)
 }
 
-// IsSourceOfBatch reports whether a batch that has begun, and has not pivoted, may take sessions from an owner.
+// IsSourceOfBatch reports whether o is the source of a migration that moves several sessions together, and that has
+// begun but not pivoted. Its pivot may take sessions from o at any moment.
 func (r *Reader) IsSourceOfBatch(o Owner) bool {
 	for key := range migrationsByDeadline.Scan(r, table.Range{}) {
 		_, key = key.CutUint()
@@ -88,8 +90,8 @@ func (r *Reader) IsSourceOfBatch(o Owner) bool {
 	return false
 }
 
-// ActiveMigrationsExcept returns up to limit begun and pivoted migrations, skipping each migration for whose nonce known
-// returns true.
+// ActiveMigrationsExcept returns up to limit migrations that have begun and not ended, sorted by id. It calls the
+// callback with the nonce of each, and skips the migration if the callback returns true.
 func (r *Reader) ActiveMigrationsExcept(known func(nonce []byte) bool, limit int) (list []*wire.Migration) {
 	for key := range openMigrations.Scan(r, table.Range{}) {
 		if len(list) >= limit {

@@ -7,8 +7,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Outgoing holds the messages whose inbox may be in another cell (C9). It is ordered by the inbox's slot first, so that
-// a scan can skip the slots of a cell that is down.
+// Outgoing holds the messages whose receiver may be in another cell, until that cell has confirmed them (C9). They are
+// ordered first by the receiver's slot (the hash bucket of its id), so that a scan can skip the slots of a cell that is
+// down.
 var Outgoing = table.Declare(&table.Table[wire.Message]{
 	ID: 54, Name: "outgoing messages", Code: table.Message[wire.Message], Charge: MessageCharge,
 	Key:     func(k table.Key, m *wire.Message) table.Key { return SessionKey(k, InboxOf(m)).Uint(m.GetId()) },
@@ -34,7 +35,7 @@ func (c Cells) Outgoing(ref *wire.MessageRef) *wire.Message {
 	return Outgoing.Get(c.r, SessionKey(table.NewKey(), ref.GetInbox()).Uint(ref.GetId()))
 }
 
-// SentBy returns the outgoing messages that come from a session, in order.
+// SentBy returns the messages from a session that still wait to leave this cell, in the order of their ids.
 func (c Cells) SentBy(session string) (list []*wire.Message) {
 	for key := range outgoingByOrigin.Scan(c.r, table.Range{Prefix: table.NewKey().Text(session)}) {
 		id, inbox := key.CutUint()
@@ -43,7 +44,8 @@ func (c Cells) SentBy(session string) (list []*wire.Message) {
 	return list
 }
 
-// OutgoingQueues returns the sizes of the outgoing messages for to.
+// OutgoingQueues returns the count and the bytes of the messages that wait to leave this cell for the session named by
+// to: those that the session named by from has sent, and those of all senders.
 func (c Cells) OutgoingQueues(from, to string) Queues {
 	if !c.Enabled() {
 		return Queues{}
@@ -51,7 +53,7 @@ func (c Cells) OutgoingQueues(from, to string) Queues {
 	return leaving.read(c.r, from, to)
 }
 
-// UnsentMessages returns the size of the outgoing messages that come from a session.
+// UnsentMessages returns the count and the bytes of the messages from a session that still wait to leave this cell.
 func (c Cells) UnsentMessages(session string) Size {
 	return queueSize(outgoingOfOrigin.Get(c.r, table.Key(session)))
 }
@@ -59,10 +61,10 @@ func (c Cells) UnsentMessages(session string) Size {
 // OutgoingMessages returns the number of messages that wait to leave this cell.
 func (c Cells) OutgoingMessages() int { return int(leaving.all.Get(c.r, nil)[0]) }
 
-// OutgoingBytes returns the charge of these messages.
+// OutgoingBytes returns the bytes that the messages waiting to leave this cell count against the byte budget.
 func (c Cells) OutgoingBytes() uint64 { return uint64(leaving.all.Get(c.r, nil)[1]) }
 
-// Backlogs divides OutgoingBytes by the cells that have the slots of the messages' inboxes.
+// Backlogs returns, by the id of the destination cell, the bytes of the messages that wait to leave this cell.
 func (c Cells) Backlogs() map[uint32]uint64 {
 	backlogs := map[uint32]uint64{}
 	for key, n := range outgoingOfSlot.Scan(c.r, table.Range{}) {
@@ -72,8 +74,10 @@ func (c Cells) Backlogs() map[uint32]uint64 {
 	return backlogs
 }
 
-// OutgoingInboxes calls visit for the inboxes that have outgoing messages, none of them bound. It begins after the inbox
-// after, or at the first if that is empty, and skips the slots for which skip is true. It ends when visit returns false.
+// OutgoingInboxes calls visit with the id of each session for which messages wait to leave this cell, until visit
+// returns false. It omits a session while an earlier batch with a message for it is unconfirmed, and omits the sessions
+// of each slot for which skip returns true. The scan is ordered by slot and id. It resumes behind the session given in
+// after, or starts at the beginning if that argument is empty.
 func (c Cells) OutgoingInboxes(after string, skip func(slot uint32) bool, visit func(inbox string) bool) {
 	var from table.Key
 	if after != "" {
@@ -98,7 +102,8 @@ func (c Cells) OutgoingInboxes(after string, skip func(slot uint32) bool, visit 
 	}
 }
 
-// PendingBatch returns the command that delivers the messages that are bound to a cell, or nil.
+// PendingBatch returns the command that delivers the unconfirmed batch of messages to the given cell, or nil if there
+// is no such batch.
 func (c Cells) PendingBatch(cell uint32) *wire.DeliverMessages {
 	link := c.Link(cell)
 	if len(link.GetBatch()) == 0 {

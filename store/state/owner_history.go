@@ -7,22 +7,23 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// ownerHistory holds the last wire.HistoryMax changes of a session's owner, oldest first. Its bytes are paid at the Open.
+// ownerHistory holds the last wire.HistoryMax changes of a session's owner, oldest first. It counts no bytes of its own
+// against the budgets, because the fixed size that each session is charged at its Open covers it.
 type ownerHistory struct{ changes []*wire.OwnerChange }
 
 var ownerHistories = table.Declare(&table.Table[ownerHistory]{
 	ID: 26, Name: "owner history", InSpace: true, Key: singleton[ownerHistory], Code: (*ownerHistory).code,
 })
 
-// code keeps the row small, because each deploy moves a session for as long as it lives. Numbers are differences from
-// the previous change, and a string is written once.
+// code encodes or decodes the history compactly, because every deploy adds a change to every session. Numbers are
+// stored as differences from the previous change, and a repeated string as a reference to its first use.
 func (h *ownerHistory) code(c *table.Coder) {
 	codec := historyCodec{texts: make([]string, 1, 16), before: &wire.OwnerChange{}}
 	table.List(c, &h.changes, codec.codeChange)
 }
 
 type historyCodec struct {
-	texts  []string // those so far; the first is empty
+	texts  []string // the strings seen so far, to which later ones refer by index; texts[0] is ""
 	before *wire.OwnerChange
 }
 
@@ -86,8 +87,9 @@ func (r *Reader) History(id string) []*wire.OwnerChange {
 	return nil
 }
 
-// AssignOwner gives a session a new epoch and owner, and records the change. c has its reason. The caller updates
-// attachments and TTL.
+// AssignOwner gives a session a new epoch and the given owner, and appends the change to the session's history. The
+// caller sets the reason in c, and AssignOwner fills in the owners, the epoch, the log index and the time. The caller
+// must update the session's attachments and TTL.
 func (tx *Tx) AssignOwner(s *Session, to Owner, c *wire.OwnerChange) {
 	c.From, c.Owner, c.Epoch, c.Index, c.WallUs = s.Owner.Worker, to.Proto(), tx.AllocateEpoch(), tx.Index(), tx.wallUS
 	s.Owner, s.Epoch = to, c.Epoch
@@ -97,8 +99,8 @@ func (tx *Tx) AssignOwner(s *Session, to Owner, c *wire.OwnerChange) {
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: to.Worker})
 }
 
-// RecordPause adds a migration's pause to its session's history. The session's change position stays, because the owner
-// does not depend on it.
+// RecordPause writes into a session's owner history how long the migration m has paused the session. It leaves
+// Session.Change as it is, because nothing that the owner does depends on this value.
 func (tx *Tx) RecordPause(m *wire.Migration) {
 	changes := tx.History(m.GetSession())
 	if i := slices.IndexFunc(changes, func(c *wire.OwnerChange) bool { return c.Migration == m.GetId() }); i >= 0 && m.GetPauseUs() != 0 {
@@ -115,7 +117,8 @@ func (r *Reader) lastOwnerChange(id string) *wire.OwnerChange {
 	return nil
 }
 
-// IsWokenAfter reports whether a session's history shows that an epoch ended in sleep.
+// IsWokenAfter reports whether a session's owner history shows that the given epoch ended because the session went to
+// sleep: the next epoch began without a former owner.
 func IsWokenAfter(history []*wire.OwnerChange, epoch uint64) bool {
 	i := slices.IndexFunc(history, func(c *wire.OwnerChange) bool { return c.GetEpoch() == epoch })
 	return i >= 0 && i+1 < len(history) && history[i+1].GetFrom() == ""
@@ -129,9 +132,10 @@ func (r *Reader) OwnedThroughMigration(id string) bool {
 // OwnerMigration returns the id of the move that gave a session its current owner, or 0.
 func (r *Reader) OwnerMigration(id string) uint64 { return r.lastOwnerChange(id).GetMigration() }
 
-// RequestedMoveTime returns the leader's wall clock, in Unix microseconds, at which a session came to its owner, if an
-// operator or the application requested that move. Moves of jobs and handoffs do not count. Once the migration's record
-// is dropped, neither do requested moves with the reason of a job.
+// RequestedMoveTime returns when a session moved to its current owner, in Unix microseconds of the leader's wall clock.
+// ok is true only if an operator or the application has requested that move, and false for a drain, a rebalance or a
+// handoff between cells. Once the migration's row has been pruned, only the move's reason is known, so a requested move
+// that gave maintenance or load balancing as its reason also yields false.
 func (r *Reader) RequestedMoveTime(id string) (wallUS int64, ok bool) {
 	last := r.lastOwnerChange(id)
 	if m := r.Migration(last.GetMigration()); m != nil {
@@ -142,7 +146,8 @@ func (r *Reader) RequestedMoveTime(id string) (wallUS int64, ok bool) {
 	return last.GetWallUs(), last.GetMigration() != 0 && !byJob && reason != ReasonOtherCell
 }
 
-// Reasons in a session's history, besides those of ReasonLabel.
+// These are the reasons for a change of owner that a session's history records, in addition to the names that
+// ReasonLabel returns.
 const (
 	ReasonOpened    = "opened"
 	ReasonRestored  = "restored"

@@ -5,28 +5,34 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// The readers in this file collect the content of ImportSessions commands in the source's cell. Each call reads a
-// bounded part, because the caller holds the state's lock.
+// The functions in this file run in the source cell of a handoff, and collect the content of the ImportSessions
+// commands for the target cell. Each call reads only a bounded part, because the caller holds the lock of the state.
 
 // scanMax bounds the rows that one call of a Scan method examines.
 const scanMax = 512
 
-// Address completes a command for the target of a handoff with this cell's roster and times. Call it after reading the content.
+// Address fills in the fields of an ImportSessions command that describe its sender: the handoff h, the versions of all
+// cells' records that this cell knows, and this cell's clocks. Call it after reading the command's content, so that
+// these values are at least as new as the content.
 func (c Cells) Address(cmd *wire.ImportSessions, h *wire.Handoff) {
 	cmd.Handoff, cmd.Roster, cmd.ClockUs, cmd.TimeUs, cmd.EntryTimeUs = h, c.Versions(), c.OpenClockUS(), c.r.TimeUS(), c.r.EntryTimeUS()
 }
 
-// ParcelReader reads what the target must have no later than a parcel: the records of its id, and the rows in its spaces.
-// Of the items it reads only the last changes, if a copy has sent the rest.
+// ParcelReader reads, in several calls, the data of an exported session that the target cell needs before it can import
+// the session: the idempotency and closed records of its id, and all rows in its spaces. If an ItemCopy has already
+// sent the items of its collections, the reader reads only those that have changed since. The zero value is ready to
+// use.
 type ParcelReader struct {
-	// Whole makes it read all items in any case. UsedCopy reports that it has relied on a copy.
+	// Whole is set by the caller to read all items, even if an ItemCopy has sent them. UsedCopy is set by Read if it
+	// has omitted items because an ItemCopy has sent them.
 	Whole, UsedCopy bool
 
-	part  int    // 0 for the records, and then the index of a space plus one
-	after []byte // the key of the last row in that part
+	part  int    // what is being read: 0 for the records, or 1 plus an index in Session.Spaces
+	after []byte // the key of the last row that was read in that part
 }
 
-// Read adds about maxBytes to into, and returns the bytes that it has added. more is false once it has added everything.
+// Read appends about maxBytes of the exported session's next rows to the given command, and returns the bytes that it
+// has appended. The caller calls it again as long as more is true.
 func (p *ParcelReader) Read(c Cells, parcel *wire.Parcel, into *wire.ImportSessions, maxBytes int) (added int, more bool) {
 	s, _ := HeaderOf(parcel) // this cell has encoded it
 	for spaces := s.Spaces(); p.part <= len(spaces); p.part, p.after = p.part+1, nil {
@@ -68,8 +74,9 @@ func wireRows(rows []table.Row) (list []*wire.Row) {
 	return list
 }
 
-// ScanSessions continues a scan for the sessions in the slots of h, by slot and id, after the session after. It returns
-// the last id that it has examined, or "" at the end.
+// ScanSessions returns up to scanMax of this cell's sessions in the slots that h hands to another cell, ordered by slot
+// and id. Pass "" as after for the first page, and then the result last of the previous call. last is "" when no page
+// follows.
 func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, last string) {
 	from := table.NewKey().Uint(uint64(h.GetFirst()))
 	if after != "" {
@@ -89,8 +96,10 @@ func (c Cells) ScanSessions(h *wire.Handoff, after string) (found []Summary, las
 // recordBytesMax bounds the rows that one call of ScanRecords returns.
 const recordBytesMax = 1 << 20
 
-// ScanRecords is like ScanSessions for the records that outlive their sessions, such as closed and idempotency records.
-// They are immutable facts, so they stay in the source's tables until they expire, or an erasure removes them.
+// ScanRecords returns a page of the records that outlive their sessions, such as closed and idempotency records, in the
+// slots that h hands to another cell. Pass "" as after for the first page, and then the result last of the previous
+// call. last is "" when no page follows. The records are only copied: they stay in this cell too, until they expire or
+// an erasure removes them.
 func (c Cells) ScanRecords(h *wire.Handoff, after string) (found []*wire.Row, last string) {
 	from, to := table.NewKey().Uint(uint64(h.GetFirst())), table.NewKey().Uint(uint64(h.GetFirst()+h.GetCount()))
 	rows, more := table.Traveling(c.r, from, to, []byte(after), recordBytesMax)
@@ -100,8 +109,10 @@ func (c Cells) ScanRecords(h *wire.Handoff, after string) (found []*wire.Row, la
 	return wireRows(rows), last
 }
 
-// ScanRevocations is like ScanSessions for the revocations of single sessions. It finds all records of an id together.
-// Their UntilUs is the time left.
+// ScanRevocations returns a page of the revocations that name a session in the slots that h hands to another cell. Pass
+// "" as after for the first page, and then the result last of the previous call. last is "" when no page follows. The
+// revocations of one session are never split between pages. In the results, UntilUs holds the time that is left,
+// because the cells do not share a log time.
 func (c Cells) ScanRevocations(h *wire.Handoff, after string) (found []*wire.Revocation, last string) {
 	n, current := 0, ""
 	for v := range Revocations.Scan(c.r, table.Range{From: table.NewKey().Tail(after + "\x01")}) {
@@ -119,8 +130,12 @@ func (c Cells) ScanRevocations(h *wire.Handoff, after string) (found []*wire.Rev
 	return found, ""
 }
 
-// OwnSlots returns the command that gives the ceded slots to their target, or nil. Call it after ScanRecords: the
-// target's open clock must pass the deadlines of the closed records that this cell has dropped since CedeSlots (C7).
+// OwnSlots returns the command that completes this cell's outgoing handoff, by making the target cell responsible for
+// the slots. It returns nil unless this cell has applied CedeSlots.
+//
+// Call it after ScanRecords. The command carries this cell's current clock for the deadlines of Opens. That clock must
+// be past the deadline of each closed record that has expired here without being copied, or the target could accept a
+// delayed copy of that record's Open (C7).
 func (c Cells) OwnSlots() *wire.OwnSlots {
 	ceded := c.Row().GetCeded()
 	if ceded == nil {

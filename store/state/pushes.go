@@ -10,27 +10,34 @@ import (
 )
 
 const (
-	// PushLifeUS is how long a push that no client needs is kept, in the time of entries.
+	// PushLifeUS is how long a push is kept for listeners that resume, in microseconds of EntryTimeUS. A push that a
+	// client has yet to acknowledge is kept longer.
 	PushLifeUS = uint64(wire.PastPushLife / time.Microsecond)
-	// pushSweepMax bounds the pushes that one entry removes, beyond those that make room for its own (S6).
+	// pushSweepMax is the most old pushes that one log entry deletes (S6). An entry that adds pushes may delete more,
+	// in proportion to their size, so that deleting keeps up.
 	pushSweepMax = 4096
 	noLimit      = math.MaxInt
 )
 
-// PushLog describes the pushes that a session keeps. They are consecutive, and end with its last push (I3).
+// PushLog describes the pushes that a session keeps. They have consecutive seqs, and end with the session's last push
+// (I3).
 //
-// The outbox is the end of the log: the pushes that an attached client has yet to acknowledge or, while none is
-// attached, that the next client gets. Once a session has had a client, its outbox is held: it is charged to the
-// session, and does not expire. All other pushes are its history, from which listeners and event streams resume. They
-// are not charged, and give way to newer pushes of any session, so they never cause a refusal.
+// The newest of them form the outbox: the pushes that an attached client has yet to acknowledge or, while no client is
+// attached, that the next client will get. Once a session has had a client, its outbox is "held": it counts against the
+// session's budget, and does not expire.
+//
+// All pushes that are not held are the session's history, from which listeners and event streams resume. The history
+// counts against no budget. It has its own limit, at which the oldest pushes of any session are deleted, so it never
+// causes a refusal.
 type PushLog struct {
 	Last   uint64 // seq of the last push, or 0
 	Outbox Size
 	Held   bool // a client other than a guest has attached to the session
 
-	all      Size   // of the whole log
-	oldestUS uint64 // when its first push expires
-	// shiftUS converts the times in the rows to this cell's time of entries. It wraps around.
+	all      Size   // the count and the bytes of all kept pushes
+	oldestUS uint64 // the EntryTimeUS at which the oldest kept push expires
+	// shiftUS is added to push.untilUS to get a value of this cell's EntryTimeUS. When the session moves to another
+	// cell, only this offset changes, so the pushes need not be rewritten. The addition may wrap around.
 	shiftUS uint64
 	rows    table.Space
 }
@@ -52,9 +59,9 @@ func (l *PushLog) isValid() bool {
 // push is a row of a PushLog.
 type push struct {
 	seq     uint64
-	untilUS uint64 // see PushLog.shiftUS
+	untilUS uint64 // when the push expires; add PushLog.shiftUS to get a value of EntryTimeUS
 	payload []byte
-	to      string // see wire.Push.Recipient
+	to      string // the recipient; see wire.Push.Recipient
 }
 
 func (p *push) size() Size { return PushSize(p.payload, p.to) }
@@ -72,16 +79,19 @@ var pushes = table.Declare(&table.Table[push]{
 	},
 })
 
-// PushSize returns the size of one push.
+// PushSize returns what one push counts against the limits on pushes: a count of 1, and the bytes of its payload and
+// recipient.
 func PushSize(payload []byte, recipient string) Size { return Size{1, len(payload) + len(recipient)} }
 
 // OutboxFirst returns the seq of the first push in the outbox, or of the next push if the outbox is empty.
 func (l *PushLog) OutboxFirst() uint64 { return l.Last + 1 - uint64(l.Outbox.Count) }
 
-// Charge returns the bytes that an outbox of the given size counts against the byte budget.
+// Charge returns the bytes that the session's unacknowledged pushes would count against the byte budget if they had the
+// given size. It is 0 unless l.Held is set.
 func (l *PushLog) Charge(outbox Size) int { return int(one(l.Held)) * outbox.Charge() }
 
-// history returns the size of the pushes that are not held.
+// history returns the size of the pushes that may be deleted, because no client waits for them: all but the outbox if
+// l.Held is set, and otherwise all.
 func (l *PushLog) history() Size {
 	if l.Held {
 		return l.all.Minus(l.Outbox)
@@ -97,7 +107,8 @@ func (l *PushLog) after(r table.Readable, seq uint64) iter.Seq[*push] {
 	return pushes.In(&l.rows).Scan(r, table.Range{From: table.NewKey().Uint(seq + 1)})
 }
 
-// read returns the first pushes with a seq above after. It stops once payloads and overhead reach maxBytes.
+// read returns the oldest kept pushes whose seq is greater than after. It stops once their payloads and overhead have
+// reached maxBytes.
 func (l *PushLog) read(r table.Readable, after uint64, maxBytes int) (list []*wire.Push) {
 	for p := range l.after(r, after) {
 		list = append(list, &wire.Push{Seq: p.seq, Payload: p.payload, Recipient: p.to})
@@ -108,7 +119,8 @@ func (l *PushLog) read(r table.Readable, after uint64, maxBytes int) (list []*wi
 	return list
 }
 
-// removeOldest removes the first push, which is not held.
+// removeOldest deletes the oldest kept push. The caller must make sure that no client waits for it: l.history must not
+// be empty.
 func (l *PushLog) removeOldest(tx *Tx) {
 	size := pushes.In(&l.rows).Delete(tx, &push{seq: l.Last + 1 - uint64(l.all.Count)}).size()
 	if l.all = l.all.Minus(size); l.Outbox.Count > l.all.Count {
@@ -121,7 +133,8 @@ func (l *PushLog) removeOldest(tx *Tx) {
 	}
 }
 
-// rebase converts the times of the log's pushes, without changing their rows.
+// rebase converts the expiry times of the pushes to this cell's time, when their session arrives from another cell. It
+// adjusts l.shiftUS, and rewrites no push.
 func (l *PushLog) rebase(shift table.Shift) {
 	if l.all.Count > 0 {
 		converted := shift.Apply(table.EntryTime, l.oldestUS)
@@ -129,8 +142,9 @@ func (l *PushLog) rebase(shift table.Shift) {
 	}
 }
 
-// TrimmedOutbox returns the size that a session's outbox has without its first pushes. drop is called with the seq of
-// each push and the size of the outbox that begins with it, until it returns false.
+// TrimmedOutbox computes the size that a session's outbox, its unacknowledged pushes, would have after dropping the
+// oldest ones. It changes nothing. It calls the callback for each push, oldest first, with the push's seq and the size
+// of the outbox from that push on. The callback returns true to drop the push, and false to keep it and all later ones.
 func (r *Reader) TrimmedOutbox(s *Session, drop func(seq uint64, outbox Size) bool) Size {
 	l := &s.Pushes
 	outbox := l.Outbox
@@ -145,13 +159,15 @@ func (r *Reader) TrimmedOutbox(s *Session, drop func(seq uint64, outbox Size) bo
 	return outbox
 }
 
-// TrimOutbox reduces a session's outbox to a size that TrimmedOutbox has returned.
+// TrimOutbox drops the oldest unacknowledged pushes from a session's outbox, so that the outbox has the given size,
+// which TrimmedOutbox has computed. The dropped pushes stay in the session's history, for listeners.
 func (tx *Tx) TrimOutbox(s *Session, to Size) {
 	tx.pushedBytes += s.Pushes.Outbox.Minus(to).size(wire.PastPushOverheadBytes)
 	s.Pushes.Outbox = to
 }
 
-// Push appends a push to a session's log and outbox. It drops the oldest pushes beyond the limits of one session's history.
+// Push gives a push the session's next seq, and stores it as unacknowledged. If the session then keeps more than
+// wire.PastPushesMax or wire.PastPushBytesMax, Push deletes the oldest pushes that no client waits for.
 func (tx *Tx) Push(s *Session, payload []byte, recipient string) {
 	l, untilUS, size := &s.Pushes, tx.EntryTimeUS()+PushLifeUS, PushSize(payload, recipient)
 	if l.all.Count == 0 {
@@ -169,7 +185,8 @@ func (tx *Tx) Push(s *Session, payload []byte, recipient string) {
 	}
 }
 
-// lastPushes is the log of a session that has ended, which its listeners may not have read to the end.
+// lastPushes holds the remaining pushes of a session that has ended, because its listeners may not have read them all
+// yet. firstEpoch identifies the session.
 type lastPushes struct {
 	firstEpoch uint64
 	log        PushLog
@@ -211,21 +228,23 @@ func (l *PushLog) historyBytes() table.Counts {
 	return table.Counts{int64(l.history().size(wire.PastPushOverheadBytes))}
 }
 
-// keepLastPushes takes the log from a session that ends.
+// keepLastPushes moves the pushes of a session that is ending to the table of last pushes, where listeners can read
+// them until they expire.
 func (tx *Tx) keepLastPushes(s *Session) {
 	if s.Pushes.all.Count == 0 {
 		return
 	}
 	tx.TrimOutbox(s, Size{})
-	// A recovered cell may serve a session again that has ended here before.
+	// A row may exist already, because a recovery can bring back a session that had ended in this cell.
 	if old := lastPushesTable.In(nil).Put(tx, &lastPushes{s.FirstEpoch, s.Pushes}); old != nil {
 		old.log.rows.Drop(tx)
 	}
 	s.Pushes = PushLog{}
 }
 
-// sweepPushes ends an entry. It removes the oldest pushes of all histories, as far as they have expired or exceed the
-// overall limit.
+// sweepPushes deletes pushes that no client waits for, oldest first across all sessions, as long as they have expired
+// or their total size exceeds its share of the byte budget. It runs at the end of each log entry, and deletes a bounded
+// number.
 func (tx *Tx) sweepPushes() {
 	limit := tx.cluster.GetByteBudget() / wire.PushHistoryDivisor
 	for room := pushSweepMax + tx.pushedBytes/wire.PastPushOverheadBytes; room > 0; {
@@ -233,6 +252,7 @@ func (tx *Tx) sweepPushes() {
 		if bytes == 0 {
 			return
 		}
+		// Find the oldest push, which belongs either to an open session or to one that has ended.
 		live, hasLive := sessionsByOldestPush.First(tx, table.Range{})
 		oldest, ended := lastPushesByOldest.First(tx, table.Range{})
 		if ended = ended && (!hasLive || string(oldest) < string(live)); !ended {
@@ -242,6 +262,7 @@ func (tx *Tx) sweepPushes() {
 		if untilUS >= tx.EntryTimeUS() && bytes <= limit {
 			return
 		}
+		// Delete that push, and the following pushes of the same session that have expired.
 		sweep := func(l *PushLog) {
 			for more := true; more; room-- {
 				l.removeOldest(tx)
@@ -264,15 +285,18 @@ func (tx *Tx) sweepPushes() {
 	}
 }
 
-// PushHistoryBytes returns the size of all sessions' histories.
+// PushHistoryBytes returns the total size of the pushes that are kept only for listeners that resume, in all sessions,
+// including ended ones.
 func (r *Reader) PushHistoryBytes() uint64 {
 	return uint64(historyOfSessions.Get(r, nil)[0] + historyOfEnded.Get(r, nil)[0])
 }
 
-// PushesAfter returns the first pushes with a seq above after that a session keeps. Their seqs are consecutive, but
-// earlier pushes may be lost. It stops once payloads and overhead reach maxBytes, and returns at least one push if there
-// is any. next is the seq that the session's next push will have, or 0 if the session does not exist. If there are no
-// pushes although after+1 is below next, all pushes between them are lost.
+// PushesAfter returns the oldest pushes that a session still keeps and whose seq is greater than after. Their seqs are
+// consecutive, but the first may be above after+1 if earlier pushes were deleted. It stops once payloads and overhead
+// have reached maxBytes, and returns at least one push if there is any.
+//
+// next is the seq that the session's next push will have, or 0 if the session does not exist. If the list is empty
+// although after+1 is below next, all pushes in between were deleted.
 func (r *Reader) PushesAfter(session string, after uint64, maxBytes int) (list []*wire.Push, next uint64) {
 	s := r.Header(session)
 	if s == nil {
@@ -281,7 +305,9 @@ func (r *Reader) PushesAfter(session string, after uint64, maxBytes int) (list [
 	return s.Pushes.read(r, after, maxBytes), s.Pushes.Last + 1
 }
 
-// PastPushes is PushesAfter for the session with a first epoch that has ended.
+// PastPushes returns the pushes that are still kept of a session that has ended. firstEpoch, the epoch in which the
+// session was opened, identifies it. The result has the oldest pushes whose seq is greater than after, up to about
+// maxBytes.
 func (r *Reader) PastPushes(firstEpoch, after uint64, maxBytes int) []*wire.Push {
 	p := lastPushesTable.Get(r, table.NewKey().Uint(firstEpoch))
 	if p == nil {

@@ -16,7 +16,8 @@ import (
 type Reader struct {
 	table.Readable
 	*resident
-	// editing holds the headers that the running command has opened. It is nil outside a Tx.
+	// editing holds, by session id, the rows that the running command has got from Tx.Edit, and that are not stored
+	// yet. Reads consult it first, so that the command sees its own changes. It is nil outside a Tx.
 	editing map[string]*Session
 }
 
@@ -92,5 +93,5 @@ func one(b bool) int64 {
 	return 0
 }
 
-// singleton is the key of a table that has one row.
+// singleton is the Key function of a table that has only one row. The key is empty.
 func singleton[V any](k table.Key, _ *V) table.Key { return k }

@@ -7,18 +7,21 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// An idempotency record names its session by the first epoch, which is never used again (S1). So the end of a session
-// makes its records unreachable without any work (S6), and they are removed when they expire.
+// An idempotency record names its session by the epoch in which the session was opened, which is never used again (S1).
+// So the end of a session makes its records unreachable without any work (S6), and they are removed when they expire.
 //
-// The records of a back end are the exception. A back end may open a session implicitly, so the repeat of a call that
-// has closed the session must still find its record. A ticket fits a later session that has the same secret. Its holder
-// must not see the replies of another session, so there its records refuse their calls.
+// There are two exceptions. A call from a back end may open a session implicitly, so the retry of a call that has
+// closed the session would open a new one and run again. The records of a back end therefore apply to all sessions with
+// the id. And the ticket of a web page is also valid for a later session that has the same secret. The page must not
+// see the replies of another session, so there the retry of its call is refused instead of answered.
 
 const (
-	// RecordLifeUS is wire.RecordLife in the time of entries, so that a jump of log time does not shorten it (S12).
+	// RecordLifeUS is how long an idempotency record is kept, in microseconds. It is measured by EntryTimeUS, so that a
+	// jump of log time after an outage does not shorten it (S12).
 	RecordLifeUS = uint64(wire.RecordLife / time.Microsecond)
 
-	// MessageEarlierSession is the reply's message for a ticket's call that ran in an earlier session of the same id.
+	// MessageEarlierSession is the error message for a web page's call whose idempotency key was already used in an
+	// earlier session with the same id and secret.
 	MessageEarlierSession = "the call ran in an earlier session with this id: use a new idempotency key for a new call"
 )
 
@@ -27,14 +30,17 @@ type Record struct {
 	Session    string
 	FirstEpoch uint64
 	UntilUS    uint64
-	// These are the fields of a wire.KeyedCall.
+	// KeyHigh, KeyLow, Share, Digest and Secret are the hashes by which a wire.KeyedCall identifies the call. KeyHigh
+	// and KeyLow hash the credential and the idempotency key, Share the credential alone, and Digest the method and the
+	// input. Secret hashes the session's secret in a web page's ticket, and is 0 for a back end.
 	KeyHigh, KeyLow, Share, Digest, Secret uint64
 
 	Code    wire.Code
 	Message string
 	Payload []byte
 
-	// Overdraft is set if the record of a deletion was stored although a budget had no room for it.
+	// Overdraft is set if the record was stored although it exceeded a budget. That is allowed for a call that deletes
+	// data, because a full cluster must be able to free space; see Reader.AllowsOverdraft.
 	Overdraft bool
 }
 
@@ -72,15 +78,17 @@ var (
 		}
 		return k.Uint(v.Secret).Uint(v.KeyHigh).Uint(v.KeyLow).Uint(v.FirstEpoch)
 	}}
-	// recordsOfShare has the bytes of one credential's records in one session.
+	// recordsOfShare totals the bytes of the idempotency records of each credential in each session.
 	recordsOfShare = &table.Sum[Record]{ID: 44, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
 		return k.Uint(v.FirstEpoch).Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
-	// recordsOfCaller has the bytes of one caller's records in all sessions, including ended sessions.
+	// recordsOfCaller totals the bytes of the idempotency records of each credential over all sessions, including ended
+	// ones.
 	recordsOfCaller = &table.Sum[Record]{ID: 45, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
 		return k.Uint(v.Share), table.Counts{int64(v.charge())}
 	}}
-	// overdraftOfCaller has the bytes of one caller's records with Overdraft.
+	// overdraftOfCaller totals, for each credential, the bytes of the idempotency records that were stored although
+	// they exceeded a budget.
 	overdraftOfCaller = &table.Sum[Record]{ID: 151, Term: func(k table.Key, v *Record) (table.Key, table.Counts) {
 		if !v.Overdraft {
 			return nil, table.Counts{}
@@ -93,7 +101,9 @@ var (
 	}
 )
 
-// scopeOf returns the first epoch of the session in which a credential's records hold, or 0 for all sessions of the id.
+// scopeOf returns the part of an idempotency record's key that says in which sessions the record applies. For a back
+// end it is 0, which stands for all sessions with the id. For other callers it is firstEpoch, which names one session.
+// share is the hash of the caller's credential, which also tells its kind.
 func scopeOf(firstEpoch, share uint64) uint64 {
 	if wire.IsShareOfBackend(share) {
 		return 0
@@ -107,20 +117,23 @@ func recordKey(k table.Key, session string, scope, high, low uint64) table.Key {
 
 func (v *Record) charge() int { return len(v.Message) + len(v.Payload) + wire.RecordOverheadBytes }
 
-// RecordCharge returns the bytes that the record of a reply counts against the byte budget.
+// RecordCharge returns the bytes that an idempotency record with the given reply counts against the byte budget.
 func RecordCharge(reply *wire.Reply) int {
 	return (&Record{Message: reply.GetMessage(), Payload: reply.GetPayload()}).charge()
 }
 
-// AllowsOverdraft reports whether the record of a deletion may be stored beyond a budget. The record must be small, and
-// each caller has an allowance of the size of its share.
+// AllowsOverdraft reports whether the idempotency record of a call that deletes data may be stored although it exceeds
+// a budget. Otherwise a full cluster could not free space. The record must be small, and all such records of one caller
+// together may take at most k.ShareBytes.
 func (r *Reader) AllowsOverdraft(k *wire.KeyedCall, reply *wire.Reply) bool {
 	charge := RecordCharge(reply)
 	used := int(overdraftOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0])
 	return r.FeatureLevel() >= 2 && charge <= wire.OverdraftRecordBytesMax && used+charge <= k.ShareBytes()
 }
 
-// RecordReply records a reply under its idempotency key. For overdraft see Record.
+// RecordReply stores the reply to a call as an idempotency record, which expires after RecordLifeUS. The session is
+// named by its id and the epoch in which it was opened. Set overdraft if the record exceeds a budget, and
+// AllowsOverdraft has allowed that.
 func (tx *Tx) RecordReply(session string, firstEpoch uint64, k *wire.KeyedCall, reply *wire.Reply, overdraft bool) {
 	tx.buffers.record = Record{
 		Session: session, FirstEpoch: firstEpoch, UntilUS: tx.EntryTimeUS() + RecordLifeUS,
@@ -130,24 +143,28 @@ func (tx *Tx) RecordReply(session string, firstEpoch uint64, k *wire.KeyedCall, 
 	Records.Put(tx, &tx.buffers.record)
 }
 
-// Record returns the record that holds for a call in the session with an id and a first epoch, or nil.
+// Record returns the idempotency record of the call k, or nil if there is none. The session is named by its id and the
+// epoch in which it was opened.
 func (r *Reader) Record(session string, firstEpoch uint64, k *wire.KeyedCall) *Record {
 	return Records.Get(r, recordKey(table.NewKey(), session, scopeOf(firstEpoch, k.GetShare()), k.GetKeyHigh(), k.GetKeyLow()))
 }
 
-// ShareBytes returns the bytes of a credential's records in the session with a first epoch.
+// ShareBytes returns the bytes that one credential's idempotency records take in one session. firstEpoch identifies the
+// session, and share is the hash of the credential, as in wire.KeyedCall.
 func (r *Reader) ShareBytes(firstEpoch, share uint64) int {
 	return int(recordsOfShare.Get(r, table.NewKey().Uint(firstEpoch).Uint(share))[0])
 }
 
-// isShareFull reports whether new keys of k's credential are refused.
+// isShareFull reports whether the caller of k may store no further idempotency records. That is so if its records have
+// reached their limit in the session that firstEpoch identifies, or the caller's quota over all sessions.
 func (r *Reader) isShareFull(firstEpoch uint64, k *wire.KeyedCall) bool {
 	quota := r.quotaOfShare(k.GetShare()).GetBytes()
 	return r.ShareBytes(firstEpoch, k.GetShare()) >= k.ShareBytes() ||
 		quota > 0 && uint64(recordsOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0]) >= max(quota, wire.ClientShareBytes)
 }
 
-// quotaOfShare returns the quota of the caller that has a share, or nil.
+// quotaOfShare returns the quota that applies to a caller, or nil if there is none. share is the hash of the caller's
+// credential, whose low bits tell whether it is an API token, an anonymous address or a user.
 func (r *Reader) quotaOfShare(share uint64) *wire.Quota {
 	switch {
 	case wire.IsShareOfBackend(share):
@@ -158,7 +175,9 @@ func (r *Reader) quotaOfShare(share uint64) *wire.Quota {
 	return r.cluster.GetIdentityQuota()
 }
 
-// ranInEarlierSession reports whether a ticket's call has a record in any session with the ticket's secret.
+// ranInEarlierSession reports whether a web page's call has an idempotency record in any session whose secret is the
+// one in the page's ticket. The caller has found no record in the current session, so such a record belongs to an
+// earlier one.
 func (r *Reader) ranInEarlierSession(k *wire.KeyedCall) bool {
 	if k.GetSecret() == 0 {
 		return false
@@ -167,8 +186,10 @@ func (r *Reader) ranInEarlierSession(k *wire.KeyedCall) bool {
 	return found
 }
 
-// LookUpKey returns the recorded reply to a call in the session with an id and a first epoch. If there is none, the code
-// is OK if the call may run, or else IDEMPOTENCY_KEY_REUSED or TOO_MANY_KEYS.
+// LookUpKey checks the idempotency key of a call before the call runs. The session is named by its id and the epoch in
+// which it was opened. If the call has already run, LookUpKey returns the reply to send again, and OK. Otherwise the
+// reply is nil, and the code is OK if the call may run, IDEMPOTENCY_KEY_REUSED if the key was used for a different
+// call, or TOO_MANY_KEYS if the caller has too many records.
 func (r *Reader) LookUpKey(session string, firstEpoch uint64, k *wire.KeyedCall) (*wire.Reply, wire.Code) {
 	switch v := r.Record(session, firstEpoch, k); {
 	case v == nil && r.ranInEarlierSession(k):
@@ -184,7 +205,7 @@ func (r *Reader) LookUpKey(session string, firstEpoch uint64, k *wire.KeyedCall)
 	}
 }
 
-// IdempotencyRecords returns the number of idempotency records, and their charge against the byte budget.
+// IdempotencyRecords returns the number of idempotency records, and the bytes that they count against the byte budget.
 func (r *Reader) IdempotencyRecords() (count int, bytes uint64) {
 	n := allRecords.Get(r, nil)
 	return int(n[0]), uint64(n[1])

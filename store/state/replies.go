@@ -41,14 +41,15 @@ func (q *Size) code(c *table.Coder) {
 type Window struct {
 	Client   string
 	Identity string
-	Tab      string // see wire.TabID
+	Tab      string // the public id of the browser tab or client; see wire.TabID
 	Last     uint64 // seq of the last applied call; for a node's calls, the highest
 	Ack      uint64 // the client has received all replies below this seq
 	PushAck  uint64 // the client has received the pushes up to this seq
-	Attached uint64 // position of the client's last Attach
+	Attached uint64 // log position of the client's last Attach
 	Replies  Size
-	// Guest is set for a client that only sends requests, such as a page. It displaces no client and is not
-	// displaced, and the outbox does not wait for it.
+	// Guest is set for a client that only sends requests, such as a web page. In a session that admits one client at a
+	// time, a guest neither replaces the attached client nor is replaced. Pushes are not kept for a guest to
+	// acknowledge.
 	Guest bool
 }
 
@@ -81,10 +82,12 @@ func (s *Session) Window(client string) *Window {
 	return nil
 }
 
-// IsExclusive reports whether the client of a window displaces others, and is displaced by them.
+// IsExclusive reports whether the window's client needs the session for itself, so that its Attach replaces another
+// such client. That is so unless the session is shared or the client is a guest.
 func (s *Session) IsExclusive(w *Window) bool { return !s.Shared && !w.Guest }
 
-// HasAttachedReceiver reports whether a client is attached that receives the pushes of the outbox.
+// HasAttachedReceiver reports whether a client is attached that must acknowledge the session's pushes, which is any
+// client but a guest.
 func (s *Session) HasAttachedReceiver() bool {
 	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return !s.Window(a.Client).Guest })
 }
@@ -110,12 +113,13 @@ func (tx *Tx) DropWindow(s *Session, client string) {
 // nodePrefix begins the name of a node's window. It is longer than a client instance's id, so the names cannot collide.
 const nodePrefix = "calls of the node "
 
-// NodeWindowName returns the name of the window for the calls of a node.
+// NodeWindowName returns the name, in place of a client id, of the deduplication window for the calls that one
+// incarnation of a node makes to a session.
 func NodeWindowName(o *wire.Owner) string {
 	return nodePrefix + o.GetWorker() + " " + strconv.FormatUint(o.GetIncarnation(), 10)
 }
 
-// IsOfNode reports whether the window is a node's.
+// IsOfNode reports whether the window deduplicates the calls of a node, not those of a client.
 func (w *Window) IsOfNode() bool { return strings.HasPrefix(w.Client, nodePrefix) }
 
 // IsWindowOfValidNode reports whether w is the window of a node whose incarnation is still valid.
@@ -159,17 +163,19 @@ var replies = table.Declare(&table.Table[Reply]{
 	Charge: func(p *Reply) int { return p.Size().Charge() },
 })
 
-// codeErrorCode accepts any code, because the log does not check those of replies.
+// codeErrorCode encodes or decodes the error code of a reply. It accepts any number, even a negative one, because
+// commands do not validate the codes in replies.
 func codeErrorCode(c *table.Coder, code *wire.Code) {
 	n := int64(*code)
 	c.Int(&n)
 	*code = wire.Code(n)
 }
 
-// Size returns the size of this one reply.
+// Size returns what the reply counts against the limits of a window: a count of 1, and the bytes of its message and
+// payload.
 func (p *Reply) Size() Size { return Size{1, len(p.Message) + len(p.Payload)} }
 
-// Proto returns the reply as a message.
+// Proto converts the reply to its protobuf message.
 func (p *Reply) Proto() *wire.Reply {
 	return &wire.Reply{Seq: p.Seq, Code: p.Code, Message: p.Message, Payload: p.Payload}
 }
@@ -178,7 +184,8 @@ func repliesOf(r table.Readable, s *Session, client string) iter.Seq[*Reply] {
 	return replies.In(&s.Rows).Scan(r, table.Range{Prefix: table.NewKey().Text(client)})
 }
 
-// Reply returns the reply to seq in a window, or nil.
+// Reply returns the stored reply to the request with the given seq in the session's deduplication window w. It returns
+// nil if the request was not applied, or its reply was acknowledged.
 func (r *Reader) Reply(s *Session, w *Window, seq uint64) *Reply {
 	if w.Replies.Count == 0 || seq > w.Last || seq < w.Ack {
 		return nil
@@ -186,13 +193,15 @@ func (r *Reader) Reply(s *Session, w *Window, seq uint64) *Reply {
 	return replies.In(&s.Rows).Get(r, table.NewKey().Text(w.Client).Uint(seq))
 }
 
-// Replies names some replies of a window.
+// Replies is a selection of the stored replies of one deduplication window, with their total size. RepliesBelow makes
+// it, and DropReplies deletes the replies.
 type Replies struct {
 	Size
 	seqs []uint64
 }
 
-// RepliesBelow returns the replies of a window that an acknowledgement of the seqs below ack would drop.
+// RepliesBelow selects the stored replies in the window w whose seq is lower than ack. These are the replies that can
+// be dropped when the client sends that acknowledgement.
 func (r *Reader) RepliesBelow(s *Session, w *Window, ack uint64) Replies {
 	switch {
 	case w.Replies.Count == 0 || ack <= w.Ack:
@@ -213,7 +222,7 @@ func (r *Reader) repliesUpTo(s *Session, w *Window, last uint64) (found Replies)
 	return found
 }
 
-// DropReplies removes replies of the window w.
+// DropReplies deletes the selected replies from the session's deduplication window w.
 func (tx *Tx) DropReplies(s *Session, w *Window, dropped Replies) {
 	for _, seq := range dropped.seqs {
 		tx.buffers.reply = Reply{Client: w.Client, Seq: seq}
@@ -222,9 +231,10 @@ func (tx *Tx) DropReplies(s *Session, w *Window, dropped Replies) {
 	w.Replies = w.Replies.Minus(dropped.Size)
 }
 
-// AddReply adds a reply to its window.
+// AddReply stores the reply p in the session's deduplication window w, and raises w.Last to its seq. The window must
+// have no reply with that seq yet.
 func (tx *Tx) AddReply(s *Session, w *Window, p *Reply) {
 	tx.buffers.reply = *p
-	replies.In(&s.Rows).PutBlind(tx, &tx.buffers.reply, nil) // a second reply to one seq would be a duplicate
+	replies.In(&s.Rows).PutBlind(tx, &tx.buffers.reply, nil) // the key is new, because duplicates are not applied
 	w.Last, w.Replies = max(w.Last, p.Seq), w.Replies.Plus(p.Size())
 }

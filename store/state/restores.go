@@ -7,15 +7,16 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Restore is a session that is being restored from a backup. It counts against the disk budget, but is in no index of
-// sessions, so only its own commands can reach it.
+// Restore is a session that is being restored from a backup, page by page. Draft holds what has been loaded so far. The
+// draft counts against the disk budget, but is not in the table Sessions, so only the commands of the restore can see
+// it.
 type Restore struct {
 	Draft    Session
-	Number   uint64 // the unique position of its BeginRestore
-	Replaces uint64 // the first epoch of the session that it may end, or 0
-	Pages    uint64 // that have been staged
+	Number   uint64 // identifies the restore: the log position of its BeginRestore
+	Replaces uint64 // the FirstEpoch of the existing session that the restore may replace, or 0
+	Pages    uint64 // the number of pages that have been loaded
 
-	lastCollection, lastKey string // of the last staged item
+	lastCollection, lastKey string // the collection and the key of the last item that was loaded
 	untilUS                 uint64
 }
 
@@ -46,7 +47,7 @@ var restoreCount = &table.Sum[Restore]{ID: 132, Term: func(k table.Key, _ *Resto
 
 func (v *Restore) bytes() int { return v.Draft.Bytes() }
 
-// Restore returns the unfinished restore of a session with a nonce, or nil.
+// Restore returns the unfinished restore from a backup that was begun with the given session id and nonce, or nil.
 func (r *Reader) Restore(session string, nonce []byte) *Restore {
 	return restores.Get(r, table.NewKey().Text(session).Tail(string(nonce)))
 }
@@ -54,15 +55,17 @@ func (r *Reader) Restore(session string, nonce []byte) *Restore {
 // Restores returns the number of unfinished restores.
 func (r *Reader) Restores() int { return int(restoreCount.Get(r, nil)[0]) }
 
-// PutRestore stores a restore, which then waits for wire.RestoreIdleMax.
+// PutRestore stores an unfinished restore, and restarts its timeout: the restore is dropped unless it is stored again
+// within wire.RestoreIdleMax.
 func (tx *Tx) PutRestore(v *Restore) {
 	v.untilUS = tx.EntryTimeUS() + uint64(wire.RestoreIdleMax.Microseconds())
 	v.Draft.ResetTTL(tx.TimeUS()) // keeps the header valid (S8)
 	restores.Put(tx, v)
 }
 
-// Precedes reports whether all staged items come before those of c, which are sorted. Items are written without a read,
-// so a repeated key would be counted twice.
+// Precedes reports whether all items that the restore has loaded so far sort before the items of c, by collection and
+// key. The items of c must be sorted. Pages must arrive in this order because items are stored without checking whether
+// they exist, so a repeated key would be counted twice.
 func (v *Restore) Precedes(c *wire.CollectionChange) bool {
 	var first string
 	if len(c.GetItems()) > 0 {
@@ -71,7 +74,8 @@ func (v *Restore) Precedes(c *wire.CollectionChange) bool {
 	return cmp.Or(cmp.Compare(v.lastCollection, c.GetName()), cmp.Compare(v.lastKey, first)) < 0
 }
 
-// StageRestorePage adds a valid page to a restore.
+// StageRestorePage loads a page of keys, timers and items into the session that is being restored, and stores the
+// restore. The caller has validated the page.
 func (tx *Tx) StageRestorePage(v *Restore, page *wire.RestorePage) {
 	for _, c := range page.GetKeys() {
 		tx.ChangeKey(&v.Draft, c)
@@ -90,13 +94,14 @@ func (tx *Tx) StageRestorePage(v *Restore, page *wire.RestorePage) {
 	tx.PutRestore(v)
 }
 
-// TakeDraft ends a restore, and returns its session, which the caller adds.
+// TakeDraft completes a restore: it deletes the restore's row, and returns the restored session. The caller must add
+// that session with AddSession.
 func (tx *Tx) TakeDraft(v *Restore) *Session {
 	restores.Delete(tx, v)
 	return &v.Draft
 }
 
-// DropRestore ends a restore, and removes its pages.
+// DropRestore abandons a restore, and deletes all that it has loaded.
 func (tx *Tx) DropRestore(v *Restore) {
 	restores.Delete(tx, v)
 	tx.dropDraft(v)

@@ -9,11 +9,12 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Revocations holds the records of Revoke, by session and identity. An empty session or identity matches all. Change it
-// with Tx.MergeRevocation and Tx.LiftRevocation. It is not charged to the byte budget: a full cluster must be able to revoke.
+// Revocations holds the revocations of access, ordered by session and identity. An empty session or identity matches
+// all. Change the table with Tx.MergeRevocation and Tx.LiftRevocation. It does not count against the byte budget,
+// because a full cluster must be able to revoke.
 //
-// A record with an identity outlives its session, because a shared session may be opened again with the same secret. A
-// record without an identity is removed when the session ends or its secret is replaced.
+// A revocation with an identity outlives its session, because a shared session may be opened again with the same
+// secret. A revocation without an identity is removed when the session ends or its secret is replaced.
 var Revocations = table.Declare(&table.Table[wire.Revocation]{
 	ID: 76, Name: "revocations", Code: table.Message[wire.Revocation],
 	Key: func(k table.Key, v *wire.Revocation) table.Key { return k.Text(v.GetSession()).Tail(v.GetIdentity()) },
@@ -24,7 +25,8 @@ var Revocations = table.Declare(&table.Table[wire.Revocation]{
 	Indexes: []*table.Index[wire.Revocation]{revocationsByPlace}, Sums: []*table.Sum[wire.Revocation]{revocationsInBucket, allRevocations},
 })
 
-// Revocation returns the record of a session and an identity, or nil.
+// Revocation returns the revocation that has exactly the given session and identity, either of which may be empty, or
+// nil. To check a client's access, use Revoked.
 func (r *Reader) Revocation(session, identity string) *wire.Revocation {
 	return Revocations.Get(r, table.NewKey().Text(session).Tail(identity))
 }
@@ -37,8 +39,8 @@ func (r *Reader) Revoked(session, identity string, issuedUS int64) bool {
 		(covers(r.Revocation(session, "")) || covers(r.Revocation("", identity)) || covers(r.Revocation(session, identity)))
 }
 
-// Revocations returns up to limit records that follow the record of session and identity, ordered by session and then by
-// identity. Two empty strings come before all records.
+// Revocations returns a page of up to limit revocations, ordered by session and then by identity. The page begins after
+// the given session and identity. Pass two empty strings for the first page.
 func (r *Reader) Revocations(session, identity string, limit int) (list []*wire.Revocation) {
 	for v := range Revocations.Scan(r, table.Range{From: table.NewKey().Text(session).Tail(identity).Next()}) {
 		if list = append(list, v); len(list) >= limit {
@@ -48,7 +50,7 @@ func (r *Reader) Revocations(session, identity string, limit int) (list []*wire.
 	return list
 }
 
-// SessionRevocations returns the records that name a session, ordered by identity.
+// SessionRevocations returns the revocations that name the given session, ordered by identity.
 func (r *Reader) SessionRevocations(session string) []*wire.Revocation {
 	return slices.Collect(Revocations.Scan(r, table.Range{Prefix: table.NewKey().Text(session)}))
 }
@@ -56,8 +58,9 @@ func (r *Reader) SessionRevocations(session string) []*wire.Revocation {
 // RevocationCount returns the number of revocation records.
 func (r *Reader) RevocationCount() int { return int(allRevocations.Get(r, nil)[0]) }
 
-// MergeRevocation adds a copy of v that lasts until the log time untilUS, or for ever if that is 0. It never weakens an
-// existing record.
+// MergeRevocation stores a copy of the revocation v that lasts until the log time untilUS, or for ever if untilUS is 0.
+// If a revocation of the same session and identity exists, the stored one gets the later end and the later IssuedUs of
+// the two, so that no revocation is ever weakened.
 func (tx *Tx) MergeRevocation(v *wire.Revocation, untilUS uint64) {
 	v = &wire.Revocation{Session: v.GetSession(), Identity: v.GetIdentity(), IssuedUs: v.GetIssuedUs(), UntilUs: untilUS, By: v.GetBy()}
 	if old := tx.Revocation(v.Session, v.Identity); old != nil {
@@ -71,7 +74,8 @@ func (tx *Tx) MergeRevocation(v *wire.Revocation, untilUS uint64) {
 	tx.Emit(Event{Kind: EventAccess, Session: v.Session, Identity: v.Identity})
 }
 
-// LiftRevocation removes a record, and reports whether it existed.
+// LiftRevocation deletes the revocation that has exactly the given session and identity, and reports whether it
+// existed.
 func (tx *Tx) LiftRevocation(session, identity string) bool {
 	old := Revocations.Delete(tx, &wire.Revocation{Session: session, Identity: identity})
 	if old != nil {
@@ -80,7 +84,7 @@ func (tx *Tx) LiftRevocation(session, identity string) bool {
 	return old != nil
 }
 
-// LiftRevocationsOf removes the records of all sessions for which match is true.
+// LiftRevocationsOf deletes the revocations that name a session for whose id match returns true.
 func (tx *Tx) LiftRevocationsOf(match func(session string) bool) {
 	for _, v := range slices.Collect(Revocations.Scan(tx, table.Range{From: table.NewKey().Text(" ")})) { // no id begins lower
 		if match(v.Session) {
@@ -93,16 +97,20 @@ func (tx *Tx) noteRevocation(v *wire.Revocation) {
 	tx.revocationsChanged = tx.revocationsChanged || v.GetSession() == ""
 }
 
-// The revocations that name no session are settings, but too many for the first cell's record, which has only their sum.
-// A cell whose sum differs compares the sums of buckets with another cell, and copies the differing buckets. Copies never
-// lapse by themselves: they end when the first cell's records do.
+// A revocation without a session applies to an identity in the whole cluster. It is made in the first cell, and all
+// other cells must copy it. There may be too many to publish with the other settings, so the first cell publishes only
+// a checksum. A cell whose own checksum differs compares the checksums of 1,024 buckets with another cell, and copies
+// the buckets that differ. The copies have no expiry of their own: they are removed in the same way, once the first
+// cell's revocation is gone.
 
 const (
-	// A bucket holds the identities whose places have the same highest bucketBits.
+	// bucketBits is the number of high bits of an identity's hash (see PlaceOf) that select its bucket. Cells compare
+	// their revocations bucket by bucket.
 	bucketBits        = 10
 	revocationBuckets = 1 << bucketBits
 	placesInBucket    = 1 << (64 - bucketBits)
-	// rangesMax and rangeRecordsMax bound one command, to about 1 MiB (S6).
+	// rangesMax and rangeRecordsMax bound the ranges and the revocations that one command copies to another cell, so
+	// that it takes about 1 MiB at most (S6).
 	rangesMax       = 32
 	rangeRecordsMax = 4096
 )
@@ -120,22 +128,26 @@ var (
 		}
 		return k.Uint(PlaceOf(v.GetIdentity()) / placesInBucket), table.Counts{digestOf(v)}
 	}}
-	// allRevocations has the number of all records, and the sum of their digests.
+	// allRevocations has two totals: the number of all revocations, and the sum of digestOf over them, which is the
+	// checksum that cells compare.
 	allRevocations = &table.Sum[wire.Revocation]{ID: 79, Term: func(k table.Key, v *wire.Revocation) (table.Key, table.Counts) {
 		return k, table.Counts{1, digestOf(v)}
 	}}
 )
 
-// hashIdentity is cryptographic, because users may choose their identities.
+// hashIdentity hashes an identity together with a time. The hash is cryptographic, because users may choose their
+// identities, and must not be able to make checksums collide.
 func hashIdentity(identity string, issuedUS int64) uint64 {
 	sum := sha256.Sum256(binary.BigEndian.AppendUint64([]byte(identity), uint64(issuedUS)))
 	return binary.BigEndian.Uint64(sum[:])
 }
 
-// PlaceOf returns the hash by which a wire.RevocationRange covers an identity.
+// PlaceOf returns an identity's place: a hash by which the revocations of identities are ordered and divided into
+// ranges when cells compare and copy them.
 func PlaceOf(identity string) uint64 { return hashIdentity(identity, 0) }
 
-// digestOf returns 0 for a revocation that names a session.
+// digestOf returns what a revocation adds to the checksums that cells compare. It is 0 for a revocation that names a
+// session, because only those without a session are copied to all cells.
 func digestOf(v *wire.Revocation) int64 {
 	if v.GetSession() != "" {
 		return 0
@@ -145,7 +157,9 @@ func digestOf(v *wire.Revocation) int64 {
 
 func (r *Reader) revocationsSum() uint64 { return uint64(allRevocations.Get(r, nil)[1]) }
 
-// RevocationRange returns the records at the places from first to last. After limit records it ends the range early.
+// RevocationRange returns the revocations without a session whose identities have a hash (see PlaceOf) from first to
+// last, inclusive. After about limit revocations it stops, and lowers the result's Last to the last hash that it has
+// covered.
 func (r *Reader) RevocationRange(first, last uint64, limit int) *wire.RevocationRange {
 	out, previous := &wire.RevocationRange{First: first, Last: last}, first
 	for key := range revocationsByPlace.Scan(r, table.Range{From: table.NewKey().Uint(first)}) {
@@ -164,14 +178,15 @@ func (r *Reader) RevocationRange(first, last uint64, limit int) *wire.Revocation
 	return out
 }
 
-// HasRevocationsOfRoster reports whether this cell has the revocations of identities that the first cell had at the
-// version of its record in the roster.
+// HasRevocationsOfRoster reports whether this cell has copied all revocations of identities that apply in the whole
+// cluster. It compares their checksum with the latest one that it has received from the first cell.
 func (c Cells) HasRevocationsOfRoster() bool {
 	settings := c.Copy(wire.FirstCell).GetSettings()
 	return settings == nil || settings.GetRevocationsSum() == c.r.revocationsSum()
 }
 
-// RevocationSums returns the argument for RevocationsDifferingFrom in another cell.
+// RevocationSums returns a checksum for each bucket of this cell's revocations of identities. Another cell passes them
+// to RevocationsDifferingFrom, to find out which revocations this cell must copy.
 func (c Cells) RevocationSums() []uint64 {
 	sums := make([]uint64, revocationBuckets)
 	for key, n := range revocationsInBucket.Scan(c.r, table.Range{}) {
@@ -181,8 +196,10 @@ func (c Cells) RevocationSums() []uint64 {
 	return sums
 }
 
-// RevocationsDifferingFrom returns a command for the cell that has the given sums. It has the first differing ranges at or
-// after the place from, and no range if none differs. It is nil if the sums are malformed, or without HasRevocationsOfRoster.
+// RevocationsDifferingFrom compares this cell's revocations of identities with those of another cell, given that cell's
+// RevocationSums. It returns a command for the other cell with the contents of the first buckets that differ, beginning
+// at the hash given in from (see PlaceOf). The command has no ranges if none differs. The result is nil if the sums are
+// malformed, or if this cell's own revocations are not up to date.
 func (c Cells) RevocationsDifferingFrom(sums []uint64, from uint64) *wire.CopyRoster {
 	if len(sums) != revocationBuckets || !c.HasRevocationsOfRoster() {
 		return nil

@@ -12,7 +12,8 @@ import (
 // costs only as much as the result (S2).
 var (
 	sessionsByOwner = &table.Index[Session]{ID: 11, Key: func(k table.Key, s *Session) table.Key { return s.Owner.key(k).Tail(s.ID) }}
-	// sessionsInUse has the sessions in use, which are assigned first when their owner is lost.
+	// sessionsInUse indexes, by owner, the awake sessions that have a client or pending work (see Session.IsInUse). A
+	// failover reassigns them first.
 	sessionsInUse = &table.Index[Session]{ID: 12, Key: func(k table.Key, s *Session) table.Key {
 		if !s.IsInUse() || s.IsAsleep() {
 			return nil
@@ -53,7 +54,8 @@ var (
 	}}
 )
 
-// ownerGroup counts the sessions of one incarnation.
+// ownerGroup counts the sessions that one incarnation of a worker owns. attached counts those with a client, kept adds
+// up their Summary.KeptFailures, and byVersion counts them by state version.
 type ownerGroup struct {
 	owner                    Owner
 	sessions, attached, kept int
@@ -65,7 +67,8 @@ type versionCount struct {
 	sessions int
 }
 
-// countNewerThan counts the sessions with a state version above version.
+// countNewerThan returns how many of the group's sessions have a higher state version than the given one, so that a
+// worker with that version cannot read them.
 func (g *ownerGroup) countNewerThan(version uint32) (n int) {
 	for _, v := range g.byVersion {
 		if v.version > version {
@@ -75,7 +78,8 @@ func (g *ownerGroup) countNewerThan(version uint32) (n int) {
 	return n
 }
 
-// ownerGroups returns the incarnations that have sessions.
+// ownerGroups returns the counts of sessions for each incarnation that owns any. The sleeping sessions form one more
+// group, with the zero Owner.
 func (r *Reader) ownerGroups() (groups []ownerGroup) {
 	for key, n := range sessionsOfOwner.Scan(r, table.Range{}) {
 		var o Owner
@@ -92,14 +96,15 @@ func (r *Reader) ownerGroups() (groups []ownerGroup) {
 	return groups
 }
 
-// Counts are the sizes of the tables.
+// Counts holds the numbers of this cell's sessions, migrations and jobs.
 type Counts struct {
 	Sessions int
-	// Asleep counts the sleeping sessions. They are neither ownerless nor owned.
+	// Asleep counts the sessions that have given up their owner because they were idle. They count neither as Ownerless
+	// nor in Owned.
 	Asleep int
 	// Attached counts sessions with at least one attachment.
 	Attached int
-	// Migrating counts active migrations: begun, neither pivoted nor ended.
+	// Migrating counts the migrations that have begun, and have neither pivoted nor ended.
 	Migrating int
 	// Ownerless counts sessions whose owner is not valid.
 	Ownerless int
@@ -110,7 +115,8 @@ type Counts struct {
 	OwnedAttached map[string]int
 }
 
-// Counts returns the sizes of the tables, in O(workers).
+// Counts returns the numbers of this cell's sessions, migrations and jobs. Its cost grows with the number of workers,
+// not of sessions.
 func (r *Reader) Counts() Counts {
 	c := Counts{
 		Migrating:     int(migrationCounts.Get(r, nil)[0]),
@@ -151,7 +157,8 @@ func (r *Reader) ownsSession(o Owner, id string) bool {
 	return slices.Equal(key, want)
 }
 
-// KeptFailures returns the number of failures that wait for an operator, in all sessions.
+// KeptFailures returns the number of failed alarms, tasks and messages that all sessions keep until an operator deals
+// with them.
 func (r *Reader) KeptFailures() (n int) {
 	for _, g := range r.ownerGroups() {
 		n += g.kept
@@ -159,13 +166,14 @@ func (r *Reader) KeptFailures() (n int) {
 	return n
 }
 
-// UnreadableSessions counts the sessions that sleep or have lost their owner, and need a worker that can read them.
+// UnreadableSessions counts the sessions that have no valid owner and cannot get one, because their state version is
+// above NewestReadableVersion: a newer version of the application has written them.
 func (r *Reader) UnreadableSessions() int {
 	return r.countUnreadable(func(o Owner) bool { return !r.IsValid(o) })
 }
 
-// OwnsOnlyUnreadable reports whether a worker has sessions, under any incarnation, and no active worker can read any of
-// them. Its drain cannot continue then.
+// OwnsOnlyUnreadable reports whether a worker has sessions, under any incarnation, and all of them have a state version
+// above NewestReadableVersion. No other worker can take them, so a drain of this worker cannot continue.
 func (r *Reader) OwnsOnlyUnreadable(worker string) bool {
 	n := r.countUnreadable(func(o Owner) bool { return o.Worker == worker })
 	return n > 0 && n == r.CountSessionsOf(worker)
@@ -189,7 +197,9 @@ type Page struct {
 	Limit  int
 }
 
-// appendPage appends the ids on the page for which keep is true. The keys of the index are prefix and id.
+// appendPage appends to ids the session ids that the page p selects from the index x. It reads the index keys that
+// begin with prefix, and the rest of each key must be a session id. Ids for which keep returns false are skipped, and
+// do not count towards the limit.
 func appendPage[V any](ids []string, p Page, r *Reader, x *table.Index[V], prefix table.Key, keep func(id string) bool) []string {
 	from, n := table.Key(p.Prefix), 0
 	if p.After >= p.Prefix {
@@ -217,26 +227,27 @@ func (r *Reader) SessionsOf(worker string, p Page) []Summary {
 	return r.mergePage(p, sessionsByOwner, func(o Owner) bool { return o.Worker == worker }, anyStateVersion)
 }
 
-// OwnerlessSessions returns a page of the awake sessions without a valid owner. Its cost grows with the number of owning
-// incarnations and with the page size; it does not visit sessions that have a valid owner. It omits the sessions that no
-// worker can read.
+// OwnerlessSessions returns a page of the sessions whose owner's incarnation has ended. It omits sleeping sessions, and
+// those whose state version no worker can read. Its cost grows with the number of owning incarnations and with the page
+// size: it does not visit sessions that have a valid owner.
 func (r *Reader) OwnerlessSessions(p Page) []Summary {
 	return r.mergePage(p, sessionsByOwner, r.isLost, r.NewestReadableVersion())
 }
 
-// OwnerlessSessionsInUse is like OwnerlessSessions, but returns only sessions that have work for their owner, or had a
-// client when they lost their owner.
+// OwnerlessSessionsInUse returns a page of the sessions whose owner's incarnation has ended, and that urgently need a
+// new owner: they had a client, or have timers, members or a pending close.
 func (r *Reader) OwnerlessSessionsInUse(p Page) []Summary {
 	return r.mergePage(p, sessionsInUse, r.isLost, r.NewestReadableVersion())
 }
 
-// SessionsWithFailures returns a page of the sessions that have kept failures.
+// SessionsWithFailures returns a page of the sessions that keep a failed alarm, task or message for an operator.
 func (r *Reader) SessionsWithFailures(p Page) []Summary {
 	return r.summaries(appendPage(nil, p, r, sessionsWithFailures, nil, anyID))
 }
 
-// mergePage returns a page of the sessions that an index has for all matching owners. Sessions with a state version
-// above newest are omitted.
+// mergePage returns one page of sessions, merged in the order of their ids from all owners for which match returns
+// true. The keys of the index x must be an owner and a session id. Sessions whose state version is above newest are
+// omitted.
 func (r *Reader) mergePage(p Page, x *table.Index[Session], match func(Owner) bool, newest uint32) []Summary {
 	var ids []string
 	for _, g := range r.ownerGroups() {
@@ -262,8 +273,11 @@ func (r *Reader) summaries(ids []string) (list []Summary) {
 	return list
 }
 
-// ExpiredSessions returns up to limit sessions that are detached and past their TTL at log time, the longest expired
-// first. They include the sessions whose TTL a jump has restarted, until an Expire has recorded that.
+// ExpiredSessions returns up to limit sessions whose TTL has ended, the longest expired first. While clients may still
+// be looking for a recovered cluster, it returns only SessionsExpiredInOutage.
+//
+// It goes by the stored Session.ExpiresUS, so it also returns sessions whose TTL a jump of log time has restarted (see
+// ExpiryOf). The command Expire corrects their stored time instead of ending them.
 func (r *Reader) ExpiredSessions(limit int) []Summary {
 	if r.AwaitsRecoveredClients() {
 		return r.SessionsExpiredInOutage(limit)
@@ -271,7 +285,8 @@ func (r *Reader) ExpiredSessions(limit int) []Summary {
 	return r.summaries(r.idsUntil(sessionsByExpiry, table.Range{}, r.TimeUS(), limit))
 }
 
-// SessionsExpiredInOutage is ExpiredSessions at the end of the last jump of log time.
+// SessionsExpiredInOutage returns up to limit sessions whose stored TTL had ended by the time to which log time last
+// jumped after an outage, the longest expired first.
 func (r *Reader) SessionsExpiredInOutage(limit int) []Summary {
 	return r.summaries(r.idsUntil(sessionsByExpiry, table.Range{}, r.LastJumpEndUS(), limit))
 }
@@ -282,7 +297,8 @@ func (r *Reader) DueSessions(o *wire.Owner, fromUS, untilUS uint64) []string {
 	return r.idsUntil(sessionsByDue, table.Range{Prefix: OwnerOf(o).key(nil), From: table.NewKey().Uint(fromUS)}, untilUS, -1)
 }
 
-// idsUntil returns up to limit ids from an index whose keys are a time and an id. A negative limit is none.
+// idsUntil returns up to limit session ids, in the order of their times, from the given range of an index whose keys
+// are a time and a session id. It stops at the first time after untilUS. A negative limit means no limit.
 func (r *Reader) idsUntil(x *table.Index[Session], keys table.Range, untilUS uint64, limit int) (ids []string) {
 	for key := range x.Scan(r, keys) {
 		us, id := key.CutUint()

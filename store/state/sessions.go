@@ -10,7 +10,8 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// Sessions holds the headers of the sessions, by slot and id. Commands reach them through Tx.Edit.
+// Sessions holds the main row of each session, ordered by slot (the hash bucket of the id) and then by id. A command
+// changes such a row through Tx.Edit.
 var Sessions = table.Declare(&table.Table[Session]{
 	ID:   10,
 	Name: "sessions",
@@ -46,7 +47,8 @@ var Sessions = table.Declare(&table.Table[Session]{
 	},
 })
 
-// SessionKey appends the slot and the id of a session. The keys of tables that travel begin with it.
+// SessionKey appends to k the slot of a session (the hash bucket of its id), and then the id. Tables whose rows follow
+// a session to another cell begin their keys with it, so that the rows of a range of slots are adjacent.
 func SessionKey(k table.Key, id string) table.Key { return k.Uint(uint64(wire.SlotOf(id))).Text(id) }
 
 // CutSessionKey splits the fields that SessionKey appended from the start of a key.
@@ -55,55 +57,76 @@ func CutSessionKey(k table.Key) (id string, rest table.Key) {
 	return k.CutText()
 }
 
-// Session is the header of a session: the part that each of its commands needs. Its size is bounded by the number of
-// its clients and collections.
+// Session is the main row of a session, also called its header. It has what every command needs, such as the owner, the
+// epoch, the attachments and the deduplication windows. Keys, replies, timers, pushes and items are separate rows in
+// the session's spaces, so the size of the header depends only on the number of clients and collections.
 type Session struct {
 	ID             string
 	SecretHash     []byte
 	SecretVersion  uint64 // how often the secret was replaced
-	Nonce          []byte // of its Open
+	Nonce          []byte // the nonce of the Open command, by which a retry of it is recognized
 	OpenDeadlineUS uint64
-	Identity       string // of the client that opened the session
-	Address        []byte // of the same client
+	Identity       string // the identity of the client that opened the session
+	Address        []byte // the network address of the client that opened the session
 	Token          string // the name of the API token with which a back end opened the session
 	TTLUS          uint64
 	Shared         bool
-	Disposable     bool        // the quota of its identity may end it
-	FirstEpoch     uint64      // in which the session was opened
-	Recovery       uint32      // see wire.Life
-	Opened         SlotVersion // of its slot at its Open
-	StateVersion   uint32      // at most the owner's (S13)
+	// Disposable is set if a later Open by the same identity may end this session while it is idle, to stay within the
+	// identity's quota.
+	Disposable bool
+	// FirstEpoch is the epoch in which the session was opened. It distinguishes the session from others that have had
+	// its id.
+	FirstEpoch uint64
+	// Recovery changes whenever a recovery takes the session back to an older state; see wire.Life.
+	Recovery uint32
+	// Opened is the version that the session's slot had at the Open. A message from another cell with a lower version
+	// was meant for an earlier session with this id.
+	Opened SlotVersion
+	// StateVersion is the version of the application's state format in which the session is stored. It is never above
+	// the version of the session's owner (S13).
+	StateVersion uint32
 
-	Owner     Owner // zero while the session sleeps
-	Epoch     uint64
-	Migration uint64 // the id of the migration in phase BEGUN, or 0 (H3)
-	Change    uint64 // the position of the last command that changed what the owner knows of the session
-	ExpiresUS uint64 // log time at which the TTL ends. Invariant: it is 0 exactly while IsInUse (S8)
-	roused    bool   // the session sleeps, and has a message (D6)
-	Closing   bool   // a handler has closed the session
+	// Owner is the zero value while the session sleeps, which an idle session does.
+	Owner Owner
+	Epoch uint64
+	// Migration is the id of the session's migration that has begun and not yet pivoted, or 0 (H3).
+	Migration uint64
+	// Change is the log position of the last command that changed what the owner knows of the session. It serves as the
+	// session's version.
+	Change uint64
+	// ExpiresUS is the log time at which the TTL ends. Invariant: it is 0 exactly while IsInUse is true (S8).
+	ExpiresUS uint64
+	// roused is set if a message has arrived while the session sleeps, so that the leader must give it an owner (D6).
+	roused  bool
+	Closing bool // a handler has closed the session
 
 	// Expulsions is nil until a handler has expelled a user. It is replaced, never modified.
 	Expulsions *wire.Expulsions
 
 	Attachments []Attachment // sorted by number. Invariant: each attached client has a window
-	AttachHigh  uint64       // the highest number of this epoch
+	AttachHigh  uint64       // the highest number that an attachment has had in this epoch
 	Windows     []Window     // sorted by client
 
-	// Suspects and SuspectsNumber are those of the last NoteRun.
+	// Suspects is an encoded wire.Suspects: the owner's note of the handler runs that may crash it, from which the next
+	// owner can tell whether one of them did. SuspectsNumber is the number of the NoteRun command that stored the note.
 	Suspects       []byte
 	SuspectsNumber uint64
 
-	// Rows holds the session's rows of all tables with InSpace, except its pushes. The rows count towards the byte
-	// budget and the session's quotas, move with the session, and are removed with it.
+	// Rows holds the session's keys, replies, timers, members and owner history: its rows of all tables with InSpace,
+	// except pushes and items. The rows count towards the byte budget and the session's quotas, move with the session,
+	// and are removed with it.
 	Rows   table.Space
 	Pushes PushLog
 	// collections is sorted by name.
 	collections []collection
 
-	// These describe rows in Rows.
-	stateBytes            int // of keys and timers
+	// stateBytes is the size of the session's keys and timers. Like the following fields, it summarizes rows in Rows,
+	// so that commands need not read them.
+	stateBytes int
+	// timers and members count the session's timers and members. kept counts the timers that hold a failure for an
+	// operator.
 	timers, members, kept int
-	attempts              int // timers of tasks that are running
+	attempts              int // the number of tasks that are running
 	firstTimerUS          uint64
 }
 
@@ -113,7 +136,8 @@ type Attachment struct {
 	Client string
 }
 
-// code passes all fields but the id. After a release, fields may only be appended.
+// code encodes or decodes all fields but the id, which is in the row's key. After a release, fields may only be
+// appended.
 func (s *Session) code(c *table.Coder) {
 	c.Bytes(&s.SecretHash)
 	c.Bytes(&s.Nonce)
@@ -148,7 +172,8 @@ func (s *Session) code(c *table.Coder) {
 	codeExpulsions(c, &s.Expulsions)
 }
 
-// isValid checks the invariants on which the rules rely.
+// isValid reports whether a session that comes from a snapshot or from another cell satisfies the invariants on which
+// commands rely, for example that each attached client has a deduplication window.
 func (s *Session) isValid() bool {
 	exclusive := int64(0)
 	for i, a := range s.Attachments {
@@ -164,8 +189,9 @@ func (s *Session) isValid() bool {
 		slices.IsSortedFunc(s.Windows, func(a, b Window) int { return strings.Compare(a.Client, b.Client) })
 }
 
-// CheckSessionID is the part of wire.CheckSessionID that is the same in all builds. Which runes are printable depends on
-// the Go release's Unicode tables, so that check happens before a command is proposed.
+// CheckSessionID returns BAD_SESSION_ID if an id is empty, too long, not UTF-8, or has an ASCII control character, and
+// otherwise OK. Unlike wire.CheckSessionID it does not check that all runes are printable: that depends on the Unicode
+// tables of the Go release, so replicas could disagree. That check runs before a command is proposed.
 func CheckSessionID(id string) wire.Code {
 	if id == "" || len(id) > wire.SessionIDBytesMax || !utf8.ValidString(id) {
 		return wire.Code_BAD_SESSION_ID
@@ -178,7 +204,8 @@ func CheckSessionID(id string) wire.Code {
 	return wire.Code_OK
 }
 
-// Spaces returns the session's spaces: Rows, that of its pushes, and then those of its collections by name.
+// Spaces returns the ranges of keys that hold the session's other rows: first Rows, then the space of its pushes, and
+// then the space of each collection, in the order of their names.
 func (s *Session) Spaces() []*table.Space {
 	spaces := []*table.Space{&s.Rows, &s.Pushes.rows}
 	for i := range s.collections {
@@ -187,7 +214,7 @@ func (s *Session) Spaces() []*table.Space {
 	return spaces
 }
 
-// Bytes returns the session's charge against the disk budget and the quotas.
+// Bytes returns the size that the session, with all its rows, counts against the disk budget and the quotas.
 func (s *Session) Bytes() int {
 	n := wire.SessionBytesFixed + len(s.ID) + len(s.Identity) + len(s.Address) + s.Rows.Bytes() + s.Pushes.Charge(s.Pushes.Outbox)
 	for i := range s.Windows {
@@ -202,7 +229,8 @@ func (s *Session) Bytes() int {
 // StateBytes returns the bytes of keys and timers, which wire.StateBytesMax bounds.
 func (s *Session) StateBytes() int { return s.stateBytes }
 
-// Life returns the session's life.
+// Life returns the values that distinguish this session from earlier and later sessions with the same id, and from its
+// own state before a recovery.
 func (s *Session) Life() wire.Life { return wire.Life{FirstEpoch: s.FirstEpoch, Recovery: s.Recovery} }
 
 // HasAttachedClient reports whether any client is attached.
@@ -218,10 +246,11 @@ func (s *Session) IsAttached(client string) bool {
 	return slices.ContainsFunc(s.Attachments, func(a Attachment) bool { return a.Client == client })
 }
 
-// IsInUse reports whether the session has a client, or work for its owner. Its TTL does not run then.
+// IsInUse reports whether the session has an attached client, a timer or a member, or is closing. Its TTL does not run
+// then.
 func (s *Session) IsInUse() bool { return s.HasAttachedClient() || s.DueUS() != 0 }
 
-// Expires reports whether the session's TTL runs, and has an end.
+// Expires reports whether the session is going to expire: its TTL is running, and is not infinite.
 func (s *Session) Expires() bool { return s.ExpiresUS != 0 && s.TTLUS != wire.TTLNeverUS }
 
 // ResetTTL starts the TTL at log time fromUS, or stops it if the session is in use (S8).
@@ -232,10 +261,12 @@ func (s *Session) ResetTTL(fromUS uint64) {
 	}
 }
 
-// DueAlwaysUS is the due time of a session that has members or is closing. Every owner activates such a session.
+// DueAlwaysUS is the value of Session.DueUS for a session that needs its owner at once, because it has members or is
+// closing. It is a log time that has always passed, so each new owner activates such a session.
 const DueAlwaysUS = 1
 
-// DueUS returns the log time from which the session's owner has work without a client, or 0 if it has none.
+// DueUS returns the log time at which the owner must work on the session even if no client calls: the time of the first
+// timer, or DueAlwaysUS if the session has members or is closing. It returns 0 if there is no such work.
 func (s *Session) DueUS() uint64 {
 	if s.Closing || s.members > 0 {
 		return DueAlwaysUS
@@ -243,7 +274,8 @@ func (s *Session) DueUS() uint64 {
 	return s.firstTimerUS
 }
 
-// Header returns the header of a session, or nil. To change it, use Tx.Edit.
+// Header returns the main row of a session, or nil if the session does not exist in this cell. To change the row, use
+// Tx.Edit.
 func (r *Reader) Header(id string) *Session {
 	if s := r.editing[id]; s != nil {
 		return s
@@ -251,7 +283,8 @@ func (r *Reader) Header(id string) *Session {
 	return Sessions.Get(r, SessionKey(table.NewKey(), id))
 }
 
-// peekHeader is Header for a caller that only copies some fields. The lists of the header may change in place later.
+// peekHeader returns the main row of a session, or nil, without decoding it if it is cached. The result may be the
+// cached row, which later commands change in place. So the caller may copy fields, but must not modify or keep the row.
 func (r *Reader) peekHeader(id string) *Session {
 	if s := r.editing[id]; s != nil {
 		return s
@@ -262,20 +295,23 @@ func (r *Reader) peekHeader(id string) *Session {
 // HasSession reports whether a session exists in this cell.
 func (r *Reader) HasSession(id string) bool { return Sessions.Has(r, SessionKey(table.NewKey(), id)) }
 
-// AddSession adds a session. Until the command ends, s is the header that Edit returns.
+// AddSession stores a new session. Until the command ends, Edit returns s for its id, and further changes of s are
+// stored too.
 func (tx *Tx) AddSession(s *Session) {
 	Sessions.Put(tx, s)
 	tx.track(s)
 }
 
-// takeSession removes a header, and suspends its spaces. The caller drops them, or gives them to another row.
+// takeSession deletes a session's main row, and takes its other rows out of all indexes and sums without deleting them.
+// The caller must drop the session's spaces, or store them in another row.
 func (tx *Tx) takeSession(s *Session) {
 	delete(tx.editing, s.ID)
 	Sessions.Delete(tx, s)
 	s.Rows.Suspend(tx)
 }
 
-// RemoveSession removes a session with the rows in its spaces. If it has ended, listeners can still read its last pushes.
+// RemoveSession deletes a session with all its rows. Set ended if the session was closed or has expired: its remaining
+// pushes are then kept for its listeners.
 func (tx *Tx) RemoveSession(s *Session, ended bool) {
 	tx.takeSession(s)
 	tx.dropItemCopy(tx.Cells().ItemCopy(s.ID))
@@ -291,9 +327,13 @@ func (tx *Tx) dropSpaces(s *Session) {
 	}
 }
 
-// ExpiryOf returns the log time at which a session's TTL ends, or 0 if it does not run. A TTL that began after an
-// outage but before its jump begins again at the jump's end. That covers the sessions that had clients during the
-// outage. Headers are not changed by the jump, as there may be millions (S6).
+// ExpiryOf returns the log time at which a session's TTL ends, or 0 if the TTL is not running. The result may be later
+// than s.ExpiresUS.
+//
+// After an outage the cluster first resumes, and then log time jumps ahead by the time that it has missed. A TTL that
+// began between the outage and the jump must not be shortened by the jump, so it restarts at the jump's end. That is
+// the case for the sessions whose clients were disconnected by the outage. The correction is computed here because the
+// jump cannot rewrite millions of sessions in one entry (S6).
 func (r *Reader) ExpiryOf(s *Session) uint64 {
 	if s.ExpiresUS < s.TTLUS { // the TTL does not run, or it began in another cell before this log did
 		return s.ExpiresUS
@@ -307,23 +347,27 @@ func (r *Reader) ExpiryOf(s *Session) uint64 {
 	return max(s.ExpiresUS, SaturatingAdd(start, s.TTLUS))
 }
 
-// ExpiredInOutage reports whether a session's TTL had passed by the end of the last jump. No command of its owner is
-// accepted then, so that it cannot come back before its Expire.
+// ExpiredInOutage reports whether a session's TTL had ended by the time to which log time last jumped after an outage.
+// The store refuses the owner's commands for such a session, so that a client cannot revive it before the command
+// Expire removes it.
 func (r *Reader) ExpiredInOutage(s *Session) bool {
 	end := r.LastJumpEndUS()
 	return s.ExpiresUS != 0 && s.ExpiresUS <= end && r.ExpiryOf(s) <= end
 }
 
-// rebase converts the times and positions of a session from the log of another cell, and resumes its spaces.
+// rebase adapts a session that was exported from a cell to this cell's log. It converts the times and log positions in
+// the session and its rows, and puts those rows back into the indexes and sums.
 func (tx *Tx) rebase(s *Session, shift table.Shift) {
 	s.Change, s.Migration, s.ExpiresUS = shift.Position, 0, shift.Apply(table.LogTime, s.ExpiresUS)
-	// A timer's size depends on its times, and no other row in the space changes its charge.
+	// Converting a timer's times may change its size. No other row changes its size, so the whole difference belongs to
+	// stateBytes.
 	before := s.Rows.Bytes()
 	s.Rows.Resume(tx, shift)
 	s.stateBytes += s.Rows.Bytes() - before
 	tx.findFirstTimer(s)
 	s.Pushes.rebase(shift)
-	// Only the order of attachments matters, and all positions of this log are above their number.
+	// Window.Attached holds positions of the other log, of which only the order matters. Replace them with their ranks
+	// 1, 2, ..., which are lower than any later position of this log.
 	var attached []*Window
 	for i := range s.Windows {
 		if s.Windows[i].Attached != 0 {

@@ -2,41 +2,47 @@ package state
 
 import "github.com/baton-cluster/baton/store/table"
 
-// A sleeping session has the zero Owner, and so no lease (D6). That differs from a lost session, which names an
-// incarnation that has ended. The indexes by owner hold the sleeping sessions as one more group, which no fence, drain
-// or rebalance reads.
+// An idle session goes to sleep: it gives up its owner until it is needed again. A sleeping session has the zero Owner,
+// and so no lease (D6). That differs from a lost session, whose Owner names an incarnation that has ended. The indexes
+// by owner hold the sleeping sessions as one more group, which no fence, drain or rebalance reads.
 
-// WakeAheadUS is how long before its first timer is due the leader wakes a session.
+// WakeAheadUS is how many microseconds before a sleeping session's first timer is due the leader gives the session an
+// owner.
 const WakeAheadUS = 1_000_000
 
-// IsAsleep reports whether the session sleeps.
+// IsAsleep reports whether the session sleeps: it was idle, and has no owner until it is needed again.
 func (s *Session) IsAsleep() bool { return s.Owner.isNobody() }
 
 func (o Owner) isNobody() bool { return o == Owner{} }
 
-// isLost reports whether the sessions of o wait for another owner.
+// isLost reports whether o is an incarnation that has ended, so that its sessions need a new owner. It is false for the
+// zero Owner of sleeping sessions.
 func (r *Reader) isLost(o Owner) bool { return !o.isNobody() && !r.IsValid(o) }
 
-// MaySleep reports whether the session is unchanged since a position, and needs no owner up to a log time. It does not
-// look at the inbox. An attempt of a task needs an owner, which notices the loss of its runner.
+// MaySleep reports whether the session is idle enough to give up its owner. It must be unchanged since the log position
+// idleSince, and have no client, no migration, and no work that is due by the log time untilUS. It must also have no
+// running task, because only an owner notices if the task's node is lost. The caller must check for waiting messages.
 func (s *Session) MaySleep(idleSince, untilUS uint64) bool {
 	return s.Change <= idleSince && !s.HasAttachedClient() && s.Migration == 0 && s.attempts == 0 && (s.DueUS() == 0 || s.DueUS() > untilUS)
 }
 
-// PutToSleep takes a session from its owner. Its epoch ends, but keeps its number until an Assign replaces it.
+// PutToSleep takes an idle session from its owner, and leaves it without one. That ends the epoch, but s.Epoch keeps
+// its value until the session is assigned again.
 func (tx *Tx) PutToSleep(s *Session) {
 	tx.Emit(Event{Kind: EventSession, Session: s.ID, Worker: s.Owner.Worker})
 	s.Owner = Owner{}
 }
 
-// Rouse makes the leader wake a session, if it sleeps.
+// Rouse marks a sleeping session as having work, so that the leader gives it an owner. It does nothing if the session
+// is awake or does not exist.
 func (tx *Tx) Rouse(id string) {
 	if s := tx.Header(id); s != nil && s.IsAsleep() && !s.roused {
 		tx.Edit(id).roused = true
 	}
 }
 
-// workUS is DueUS, except that a roused session is due at once.
+// workUS returns the log time at which the session needs an owner, or 0 if it has no pending work. That is DueUS,
+// except that a sleeping session for which a message has arrived needs an owner at once.
 func (s *Session) workUS() uint64 {
 	if s.roused {
 		return DueAlwaysUS
@@ -44,8 +50,9 @@ func (s *Session) workUS() uint64 {
 	return s.DueUS()
 }
 
-// SessionsToWake returns up to limit sleeping sessions that have a message, or a timer within WakeAheadUS of a log
-// time, the most urgent first. It omits the sessions that no worker can read.
+// SessionsToWake returns up to limit sleeping sessions that need an owner, the most urgent first: those for which a
+// message has arrived, and those with a timer that is due by nowUS plus WakeAheadUS. It omits the sessions whose state
+// version no worker can read.
 func (r *Reader) SessionsToWake(nowUS uint64, limit int) (list []Summary) {
 	newest := r.NewestReadableVersion()
 	for key := range sessionsByDue.Scan(r, table.Range{Prefix: Owner{}.key(nil)}) {
@@ -60,7 +67,8 @@ func (r *Reader) SessionsToWake(nowUS uint64, limit int) (list []Summary) {
 	return list
 }
 
-// SessionIDsOf returns a page of the ids of an incarnation's sessions. It reads no header.
+// SessionIDsOf returns a page of the ids of the sessions that the incarnation o owns. It is cheap, because it reads
+// only an index.
 func (r *Reader) SessionIDsOf(o Owner, p Page) []string {
 	return appendPage(nil, p, r, sessionsByOwner, o.key(nil), anyID)
 }

@@ -40,9 +40,9 @@ func (m *Machine) Snapshot() *Snapshot {
 	}
 }
 
-// SingleUse makes WriteRecords drop Redis keys from p once they are written, and returns p. The garbage
-// collector can then free those that have been replaced since, instead of keeping them until the whole snapshot is
-// written. A second call of WriteRecords fails.
+// SingleUse declares that the snapshot will be written only once, and returns p. WriteRecords then drops each Redis key
+// from the snapshot as it writes it, so that the garbage collector can free replaced values before the whole snapshot
+// is written. A second call of WriteRecords fails.
 func (p *Snapshot) SingleUse() *Snapshot {
 	p.singleUse = true
 	return p
@@ -100,8 +100,9 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 	return err
 }
 
-// NewOutline returns an empty state that keeps nothing for each session. After Load it has the hash, the counts and the
-// small tables of a snapshot, and must not be changed.
+// NewOutline returns an empty state in which Load can verify a snapshot without holding its sessions in memory: it
+// discards the rows of sessions as they are loaded. After Load the state has the snapshot's hash, its counts, its small
+// tables and its Redis keys. It must not be changed.
 func NewOutline() *Machine {
 	ids := slices.Concat(Sessions.IDs(), Closed.IDs(), Records.IDs(), []byte{usageOfIdentity.ID, usageOfAddress.ID, usageOfToken.ID})
 	return open(table.Open(table.NewSieve(ids...)), keyspace.New())
@@ -199,15 +200,19 @@ type BackupPart struct {
 	Sum uint64
 }
 
-// Part describes the snapshot.
+// Part returns the name of the snapshot's cell, and the checksum that shows whether the snapshots of all cells fit
+// together as one backup.
 func (p *Snapshot) Part() BackupPart { return p.part }
 
-// BackupPart describes the present state.
+// BackupPart returns the name of this cell, and the checksum that shows whether a snapshot of the present state fits
+// the snapshots of the other cells. It returns the zero value if the cluster has never had a second cell.
 func (c Cells) BackupPart() (part BackupPart) {
 	own := c.Own()
 	if own == nil {
 		return part
 	}
+	// Each term that this cell adds is subtracted by another cell. The first cell subtracts all listed cells and the
+	// whole range of slots, and the target of a handoff subtracts what its source adds.
 	term := func(kind string, a, b uint64) uint64 { return xxhash.Sum64(table.NewKey().Text(kind).Uint(a).Uint(b)) }
 	slots := func(first, count uint32) uint64 {
 		return term("slot", uint64(first+count), 0) - term("slot", uint64(first), 0)

@@ -8,8 +8,8 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// SessionVisitor receives the sessions of a snapshot. Key, Timer and Item belong to the last call of Session, and
-// follow each other in that order. Items are sorted by collection and key.
+// SessionVisitor receives the sessions of a snapshot from ScanSessions. After each call of Session that returns true,
+// it gets that session's keys, then its timers, and then its items, sorted by collection and key.
 type SessionVisitor interface {
 	// Session reports whether the visitor wants the session's content. departed is set for the copy that a cell keeps
 	// of a session that is leaving for another cell.
@@ -17,11 +17,12 @@ type SessionVisitor interface {
 	Key(key string, value []byte)
 	Timer(t *wire.Timer)
 	Item(collection, key string, value []byte)
-	// Revocation may come before or after the session that it names.
+	// Revocation receives a revocation of access. It may be called before or after Session is called for the session
+	// that the revocation names.
 	Revocation(v *wire.Revocation)
 }
 
-// SnapshotTime is the moment of a snapshot.
+// SnapshotTime says when a snapshot was taken, in microseconds of log time and of Unix time.
 type SnapshotTime struct {
 	LogUS  uint64
 	UnixUS int64 // 0 if the log had not been compared with the wall clock yet
@@ -50,7 +51,7 @@ func ScanSessions(next func() (*wire.SnapshotRecord, error), v SessionVisitor) (
 
 type sessionScan struct {
 	visitor SessionVisitor
-	wanted  *Session // the holder of the next rows in spaces, or nil
+	wanted  *Session // the session whose rows follow, if the visitor wants them; otherwise nil
 	timeUS  uint64
 	clock   *wire.WallClock
 }

@@ -8,15 +8,18 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// stagedItems is the target's side of an ItemCopy. It is removed when its session arrives, or the handoff ends (D8).
+// stagedItems holds, in the target cell, the items that were copied ahead for a session that is about to arrive from
+// another cell (see ItemCopy). The row is removed when the session arrives, or when the handoff ends (D8).
 type stagedItems struct {
 	handoffKey
-	copy, position uint64 // of the last piece
+	// copy and position come from the last piece that was staged. copy identifies the ItemCopy, and position is the log
+	// position at which the source cell read the piece.
+	copy, position uint64
 	collections    []stagedCollection
 }
 
 type stagedCollection struct {
-	source uint64 // the number of its space in the source's cell
+	source uint64 // the number of the collection's table.Space in the source cell
 	items  table.Space
 }
 
@@ -49,13 +52,14 @@ func (s *stagedItems) bytes() (n int) {
 	return n
 }
 
-// stagedItems returns the items that have arrived for a session. It never returns nil.
+// stagedItems returns the items that were copied ahead for a session that is about to arrive from another cell. If
+// there are none, it returns an empty row, never nil.
 func (c Cells) stagedItems(session string) *stagedItems {
 	h := c.arriving(session)
 	return cmp.Or(stagedCopies.Get(c.r, h.key(table.NewKey())), &stagedItems{handoffKey: h})
 }
 
-// IsValidPiece reports whether a piece from another cell is well formed.
+// IsValidPiece reports whether a batch of a session's items, which another cell has sent, is well formed.
 func IsValidPiece(p *wire.ItemPiece) bool {
 	isItem := func(key table.Key, value []byte) bool {
 		number, rest := key.CutUint()
@@ -66,13 +70,15 @@ func IsValidPiece(p *wire.ItemPiece) bool {
 		!slices.ContainsFunc(p.GetRemoved(), func(key []byte) bool { return !isItem(key, nil) })
 }
 
-// HasLaterPiece reports whether the target has staged a piece that the source has read after p.
+// HasLaterPiece reports whether the batch of items p is outdated: this cell has already staged a batch for the same
+// session that the source cell read later.
 func (c Cells) HasLaterPiece(p *wire.ItemPiece) bool {
 	s := c.stagedItems(p.GetSession())
 	return cmp.Or(cmp.Compare(s.copy, p.GetCopy()), cmp.Compare(s.position, p.GetPosition())) > 0
 }
 
-// StagePiece applies a valid piece for which HasLaterPiece is false.
+// StagePiece stores a batch of items for a session that is about to arrive from another cell, and deletes the items and
+// collections that the source no longer has. IsValidPiece must be true for p, and HasLaterPiece false.
 func (tx *Tx) StagePiece(p *wire.ItemPiece) {
 	s := tx.Cells().stagedItems(p.GetSession())
 	former := s.collections

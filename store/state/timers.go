@@ -10,8 +10,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// A timer's id and the position at which it was set identify it, so that it takes effect once: running it removes it,
-// and setting it again gives it a new position.
+// timers holds the sessions' timers: alarms, tasks, and failed messages that are kept. A timer is identified by its id
+// together with the log position at which it was set. So it takes effect once: running it removes it, and setting it
+// again gives it a new position.
 var timers = table.Declare(&table.Table[wire.Timer]{
 	ID: 22, Name: "timers", InSpace: true, Code: table.Message[wire.Timer], Charge: TimerBytes,
 	Key:   func(k table.Key, t *wire.Timer) table.Key { return timerKey(k, t.GetId()) },
@@ -43,8 +44,8 @@ func timerKey(k table.Key, id *wire.TimerID) table.Key {
 	return k.Uint(uint64(id.GetKind())).Text(id.GetName()).Tail(id.GetKey())
 }
 
-// TimerStateFreeBytes of a timer's state are not charged. Recording a failure may add as many, and is never refused for
-// lack of space (S9).
+// TimerStateFreeBytes is the size up to which a timer's state, such as the record of its failures, does not count
+// against the budgets. Recording a failure fits into this allowance, so it is never refused for lack of space (S9).
 const TimerStateFreeBytes = 384
 
 // TimerBytes returns the bytes that a timer counts towards wire.StateBytesMax and the byte budget, or 0 if t is nil.
@@ -55,8 +56,8 @@ func TimerBytes(t *wire.Timer) int {
 	return EntryBytes(t.GetId().GetName(), t.GetPayload()) + len(t.GetId().GetKey()) + max(0, proto.Size(t.GetState())-TimerStateFreeBytes)
 }
 
-// TimerAfter returns the timer that the change c sets in a Write at a log time and position, or nil if c cancels it.
-// old is the timer before that Write, or nil.
+// TimerAfter returns the timer that results from the change c, or nil if c cancels the timer. old is the timer before
+// the change, or nil. nowUS and position are the log time and the log position of the Write that carries the change.
 func TimerAfter(c *wire.TimerChange, old *wire.Timer, nowUS, position uint64) *wire.Timer {
 	if c.GetCancel() {
 		return nil
@@ -79,7 +80,8 @@ func (r *Reader) Timer(s *Session, id *wire.TimerID) *wire.Timer {
 	return timers.In(&s.Rows).Get(r, timerKey(table.NewKey(), id))
 }
 
-// ReplaceTimer replaces a session's timer with an id, if there is one, by t, unless t is nil.
+// ReplaceTimer sets the session's timer with the given id to t, or deletes that timer if t is nil. It updates the
+// session's counts of timers and its first due time.
 func (tx *Tx) ReplaceTimer(s *Session, id *wire.TimerID, t *wire.Timer) {
 	var old *wire.Timer
 	if t == nil {
@@ -102,7 +104,8 @@ func (tx *Tx) findFirstTimer(s *Session) {
 // A task is a timer that the owner sets again for each step. The store enforces two rules (T1, T2): only the current
 // attempt reports, and an attempt is replaced only after it has reported its end, has timed out, or has lost its runner.
 
-// IsDue reports whether a timer's handler may run.
+// IsDue reports whether a timer's handler may run: its time has come, or it is a running task whose node's incarnation
+// has ended.
 func (r *Reader) IsDue(t *wire.Timer) bool {
 	return t.GetDueUs() <= r.TimeUS() || t.GetAttempt() != nil && !r.IsValidCaller(OwnerOf(t.GetAttempt().GetRunner()))
 }
@@ -117,7 +120,8 @@ func (r *Reader) IsCurrentAttempt(session string, ref *wire.AttemptRef) bool {
 	return attempt != nil && attempt.GetToken() == ref.GetToken()
 }
 
-// LostTasks returns the sorted ids of an owner's sessions with a task whose runner's incarnation has ended.
+// LostTasks returns the sorted ids of the owner's sessions that have a task that was running on a node whose
+// incarnation has ended.
 func (r *Reader) LostTasks(o *wire.Owner) (ids []string) {
 	var from table.Key
 	for {
@@ -130,8 +134,10 @@ func (r *Reader) LostTasks(o *wire.Owner) (ids []string) {
 		runner.Worker, key = key.CutText()
 		runner.Incarnation, _ = key.CutUint()
 		prefix := table.NewKey().Text(runner.Worker).Uint(runner.Incarnation)
+		// Skip to the next runner. In the index the prefix is followed by the number of a space, which begins below
+		// 0xff.
 		from = append(prefix, 0xff)
-		if r.IsValidCaller(runner) { // the number of a space follows, which begins lower
+		if r.IsValidCaller(runner) {
 			continue
 		}
 		for _, id := range tasksByRunner.Scan(r, table.Range{Prefix: prefix}) {

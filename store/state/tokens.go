@@ -8,9 +8,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// JoinTokens holds the tokens with which new nodes get their certificates, by id. Invariant: a token has at most as
-// many uses as nodes, and fewer if it is revoked. (The theft of a token that any number of nodes could use would go
-// unnoticed.)
+// JoinTokens holds the tokens with which new nodes get their certificates, by id. Each token admits a fixed number of
+// nodes, because the theft of a token without such a limit would go unnoticed. Invariant: a token has at most that many
+// uses, and only a token with uses left can be revoked.
 var JoinTokens = table.Declare(&table.Table[wire.JoinToken]{
 	ID: 74, Name: "join tokens", Code: table.Message[wire.JoinToken], Cached: true,
 	Key: func(k table.Key, t *wire.JoinToken) table.Key { return k.Tail(string(t.GetId())) },
@@ -22,7 +22,8 @@ var JoinTokens = table.Declare(&table.Table[wire.JoinToken]{
 	Expiry: &table.Expiry[wire.JoinToken]{At: func(t *wire.JoinToken) *uint64 { return &t.ExpiresUs }, GraceUS: wire.JoinTokenMemoryUS},
 })
 
-// AreValidJoinNodes reports whether a token for the given node name, which may be empty, can admit that many nodes.
+// AreValidJoinNodes reports whether a join token may admit the given number of nodes. A token that is tied to a node's
+// name admits exactly one. With an empty name it may admit up to wire.JoinTokenNodesMax.
 func AreValidJoinNodes(nodes uint32, name string) bool {
 	return nodes == 1 || nodes > 1 && nodes <= wire.JoinTokenNodesMax && name == ""
 }
@@ -30,7 +31,7 @@ func AreValidJoinNodes(nodes uint32, name string) bool {
 // IsUsedUp reports whether a join token has no use left.
 func IsUsedUp(t *wire.JoinToken) bool { return len(t.GetUses()) >= int(t.GetNodes()) }
 
-// JoinTokens lists the join tokens on record by id.
+// JoinTokens returns all join tokens, sorted by id, including those that are used up, revoked or recently expired.
 func (r *Reader) JoinTokens() []*wire.JoinToken { return slices.Collect(JoinTokens.All(r)) }
 
 // apiTokens holds the API tokens by name. They are not charged to the byte budget.
@@ -50,7 +51,8 @@ var apiTokens = table.Declare(&table.Table[wire.APIToken]{
 	},
 })
 
-// apiTokenIndex serves the lookups of each HTTP request. It is immutable.
+// apiTokenIndex holds the API tokens in memory, for the lookups that each HTTP request makes. It is immutable: a change
+// of the tokens builds a new index.
 type apiTokenIndex struct {
 	list        []*wire.APIToken // sorted by name
 	byHash      map[string]*wire.APIToken
@@ -76,7 +78,8 @@ func newAPITokenIndex(list []*wire.APIToken) apiTokenIndex {
 	return x
 }
 
-// AreValidAPITokens reports whether a list could be the result of APITokens.
+// AreValidAPITokens reports whether a list of API tokens is well formed: each token is valid, they are sorted by name,
+// no name or hash is repeated, and there are at most wire.APITokensMax.
 func AreValidAPITokens(list []*wire.APIToken) bool {
 	for i, t := range list {
 		if t.Check() != nil || i > 0 && list[i-1].GetName() >= t.GetName() {
@@ -103,7 +106,7 @@ func (r *Reader) APITokens() []*wire.APIToken { return r.apiTokens.list }
 // APITokenByHash returns the token with the given wire.HashAPIToken, or nil if it is unknown, revoked or expired.
 func (r *Reader) APITokenByHash(hash []byte) *wire.APIToken { return r.apiTokens.byHash[string(hash)] }
 
-// APITokenByName is like APITokenByHash for a token's name.
+// APITokenByName returns the token with the given name, or nil if it is unknown, revoked or expired.
 func (r *Reader) APITokenByName(name string) *wire.APIToken {
 	list := r.apiTokens.list
 	if i, ok := slices.BinarySearchFunc(
@@ -116,7 +119,7 @@ func (r *Reader) APITokenByName(name string) *wire.APIToken {
 	return nil
 }
 
-// HasAppToken reports whether the prefix of an app's token covers a session id.
+// HasAppToken reports whether an API token exists that allows an app to serve the given session id.
 func (r *Reader) HasAppToken(session string) bool {
 	return slices.ContainsFunc(r.apiTokens.appPrefixes, func(prefix string) bool { return strings.HasPrefix(session, prefix) })
 }

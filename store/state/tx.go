@@ -8,8 +8,8 @@ import (
 
 // Tx changes the state. Pass it to the Put and Delete methods of tables.
 //
-// Changes take effect at once, and cannot be undone. So a command checks everything before it changes anything (P8).
-// The exception are the headers of sessions: see Edit.
+// Changes cannot be undone, so a command checks everything before it changes anything (P8). They take effect at once,
+// except that a session's main row is stored only when the command ends; see Edit.
 type Tx struct {
 	Reader
 	table.Writable
@@ -19,18 +19,21 @@ type Tx struct {
 	NeedsResults bool
 
 	edited []*Session // the values of Reader.editing, in the order in which they were opened
-	// These belong to the entry that is being applied.
-	wallUS             int64
-	events             []Event
-	pushed             []string // see Machine.PushedSessions
-	pushedBytes        int      // the size of the pushes that were added, or left an outbox
-	revocationsChanged bool     // a revocation of an identity has changed
+	// The following fields describe the entry that is being applied.
+	wallUS int64
+	events []Event
+	pushed []string // see Machine.PushedSessions
+	// pushedBytes is the size of the pushes that were added, or that left an outbox. sweepPushes may delete that much
+	// more.
+	pushedBytes        int
+	revocationsChanged bool // a revocation without a session has changed
 
-	hasVoidRows bool // rows of ended handoffs may remain
+	hasVoidRows bool // ended handoffs between cells may have left rows to delete
 	buffers     rowBuffers
 }
 
-// rowBuffers holds the rows that nearly every Write passes to a table. A local variable would be allocated each time.
+// rowBuffers holds reusable rows of the kinds that nearly every Write stores. A local variable would escape to the heap
+// when it is passed to a table, and cost an allocation each time.
 type rowBuffers struct {
 	entry  entry
 	reply  Reply
@@ -40,8 +43,9 @@ type rowBuffers struct {
 // WallUS returns the leader's wall clock in the present entry, in Unix microseconds. It is for display only.
 func (tx *Tx) WallUS() int64 { return tx.wallUS }
 
-// Edit returns the header of a session, or nil. The caller may change it, and the rows in its spaces. Each call within
-// one command returns the same header, which is stored when the command ends. Indexes and sums follow only then.
+// Edit returns the main row of a session for the caller to change, or nil if the session does not exist. The caller may
+// also change the rows in the session's spaces. All calls within one command return the same pointer. The row is stored
+// when the command ends or Flush is called, and only then are its indexes and sums updated.
 func (tx *Tx) Edit(id string) *Session {
 	s := tx.editing[id]
 	if s == nil {
@@ -54,7 +58,7 @@ func (tx *Tx) Edit(id string) *Session {
 
 func (tx *Tx) track(s *Session) { tx.editing[s.ID], tx.edited = s, append(tx.edited, s) }
 
-// Flush stores the headers that Edit has returned. They must not be used afterwards.
+// Flush stores the sessions that Edit has returned. The caller must not use these pointers afterwards.
 func (tx *Tx) Flush() {
 	for _, s := range tx.edited {
 		if tx.editing[s.ID] == s {
@@ -66,11 +70,13 @@ func (tx *Tx) Flush() {
 	tx.edited = tx.edited[:0]
 }
 
-// Machine is the state as the log sees it: it begins and ends the entries that a Tx applies.
+// Machine holds the replicated state, and marks the boundaries of the log entries that change it. For each entry, call
+// BeginEntry, then BeginCommand before each command, and finally Commit.
 type Machine struct {
 	reader Reader
 	tx     Tx
-	// mirror is set if the keyspace writes its changes to the engine.
+	// mirror is the range of engine keys to which the Redis keyspace writes its changes. It is nil for a state that
+	// lives only in memory.
 	mirror *table.Raw
 }
 
@@ -99,7 +105,8 @@ func open(tables *table.Tx, keys *keyspace.Table) *Machine {
 	return m
 }
 
-// readResident fills the resident state from the tables.
+// readResident reads from the tables the part of the state that is always kept in memory, such as the cluster's row and
+// the API tokens.
 func (m *Machine) readResident() {
 	r := &m.reader
 	if p := progressTable.Get(r, nil); p != nil {
@@ -117,7 +124,9 @@ func (m *Machine) readResident() {
 // Reader returns the reader of the present state.
 func (m *Machine) Reader() *Reader { return &m.reader }
 
-// Begin begins the changes at a log index, which is above the last one. No time passes, and no row expires.
+// Begin returns the Tx for changes at a log index that has no commands, such as a change of the voters. The index must
+// be above the last one. Unlike BeginEntry, it does not advance log time or remove expired rows. wallUS is the leader's
+// wall clock, in Unix microseconds.
 func (m *Machine) Begin(index uint64, wallUS int64) *Tx {
 	tx := &m.tx
 	tx.progress.position, tx.wallUS = CommandPosition(index, 0), wallUS
@@ -126,7 +135,8 @@ func (m *Machine) Begin(index uint64, wallUS int64) *Tx {
 	return tx
 }
 
-// BeginEntry is Begin for an entry of commands. It advances log time, and removes the rows that have expired.
+// BeginEntry returns the Tx for applying the commands of the entry e at a log index. It first advances log time to the
+// entry's time stamp, and removes the rows and keys that have expired.
 func (m *Machine) BeginEntry(index uint64, e *wire.Entry) *Tx {
 	tx := m.Begin(index, e.GetWallUs())
 	tx.progress.timeUS = max(tx.progress.timeUS, SaturatingAdd(e.GetTimeUs(), tx.JumpedUS()))
@@ -137,13 +147,15 @@ func (m *Machine) BeginEntry(index uint64, e *wire.Entry) *Tx {
 	return tx
 }
 
-// BeginCommand begins the command at a place, from 0, in the present entry.
+// BeginCommand prepares the Tx for the next command of the current entry. It stores the sessions that the previous
+// command has edited. The argument is the command's index in the entry, counted from 0.
 func (m *Machine) BeginCommand(place int) {
 	m.tx.Flush()
 	m.tx.progress.position = CommandPosition(m.tx.Index(), place)
 }
 
-// Commit ends the changes of a log index, and returns their events. The index commits with them.
+// Commit ends the entry that Begin or BeginEntry has started, and returns its events. It commits the changes to the
+// engine together with the entry's log index, so that a reopened engine knows where to continue.
 func (m *Machine) Commit() []Event {
 	tx := &m.tx
 	tx.Flush()
@@ -160,8 +172,9 @@ func (m *Machine) Commit() []Event {
 	return events
 }
 
-// CommitPart lets the engine write back the changes so far. It is for a change of all sessions outside the log, after
-// whose failure the engine is not opened again.
+// CommitPart commits the changes so far to the engine in the middle of a log index, and discards their events. An
+// offline recovery, which rewrites all sessions, calls it so that the changes need not all stay in memory. The engine
+// then holds an incomplete state, so it must not be reopened if the recovery fails.
 func (m *Machine) CommitPart() {
 	m.tx.Flush()
 	m.tx.events = nil

@@ -12,12 +12,14 @@ import (
 // Usage holds the totals of the sessions of one identity, address or API token.
 type Usage struct {
 	Sessions int64
-	// Private and shared sessions count separately. The quota applies to each, because the other members of a shared
-	// session must not fill its opener's private quota (P9).
+	// PrivateBytes and SharedBytes are the sizes of the private and of the shared sessions. The quota applies to each
+	// separately, because the other members of a shared session must not be able to fill its opener's quota for private
+	// sessions (P9).
 	PrivateBytes, SharedBytes int64
 }
 
-// The keys of usage are hashes, to keep the sums small with a million users.
+// These sums hold the Usage of each identity, address and API token. Their keys are hashes of those names, to keep the
+// sums small with a million users.
 var (
 	usageOfIdentity = &table.Sum[Session]{ID: 33, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
 		if s.Identity == "" {
@@ -31,7 +33,8 @@ var (
 		}
 		return k.Uint(xxhash.Sum64(s.Address)), s.usage()
 	}}
-	// A back end opens shared and private sessions alike, so they count together.
+	// usageOfToken counts each session's bytes as both private and shared, so that one limit applies to all sessions of
+	// an API token.
 	usageOfToken = &table.Sum[Session]{ID: 36, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
 		if s.Token == "" {
 			return nil, table.Counts{}
@@ -56,7 +59,8 @@ func (r *Reader) allowance(q *wire.Quota, sum *table.Sum[Session], hash uint64) 
 	return Allowance{q, Usage{n[0], n[1], n[2]}}
 }
 
-// Allowances returns the allowance of an identity, and that of an address. An empty identity or address has no limit.
+// Allowances returns the quota and the usage of an identity, and those of a network address. An empty identity or
+// address has no limit.
 func (r *Reader) Allowances(identity string, address []byte) (ofIdentity, ofAddress Allowance) {
 	if q := r.cluster.GetIdentityQuota(); q != nil && identity != "" {
 		ofIdentity = r.allowance(q, usageOfIdentity, xxhash.Sum64String(identity))
@@ -67,7 +71,8 @@ func (r *Reader) Allowances(identity string, address []byte) (ofIdentity, ofAddr
 	return ofIdentity, ofAddress
 }
 
-// TokenAllowance returns the allowance of the API token with a name. There is no limit if no token has that name.
+// TokenAllowance returns the quota and the usage of the API token with the given name. There is no limit if no token
+// has that name.
 func (r *Reader) TokenAllowance(name string) Allowance {
 	if name != "" {
 		if q := r.APITokenByName(name).GetQuota(); q != nil {
@@ -77,7 +82,8 @@ func (r *Reader) TokenAllowance(name string) Allowance {
 	return Allowance{}
 }
 
-// WouldBeExceeded reports whether more sessions, and more bytes in a shared or private session, would exceed the quota.
+// WouldBeExceeded reports whether adding the given numbers of sessions and bytes would exceed the quota. shared says
+// whether the bytes are added to a shared session, which counts separately from private ones.
 func (a Allowance) WouldBeExceeded(sessions, bytes int, shared bool) bool {
 	used := a.PrivateBytes
 	if shared {
@@ -97,9 +103,11 @@ func (r *Reader) WouldExceedQuota(s *Session, bytes int) bool {
 		r.TokenAllowance(s.Token).WouldBeExceeded(0, bytes, s.Shared)
 }
 
-// QuotaAllowsListener reports whether the session quotas allow one more listener for an identity and an address. Their
-// existing listeners, ofIdentity and ofAddress, count against the quotas. Their sessions do not: a listener is checked
-// again after each move, and must not be refused for sessions that came after it.
+// QuotaAllowsListener reports whether a client with the given identity and address may open one more listener, which is
+// a stream of a session's pushes. The quotas on the number of sessions also limit the number of listeners. ofIdentity
+// and ofAddress are the numbers of listeners that the identity and the address already have. Their sessions do not
+// count, because a listener is checked again after each move, and must not be refused because of sessions that were
+// opened after it.
 func (r *Reader) QuotaAllowsListener(identity string, address []byte, ofIdentity, ofAddress int) bool {
 	allows := func(a Allowance, listeners int) bool {
 		a.Sessions = 0
@@ -114,12 +122,14 @@ func (r *Reader) Quotas() (identity, address *wire.Quota) {
 	return r.cluster.GetIdentityQuota(), r.cluster.GetAddressQuota()
 }
 
-// FirstAttachUS is how long a new session waits for its first client before it counts as idle.
+// FirstAttachUS is how many microseconds a new disposable session waits for its first client before it counts as idle,
+// and may be ended to keep its identity within the quota.
 const FirstAttachUS = 10_000_000
 
-// idleSessions orders the disposable sessions that are not in use by identity, and then by the log time since which they
-// are idle. That time is in the future while clients may reconnect after a failover. It leaves out the sessions
-// that a quota must not expire even so: shared ones, those with items, and those without a TTL.
+// idleSessions indexes the sessions that may be ended to keep their identity within its quota: those with
+// Session.Disposable that are not in use. It omits shared sessions, sessions with items, and sessions without a TTL.
+// The order is by identity, and then by the log time since which the session is idle. That time lies in the future
+// while clients may still reconnect after a failover.
 var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Session) table.Key {
 	if !s.Disposable || !s.Expires() || s.ItemBytes() > 0 || s.Shared || s.Identity == "" {
 		return nil
@@ -131,7 +141,8 @@ var idleSessions = &table.Index[Session]{ID: 35, Key: func(k table.Key, s *Sessi
 	return k.Uint(xxhash.Sum64String(s.Identity)).Uint(since).Tail(s.ID)
 }}
 
-// IdleSessionsOf returns the idle, disposable sessions of an identity, the longest idle first.
+// IdleSessionsOf returns the idle sessions of an identity that may be ended to keep the identity within its quota (see
+// Session.Disposable), the longest idle first.
 func (r *Reader) IdleSessionsOf(identity string) iter.Seq[*Session] {
 	return func(yield func(*Session) bool) {
 		for key := range idleSessions.Scan(r, table.Range{Prefix: table.NewKey().Uint(xxhash.Sum64String(identity))}) {

@@ -7,8 +7,9 @@ import (
 	"github.com/baton-cluster/baton/store/table"
 )
 
-// View is the state after one entry. Unlike a Reader it may be used without a lock while later entries are applied, and
-// it reads only sessions. It keeps the replaced rows of all sessions in memory, so do not hold it for long.
+// View is a fixed copy of the state after one entry. Unlike a Reader it may be used without a lock while later entries
+// are applied, but it offers only sessions. While it is open, the old versions of all changed rows stay in memory, so
+// do not hold it for long.
 type View struct {
 	tables *table.Reader
 	index  uint64
@@ -20,7 +21,8 @@ func (r *Reader) View() View { return View{r.tables.View(), r.Index()} }
 // Close frees the view. Call it once; the view and its sessions must not be read afterwards.
 func (v View) Close() { v.tables.Close() }
 
-// Audit reads all rows of the view; see table.Reader.Audit. It omits the keyspace.
+// Audit checks that the stored hashes, byte counts, indexes and sums agree with the rows; see table.Reader.Audit. It
+// reads all rows, except the keys of Redis clients, and calls pace with the size of each.
 func (v View) Audit(pace func(bytes int) error) error { return v.tables.Audit(pace) }
 
 // Index returns the log index of the view's entry.
@@ -50,14 +52,16 @@ func (v *SessionView) Keys(from string) iter.Seq2[string, []byte] { return v.key
 
 func (v *SessionView) keys() storedEntries { return storedEntries{entries.In(&v.Rows), v.tables} }
 
-// PushesAfter is like Reader.PushesAfter.
+// PushesAfter returns the oldest pushes that the session still keeps and whose seq is greater than after. It stops once
+// their payloads and overhead have reached maxBytes.
 func (v *SessionView) PushesAfter(after uint64, maxBytes int) []*wire.Push {
 	return v.Pushes.read(v.tables, after, maxBytes)
 }
 
-// Describe returns a partial row of the session.
+// Describe returns the session as a message without its keys, replies, timers, members and pushes. The message has
+// Partial set.
 func (v *SessionView) Describe() *wire.SessionRow { return describeHeader(v.tables, v.Session) }
 
-// AddWork adds the session's replies, timers and members to a partial row. The row may be newer than the view by
-// commands other than Write, Cancel and Ack.
+// AddWork adds the session's replies, timers and members to a partial description of it, such as Describe returns. The
+// description may be newer than the view, provided that no Write, Cancel or Ack of the session lies in between.
 func (v *SessionView) AddWork(row *wire.SessionRow) { addWork(v.tables, v.Session, row) }
