@@ -11,34 +11,39 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// An alarm or a task may outlive its handler, as when a deploy renames the handler. Such work waits for a while, because an
-// app that has the handler may be about to start. Then it fails like any other work.
+// An alarm or a task may outlive its handler, for example when a deploy renames the handler. The alarm or task then
+// waits for missingHandlerWait, because an app that has the handler may be about to start. After that wait it fails
+// with UNKNOWN_METHOD.
 
 const (
-	// missingHandlerWait is how long work waits for a handler that no connected app of its type has.
+	// missingHandlerWait is how long an alarm or a task waits for its handler, while apps of the session's type are
+	// connected but none of them has the handler.
 	missingHandlerWait = 5 * time.Minute
-	// absenceLapse is the time without an attempt after which work no longer counts as waiting. Its owner tries every second.
+	// absenceLapse is how long the record of a missing handler lasts after the last attempt to find the handler. The
+	// session's owner tries every second, so a longer gap means that the alarm or task is no longer waiting here.
 	absenceLapse = 15 * time.Second
 )
 
-// absence names a handler for which a session waits. kind is kindAlarm or kindTask.
+// absence identifies an alarm handler or a task that a session needs, and that no connected app has. The field kind is
+// kindAlarm or kindTask.
 type absence struct{ session, kind, name string }
 
-// attempts holds the times of the first and the last attempt to find a handler.
+// attempts holds the times of the first and the last failed attempt to find an app that has a certain handler.
 type attempts struct{ first, last time.Time }
 
 func (a attempts) hasLapsed() bool { return time.Since(a.last) > absenceLapse }
 func (a attempts) isOverdue() bool { return a.last.Sub(a.first) >= missingHandlerWait }
 
-// absences holds the work that waits for a handler.
+// absences records which alarms and tasks are waiting for a handler that no connected app has, and since when.
 type absences struct {
 	mu      sync.Mutex
 	of      map[absence]attempts
 	sweptAt time.Time
 }
 
-// noteWait records an attempt that has found no handler, and reports whether the work has waited long enough. It ignores
-// hooks, which are in force only while an app has them.
+// noteWait records that no connected app has the handler of an alarm, a task or a task's result. It reports whether the
+// handler has been missing for missingHandlerWait, so that the alarm or task must fail. For any other kind of handler,
+// noteWait records nothing and returns false: a hook that no app has is simply not called.
 func (s *absences) noteWait(session, kind, name string) (isOverdue bool) {
 	if kind == kindTaskResult {
 		kind = kindTask
@@ -66,7 +71,8 @@ func (s *absences) noteWait(session, kind, name string) (isOverdue bool) {
 	return a.isOverdue()
 }
 
-// examples returns one absence for each handler for which work waits, by the handler's description.
+// examples returns one waiting session for each missing handler. The map's keys describe the handlers, such as `the
+// alarm "remind" of cart`. Alarms and tasks that have stopped waiting are left out.
 func (s *absences) examples() map[string]absence {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,7 +86,8 @@ func (s *absences) examples() map[string]absence {
 	return examples
 }
 
-// MissingHandlers describes the handlers for which work waits although apps of its type are connected.
+// MissingHandlers returns sorted descriptions, for operators, of the handlers that due alarms and tasks need but that
+// no connected app has. It lists a handler only while some app of the session's type is connected.
 func (p *Pool) MissingHandlers() (handlers []string) {
 	for description, a := range p.absences.examples() {
 		if _, err := p.choose(a.session, a.kind, a.name); err == errNoHandler {

@@ -6,20 +6,24 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// accessQuery asks whether a user was revoked or expelled. An app that keeps a user's request for later stores a mark with
-// it, and passes that mark as Since before it acts.
+// accessQuery is an app's question whether a user has lost access to a session, by a revocation or by an expulsion (see
+// handler.Tx.Expel). An app that stores a user's request to act on it later asks twice. The first response contains an
+// accessMark, which the app stores with the request. Before the app acts, it passes that mark as Since, and learns
+// whether the access has ended in between.
 type accessQuery struct {
 	User  string      `json:"user"`
 	Since *accessMark `json:"since"`
 }
 
-// accessMark records the expulsions and revocations at one moment. A later mark that is higher shows that there were more.
+// accessMark records how far the expulsions from a session and the revocations of a user had got at one moment. Both
+// numbers only rise, so a comparison with a later mark shows whether there was another expulsion or revocation.
 type accessMark struct {
 	Expulsions uint64 `json:"expulsions,string"` // wire.Expulsions.Count
 	RevokedUS  int64  `json:"revoked,string"`    // the highest wire.Revocation.IssuedUs that applies to the user
 }
 
-// accessPage is the response to a read with an accessQuery.
+// accessPage is the node's response to an accessQuery. Access is the present mark, and Ended is set if the user was
+// revoked or expelled after the query's Since.
 type accessPage struct {
 	Type   string     `json:"type"`
 	ID     uint64     `json:"id"`
@@ -27,7 +31,8 @@ type accessPage struct {
 	Ended  bool       `json:"ended,omitempty"`
 }
 
-// readAccess returns the encoded response to a message "read", or nil if the message has no accessQuery.
+// readAccess answers an app's message "read" if the message contains an accessQuery, and returns the encoded
+// accessPage. For any other read it returns nil.
 func (p *Pool) readAccess(v *handler.View, m *message) ([]byte, error) {
 	var s struct{ Access *accessQuery }
 	if err := decodeBounded(m.Select, selectionFieldsMax, &s); err != nil || s.Access == nil {
@@ -47,7 +52,9 @@ func (p *Pool) readAccess(v *handler.View, m *message) ([]byte, error) {
 	return encode(page)
 }
 
-// lastRevocation returns the Unix time up to which the credentials of a user are revoked for a session, or 0.
+// lastRevocation returns a Unix time in microseconds: the user's credentials for the session are revoked if they were
+// issued up to that time. It considers the revocations of the session, of the user, and of both together, and returns 0
+// if there is none.
 func lastRevocation(st *store.Reader, session, user string) int64 {
 	return max(
 		st.Revocation(session, "").GetIssuedUs(),

@@ -11,9 +11,10 @@ import (
 )
 
 const (
-	// keysMax is the number of keys that fit a session.
+	// keysMax is the greatest number of keys that a session's state can hold, given the fixed cost of each key.
 	keysMax = wire.StateBytesMax / wire.EntryOverheadBytes
-	// alarmChangesMax lets a handler cancel and set all alarms, or tasks, of a session.
+	// alarmChangesMax bounds the changes of alarms in one result of an app, and likewise the changes of tasks. It is
+	// high enough for a handler to cancel every alarm of a session and to set as many new alarms.
 	alarmChangesMax = 2 * wire.AlarmsMax
 )
 
@@ -23,7 +24,7 @@ type changes struct {
 	tx       *handler.Tx
 	typ      string
 	handlers *sessionType
-	token    *wire.APIToken // of the app
+	token    *wire.APIToken // the API token with which the app has connected
 }
 
 func (c changes) apply(m *message) error {
@@ -49,7 +50,8 @@ func (c changes) apply(m *message) error {
 	return err
 }
 
-// ifAny applies a list of effects, unless the result lacks it. Most results lack most lists, and each costs an allocation.
+// ifAny calls apply with an encoded list of effects, unless the list is empty. Most results of apps lack most lists,
+// and decoding even an empty list would cost an allocation.
 func ifAny(list []byte, apply func(list []byte) error) error {
 	if len(list) == 0 {
 		return nil
@@ -57,7 +59,8 @@ func ifAny(list []byte, apply func(list []byte) error) error {
 	return apply(list)
 }
 
-// applyState deletes first, to make room.
+// applyState deletes the keys in the JSON array deleteList, and stores the members of the JSON object putObject. It
+// deletes first, so that the new values may use the bytes that the deleted keys free.
 func (c changes) applyState(deleteList, putObject []byte) error {
 	var deletes []string
 	var puts map[string]json.RawMessage
@@ -70,7 +73,9 @@ func (c changes) applyState(deleteList, putObject []byte) error {
 		}
 		c.tx.Delete(wire.AppPrefix + key)
 	}
-	for key := range puts { // so that the room for a value does not depend on the order of the map
+	// Remove all old values before any new value is stored. Otherwise the order of the map would decide whether the new
+	// values fit the limit of the state's size.
+	for key := range puts {
 		c.tx.Delete(wire.AppPrefix + key)
 	}
 	for key, value := range puts {
@@ -115,7 +120,9 @@ var errTooManyAlarmChanges = wire.Errorf(
 	wire.AlarmsMax,
 )
 
-// decodeEffects is decodeBounded for a list that a handler may make too long. It fails with tooMany then.
+// decodeEffects decodes a JSON list of a handler's effects, such as its pushes, into v. If the list has more than limit
+// entries, decodeEffects returns the error tooMany, which tells the handler's author of the limit. Invalid JSON fails
+// with BAD_REQUEST.
 func decodeEffects(list []byte, limit int, tooMany error, v any) error {
 	if _, n := measureJSON(list); n > limit {
 		return tooMany
@@ -141,7 +148,7 @@ func (c changes) applyAlarms(list []byte) error {
 			a.AfterMS = *a.AtMS - float64(time.Now().UnixMilli())
 		}
 		switch _, known := c.handlers.Alarms[a.Name]; {
-		case a.Cancel && topic.IsName(a.Name): // also an alarm of an earlier version
+		case a.Cancel && topic.IsName(a.Name): // the app need not have the handler: an earlier version may have set the alarm
 			c.tx.CancelAppAlarm(a.Name, a.Key)
 		case !known:
 			return wire.Errorf(wire.Code_BAD_REQUEST, "the app has no handler for the alarm %q", a.Name)

@@ -10,26 +10,29 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// An app keeps no items. It sends the edits that its handler has made with its next read, or with its result, and the node
-// applies them to the transaction. So a read sees the handler's own edits, and an SDK needs no overlay.
+// An app does not cache the items of collections. It sends the edits that its handler has made along with its next
+// read, or with its result, and the node applies the edits to the transaction. So a read sees the handler's own edits,
+// and an SDK need not merge uncommitted edits into the items that it reads.
 
-// editsMax bounds the edits in one message. Each of them changes an item, or clears a collection.
+// editsMax bounds the edits of collections in one message from an app. Each edit changes items, or clears a collection.
 const editsMax = 2 * wire.ItemChangesMax
 
-// target names a collection of an app, and perhaps one of its items.
+// target is the part of an app's edit or read that names a collection, and optionally one item. Exactly one of List and
+// Map holds the collection's name.
 type target struct {
 	List   string  `json:"list"`
 	Map    string  `json:"map"`
-	Number *uint64 `json:"number"` // in a list
-	Key    *string `json:"key"`    // in a map
+	Number *uint64 `json:"number"` // the item's number, if the collection is a list
+	Key    *string `json:"key"`    // the item's key, if the collection is a map
 }
 
-// id returns the collection's name in the session.
+// id returns the id under which the session stores the collection: the app's name for it, after
+// wire.AppCollectionPrefix.
 func (t *target) id() handler.CollectionID {
 	return handler.CollectionID{Name: wire.AppCollectionPrefix + t.List + t.Map, IsList: t.List != ""}
 }
 
-// itemKey returns "" if the target names no item.
+// itemKey returns the key under which the collection stores the target's item, or "" if the target names no item.
 func (t *target) itemKey() string {
 	switch {
 	case t.Number != nil:
@@ -55,10 +58,11 @@ type edit struct {
 	target
 	Op    string          `json:"op"`
 	Value json.RawMessage `json:"value"`
-	Bytes *[]byte         `json:"bytes"` // instead of Value
+	Bytes *[]byte         `json:"bytes"` // a binary value, which replaces the JSON in Value
 }
 
-// applyEdits applies a list of edits in order. It fails like the methods of changes.
+// applyEdits decodes a JSON list of edits of collections, and applies them to the transaction in order. It fails with
+// BAD_REQUEST if an edit is invalid, and otherwise with the transaction's error.
 func applyEdits(tx *handler.Tx, list []byte) error {
 	var edits []edit
 	if err := decodeBounded(list, editsMax, &edits); err != nil {
@@ -102,17 +106,19 @@ func (e *edit) apply(tx *handler.Tx) (err error) {
 
 const selectionFieldsMax = 32
 
-// selection is what a message "read" selects.
+// selection is the field "select" of an app's message "read". It says which items of a collection the app wants, or
+// that the app wants the session's state.
 type selection struct {
 	target
-	State bool `json:"state"` // the state, instead of a collection
-	Bytes bool `json:"bytes"` // the values are not JSON
-	// Output, if set, names a task. It replaces List with the list of that task's outputs.
+	State bool `json:"state"` // read the session's keys instead of a collection
+	Bytes bool `json:"bytes"` // return the values as bytes, because they are not JSON
+	// Output, if set, selects the list of the values that a task has emitted, instead of the collection in List or Map.
 	Output  *struct{ Name, Key string } `json:"output"`
 	Limit   uint32                      `json:"limit"`
 	Reverse bool                        `json:"reverse"`
 	Prefix  string                      `json:"prefix"`
-	// After and Before are numbers in a list. After is a key in a map.
+	// After and Before are the exclusive bounds of the selected items. For a list, both are numbers of items. For a
+	// map, After is a key, and Before is not used.
 	After  json.RawMessage `json:"after"`
 	Before *uint64         `json:"before"`
 }
@@ -161,7 +167,8 @@ type item struct {
 	Bytes  []byte          `json:"bytes,omitzero"`
 }
 
-// page converts the result of the selection's read.
+// page converts what the session has returned for the selection into the response to the app. It fails with BAD_PAYLOAD
+// if the app expects JSON and a value is not JSON.
 func (s *selection) page(from *wire.Page) (*page, error) {
 	p := &page{Type: "page", More: from.GetMore()}
 	if s.State {
@@ -196,7 +203,8 @@ func (s *selection) page(from *wire.Page) (*page, error) {
 	return p, nil
 }
 
-// serveRead returns the encoded response to a message "read". After an error the run or the attempt fails.
+// serveRead reads the keys or items that an app's message "read" selects, and returns the encoded response. After an
+// error the caller must fail the handler or task that has sent the message.
 func serveRead(from handler.Reader, m *message) ([]byte, error) {
 	var s selection
 	if err := decodeBounded(m.Select, selectionFieldsMax, &s); err != nil {
@@ -221,7 +229,8 @@ func serveRead(from handler.Reader, m *message) ([]byte, error) {
 	return encode(p)
 }
 
-// lastNumbers returns the number of the last item of each list that belongs to apps.
+// lastNumbers returns the number of the last item of each list that apps have created in the session, by the list's
+// name. With these numbers an app can tell the number of an appended item without a request to the node.
 func lastNumbers(v *handler.View) (lists map[string]uint64) {
 	for _, l := range v.Collections() {
 		if name, ok := strings.CutPrefix(l.GetName(), wire.AppCollectionPrefix); ok && l.GetList() {

@@ -23,9 +23,10 @@ const (
 	helloTimeout = 5 * time.Second
 	// farewellTimeout bounds the attempt to tell an app why its connection ends.
 	farewellTimeout = time.Second
-	// queuedMax bounds the messages that wait to be written; further senders block.
+	// queuedMax bounds the messages that wait to be written to an app's WebSocket. Further senders block.
 	queuedMax = 64
-	// batchBytes is the size after which no further message is added to a WebSocket message.
+	// batchBytes limits how many queued messages to an app share one WebSocket message: none is added once the
+	// WebSocket message has this size.
 	batchBytes = 256 << 10
 )
 
@@ -35,32 +36,35 @@ var errAppLost = wire.Errorf(wire.Code_NO_APP, "the connection to the app has en
 type conn struct {
 	ws        *websocket.Conn
 	tokenHash []byte
-	prefix    string // of the sessions that the token covers
+	prefix    string // the app's token covers the session ids that begin with this prefix
 	types     manifest
-	serves    []string // prefixes of session ids
+	serves    []string // the prefixes of the session ids that the app serves, such as "cart:"
 	processID string
 	process   *process
 	since     time.Time
-	seed      uint64 // of the rendezvous hash
+	seed      uint64 // random; determines which sessions rendezvous hashing gives to this app
 	log       *slog.Logger
 
 	ctx     context.Context // ends with the connection; its cause is the reason
 	end     context.CancelCauseFunc
-	out     chan []byte   // encoded messages
-	leaving atomic.Bool   // set under mu
+	out     chan []byte   // encoded messages that wait to be written to the app
+	leaving atomic.Bool   // the app has announced that it wants no more work; set under mu
 	left    chan struct{} // closed when leaving is set
-	fullAt  atomic.Int64  // when the app last refused a room, in Unix nanoseconds
-	pulse   pulse
-	pinger  pinger
-	turns   turns
+	// fullAt is when the app last refused to host a room for lack of memory, in Unix nanoseconds.
+	fullAt atomic.Int64
+	pulse  pulse
+	pinger pinger
+	turns  turns
 
 	mu      sync.Mutex
 	lastID  uint64
 	pending map[uint64]*exchange
-	rooms   map[string]*exchange // those of pending that host a room, by session
+	// rooms has the pending exchanges in which the app hosts a session's room, by session id.
+	rooms map[string]*exchange
 }
 
-// typeServing returns the handlers with which the app serves a session of the type typ, or nil.
+// typeServing returns the app's handlers for the session type typ. It returns nil if the app does not have that type,
+// or if the app's token does not cover the session's id.
 func (c *conn) typeServing(typ, session string) *sessionType {
 	if !strings.HasPrefix(session, c.prefix) {
 		return nil
@@ -68,7 +72,7 @@ func (c *conn) typeServing(typ, session string) *sessionType {
 	return c.types[typ]
 }
 
-// hosts reports whether the app hosts a session's room.
+// hosts reports whether this app hosts the session's room, which means that it handles the session's signals and ticks.
 func (c *conn) hosts(session string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,19 +82,24 @@ func (c *conn) hosts(session string) bool {
 // isFull reports whether the app has recently refused a room for lack of memory.
 func (c *conn) isFull() bool { return time.Since(time.Unix(0, c.fullAt.Load())) < 5*hostRetry }
 
-// exchange is a run, a task or a room that waits for its result.
+// exchange is one request to an app that has not ended yet: the run of a handler, an attempt of a task, or the hosting
+// of a room. All messages about the request, in both directions, carry the exchange's id.
 type exchange struct {
 	conn *conn
 	id   uint64
-	room string // the session, if the exchange hosts its room
-	// in has room for an output or a read that has no response yet, and the result.
+	// room is the session's id if the request is to host that session's room. Otherwise it is empty.
+	room string
+	// in receives the app's messages for this exchange. For a handler or a task its capacity is two: one message that
+	// awaits the node's response, such as a read, and the result. A room has a larger buffer.
 	in        chan *message
-	started   atomic.Bool     // the app has sent "started"
+	started   atomic.Bool     // the app has reported that the handler or task begins
 	nextHello <-chan struct{} // closed if the app's process connects again after the exchange began
 }
 
-// begin sends a request. It returns nil if the app has left or is lost, and otherwise an exchange that the
-// caller must close.
+// begin gives the request an id, and queues it for the app. It returns the request's exchange, which the caller must
+// close. It returns nil and no error if the connection has ended or the app is leaving, so that the caller can choose
+// another app. A leaving app still gets the runs of the sessions whose rooms it hosts, so that it can save their
+// memory.
 func (c *conn) begin(ctx context.Context, r *request) (*exchange, error) {
 	c.mu.Lock()
 	if c.leaving.Load() && (r.Type != "run" || c.rooms[r.Session] == nil) || c.ctx.Err() != nil {
@@ -123,10 +132,12 @@ func (c *conn) send(ctx context.Context, data []byte) {
 	}
 }
 
-// errInterrupted is the error of a run for which a move does not wait.
+// errInterrupted ends the wait for an app's handler when the session is moving and the move cannot wait any longer. The
+// session's next owner runs the request again.
 var errInterrupted = wire.Errorf(wire.Code_RETRY, "the session moves: retry at its next owner")
 
-// limits end the wait for an app. Each may be nil.
+// limits holds the channels that end the wait for an app's response early: interrupted for a move that cannot wait, and
+// timeIsUp for the handler's time limit. Either channel may be nil.
 type limits struct {
 	interrupted <-chan struct{}
 	timeIsUp    <-chan time.Time
@@ -153,7 +164,8 @@ func (x *exchange) receive(ctx context.Context, l limits) (*message, error) {
 	}
 }
 
-// close cancels the exchange, unless it has its result.
+// close ends the exchange. If the app has not sent its result yet, close tells the app to cancel the request. It never
+// blocks.
 func (x *exchange) close() {
 	if c := x.conn; c.remove(x.id) != nil {
 		select {
@@ -183,17 +195,19 @@ func (c *conn) forget(x *exchange) {
 	c.reportIfDrained()
 }
 
-// reportIfDrained tells an app that is leaving when it has no work left. c.mu is held.
+// reportIfDrained sends the message "drained" if the app has announced that it is leaving and none of its requests is
+// pending. The app may then close the connection. c.mu is held.
 func (c *conn) reportIfDrained() {
 	if c.leaving.Load() && len(c.pending) == 0 {
 		go c.notify(notice{Type: "drained"})
 	}
 }
 
-// notify queues a message. It blocks while the queue is full.
+// notify queues a notice for the app. It blocks while the queue is full, until the connection ends.
 func (c *conn) notify(n notice) { c.send(c.ctx, encodeNotice(n)) }
 
-// notifyLater is notify without blocking. While the queue is full, later messages may overtake n.
+// notifyLater queues a notice for the app, and never blocks. If the queue is full, a goroutine queues the notice later,
+// so newer messages may overtake the notice.
 func (c *conn) notifyLater(n notice) {
 	select {
 	case c.out <- encodeNotice(n):
@@ -207,7 +221,8 @@ func encodeNotice(n notice) []byte {
 	return data
 }
 
-// writeMessages writes queued messages until the connection ends. Messages that wait share one write.
+// writeMessages writes queued messages to the app until the connection ends. Messages that are in the queue at the same
+// time are sent as one JSON array, in one WebSocket message.
 func (c *conn) writeMessages() {
 	var frame []byte
 	for {
@@ -220,7 +235,7 @@ func (c *conn) writeMessages() {
 		for len(c.out) > 0 && len(frame) < batchBytes {
 			frame = append(append(frame, ','), <-c.out...)
 		}
-		// The write needs no timeout: an app that does not read sends no pong.
+		// The write needs no timeout: an app that does not read answers no pings, so checkPulse ends its connection.
 		if err := c.ws.Write(context.Background(), websocket.MessageText, append(frame, ']')); err != nil {
 			c.end(err)
 		}
@@ -230,7 +245,7 @@ func (c *conn) writeMessages() {
 	}
 }
 
-// readFrame returns the messages of the next WebSocket message.
+// readFrame reads the next WebSocket message, which is a JSON array, and returns the protocol messages in it.
 func (c *conn) readFrame(ctx context.Context) ([]message, error) {
 	kind, r, err := c.ws.Reader(ctx)
 	if err != nil {
@@ -242,7 +257,7 @@ func (c *conn) readFrame(ctx context.Context) ([]message, error) {
 		return nil, err
 	case len(frame) > frameBytesMax:
 		c.end(wire.Errorf(wire.Code_FRAME_TOO_LARGE, "a WebSocket message has at most %d bytes", frameBytesMax))
-		_, _ = io.Copy(io.Discard, r) // for farewellTimeout at most
+		_, _ = io.Copy(io.Discard, r) // closeWithCause ends this read after farewellTimeout at most
 		return nil, context.Cause(c.ctx)
 	case kind != websocket.MessageText:
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a WebSocket message must be text")
@@ -250,7 +265,8 @@ func (c *conn) readFrame(ctx context.Context) ([]message, error) {
 	return parseFrame(frame)
 }
 
-// readHello reads the app's first message into c.
+// readHello reads the app's first message, the "hello", and stores the app's session types and process id in c. It
+// fails if the hello is late or invalid, or if the app's token covers none of the app's types.
 func (c *conn) readHello() error {
 	late := time.AfterFunc(helloTimeout, func() {
 		c.end(wire.Errorf(wire.Code_DEADLINE_EXCEEDED, "no hello arrived within %v", helloTimeout))
@@ -323,10 +339,10 @@ func (c *conn) handleMessage(m *message) error {
 	switch {
 	case m.ID == 0 || m.ID > c.lastID:
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the message %q has the id %d, which the node has not sent", m.Type, m.ID)
-	case x == nil: // cancelled
+	case x == nil: // the node has cancelled the exchange
 	case m.Type == "started":
 		x.started.Store(true)
-	case m.Type == "signals" && len(x.in) >= roomSignalsMax: // the node is behind
+	case m.Type == "signals" && len(x.in) >= roomSignalsMax: // the node cannot keep up, and drops the signals
 	case len(x.in) == cap(x.in):
 		return wire.Errorf(
 			wire.Code_BAD_REQUEST,

@@ -8,22 +8,26 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// While an app hosts a room, no other app may change the session: the host's memory would lack that change. So a run that only
-// another app can execute waits until the host has saved the memory, and has handed the room over to that app, its *heir*.
+// While an app hosts a room, no other app may change the session, because the host's memory of the session would lack
+// that change. But during a deploy, a request may need a handler that only another app has. Such a request waits for a
+// handover: the host saves its memory and stops, and the other app becomes the host.
 
-// handoverEvery is the least time between two handovers of a room. It is longer than the pause of a waiting run, so that run
-// gets its turn before a run for the former host takes the room back.
+// handoverEvery is the least time between two handovers of a room from one app to another. It is longer than the delay
+// after which a postponed request is retried. So the request that has caused a handover runs before a request that
+// needs the former app can take the room back.
 const handoverEvery = 2 * time.Second
 
-// handover is the latest handover of a room.
+// handover is the state of the latest transfer of a room from the app that hosts it to another app, which has a handler
+// that the host lacks.
 type handover struct {
 	mu        sync.Mutex
 	to        *conn
-	isPending bool      // the host has yet to stop
-	at        time.Time // when it has stopped
+	isPending bool      // the former host has not stopped yet
+	at        time.Time // when the former host stopped
 }
 
-// request begins a handover, unless another is pending or recent.
+// request begins a handover of the room to the given app. It does nothing if another handover is pending, or has
+// completed within handoverEvery.
 func (o *handover) request(to *conn) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -32,17 +36,18 @@ func (o *handover) request(to *conn) {
 	}
 }
 
-// isCurrent reports whether a handover is pending or recent. o.mu is held.
+// isCurrent reports whether a handover is pending, or has completed within handoverEvery. o.mu is held.
 func (o *handover) isCurrent() bool { return o.isPending || time.Since(o.at) < handoverEvery }
 
-// waitsForHost reports whether the host must stop.
+// waitsForHost reports whether a handover is pending, so that the app that hosts the room must save its memory and
+// stop.
 func (o *handover) waitsForHost() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.isPending
 }
 
-// complete is called while the room has no host.
+// complete marks a pending handover as completed. Call it while no app hosts the room.
 func (o *handover) complete() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -52,7 +57,9 @@ func (o *handover) complete() {
 	}
 }
 
-// heir returns the only app that may host the room now, or nil if any may.
+// heir returns the app to which the room is being handed over, or was handed over within handoverEvery. Only that app
+// may host the room now. heir returns nil if there is no such app, or if that app is leaving or gone; then any app may
+// host the room.
 func (o *handover) heir() *conn {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -62,7 +69,8 @@ func (o *handover) heir() *conn {
 	return o.to
 }
 
-// heirOf returns the heir of a session's room, or nil.
+// heirOf returns the app for which a pending or recent handover reserves the session's room, or nil if any app may host
+// the room.
 func (hs *hostings) heirOf(session string) *conn {
 	if h := hs.find(session); h != nil {
 		return h.handover.heir()
@@ -70,8 +78,12 @@ func (hs *hostings) heirOf(session string) *conn {
 	return nil
 }
 
-// admitRun reports whether an app may get a run that can change its session. If the run needs a handover, it requests one.
-// While a room changes hands only its host's own calls run, so that the save waits for no further handler.
+// admitRun reports whether the chosen app may now run a handler that can change the session. While an app hosts the
+// session's room, only that host may run such handlers. If the chosen app is another app, admitRun requests a handover
+// of the room to it, and returns false.
+//
+// While the host is being stopped, only the calls that the host has made itself are admitted, so that saving its memory
+// does not wait for further handlers.
 func (p *Pool) admitRun(req *request, app *conn) bool {
 	h := p.hostings.find(req.Session)
 	if h == nil {
@@ -90,13 +102,16 @@ func (p *Pool) admitRun(req *request, app *conn) bool {
 	return false
 }
 
-// errRoomChangesHands postpones a run that admitRun has refused.
+// errRoomChangesHands returns the error that postpones a request while the app that hosts the session's room saves its
+// memory and stops.
 func errRoomChangesHands(req *request) error {
 	return postponeCall(req, "the session's app is saving its memory for a deploy or a move: retry")
 }
 
-// postponeCall returns the error with which a call runs again later. A call in a node's queue gets NO_APP, with which it waits
-// outside that queue: what it waits for may be behind it, and so may other callers.
+// postponeCall returns an error that makes the worker run the request again later, with the text why. The call of an
+// attached client gets the code RETRY. Any other request gets NO_APP, which makes a calling node take the call out of
+// its ordered queue for the session while the call waits. In that queue the call would block other callers, and perhaps
+// the very call that it waits for.
 func postponeCall(req *request, why string) error {
 	code := wire.Code_NO_APP
 	if req.hasOwnQueue {

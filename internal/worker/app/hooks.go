@@ -8,16 +8,19 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// hookKinds has the kind of run for each hook that an app takes from the node; see handler.AppHooks.
+// hookKinds maps the origin of a hook's call to the value of the field "kind" in the request to an app. It lists the
+// hooks that an app may run in place of the node; see handler.AppHooks.
 var hookKinds = map[handler.Origin]string{
 	handler.FromJoin: kindJoin, handler.FromLeave: kindLeave, handler.FromExpiry: kindExpiry, handler.FromUndeliverable: kindFailure,
 }
 
-// hookNames has the names of the hooks in metrics and logs, by kind.
+// hookNames maps the kind of a request for a hook to the hook's name in metrics and logs.
 var hookNames = map[string]string{kindJoin: "onJoin", kindLeave: "onLeave", kindExpiry: "onExpiry", kindFailure: "onFailure"}
 
-// AppHooks returns the hooks that any app of a session has. So a hook is in force from the first app of a deploy that
-// adds it, until the last app of a deploy that drops it.
+// AppHooks reports which hooks the connected apps have for a session. A hook counts if at least one app has it, so
+// during a rolling deploy a new hook is called as soon as the first new app connects, and a removed hook is called
+// until the last old app leaves. If the apps differ in their state version, only the apps that serve this session
+// count.
 func (r Router) AppHooks(session string) (h handler.AppHooks) {
 	typ, _ := typeOf(session)
 	isServed := false
@@ -38,7 +41,8 @@ func (r Router) AppHooks(session string) (h handler.AppHooks) {
 	return h
 }
 
-// newHookRequest returns the request for a call with InApp.
+// newHookRequest returns the request that runs an app's hook for a join, a leave, an expiry or an undeliverable
+// message.
 func newHookRequest(call handler.Call) *request {
 	req := &request{Kind: hookKinds[call.Origin], Member: call.Member.ID, memberIdentity: call.Member.Identity}
 	req.Name = hookNames[req.Kind]
@@ -58,7 +62,8 @@ func (r *request) describeMembers(v *handler.View) {
 	}
 }
 
-// errAwaitsJoin postpones a call whose app has connected, or returned, after the session last looked for joins.
+// errAwaitsJoin postpones a client's call until the app's join hook has run for that client. The call can come first if
+// the app has connected after the worker last checked which clients need the hook.
 var errAwaitsJoin = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the caller's join hook has yet to run: retry")}
 
 // tracksMembers reports whether the app has a join or a leave hook for a session that it serves.
@@ -67,7 +72,7 @@ func (c *conn) tracksMembers(session string) bool {
 	return c.types[typ].OnJoin || c.types[typ].OnLeave
 }
 
-// expiryPrefixesOf is prefixesOf for the types that have an expiry hook.
+// expiryPrefixesOf returns the prefixes of the session ids for which at least one of the apps has an expiry hook.
 func expiryPrefixesOf(conns []*conn) (prefixes []string) {
 	for _, c := range conns {
 		for _, prefix := range c.serves {

@@ -13,16 +13,20 @@ import (
 )
 
 const (
-	// stopTimeout bounds the wait for an app that has been told to stop, while none of its calls is under way. A call may
-	// wait for a running handler, which has its own limit.
+	// stopTimeout is how long the node waits for an app that it has told to save a room's memory and stop. The wait is
+	// renewed as long as the app makes calls to the session, because such a call may have to wait for a running
+	// handler, which has its own time limit.
 	stopTimeout = 5 * time.Second
-	// roomCallsMax bounds the calls of a room that have no reply.
+	// roomCallsMax bounds the calls that the app that hosts a room has made to the session, and that have no reply yet.
+	// An app that exceeds the limit is disconnected.
 	roomCallsMax = 32
-	// roomSignalsMax bounds the messages with signals that wait for the node. Further ones are dropped.
+	// roomSignalsMax bounds the messages "signals" from the app that hosts a room that wait to be handled by the node.
+	// Further messages of that type are dropped.
 	roomSignalsMax = 32
 )
 
-// hosting gives a room to one app after the other.
+// hosting keeps one room hosted by an app for as long as the room has members. Its goroutine chooses an app, relays
+// messages between the room and that app, and chooses another app when the first stops or is lost.
 type hosting struct {
 	pool  *Pool
 	room  *room.Room
@@ -31,12 +35,17 @@ type hosting struct {
 
 	handover    handover
 	isSuspended atomic.Bool
-	serving     chan struct{}        // has an element during an exchange
-	token       atomic.Uint64        // of that exchange, or 0
-	app         atomic.Pointer[conn] // of that exchange, or nil
+	// serving is a semaphore, which serve holds while it chooses an app and while that app hosts the room.
+	serving chan struct{}
+	// token is a random number that is drawn each time an app begins to host the room, or 0 while no app hosts it. The
+	// app's calls carry the token, so that a late call of a former host is refused.
+	token atomic.Uint64
+	// app is the app that hosts the room now, or nil.
+	app atomic.Pointer[conn]
 }
 
-// mustGiveUp reports whether the room is to leave the app that hosts it.
+// mustGiveUp reports whether the app that hosts the room must save its memory and stop: because the app is leaving, the
+// session is about to move, or another app is to take over the room.
 func (h *hosting) mustGiveUp(host *conn) bool {
 	return host.leaving.Load() || h.isSuspended.Load() || h.handover.waitsForHost()
 }
@@ -48,7 +57,9 @@ func (h *hosting) wake() {
 	}
 }
 
-// serveOrWait lets an app host the room for as long as it can, or waits until one might.
+// serveOrWait lets one app host the room, and returns when that app has stopped or is lost. If no app can take the
+// room, or the app has ended the room by itself, serveOrWait then waits until another attempt is worthwhile: for
+// hostRetry at most.
 func (h *hosting) serveOrWait() {
 	if h.serve() {
 		return
@@ -65,7 +76,9 @@ func (h *hosting) serveOrWait() {
 	}
 }
 
-// serve runs one exchange, and reports whether the next may follow at once.
+// serve chooses an app, lets it host the room, and returns when that app has stopped or is lost. It reports whether the
+// caller may try the next app at once. The result is false if no app may host the room now, or if the app has refused
+// or ended the room by itself.
 func (h *hosting) serve() bool {
 	h.serving <- struct{}{}
 	defer func() { <-h.serving }()
@@ -81,6 +94,7 @@ func (h *hosting) serve() bool {
 		return true
 	}
 	defer x.close()
+	// The new host is going to change the session, so the memory that other apps have of it becomes useless.
 	h.pool.freeMemory(notice{Type: "free", Session: h.room.Session, Epoch: h.room.Epoch, Reason: "replaced"}, app.conn)
 	h.app.Store(app.conn)
 	defer h.app.Store(nil)
@@ -93,19 +107,22 @@ func (h *hosting) serve() bool {
 	return e.run(ctx)
 }
 
-// roomExchange is the time in which one app hosts a room.
+// roomExchange is the node's state for one period in which one app hosts a room, from the message "room" to the app's
+// last message.
 type roomExchange struct {
 	*exchange
 	hosting *hosting
 	window  room.Window
 	calls   chan *message
-	// stopBy is set once the app has been told to stop.
+	// stopBy is nil until the app has been told to save its memory and stop. Then it fires after each stopTimeout.
 	stopBy <-chan time.Time
-	// isCalling is set during a call of the app. hasCalled is set after it, until stopBy fires.
+	// isCalling is set while a call of the app to the session runs. hasCalled is set when such a call returns, and
+	// cleared when stopBy fires. Either flag shows that the app is still working, and renews the wait for it to stop.
 	isCalling, hasCalled atomic.Bool
 }
 
-// roomUpdate is a message "update" to an app.
+// roomUpdate is the message "update" to the app that hosts a room. It carries changes of the members, the label of the
+// committed state, new signals, or the order to stop.
 type roomUpdate struct {
 	Type    string       `json:"type"`
 	ID      uint64       `json:"id"`
@@ -131,7 +148,8 @@ type roomSignal struct {
 	Account uint64          `json:"account,omitempty"`
 }
 
-// run exchanges messages until either side ends. It reports false if the app has ended the exchange unasked.
+// run relays updates to the app that hosts the room, and handles the app's messages, until the node or the app ends the
+// exchange. It returns false if the app has ended the exchange without being told to stop.
 func (e *roomExchange) run(ctx context.Context) bool {
 	h, left := e.hosting, e.conn.left
 	watch := time.NewTicker(pingEvery)
@@ -152,6 +170,7 @@ func (e *roomExchange) run(ctx context.Context) bool {
 		case <-left:
 			left = nil
 		case <-watch.C:
+			// Give up an app that does not answer pings, but only if another app can take the room.
 			if e.conn.pulse.isSilent() {
 				if _, err := h.pool.choose(h.room.Session, kindRoom, ""); err == nil {
 					e.recordLostApp()
@@ -172,7 +191,8 @@ func (e *roomExchange) run(ctx context.Context) bool {
 	return true
 }
 
-// handleDisconnect ends the exchange with an app that is gone. The app may have saved the memory just before.
+// handleDisconnect handles the loss of the app that hosts the room. If the app's last message has already arrived, the
+// app has stopped in order. Otherwise handleDisconnect records that the session's memory was not saved.
 func (e *roomExchange) handleDisconnect() {
 	for len(e.in) > 0 {
 		if m := <-e.in; m.Type == "result" || m.Type == "busy" {
@@ -183,7 +203,8 @@ func (e *roomExchange) handleDisconnect() {
 	e.recordLostApp()
 }
 
-// recordLostApp records that the room has left its app without a save.
+// recordLostApp logs and counts that the app has lost the room without saving the session's memory. It records nothing
+// if that memory is only a cache of the state, or if the node is stopping.
 func (e *roomExchange) recordLostApp() {
 	p, session := e.hosting.pool, e.hosting.room.Session
 	if typ, _ := typeOf(session); e.conn.types[typ].Memory == memoryLive && p.ctx.Err() == nil {
@@ -197,7 +218,9 @@ func (e *roomExchange) recordFailedSave(why string) {
 	p.memoryLosses.record(e.conn.log.With("err", why), e.hosting.room.Session, lossSaveFailed)
 }
 
-// sendUpdate tells the app what has happened, and whether to stop. It reports false if the room is closed, or the app does not read.
+// sendUpdate sends the app that hosts the room what has changed in the room, if anything, and tells the app to stop
+// when it must. With isFirst, it sends the members and the state's label even if they are unchanged. It returns false
+// if the exchange must end, because the room is closed or the app does not read its messages.
 func (e *roomExchange) sendUpdate(ctx context.Context, isFirst bool) bool {
 	h := e.hosting
 	stop := e.stopBy == nil && (h.mustGiveUp(e.conn) || !h.room.HasMembers())
@@ -235,7 +258,9 @@ func (e *roomExchange) sendUpdate(ctx context.Context, isFirst bool) bool {
 	return true
 }
 
-// judgeEnd handles the app's last message, and reports whether the node had asked for it.
+// judgeEnd handles the message with which an app ends its hosting of a room: "busy" if the app refuses the room for
+// lack of memory, or "result", which has an error if saving the session's memory has failed. It reports whether the
+// node had told the app to stop.
 func (e *roomExchange) judgeEnd(m *message) bool {
 	p, session := e.hosting.pool, e.hosting.room.Session
 	switch {
@@ -252,7 +277,8 @@ func (e *roomExchange) judgeEnd(m *message) bool {
 	return e.stopBy != nil
 }
 
-// handle handles a message of the app other than its last.
+// handle handles a message "signals", "mark" or "call" from the app that hosts the room. An invalid message ends the
+// app's connection.
 func (e *roomExchange) handle(m *message) {
 	var err error
 	switch m.Type {
@@ -277,7 +303,7 @@ func (e *roomExchange) handle(m *message) {
 	}
 }
 
-// parseSignals decodes the signals of a message or a result.
+// parseSignals decodes and checks the JSON list of the signals that an app sends to a room's clients.
 func parseSignals(list []byte) ([]room.Addressed, error) {
 	var given []struct {
 		Name  string          `json:"name"`
@@ -297,7 +323,9 @@ func parseSignals(list []byte) ([]room.Addressed, error) {
 	return signals, nil
 }
 
-// runCalls runs the app's calls one after the other, and sends their replies.
+// runCalls passes the calls that the hosting app makes to the session's owner, one after the other, and sends the
+// replies to the app, until ctx ends. Each call carries the token, so that it is refused if the app no longer hosts the
+// room when the call runs.
 func (e *roomExchange) runCalls(ctx context.Context, token uint64) {
 	for {
 		select {
@@ -316,7 +344,9 @@ func (e *roomExchange) runCalls(ctx context.Context, token uint64) {
 	}
 }
 
-// roomRequest returns the request in the payload of wire.RoomCallMethod, if its app still hosts the session's room.
+// roomRequest decodes the payload of wire.RoomCallMethod, which is a call that the app hosting the session's room has
+// made, and returns the request that runs the call's handler. It fails with errNotHosted if that app has stopped
+// hosting the room since it made the call.
 func (p *Pool) roomRequest(tx *handler.Tx, payload []byte) (*request, error) {
 	var call roomCall
 	if json.Unmarshal(payload, &call) != nil || !p.isHost(tx.Session(), tx.Fence().Epoch, call.Token) {
@@ -328,7 +358,8 @@ func (p *Pool) roomRequest(tx *handler.Tx, payload []byte) (*request, error) {
 	return &request{Kind: call.Kind, Name: call.Name, Input: call.Input, isFromRoom: true}, nil
 }
 
-// isHost reports whether token is that of the exchange in which an app hosts a session's room now.
+// isHost reports whether a call with the given epoch and token comes from the app that hosts the session's room now.
+// The token is drawn anew each time an app begins to host a room.
 func (p *Pool) isHost(session string, epoch, token uint64) bool {
 	h := p.hostings.find(session)
 	return h != nil && h.room.Epoch == epoch && token != 0 && h.token.Load() == token

@@ -5,11 +5,11 @@ import (
 	"strconv"
 )
 
-// exactDigits is the length up to which a double holds every integer.
+// exactDigits is the number of decimal digits up to which a float64 represents every integer exactly.
 const exactDigits = 15
 
-// findInexactInteger returns the first integer of a valid JSON text that JavaScript would write differently after reading
-// it, without its sign. It returns "" if there is none.
+// findInexactInteger returns the first integer in a valid JSON text that would change if JavaScript parsed it as a
+// float64 and printed it again, such as 9007199254740993. The result has no sign. It is "" if there is no such integer.
 func findInexactInteger(data []byte) string {
 	inString := false
 	for i := 0; i < len(data); i++ {

@@ -9,7 +9,8 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// Authorize implements handler.Authorizer. A hook of the node takes precedence.
+// Authorize implements handler.Authorizer. It asks the node's own application first, and asks an app only if the node
+// has no authorization hook for the session.
 func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
 	permission, err := r.Application.Authorize(v, s)
 	if err != handler.ErrNoAuthorizer || !r.isServedByApps(v.Session()) {
@@ -55,7 +56,9 @@ func (r Router) AuthorizeOpen(v *handler.View, claims []byte) (time.Duration, er
 	return milliseconds(answer.TTLMS), nil
 }
 
-// ask runs a hook for logins in an app, and decodes its reply into answer.
+// ask runs the hook authorize or authorizeOpen in an app, and decodes the hook's reply into answer. If the app needs a
+// newer version of the session's state, ask has the session migrated and returns handler.ErrUpgraded, so that the
+// caller tries again with a new view.
 func (r Router) ask(v *handler.View, req *request, answer any) error {
 	reply, err := (&run{pool: r.Pool, view: v, req: req}).execute()
 	if err == handler.ErrNeedsUpgrade {
@@ -69,7 +72,7 @@ func (r Router) ask(v *handler.View, req *request, answer any) error {
 
 func (r *request) isOfLogin() bool { return r.Kind == kindAuthorize || r.Kind == kindAuthorizeOpen }
 
-// onlyReads reports whether the request's result has no effects.
+// onlyReads reports whether the request is a query or an authorization, whose handler cannot change the session.
 func (r *request) onlyReads() bool { return r.Kind == kindQuery || r.isOfLogin() }
 
 func (c changes) applyExpulsions(list []byte) error {

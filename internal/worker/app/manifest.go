@@ -15,16 +15,18 @@ import (
 )
 
 const (
-	// manifestBytesMax bounds the types in a hello.
+	// manifestBytesMax bounds the JSON that declares the session types and their handlers in an app's first message.
 	manifestBytesMax = 256 << 10
-	// labelBytesMax bounds an app's name and version, which are logged.
+	// labelBytesMax is the length to which names and other texts from an app are cut before they go into logs and
+	// errors.
 	labelBytesMax = 100
 )
 
-// manifest holds the session types of an app, by name.
+// manifest holds the session types that an app has declared in its first message, by the type's name.
 type manifest map[string]*sessionType
 
-// sessionType holds the handlers of a type, by name.
+// sessionType describes the handlers and hooks that an app has for one session type. The maps are keyed by the
+// handler's name.
 type sessionType struct {
 	Calls     map[string]handlerSpec `json:"calls"`
 	Queries   map[string]handlerSpec `json:"queries"`
@@ -44,10 +46,12 @@ type sessionType struct {
 	AuthorizeOpen bool `json:"authorize_open"`
 }
 
-// handler holds the options of a call, a query, an alarm or a task. Zero selects the default.
+// handlerSpec holds the options that an app has declared for a call, a query, an alarm, a task or a signal. A zero
+// field selects the default.
 type handlerSpec struct {
-	Internal  bool    `json:"internal"`
-	Relay     bool    `json:"relay"` // of a signal without a handler
+	Internal bool `json:"internal"`
+	// Relay is set for a signal that has no handler, and that the node passes straight to the session's other clients.
+	Relay     bool    `json:"relay"`
 	Attempts  uint32  `json:"attempts"`
 	TimeoutMS float64 `json:"timeout_ms"`
 	BackoffMS float64 `json:"backoff_ms"`
@@ -59,7 +63,8 @@ func typeOf(session string) (name string, ok bool) {
 	return name, ok && topic.IsName(name)
 }
 
-// parseManifest decodes the types of a hello. It fails with BAD_REQUEST.
+// parseManifest decodes and checks the session types that an app declares in its first message. It fails with
+// BAD_REQUEST.
 func parseManifest(types []byte) (m manifest, err error) {
 	if len(types) > manifestBytesMax {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the types of a hello have at most %d bytes", manifestBytesMax)
@@ -81,7 +86,9 @@ func parseManifest(types []byte) (m manifest, err error) {
 	return m, nil
 }
 
-// prefixesWithin returns the prefixes of the ids that have a type in m, and begin with the prefix of a token.
+// prefixesWithin returns the prefixes of the session ids that the app may serve: the ids that have one of the app's
+// types, and that begin with the given prefix of the app's token. For example, for the types cart and chat, the prefix
+// "" gives "cart:" and "chat:", and the prefix "cart:eu-" gives only "cart:eu-".
 func (m manifest) prefixesWithin(prefix string) (prefixes []string) {
 	for name := range m {
 		if strings.HasPrefix(name+":", prefix) {
@@ -103,7 +110,8 @@ func (m manifest) hasMethod(name string) bool {
 	return false
 }
 
-// isReservedName reports whether the name of a call or a query belongs to Baton in all sessions.
+// isReservedName reports whether a method's name begins with a prefix that Baton reserves for its built-in methods, so
+// that no app may declare the name.
 func isReservedName(name string) bool {
 	return strings.HasPrefix(name, kv.MethodPrefix) || strings.HasPrefix(name, wire.ReservedPrefix)
 }
@@ -153,8 +161,9 @@ func (t *sessionType) check() error {
 	return nil
 }
 
-// find returns the handler for a kind of run, and the kind that the app expects. A call and a query find
-// each other.
+// find looks up the handler for a request of the given kind and name; ok reports whether the type has that handler. For
+// kindCall and kindQuery it searches both the calls and the queries, and the result found says which of the two the
+// handler is. For other kinds, found equals kind.
 func (t *sessionType) find(kind, name string) (h handlerSpec, found string, ok bool) {
 	switch kind {
 	case kindAlarm:
@@ -195,7 +204,8 @@ func (h handlerSpec) taskPolicy() *handler.TaskPolicy {
 	}
 }
 
-// milliseconds converts a number from JSON. It limits the result to a century, so that it cannot overflow.
+// milliseconds converts a number of milliseconds from an app's JSON to a duration. It limits the result to the range
+// from 0 to a century, so that the result cannot overflow.
 func milliseconds(ms float64) time.Duration {
 	const century = float64(100 * 365 * 24 * time.Hour)
 	return time.Duration(min(max(ms, 0)*float64(time.Millisecond), century))

@@ -8,16 +8,21 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// An app cannot undo a handler's changes of a session's memory. If the node drops the handler's result, the app builds the
-// memory again from the state, and loses what it had not saved. So no caller may be able to make the node drop a result.
+// A session's memory is data that an app keeps in its process beside the replicated state, such as the world of a game.
+// An app cannot undo a handler's changes of that memory. If the node drops the handler's result, the app must rebuild
+// the memory from the state, and loses everything that it had not saved. So no caller may be able to make the node drop
+// a result.
 
-// The kinds of memory in a manifest.
+// The kinds of data that an app may keep in its process for a session, as the app declares them for the session's type.
 const (
-	memoryCache = "cache" // only handlers change it, so the state has all of it
-	memoryLive  = "live"  // it may have changes that the state lacks
+	memoryCache = "cache" // only handlers change the data, so it can be rebuilt from the state
+	memoryLive  = "live"  // the data may have changes that are not saved in the state yet
 )
 
-// protectMemory keeps the run's own caller, and the callers before it, from having its result dropped.
+// protectMemory prepares a run that may change data in the app's memory, which the app cannot undo. Afterwards the
+// run's caller can no longer cancel the run. If the memory may have unsaved changes, the run must also be the first of
+// its batch, so that the refusal of an earlier Write cannot drop its result. See handler.Tx.Protect for the errors.
+// protectMemory does nothing for a query, or for a session type without memory, ticks or signal handlers.
 func (r *run) protectMemory(app choice) error {
 	session := r.req.Session
 	typ, _ := typeOf(session)
@@ -28,7 +33,9 @@ func (r *run) protectMemory(app choice) error {
 	return r.tx.Protect(t.Memory == memoryLive && app.conn.hosts(session))
 }
 
-// Release lets the apps free their memory of a session. It is valid only for the labels of an activation, which has ended.
+// Release tells the apps to free what they keep in memory for a session. The worker calls it when the session's
+// activation has ended, because a later activation cannot use that memory. hasEnded is set if the session no longer
+// exists.
 func (p *Pool) Release(session string, epoch uint64, hasEnded bool) {
 	reason := "released"
 	if hasEnded {
@@ -37,7 +44,8 @@ func (p *Pool) Release(session string, epoch uint64, hasEnded bool) {
 	p.freeMemory(notice{Type: "free", Session: session, Epoch: epoch, Reason: reason}, nil)
 }
 
-// freeMemory sends a message "free" to each app that may have a memory of its session, except one.
+// freeMemory sends the notice to each app that may keep data in memory for the notice's session, so that the app drops
+// the data. It skips the app in except, which may be nil.
 func (p *Pool) freeMemory(free notice, except *conn) {
 	typ, _ := typeOf(free.Session)
 	for _, c := range p.connections() {
@@ -47,22 +55,25 @@ func (p *Pool) freeMemory(free notice, except *conn) {
 	}
 }
 
-// The reasons for the loss of a memory that the node finds itself.
+// The reasons for which an app's unsaved data of a session is lost, as far as the node detects the loss itself.
 const (
 	lossAppLost    = "app_lost"
 	lossSaveFailed = "save_failed"
 )
 
-// lossReasons also has the reasons that apps report.
+// lossReasons lists all reasons for which an app's unsaved data of a session is lost: first the two that the node
+// detects, and then the reasons that apps report.
 var lossReasons = [...]string{lossAppLost, lossSaveFailed, "handler_failed", "not_committed", "state_changed", "owner_lost"}
 
-// reportedLossesMax bounds the losses in one result.
+// reportedLossesMax bounds the losses of unsaved session data that an app may report in one result.
 const reportedLossesMax = 256
 
-// memoryLosses counts the memories that were lost with unsaved changes, in the order of lossReasons.
+// memoryLosses counts how often an app has lost unsaved changes of the data that it keeps in memory for a session. It
+// has one counter for each entry of lossReasons.
 type memoryLosses [len(lossReasons)]atomic.Uint64
 
-// record logs and counts a loss. It ignores the count for an unknown reason.
+// record logs that an app has lost unsaved data of a session, and counts the loss under its reason. A reason that is
+// not in lossReasons is only logged.
 func (l *memoryLosses) record(log *slog.Logger, session, reason string) {
 	log.Warn("a session's memory has lost the changes since its last save", "session", session, "reason", reason)
 	if i := slices.Index(lossReasons[:], reason); i >= 0 {
@@ -78,7 +89,8 @@ func (l *memoryLosses) byReason() map[string]uint64 {
 	return counts
 }
 
-// recordReportedLosses records the losses that an app has added to a result. They may be of any session.
+// recordReportedLosses logs and counts the losses of unsaved session data that an app has listed, as JSON, in a result.
+// The losses may concern other sessions than the result does.
 func (p *Pool) recordReportedLosses(c *conn, list []byte) {
 	if len(list) == 0 {
 		return

@@ -9,12 +9,13 @@ import (
 )
 
 const (
-	// Path is the URL path of the WebSocket.
+	// Path is the URL path at which apps open their WebSocket to a node.
 	Path = "/v1/apps"
 	// Subprotocol is the WebSocket subprotocol that an app must offer.
 	Subprotocol = "baton-app.1"
 
-	// frameBytesMax and frameMessagesMax bound one WebSocket message.
+	// frameBytesMax bounds the size of one WebSocket message from an app, and frameMessagesMax the number of protocol
+	// messages in it.
 	frameBytesMax    = 8 << 20
 	frameMessagesMax = 1 << 16
 	// inputDepthMax bounds the nesting of a request, so that an app can store or return the request
@@ -22,7 +23,8 @@ const (
 	inputDepthMax = 100
 )
 
-// The kinds of runs.
+// The kinds of work that a node gives to an app. Most are values of the field "kind" in the message "run", and select
+// the handler or hook.
 const (
 	kindCall       = "call"
 	kindQuery      = "query"
@@ -34,7 +36,7 @@ const (
 	kindLeave      = "leave"
 	kindExpiry     = "expiry"
 	kindRoom       = "room"
-	kindLoad       = "load" // builds a session's memory
+	kindLoad       = "load" // builds the data that an app keeps in memory for a session, from the state
 	kindSave       = "save"
 	kindMigrate    = "migrate"
 
@@ -42,24 +44,27 @@ const (
 	kindAuthorizeOpen = "authorize_open"
 )
 
-// request is a message "run", "task" or "room" to an app.
+// request is a message that gives an app work: "run" for a handler or a hook, "task" for an attempt of a task, or
+// "room" for the hosting of a room. docs/reference/app-protocol.md describes the fields.
 type request struct {
-	Type        string          `json:"type"`
-	ID          uint64          `json:"id"`
-	Kind        string          `json:"kind,omitempty"`
-	Session     string          `json:"session"`
-	Name        string          `json:"name"`
-	Key         string          `json:"key,omitempty"`
-	Input       json.RawMessage `json:"input"`
-	NullInput   bool            `json:"null_input,omitempty"` // the input is null, and not missing
-	Error       *failure        `json:"error,omitempty"`
-	Task        *endedTask      `json:"task,omitempty"`
-	Identity    string          `json:"identity,omitempty"`
-	Opener      string          `json:"opener,omitempty"`
-	Claims      string          `json:"claims,omitempty"` // as text, so that claims which an app cannot parse fail only their run
-	Epoch       uint64          `json:"epoch,string"`
-	Request     string          `json:"request"`
-	Traceparent string          `json:"traceparent,omitempty"`
+	Type      string          `json:"type"`
+	ID        uint64          `json:"id"`
+	Kind      string          `json:"kind,omitempty"`
+	Session   string          `json:"session"`
+	Name      string          `json:"name"`
+	Key       string          `json:"key,omitempty"`
+	Input     json.RawMessage `json:"input"`
+	NullInput bool            `json:"null_input,omitempty"` // the input is JSON null, not an empty payload
+	Error     *failure        `json:"error,omitempty"`
+	Task      *endedTask      `json:"task,omitempty"`
+	Identity  string          `json:"identity,omitempty"`
+	Opener    string          `json:"opener,omitempty"`
+	// Claims is the JSON object with the claims of the user's credentials. It is sent as a string, so that claims which
+	// the app cannot parse fail only this request, and not the whole WebSocket message.
+	Claims      string `json:"claims,omitempty"`
+	Epoch       uint64 `json:"epoch,string"`
+	Request     string `json:"request"`
+	Traceparent string `json:"traceparent,omitempty"`
 
 	Member  string   `json:"member,omitempty"`
 	Tab     string   `json:"tab,omitempty"`
@@ -73,20 +78,27 @@ type request struct {
 	Tasks   []taskProgress             `json:"tasks,omitempty"`
 	Lists   map[string]uint64          `json:"lists,omitempty"`
 	Isolate bool                       `json:"isolate,omitempty"`
-	Account uint64                     `json:"account,omitempty"` // of the caller; see turns.go
+	// Account is the number under which the app reports the time that it spends on this user's request; see turns.go.
+	Account uint64 `json:"account,omitempty"`
 
-	StateVersion uint32 `json:"state_version,omitempty"` // of the app
+	// StateVersion is the state version that the chosen app has declared for the session's type; see versions.go.
+	StateVersion uint32 `json:"state_version,omitempty"`
 
 	Suspect    bool            `json:"suspect,omitempty"`
 	Attempt    uint32          `json:"attempt,omitempty"`
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
 
-	memberIdentity string // of the member who joins or leaves
-	hasOwnQueue    bool   // it is the call of an attached client
-	isFromRoom     bool   // the app that hosts the room has made the call
+	// memberIdentity is the identity of the user for whom a join or leave hook runs.
+	memberIdentity string
+	// hasOwnQueue is set for the call of an attached client. Such a call can wait without blocking other callers,
+	// unlike a call that a node has queued with the calls of others.
+	hasOwnQueue bool
+	// isFromRoom is set for a call that was made by the app that hosts the session's room.
+	isFromRoom bool
 }
 
-// endedTask holds the arguments of a result handler that has failed.
+// endedTask is the outcome of a task: its result or its error. An app's failure hook gets it if the handler for that
+// outcome has failed.
 type endedTask struct {
 	Result json.RawMessage `json:"result,omitempty"`
 	Error  *failure        `json:"error,omitempty"`
@@ -100,7 +112,8 @@ type taskProgress struct {
 	Checkpoint json.RawMessage `json:"checkpoint,omitempty"`
 }
 
-// notice is any other message to an app.
+// notice is a small message to an app that starts no work, such as "cancel", "ack", "free", "nodes" or "error". Type
+// decides which fields are set.
 type notice struct {
 	Type    string   `json:"type"`
 	ID      uint64   `json:"id,omitempty"`
@@ -118,17 +131,18 @@ type notice struct {
 // Node is a node to which apps connect.
 type Node struct {
 	Name string `json:"name"`
-	URL  string `json:"url"` // of its web port
+	URL  string `json:"url"` // the URL of the node's web port
 }
 
-// failure is an error in either direction.
+// failure is the JSON form of an error, in messages both to and from an app.
 type failure struct {
 	Code      string `json:"code"`
 	Message   string `json:"message"`
 	Permanent bool   `json:"permanent,omitempty"`
 }
 
-// failureOf returns nil for nil.
+// failureOf converts an error to its JSON form for an app. An error that an application has defined keeps the
+// application's own code. The result is nil if err is nil.
 func failureOf(err error) *failure {
 	if err == nil {
 		return nil
@@ -140,8 +154,9 @@ func failureOf(err error) *failure {
 	return &failure{Code: e.Code.Label(), Message: e.Message}
 }
 
-// message is a message from an app. Lists are decoded later and within bounds, so that an invalid list
-// fails only its own run.
+// message is any message from an app; Type decides which fields are set. The lists stay raw JSON here, and are decoded
+// later with limits on their length. So an invalid list fails only the request that it belongs to, and not the
+// connection.
 type message struct {
 	Type string `json:"type"`
 	ID   uint64 `json:"id"`
@@ -154,7 +169,8 @@ type message struct {
 	Value  json.RawMessage `json:"value"`
 	Select json.RawMessage `json:"select"`
 	Edits  json.RawMessage `json:"edits"`
-	Load   bool            `json:"load"` // the read builds a memory
+	// Load is set on a read with which the app builds the data that it keeps in memory for the session.
+	Load bool `json:"load"`
 
 	Reply    json.RawMessage `json:"reply"`
 	Error    *failure        `json:"error"`
@@ -174,7 +190,7 @@ type message struct {
 	Losses  json.RawMessage `json:"losses"`
 
 	Account uint64 `json:"account"`
-	US      uint64 `json:"us"` // microseconds of the app's thread
+	US      uint64 `json:"us"` // in "usage": the time that the account has used the app's thread, in microseconds
 }
 
 // parseFrame decodes a WebSocket message from an app. It fails with BAD_REQUEST.
@@ -193,8 +209,9 @@ func parseFrame(frame []byte) ([]message, error) {
 	return messages, nil
 }
 
-// decodeBounded decodes an array or object of at most limit members into v. Empty data leaves v
-// unchanged. The limit bounds the memory: a member of three bytes can decode to a large struct.
+// decodeBounded decodes a JSON array or object into v. It fails with BAD_REQUEST if the JSON is invalid or has more
+// than limit members. Empty data leaves v unchanged. The limit bounds the memory that decoding needs, because a member
+// of three bytes can decode to a large struct.
 func decodeBounded(data []byte, limit int, v any) error {
 	if len(data) == 0 {
 		return nil
@@ -208,8 +225,8 @@ func decodeBounded(data []byte, limit int, v any) error {
 	return nil
 }
 
-// measureJSON returns the greatest nesting of a JSON text, and the number of its outermost members,
-// which is 1 for an empty array or object.
+// measureJSON returns the greatest depth of nesting in a JSON text, and the number of members of the outermost array or
+// object. It counts commas, so an empty array or object has one member.
 func measureJSON(data []byte) (depthMax, members int) {
 	depth, inString := 0, false
 	for i := 0; i < len(data); i++ {
@@ -231,7 +248,9 @@ func measureJSON(data []byte) (depthMax, members int) {
 	return depthMax, members + 1
 }
 
-// checkInput returns BAD_PAYLOAD unless a request is empty or can be passed to an app.
+// checkInput checks that the payload of a call, query or signal can be passed to an app. The payload must be empty, or
+// valid JSON that is nested at most inputDepthMax deep and has no integer that JavaScript would round. Otherwise the
+// error is BAD_PAYLOAD.
 func checkInput(input []byte) error {
 	if len(input) > 0 && !(json.Valid(input) && utf8.Valid(input)) {
 		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request must be JSON in UTF-8")
@@ -245,7 +264,7 @@ func checkInput(input []byte) error {
 	return nil
 }
 
-// orNull returns null for an empty JSON value.
+// orNull returns the JSON value unchanged, or the JSON null if the value is empty.
 func orNull(value []byte) json.RawMessage {
 	if len(value) == 0 {
 		return json.RawMessage("null")
@@ -264,9 +283,10 @@ func encode(v any) ([]byte, error) {
 	return b.Bytes(), err
 }
 
-// encodeReply returns the message "reply", which answers a call of a task or a room.
+// encodeReply returns the encoded message "reply". That message answers a call to a session that an app has made from a
+// task, or while it hosts the session's room.
 func encodeReply(id uint64, reply []byte, failure error) []byte {
-	if len(reply) > 0 && !(json.Valid(reply) && utf8.Valid(reply)) { // a method of the node has run
+	if len(reply) > 0 && !(json.Valid(reply) && utf8.Valid(reply)) { // possible if a Go handler has replied
 		reply, failure = nil, wire.Errorf(wire.Code_BAD_PAYLOAD, "the call has taken effect, but its reply is not JSON")
 	}
 	data, _ := encode(struct {

@@ -49,27 +49,33 @@ type Config struct {
 	Log   *slog.Logger
 	// FindToken returns the valid API token with a hash, or nil, or an error if it cannot tell.
 	FindToken func(hash []byte) (*wire.APIToken, error)
-	// HandlerTimeout bounds each run at an app that responds; 0: no limit.
+	// HandlerTimeout is the time limit of a handler in an app, or 0 for no limit. If the limit passes while the app
+	// does not answer pings either, the app counts as lost, and the request runs again.
 	HandlerTimeout time.Duration
-	// ChargeTime adds time of an app's thread to a user's rate, at all nodes. It must not block.
+	// ChargeTime counts the time that an app has spent on a user's requests against that user's rate limit, at all
+	// nodes. It must not block.
 	ChargeTime func(user wire.CallerKey, spent time.Duration)
-	// Rooms returns the rooms that have members.
+	// Rooms returns the rooms of this node's sessions to which at least one member is connected.
 	Rooms func() []*room.Room
-	// Call runs a method of a session once, as backend.Caller does.
+	// Call calls a method of a session at the session's owner, with retries, so that the call takes effect once; see
+	// backend.Caller.Call.
 	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
 }
 
-// Stats counts a node's apps and their runs.
+// Stats counts the apps that are connected to a node, and the outcomes of the requests that the node has sent them.
 type Stats struct {
 	Connected int
-	// OK and Failed count results. Missed counts the runs that were sent again with the state, Lost the
-	// runs whose app disconnected, Crashed the requests that failed with APP_CRASHED, and Postponed the
-	// attempts that found no app.
+	// OK and Failed count the results of handlers and tasks. Missed counts the requests that were sent again because
+	// the app had not cached the session's state. Lost counts the requests whose app disconnected or stopped
+	// responding. Crashed counts the requests that failed with APP_CRASHED, and Postponed the attempts that found no
+	// app.
 	OK, Failed, Missed, Lost, Crashed, Postponed uint64
-	// Rooms is the number of rooms that apps host now. Unsaved counts the rooms that have stopped without a commit of their memory.
+	// Rooms is the number of rooms that apps host now. Unsaved counts how often an app has failed to save its memory of
+	// a session when it stopped hosting the session's room.
 	Rooms   int
 	Unsaved uint64
-	// MemoryLosses counts the memories that were lost with unsaved changes. It has an entry for each reason.
+	// MemoryLosses counts how often an app has lost unsaved changes of the data that it keeps in memory for a session.
+	// It has an entry for each reason, such as "app_lost".
 	MemoryLosses map[string]uint64
 }
 
@@ -80,21 +86,24 @@ type Pool struct {
 	cancel   context.CancelCauseFunc
 	serving  sync.WaitGroup
 	suspects suspects
-	places   admission.Budget // of connections, including those without a hello
-	changed  chan struct{}    // holds an element after an app has come or gone
-	version  atomic.Uint64    // counts those changes
-	warned   atomic.Int64     // Unix nanoseconds
+	places   admission.Budget // limits the connections to ConnsMax, including those that have sent no hello
+	changed  chan struct{}    // signals Report that an app has connected or disconnected
+	version  atomic.Uint64    // incremented whenever an app connects or disconnects
+	warned   atomic.Int64     // when the last warning about a missing app was logged, in Unix nanoseconds
 
 	ok, failed, missed, lost, crashed, postponed, unsaved atomic.Uint64
 	hosted                                                atomic.Int64
 	hostings                                              hostings
 	memoryLosses                                          memoryLosses
 	absences                                              absences
-	tooNew                                                recent.Sessions // that have met only apps of lower state versions
-	postponedFor                                          recent.Sessions // whose requests have found no app
+	// tooNew has recent sessions whose requests failed because all connected apps have a lower state version than the
+	// session.
+	tooNew recent.Sessions
+	// postponedFor has recent sessions whose requests have found no app.
+	postponedFor recent.Sessions
 
 	mu        sync.Mutex
-	conns     []*conn // replaced, never modified
+	conns     []*conn // the connected apps; copied on write, so readers may keep the slice
 	processes processes
 }
 
@@ -127,7 +136,8 @@ func (p *Pool) connections() []*conn {
 	return p.conns
 }
 
-// findToken returns the valid token of an app that has a hash, or nil.
+// findToken looks up an API token by its hash in the local replica. It returns nil unless the token is valid and has
+// the role app.
 func (p *Pool) findToken(hash []byte) (t *wire.APIToken) {
 	p.cfg.View(func(st *store.Reader) { t = st.APITokenByHash(hash) })
 	if t.GetRole() != wire.TokenRole_TOKEN_ROLE_APP {
@@ -195,7 +205,8 @@ func refuse(w http.ResponseWriter, status int, code wire.Code, message string) {
 	_ = json.NewEncoder(w).Encode(failure{Code: code.Label(), Message: message})
 }
 
-// beginServing adds a connection to p.serving, unless the pool is closed.
+// beginServing adds one goroutine to p.serving, for which Close waits. If the pool is closed, it adds nothing and
+// returns false.
 func (p *Pool) beginServing() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -206,7 +217,8 @@ func (p *Pool) beginServing() bool {
 	return true
 }
 
-// serve runs a connection, and returns when its goroutines have ended.
+// serve reads an app's hello, adds the app to the pool, and handles its messages until the connection ends. It returns
+// when all goroutines of the connection have ended.
 func (p *Pool) serve(c *conn) {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -247,7 +259,8 @@ func (p *Pool) serve(c *conn) {
 	}
 }
 
-// add adds an app, unless the node or the app's token would serve too many types.
+// add adds an app to the pool. It fails with TOO_MANY if the apps of this node, or the apps with the same token, would
+// then serve too many session types.
 func (p *Pool) add(c *conn) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -274,8 +287,9 @@ func (p *Pool) remove(c *conn) {
 	p.noteChange()
 }
 
-// describeCluster returns the message "nodes". A restored cluster accepts the tokens of its original, and has higher epochs. So
-// an app that reaches both can choose the restored one.
+// describeCluster returns the message "nodes", which tells an app to which nodes it must connect. The message also has
+// the cluster's id and its highest epoch. A cluster that was restored from a backup accepts the same tokens as the
+// original, but has higher epochs, so an app that reaches both clusters can choose the restored cluster.
 func (p *Pool) describeCluster(nodes []Node) notice {
 	n := notice{Type: "nodes", Self: p.cfg.Self, Nodes: nodes}
 	p.cfg.View(func(st *store.Reader) {
@@ -317,7 +331,8 @@ func (p *Pool) checkToken(c *conn) bool {
 	return false
 }
 
-// receive is exchange.receive, except that an app whose token is no longer valid counts as lost (P7).
+// receive waits for the app's next message in an exchange, and fails like exchange.receive. In addition it checks the
+// app's token: if the token was revoked or has expired, receive drops the message and returns errAppLost (P7).
 func (p *Pool) receive(ctx context.Context, x *exchange, l limits) (*message, error) {
 	m, err := x.receive(ctx, l)
 	if err == nil && !p.checkToken(x.conn) {
@@ -326,29 +341,37 @@ func (p *Pool) receive(ctx context.Context, x *exchange, l limits) (*message, er
 	return m, err
 }
 
-// choice is an app, and its handler for a run.
+// choice is the app that was chosen for a request, with the options and the kind of the app's handler for that request.
 type choice struct {
 	conn    *conn
 	handler handlerSpec
 	kind    string
-	version uint32 // its state version
+	version uint32 // the state version that the app has declared for the session's type
 }
 
 var errNoHandler = errors.New("no app has the handler")
 
-// choose is chooseAt for the session's state version in the local replica.
+// choose returns the app that should run a handler of the session. It reads the session's state version from the local
+// replica, which may lag, and calls chooseAt.
 func (p *Pool) choose(session, kind, name string) (choice, error) {
 	return p.chooseAt(session, p.versionInReplica(session), kind, name)
 }
 
-// chooseAt returns the app for a run in a session with the state version stored. A session stays with one app while the set of apps is unchanged, so
-// that the app's cache has its state (rendezvous hashing: Thaler and Ravishankar, 1996). The app that hosts its room
-// comes first, and for a room the app that has requested it. choose fails with errNoHandler if apps serve the session but none has the handler, and with NO_APP if none serves it, or those
-// that have the handler are silent.
+// chooseAt returns the app that should run the handler of the given kind and name. The parameter stored is the
+// session's state version; only apps with a suitable version are considered (see servingVersion).
+//
+// The app that hosts the session's room is preferred. If the request is to host the room, the target of a handover is
+// preferred, and an app that is short of memory comes last. Otherwise rendezvous hashing decides (Thaler and
+// Ravishankar, 1996), so a session stays with the app that has cached its state for as long as the set of apps is
+// unchanged.
+//
+// The error is errNoHandler if apps serve the session but none has the handler. It is NO_APP if no app serves the
+// session, or if the apps that have the handler do not answer pings or have an unsuitable version.
 func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best choice, err error) {
 	typ, _ := typeOf(session)
 	serving := p.servingVersion(session, stored)
-	other := serving // the highest other version that has the handler
+	// If apps of other state versions have the handler, other becomes the highest of those versions, for the error.
+	other := serving
 	hash, highest, isSilent := xxhash.Sum64String(session), uint64(0), false
 	for _, c := range p.connections() {
 		t := c.typeServing(typ, session)
@@ -383,7 +406,7 @@ func (p *Pool) chooseAt(session string, stored uint32, kind, name string) (best 
 	switch {
 	case best.conn != nil && p.checkToken(best.conn):
 		return best, nil
-	case best.conn != nil:
+	case best.conn != nil: // checkToken has ended that connection, so the next choice skips it
 		return p.chooseAt(session, stored, kind, name)
 	case other > serving && !isSilent:
 		err = otherVersionError(session, name, serving, other)

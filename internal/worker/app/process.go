@@ -12,20 +12,24 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A connection ends with its app's process, or because the link between them breaks. Only the former can be the fault of a
-// request or a task. A node learns that it was the latter when the same process connects again.
+// The connection to an app ends either because the app's process has ended, or because the network link has broken.
+// Only the end of the process can be the fault of a request or a task. The node learns that only the link had broken
+// when the same process connects again.
 
 const (
-	// A link is unsteady once it has broken twice within steadyAfter, and until it has not broken for that long.
+	// steadyAfter defines when the network link to an app counts as unreliable: from the moment that it has broken
+	// twice within steadyAfter, until it has not broken for steadyAfter. The node does not report such an app to the
+	// log, so sessions are placed elsewhere.
 	steadyAfter = 10 * time.Second
-	// processesMax bounds the table of processes.
+	// processesMax bounds the processes of apps that a node remembers, including the processes that have disconnected.
 	processesMax = 4 * ConnsMax
 )
 
-// process is the process of an app, over all its connections to this node. It is nil if the app has sent no id.
+// process is what a node remembers of an app's process from one connection to the next. A nil *process stands for an
+// app that has sent no process id.
 type process struct {
 	mu            sync.Mutex
-	returned      chan struct{} // closed and replaced by each hello
+	returned      chan struct{} // closed and replaced each time the process connects again
 	brokeAt       time.Time
 	unsteadyUntil time.Time
 }
@@ -47,7 +51,8 @@ func (p *process) noteHello() {
 	p.returned = make(chan struct{})
 }
 
-// noteBreak records that a connection has ended although the app has not left.
+// noteBreak records that a connection of the process has ended unexpectedly, without the app having announced that it
+// leaves.
 func (p *process) noteBreak() {
 	if p == nil {
 		return
@@ -61,7 +66,8 @@ func (p *process) noteBreak() {
 	p.brokeAt = now
 }
 
-// hasSteadyLink reports whether the link can be expected to outlast a run.
+// hasSteadyLink reports whether the network link to the process is reliable enough to give it work. The result is false
+// for steadyAfter once the link has broken twice in quick succession.
 func (p *process) hasSteadyLink() bool {
 	if p == nil {
 		return true
@@ -74,7 +80,9 @@ func (p *process) hasSteadyLink() bool {
 // processes holds the processes that are or were connected, by the hash of their token and their id.
 type processes map[[2]string]*process
 
-// greet returns the process of a connection that has sent its hello. A full table keeps only the processes of conns.
+// greet returns the record of the process behind a new connection, or nil if the app has sent no process id. If the
+// process is known, greet signals that it has connected again. Otherwise greet adds the process; if the table is full,
+// it first drops all processes that have no connection in conns.
 func (ps processes) greet(c *conn, conns []*conn) *process {
 	if c.processID == "" {
 		return nil
@@ -95,11 +103,15 @@ func (ps processes) greet(c *conn, conns []*conn) *process {
 	return ps[key]
 }
 
-// pardon is closed when a lost exchange has turned out to be a broken link. It is nil if that cannot happen.
+// pardon is a channel that clears a request of the suspicion that it has crashed its app. The channel is closed when
+// the app's process connects again, which proves that only the network link had broken. A nil pardon is never granted.
 type pardon <-chan struct{}
 
-// pardon returns the pardon of an exchange that was lost. There is none if the app was silent, because a blocked app returns
-// too, or if a message has ended the connection, because it would do so again.
+// pardon returns a channel that is closed if the app's process connects again after the connection has ended during
+// this exchange. That would prove that the request has not crashed the app. pardon returns nil if a new connection
+// would prove nothing: if the app had stopped answering pings, because an app that a request has blocked also
+// reconnects; or if an invalid or oversized message has ended the connection, because a retry would send that message
+// again.
 func (x *exchange) pardon() pardon {
 	cause := context.Cause(x.conn.ctx)
 	if cause == nil || x.conn.pulse.isSilent() || errors.As(cause, new(*wire.Error)) ||
@@ -118,7 +130,8 @@ func (p pardon) isGranted() bool {
 	}
 }
 
-// await reports whether the pardon is granted within a time, and before ctx ends.
+// await waits until the app's process has connected again, for at most the given duration or until ctx ends. It reports
+// whether the process has connected again.
 func (p pardon) await(ctx context.Context, within time.Duration) bool {
 	if p != nil {
 		select {

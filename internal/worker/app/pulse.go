@@ -9,28 +9,32 @@ import (
 )
 
 const (
-	// pingEvery is the interval of pings, and of the checks of the token and the list of nodes.
+	// pingEvery is how often a node pings each app. At the same interval the node checks that the app's token is still
+	// valid, and whether the app needs a new list of nodes.
 	pingEvery = time.Second
-	// An app is silent once it has left silentAfter pings unanswered, and has sent nothing else. It gets no further work
-	// then. After lostAfter pings its connection ends.
+	// An app counts as silent once it has left silentAfter pings unanswered and has sent nothing else. A silent app
+	// gets no further work. After lostAfter unanswered pings, the node closes the connection.
 	silentAfter = 1
 	lostAfter   = 10
 )
 
 var errSilent = errors.New("no response to ten pings")
 
-// pulse tracks whether an app responds. It counts pings instead of time, so that a node that has been paused blames no app.
+// pulse tracks whether an app responds. It counts unanswered pings instead of elapsed time, so that a node whose own
+// process was paused does not take its apps for dead.
 type pulse struct {
 	unanswered atomic.Int32  // pings since the app's last message or pong
-	silences   atomic.Uint32 // how often the app has fallen silent
+	silences   atomic.Uint32 // how often the app has stopped answering pings
 }
 
 func (p *pulse) hear() { p.unanswered.Store(0) }
 
-// isSilent does not count the latest ping, whose pong may be on its way.
+// isSilent reports whether the app has stopped answering pings. The latest ping does not count, because its pong may
+// still be on its way.
 func (p *pulse) isSilent() bool { return p.unanswered.Load() > silentAfter }
 
-// checkPulse is called every pingEvery. It pings the app, or ends its connection.
+// checkPulse pings the app, or ends the connection if the app has left lostAfter pings unanswered. It is called every
+// pingEvery.
 func (c *conn) checkPulse() {
 	switch c.pulse.unanswered.Add(1) {
 	case lostAfter + 1:
@@ -42,7 +46,8 @@ func (c *conn) checkPulse() {
 	c.ping()
 }
 
-// ping returns a channel that is closed by the pong of a ping that is sent from now on.
+// ping pings the app, and returns a channel that is closed when the pong arrives. Concurrent callers may share a ping,
+// but that ping is always sent after their calls.
 func (c *conn) ping() <-chan struct{} {
 	return c.pinger.ping(func() bool {
 		// Ping returns when the WebSocket closes. A context that ended during its write would close the WebSocket
@@ -55,15 +60,18 @@ func (c *conn) ping() <-chan struct{} {
 	})
 }
 
-// pinger keeps one ping in flight at most, and lets all callers that come meanwhile share the next. The npm package ws
-// 8.23 ends a connection on which it has 60 pongs to send. The zero value is ready to use.
+// pinger keeps at most one ping to an app in flight. All callers that want a ping in the meantime share the next ping.
+// The limit is needed because the npm package ws 8.23 ends a connection on which it has 60 pongs to send. The zero
+// value is ready to use.
 type pinger struct {
 	mu        sync.Mutex
 	isPinging bool
-	next      chan struct{} // of the ping that is yet to be sent, or nil
+	next      chan struct{} // closed by the pong of the next ping; nil if no caller waits for a next ping
 }
 
-// ping returns a channel that is closed when a later call of send has returned true. Once send has failed, no channel is closed.
+// ping requests a ping, and returns a channel that is closed when that ping has been answered. The callback send runs
+// on another goroutine: it sends one ping, waits for the pong, and reports success. After send has failed once, no
+// further ping is sent and no further channel is closed.
 func (p *pinger) ping(send func() bool) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -81,7 +89,8 @@ func (p *pinger) ping(send func() bool) <-chan struct{} {
 	return p.next
 }
 
-// takeNext returns the channel of the next ping, or nil if nobody wants one.
+// takeNext returns the channel that the pong of the next ping must close. If no caller waits for another ping, it
+// returns nil and records that pinging has stopped.
 func (p *pinger) takeNext() chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -91,7 +100,9 @@ func (p *pinger) takeNext() chan struct{} {
 	return next
 }
 
-// wasResponsive reports whether the app responds now, and has not been silent since pulse.silences had a value.
+// wasResponsive reports whether the app has answered pings throughout a request. The parameter silences is the value
+// that c.pulse.silences had when the request began. wasResponsive also sends a new ping, and waits up to pingEvery for
+// the pong.
 func (c *conn) wasResponsive(silences uint32) bool {
 	if c.pulse.silences.Load() != silences {
 		return false

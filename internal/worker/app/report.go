@@ -10,13 +10,15 @@ import (
 )
 
 const (
-	// reportEvery is how often a node compares its apps with its row, also without a change. It is also the least
-	// time between two reports, so that an app that reconnects without end cannot fill the log.
+	// reportEvery is how often a node checks that the log's record of its apps is up to date, even if no app has
+	// connected or disconnected. It is also the least time between two reports to the log, so that an app that
+	// reconnects endlessly cannot fill the log.
 	reportEvery   = 250 * time.Millisecond
 	reportTimeout = 5 * time.Second
 )
 
-// prefixesOf returns the prefixes of the session ids that the selected apps serve, as in a wire.WorkerRow.
+// prefixesOf returns the prefixes of the session ids, such as "cart:", that are served by the apps for which the
+// callback selects returns true. The result is sorted, and omits a prefix that a shorter prefix covers.
 func prefixesOf(conns []*conn, selects func(*conn) bool) (prefixes []string) {
 	for _, c := range conns {
 		if selects(c) {
@@ -26,14 +28,17 @@ func prefixesOf(conns []*conn, selects func(*conn) bool) (prefixes []string) {
 	return wire.ReducePrefixes(prefixes)
 }
 
-// isDependable reports whether sessions should be on this node for the sake of c's app. An app that is blocked is silent at
-// all nodes, so that its sessions have no better place, and stay.
+// isDependable reports whether the node should list this app in its report to the log, which attracts the app's
+// sessions to this node. The app must not be leaving, must answer pings, and must have a reliable link. If a handler
+// blocks an app, all nodes drop the app from their reports, so no node is better than another and the sessions stay
+// where they are.
 func (c *conn) isDependable() bool {
 	return !c.leaving.Load() && !c.pulse.isSilent() && c.process.hasSteadyLink()
 }
 
-// AwaitedPrefixes returns the prefixes of the sessions whose requests have found no app, as long as none is connected. It
-// complements store.Reader.MissingApps, which knows only the apps that have been there since the last restore or recovery.
+// AwaitedPrefixes returns the id prefixes, such as "cart:", of the sessions whose recent requests have waited for an
+// app that the cluster has no record of. It returns nil while any app is connected to this node. It complements
+// store.Reader.MissingApps, which knows only the apps that have been connected since the last restore or recovery.
 func (p *Pool) AwaitedPrefixes() (prefixes []string) {
 	if len(p.connections()) > 0 {
 		return nil
@@ -55,8 +60,9 @@ func (p *Pool) noteChange() {
 	}
 }
 
-// Report keeps the log informed of the sessions for which this node has a dependable app, until ctx ends. self returns
-// the worker's present incarnation.
+// Report keeps the log's record up to date of the session ids for which this node has a working app, so that sessions
+// are placed on nodes that can serve them. It runs until ctx ends. The callback self returns the worker's present
+// incarnation, and the callback propose commits a report.
 func (p *Pool) Report(
 	ctx context.Context,
 	self func() *wire.Owner,
@@ -81,9 +87,9 @@ func (p *Pool) Report(
 		changed = p.changed
 		if !isCurrent {
 			call, cancel := context.WithTimeout(ctx, reportTimeout)
-			_, _ = propose(call, &wire.Command{Kind: &wire.Command_ReportApps{ReportApps: report}}) // or in the next round
+			_, _ = propose(call, &wire.Command{Kind: &wire.Command_ReportApps{ReportApps: report}}) // the next round retries
 			cancel()
-			changed = nil
+			changed = nil // wait for reportEvery before the next report
 		}
 	}
 }

@@ -9,23 +9,28 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/room"
 )
 
-// While a session has members, and its type has memory, ticks or signal handlers, one app *hosts* its room. The node
-// chooses that app, takes signals and calls only from it, and gives it the session's runs.
+// While clients are connected to a session whose type has memory, ticks or signal handlers, one app hosts the session's
+// room. The node chooses that app, accepts the room's signals and calls only from that app, and sends that app all
+// requests that may change the session.
 
-// hostRetry is the pause before a room is offered again after an app has refused or ended it.
+// hostRetry is how long the node waits before it tries again to find an app for a room, after no app was available, or
+// after an app has refused or ended the room.
 const hostRetry = time.Second
 
-// hostings holds the rooms for which the node has or seeks an app.
+// hostings holds the rooms of this node that an app hosts, or for which the node is looking for an app.
 type hostings struct {
 	mu sync.Mutex
 	of map[*room.Room]*hosting
-	// bySession has the latest hosting of each session. An earlier one is about to end.
+	// bySession has the newest hosting of each session. For a short time a session may also have an older hosting,
+	// whose room belongs to an activation that has ended.
 	bySession map[string]*hosting
-	// suspensions counts the calls of Suspend that have not been resumed, by session.
+	// suspensions counts, by session, the calls of Pool.Suspend whose function resume has not been called yet. No app
+	// may host the room of a session that has an entry.
 	suspensions map[string]int
 }
 
-// addSuspension adds n to the suspensions of a session, and returns its hosting, which may be nil.
+// addSuspension changes by n, which is 1 or -1, the number of moves that keep apps from hosting the session's room. It
+// wakes the session's hosting, so that its app stops or starts, and returns that hosting, or nil if there is none.
 func (hs *hostings) addSuspension(session string, n int) *hosting {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -50,7 +55,10 @@ func (hs *hostings) find(session string) *hosting {
 	return hs.bySession[session]
 }
 
-// RouteSignal returns the route of a member's signal, and an error if an app cannot take its payload.
+// RouteSignal decides where a client's signal goes, according to the declarations of the connected apps: to an app's
+// handler, or straight to the session's other clients. The route is room.Refused if no app declares the name, and
+// room.Unknown if the session's app is not connected. The error is set if the signal is for a handler and its payload
+// is not JSON that an app can take.
 func (p *Pool) RouteSignal(session, name string, payload []byte) (room.Route, error) {
 	typ, ok := typeOf(session)
 	route := room.Unknown
@@ -60,7 +68,7 @@ func (p *Pool) RouteSignal(session, name string, payload []byte) (room.Route, er
 			continue
 		}
 		switch h, isDeclared := t.Signals[name]; {
-		case isDeclared && !h.Relay: // while two versions disagree, a signal for a handler must not reach the members
+		case isDeclared && !h.Relay: // if apps disagree, the handler wins: the members must not get its signal
 			return room.ToApp, checkInput(payload)
 		case isDeclared:
 			route = room.ToMembers
@@ -74,7 +82,8 @@ func (p *Pool) RouteSignal(session, name string, payload []byte) (room.Route, er
 	return route, nil
 }
 
-// Occupied finds an app for a room that has members, if its type needs one. It does not block.
+// Occupied is called when a room has members. If the session's type has memory, ticks or signal handlers, Occupied
+// starts a goroutine that keeps the room hosted by an app, or wakes that goroutine if it exists. It does not block.
 func (p *Pool) Occupied(r *room.Room) {
 	if !p.needsHost(r.Session) {
 		return
@@ -103,7 +112,8 @@ func (p *Pool) Occupied(r *room.Room) {
 	}()
 }
 
-// needsHost reports whether a connected app would host a session's room.
+// needsHost reports whether a connected app has declared memory, ticks or signal handlers for the session's type, so
+// that an app must host the session's room.
 func (p *Pool) needsHost(session string) bool {
 	typ, _ := typeOf(session)
 	for _, c := range p.connections() {
@@ -114,7 +124,9 @@ func (p *Pool) needsHost(session string) bool {
 	return false
 }
 
-// endHostingIfDone removes a hosting that is no longer needed. The next member or the next app begins another.
+// endHostingIfDone removes a hosting if its room has no members, if no connected app would host the room, or if the
+// pool is closed. It reports whether it has removed the hosting. Occupied creates a new hosting when a member or an app
+// connects later.
 func (p *Pool) endHostingIfDone(h *hosting) bool {
 	hs := &p.hostings
 	hs.mu.Lock()
@@ -130,7 +142,8 @@ func (p *Pool) endHostingIfDone(h *hosting) bool {
 	return true
 }
 
-// offerRooms lets an app that has just connected take the rooms that have none.
+// offerRooms is called when an app has connected. If the app can host rooms, offerRooms makes each room that has
+// members but no host look for an app again.
 func (p *Pool) offerRooms(c *conn) {
 	for _, t := range c.types {
 		if t.Room {
@@ -142,8 +155,10 @@ func (p *Pool) offerRooms(c *conn) {
 	}
 }
 
-// Suspend has the app that hosts a session's room commit its memory, and stop. The room has no host until resume is called.
-// Suspend fails if ctx ends first, as it may behind a slow handler. The room then goes on.
+// Suspend prepares a session for a move. It tells the app that hosts the session's room to save its memory to the state
+// and to stop, and waits until the app has stopped. No app hosts the room until the caller calls resume. If ctx ends
+// first, for example because a slow handler delays the save, Suspend fails with OVERLOADED, and the room is hosted
+// again.
 func (p *Pool) Suspend(ctx context.Context, session string) (resume func(), err error) {
 	resume = func() { p.hostings.addSuspension(session, -1) }
 	h := p.hostings.addSuspension(session, 1)
@@ -163,9 +178,11 @@ func (p *Pool) Suspend(ctx context.Context, session string) (resume func(), err 
 	}
 }
 
-// roomCall is the payload of wire.RoomCallMethod.
+// roomCall is a call that the app hosting a room makes to its own session, for example from a tick. It is the JSON
+// payload of wire.RoomCallMethod.
 type roomCall struct {
-	// Token is that of the exchange in which the app has made the call.
+	// Token is the value that hosting.token had when the app made the call. The call is refused if the token has
+	// changed, because the app then no longer hosts the room.
 	Token uint64 `json:"token"`
 	Kind  string `json:"kind"`
 	Name  string `json:"name"`

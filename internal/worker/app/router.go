@@ -10,15 +10,17 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Router is the node's own Application, extended by apps. Apps get the methods that the node does not
-// have, or has only built in, in the sessions TYPE:NAME that the token of an app covers. They also get their own alarms and tasks.
+// Router is a handler.Application that passes each request either to the node's own Application or to an app. An app
+// gets a call or a query if the session has an id TYPE:NAME that an app's token covers, and the node has no method of
+// that name or only a built-in method that apps may replace. Apps also get the alarms and tasks that apps have started.
 type Router struct {
 	handler.Application
 	Pool *Pool
 }
 
-// Method implements handler.Application. The kind of an app's method depends on the session, so Method
-// admits both calls and queries.
+// Method implements handler.Application. A name that the node does not serve itself may be a call in one session type
+// of an app and a query in another. Method does not know the session, so it describes such a name as MethodRead, which
+// the worker accepts in both calls and queries. The app's handler is checked when the request runs.
 func (r Router) Method(name string) handler.Method {
 	m := r.Application.Method(name)
 	if m.Kind != 0 &&
@@ -28,7 +30,8 @@ func (r Router) Method(name string) handler.Method {
 	return handler.Method{Kind: handler.MethodRead, Remote: true}
 }
 
-// yieldsToApps reports whether a method of the node is built in, and has a name that an app may use too.
+// yieldsToApps reports whether an app's method of the same name takes precedence over the node's method m. That holds
+// for built-in methods whose names are not reserved.
 func yieldsToApps(name string, m handler.Method) bool { return m.Builtin && !isReservedName(name) }
 
 // Hooks implements handler.Application.
@@ -94,7 +97,9 @@ func (r Router) Query(v *handler.View, method string, payload []byte) ([]byte, e
 	return r.Application.Query(v, method, payload)
 }
 
-// routeMethod reports whether an app runs a call or query.
+// routeMethod reports whether a call or query goes to an app instead of the node's own application. It fails with
+// UNKNOWN_METHOD if neither can have the method, and with PERMISSION_DENIED if an unprivileged client calls a built-in
+// key-value method in a session of an app.
 func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err error) {
 	m := r.Application.Method(method)
 	if yieldsToApps(method, m) {
@@ -110,7 +115,7 @@ func (r Router) routeMethod(v *handler.View, method string) (toApp bool, err err
 		}
 		return true, nil
 	}
-	// Otherwise a page could forge the app's pushes, and fill the session.
+	// With the built-in key-value methods, a client could forge the app's pushes, and fill the session's state.
 	if strings.HasPrefix(method, kv.MethodPrefix) && !v.MayCallInternal() && r.isServedByApps(v.Session()) {
 		return false, wire.Errorf(wire.Code_PERMISSION_DENIED, "in a session of an app, %s needs the permission internal", method)
 	}
@@ -124,7 +129,8 @@ func (r Router) isServedByApps(session string) (ok bool) {
 	return ok
 }
 
-// mayBeOfApp reports whether a session's app has a method, or is away, so that the node cannot tell.
+// mayBeOfApp reports whether an app may have the method for this session. That holds if a connected app has the method.
+// It also holds if the session's app is not available at the moment, because the node then cannot tell.
 func (r Router) mayBeOfApp(session, method string) (ok bool) {
 	if !r.isServedByApps(session) {
 		return false

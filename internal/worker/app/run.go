@@ -12,15 +12,18 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// run is a call, a query, an alarm, a task's result or a failure on its way to an app.
+// run executes one handler or hook in an app, on behalf of the session's owner: it sends the request, serves the app's
+// reads, and applies the result to the transaction.
 type run struct {
 	pool *Pool
-	tx   *handler.Tx // nil for a query
+	tx   *handler.Tx // nil for a query or an authorization
 	view *handler.View
 	req  *request
 }
 
-// execute sends the request to apps until one responds with a result, and applies that result.
+// execute sends the request to an app, applies the app's result to the transaction, and returns the reply. If the app
+// has not cached the session's state, execute sends the request again with the state. If the app is lost, execute tries
+// another app, and fails with APP_CRASHED after lossesMax such losses.
 func (r *run) execute() ([]byte, error) {
 	if r.req.Kind == kindCall || r.req.Kind == kindQuery {
 		if err := checkInput(r.req.Input); err != nil {
@@ -54,7 +57,7 @@ func (r *run) execute() ([]byte, error) {
 			return nil, postponeCall(req, "this user's earlier requests keep the app busy: retry")
 		case err != nil:
 			return nil, err
-		case m == nil: // the app is gone
+		case m == nil: // the app is gone or was blocked: choose again
 		case m.Type == "miss" && req.State == nil:
 			r.pool.missed.Add(1)
 			req.State = readState(r.view)
@@ -87,8 +90,10 @@ func (r *run) failAsCrashed() error {
 	}
 }
 
-// chooseApp returns the app for the request, if the caller may use its handler. It does not wait for an app, because the
-// session may move to one. A request with a transaction fails with a handler.NotRunError then.
+// chooseApp returns the app that is to run the request, after it has checked that the caller may use the handler and
+// that the handler may run now. It never waits for an app to connect, because the session may instead move to a node
+// that has an app. If there is no app, a request with a transaction fails with a handler.NotRunError, so that the
+// worker runs it again later.
 func (r *run) chooseApp() (app choice, err error) {
 	req := r.req
 	stored := versionOf(r.view)
@@ -120,7 +125,7 @@ func (r *run) chooseApp() (app choice, err error) {
 		return app, wire.Errorf(wire.Code_NOT_READ_ONLY, "method %q may write: call it instead of querying it", req.Name)
 	case r.needsMigration(stored, app.version):
 		return app, handler.ErrNeedsUpgrade
-	case req.Kind == kindMigrate && app.version == stored: // an older app has returned
+	case req.Kind == kindMigrate && app.version == stored: // an app with the session's own version is back
 		return app, handler.NotRunError{Err: errNoHandler}
 	case r.tx != nil && app.kind != kindQuery && !r.pool.admitRun(req, app.conn):
 		return app, errRoomChangesHands(req)
@@ -130,14 +135,16 @@ func (r *run) chooseApp() (app choice, err error) {
 	return app, nil
 }
 
-// meterName returns the name under which the request's runs are counted: TYPE:NAME, like that of a task.
+// meterName returns the name under which metrics count the request's handler: the session's type and the handler's
+// name, such as "cart:add".
 func (r *request) meterName() string {
 	typ, _ := typeOf(r.Session)
 	return typ + ":" + cmp.Or(hookNames[r.Kind], r.Name)
 }
 
-// send sends the request to an app, and returns the response. It returns nil if the request must run again, because the app is
-// gone, or has used up the request's time.
+// send sends the request to one app, serves the app's reads, and returns the app's final response. It returns nil and
+// no error if the request must be sent again: because the app was lost or blocked, or because the time limit passed
+// before the app had begun the handler.
 func (r *run) send(c *conn) (*message, error) {
 	var l limits
 	r.req.Next = 0
@@ -151,6 +158,7 @@ func (r *run) send(c *conn) (*message, error) {
 	r.req.Tasks = listTasks(r.view, r.req.Kind == kindQuery)
 	ctx := r.view.Context()
 	r.req.Traceparent = tracing.FromContext(ctx)
+	// Wait until the user may have another request at this app; see turns.go.
 	turn, err := c.turns.take(ctx, r.view.User(), r.tx != nil, l.interrupted)
 	if err == errAppLost {
 		return nil, nil
@@ -172,6 +180,7 @@ func (r *run) send(c *conn) (*message, error) {
 		defer timer.Stop()
 		l.timeIsUp = timer.C
 	}
+	// Serve the handler's reads of collections until the app sends its final response.
 	m, err := r.pool.receive(ctx, x, l)
 	for err == nil && m.Type == "read" {
 		if timer != nil && r.isLoad(m) {
@@ -189,15 +198,21 @@ func (r *run) send(c *conn) (*message, error) {
 	return m, nil
 }
 
-// isLoad reports whether a read builds the session's memory. The app bounds such reads, and they restart the run's time limit.
+// isLoad reports whether the app has sent the read to build the data that it keeps in memory for the session. Such a
+// read restarts the handler's time limit, and does not count against the limits for reads; the app bounds these reads
+// itself. A query or an authorization cannot make such reads.
 func (r *run) isLoad(read *message) bool { return read.Load && !r.req.onlyReads() }
 
-// judgeFailure returns the error of a run that has ended with err, or nil if the request must run again. It counts a loss
-// against a request that may have killed or blocked its app, even if its caller has given up: the caller may repeat it.
+// judgeFailure decides what follows when the wait for an app's result has ended with err. It returns nil if the request
+// must be sent again, and otherwise the request's error. The parameter silences is the value that the connection's
+// pulse.silences had when the request was sent.
+//
+// If the app was lost or has stopped answering pings, the request may be the cause, so judgeFailure counts a loss
+// against the request. It does so even if the caller has given up, because the caller may repeat the request.
 func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
 	mayHaveBegun := !r.req.Isolate || x.started.Load()
 	switch {
-	case err == handler.ErrTimeLimit && !mayHaveBegun: // it has waited for other isolated runs
+	case err == handler.ErrTimeLimit && !mayHaveBegun: // the request was still queued behind other isolated requests
 		return nil
 	case err == errAppLost, err == handler.ErrTimeLimit && !x.conn.wasResponsive(silences):
 		err = nil
@@ -211,7 +226,8 @@ func (r *run) judgeFailure(x *exchange, silences uint32, err error) error {
 	return err
 }
 
-// serveRead applies the edits of a message "read", and sends the page that it selects.
+// serveRead handles a message "read" from the running handler. It applies the edits of collections that the message
+// carries, reads what the message selects, and sends the response to the app.
 func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 	var page []byte
 	if !r.req.onlyReads() {
@@ -236,7 +252,8 @@ func (r *run) serveRead(ctx context.Context, c *conn, m *message) (err error) {
 	return err
 }
 
-// readState returns the keys that belong to apps, without their prefix.
+// readState returns the session's state as an app sees it: the keys that begin with wire.AppPrefix, without that
+// prefix, and their values.
 func readState(v *handler.View) map[string]json.RawMessage {
 	state := map[string]json.RawMessage{}
 	for key, value := range v.Scan(wire.AppPrefix, "") {
@@ -284,7 +301,9 @@ func (c *conn) reportInvalid(r *request, why error) error {
 	return wire.Errorf(wire.Code_HANDLER_ERROR, "the result of %q is invalid: %s", r.Name, text)
 }
 
-// asError returns the error of a handler. An app cannot return Baton's other codes, on which clients act.
+// asError converts the error that an app's handler has returned to a Go error. BAD_PAYLOAD, HANDLER_ERROR and the
+// application's own codes are kept. Baton's other codes never result, because clients act on them, for example by
+// retrying. A code that is not valid for an application becomes HANDLER_ERROR.
 func (f *failure) asError() (err error) {
 	switch {
 	case f.Code == wire.Code_BAD_PAYLOAD.Label():
@@ -300,7 +319,8 @@ func (f *failure) asError() (err error) {
 	return err
 }
 
-// countResult counts and returns its arguments.
+// countResult counts the outcome of a handler or a task as Stats.OK or Stats.Failed, and passes the outcome on. The
+// reply is dropped if err is set.
 func (p *Pool) countResult(reply []byte, err error) ([]byte, error) {
 	if err != nil {
 		p.failed.Add(1)

@@ -16,14 +16,16 @@ type outgoing struct {
 	Open  *newSession     `json:"open"`
 }
 
-// newSession describes the session that a message opens.
+// newSession holds the options with which a message opens its receiving session, if that session does not exist.
 type newSession struct {
-	TTL      any    `json:"ttl_s"` // a number, "never", or nil
+	TTL      any    `json:"ttl_s"` // seconds, the string "never", or nil for the default
 	Shared   bool   `json:"shared"`
 	Identity string `json:"identity"`
 }
 
-// applyMessages sends messages. They may call internal methods, so their receivers must be covered by the app's token (P7).
+// applyMessages decodes the JSON list of the messages that a handler sends to other sessions, and adds the messages to
+// the transaction. A message may call internal methods, so the app's token must cover the receiver's id; otherwise the
+// error is PERMISSION_DENIED (P7).
 func (c changes) applyMessages(list []byte) error {
 	var messages []outgoing
 	if err := decodeEffects(list, wire.SendsMax, handler.ErrTooManyMessages, &messages); err != nil {
@@ -45,7 +47,8 @@ func (c changes) applyMessages(list []byte) error {
 	return nil
 }
 
-// options returns nil for nil. The TTL is 0, which is invalid, unless n has a valid one.
+// options converts n to the form that the log stores with the message, or returns nil if n is nil. A TTL that is not a
+// number, "never" or nil becomes 0, which the transaction then refuses.
 func (n *newSession) options(token *wire.APIToken) *wire.MessageOpen {
 	if n == nil {
 		return nil

@@ -6,23 +6,27 @@ import (
 )
 
 const (
-	// isolateAfter is the number of lost apps after which a request runs in isolation, and lossesMax the
-	// number after which it fails. Until then a loss also counts against the requests that merely ran
-	// at the same time.
+	// A request may be the reason why its app has crashed. After isolateAfter apps were lost while they ran a request,
+	// the request is isolated: the app runs such requests one at a time, and reports when each begins. After lossesMax
+	// lost apps the request fails with APP_CRASHED. Before the isolation, a loss also counts against innocent requests
+	// that ran at the same time.
 	isolateAfter = 2
 	lossesMax    = 4
-	// suspectsMax bounds the table. Entries remain if their callers give up.
+	// suspectsMax bounds the requests whose lost apps a node counts. A bound is needed because a request's entry stays
+	// behind if its caller gives up.
 	suspectsMax = 1 << 16
 )
 
-// suspects counts, for each request, the apps that were lost while they ran it. The counts outlast the
-// time in which no app is connected, but not a move of the session.
+// suspects counts, for each request, the apps that were lost while they ran the request, to find requests that crash
+// their apps. The counts are in this node's memory: they survive while no app is connected, but do not move with the
+// session.
 type suspects struct {
 	mu     sync.Mutex
-	losses map[string][]pardon // one for each loss
+	losses map[string][]pardon // by the request's idempotency key; one element for each lost app
 }
 
-// count returns the number of losses that have not been pardoned.
+// count returns how many apps were lost while they ran the request with the given idempotency key. A loss no longer
+// counts once the app's process has connected again, because then only the network link had broken.
 func (s *suspects) count(request string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -49,7 +49,9 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 		return nil, err
 	}
 	req.StateVersion = app.version
-	if early := losses.stagger() - time.Since(app.conn.since); early > 0 { // else all would begin when an app returns
+	// The delay also counts from the moment at which the app has connected. Otherwise all tasks that have waited for
+	// the app would begin together.
+	if early := losses.stagger() - time.Since(app.conn.since); early > 0 {
 		return nil, task.PostponedError{After: early}
 	}
 	x, err := app.conn.begin(a, req)
@@ -58,6 +60,8 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	}
 	began := time.Now()
 	result, err := p.relayTask(a, req, x)
+	// The app counts as lost if its connection has ended, or if it did not answer pings when the attempt's context
+	// ended.
 	switch isLost := err == errAppLost || a.Err() != nil && err != nil && app.conn.pulse.isSilent(); {
 	case err == errBusy, isLost && req.Isolate && !x.started.Load():
 		return nil, task.PostponedError{After: busyRetry + rand.N(busyRetry)}
@@ -66,6 +70,7 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	case isLost:
 		p.lost.Add(1)
 		next := losses.add(time.Since(began))
+		// If the same process connects again soon, only the link had broken, and the task is not to blame.
 		if x.pardon().await(a, losses.patience()) {
 			next = losses.addBrokenLink()
 		}
@@ -78,12 +83,14 @@ func (p *Pool) RunTask(a *task.Attempt) ([]byte, error) {
 	return p.countResult(result, err)
 }
 
-// busyRetry is the least time after which a task is offered again to an app that was busy.
+// busyRetry is the least delay before a task is offered again to an app that has declined it. An app declines a task
+// that is suspected of crashing apps while another suspect runs, if one of the two must run in isolation.
 const busyRetry = time.Second
 
 var errBusy = errors.New("the app runs other tasks that were lost")
 
-// relayTask passes an app's outputs and checkpoints to the attempt, serves its reads, and returns the task's result.
+// relayTask serves the messages of an app that runs an attempt of a task. It passes outputs, checkpoints, reads and
+// calls on to the attempt, and returns the task's result. It closes the exchange.
 func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, error) {
 	defer x.close()
 	for {

@@ -11,73 +11,91 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// An app runs the handlers of all users on one thread, in the order of their arrival. Two rules share that thread (P9).
+// An app runs the handlers of all users on one thread, in the order of their arrival. Two rules keep one user from
+// monopolizing that thread (P9).
 //
-// Users take turns. A node sends an app only a few runs of one user at a time, and keeps the others. So a run waits behind a
-// few runs of each other user, however many those have sent. A turn ends with the run's result, or when the app has answered
-// a ping after it. The thread is then free again, and the run only waits for something else, such as a database.
+// First, users take turns. A turn is the permission to have one request at the app. A user has only a few turns at a
+// time, and the node holds back the user's further requests. So a request waits behind at most a few requests of each
+// other user, however many those users have sent. A turn ends with the request's result, or when the app has answered a
+// ping that was sent after the request. The pong shows that the thread is free again, and that the handler only waits
+// for something else, such as a database.
 //
-// The time of handlers counts towards their user's rate. Only the app can tell its thread's time from a wait, so it reports
-// that time. What exceeds a user's allowance is charged at all nodes, and delays the user's next requests where they arrive.
-// A delay here would hold up the session's other callers.
+// Second, the time of handlers counts against their user's rate limit. Only the app can tell the time on its thread
+// from time spent waiting, so the app reports that time. Each user has an allowance. Time beyond the allowance is
+// charged at all nodes, and delays the user's next requests at the node where they arrive. A delay at the session's
+// owner would hold up the session's other callers.
 
 const (
-	// turnsMax is how many turns a user has at once. A user who has used more than slowAfter of the allowance has one.
+	// turnsMax is how many requests of one user may occupy an app at the same time. The limit drops to one request
+	// while the user has used up more than slowAfter of the allowance of the app's time.
 	turnsMax  = 4
 	slowAfter = 50 * time.Millisecond
-	// turnTime is how long a run keeps its turn before the app is pinged.
+	// turnTime is how long the node waits for a request's result before it pings the app. The pong shows that the
+	// request no longer occupies the app's thread, so the user's next request may be sent.
 	turnTime = 10 * time.Millisecond
-	// callPatience is how long a call waits for its turn. After that its session serves other callers first.
+	// callPatience is how long a call waits while earlier requests of the same user occupy the app. After that the call
+	// is postponed, so that its session can serve other callers first.
 	callPatience = 50 * time.Millisecond
-	// A user may use the thread for allowance at once, and for one part in refillDivisor of the time, without a charge.
+	// allowance and refillDivisor define a token bucket for each user's time on an app's thread. The bucket holds
+	// allowance, and refills by 1/refillDivisor of the elapsed time. Only time beyond the bucket counts against the
+	// user's rate limit.
 	allowance     = time.Second
 	refillDivisor = 20
-	// chargeMax bounds the charge for one report, so that one handler that hangs does not lock its user out for minutes.
+	// chargeMax bounds the time that one usage report of an app adds to a user's rate limit, so that a single handler
+	// that hangs does not lock its user out for minutes.
 	chargeMax = time.Second
-	// shareLife is how long a user's share is kept after its last run. The allowance is full again by then.
+	// shareLife is how long the node keeps the record of a user's use of an app after the user's last request. By then
+	// the user's allowance of time has refilled completely, so the record has no information left.
 	shareLife = allowance * refillDivisor
 )
 
 var errNoTurn = errors.New("the user's earlier runs keep the app busy")
 
-// turns decides when the runs of users go to one app. It is safe for concurrent use.
+// turns shares one app fairly between users. It limits how many requests of each user are at the app at the same time,
+// and accounts for the time that the app spends on each user. It is safe for concurrent use.
 type turns struct {
-	// ping returns a channel that is closed when the app has answered.
+	// ping pings the app, and returns a channel that is closed when the pong arrives.
 	ping func() <-chan struct{}
 	// lost is closed when the app's connection has ended.
 	lost <-chan struct{}
-	// charge adds time of the app's thread to a user's rate. It must not block.
+	// charge counts time on the app's thread against a user's rate limit. It must not block.
 	charge func(wire.CallerKey, time.Duration)
 
 	mu          sync.Mutex
 	byUser      map[wire.CallerKey]*share
 	byAccount   map[uint64]*share
 	lastAccount uint64
-	sweepAt     int // idle shares are removed when there are this many
+	sweepAt     int // idle users are removed when byUser has this many entries
 }
 
-// share is the state of one user at one app. turns.mu guards it.
+// share records one user's use of one app: the user's running and waiting requests, and the time used. turns.mu guards
+// it.
 type share struct {
 	user    wire.CallerKey
 	account uint64    // the number under which the app reports the user's time
-	held    int       // turns
-	waiting list.List // of *turn
-	// used is how much of the allowance was used up at usedAt.
+	held    int       // the number of the user's turns that have begun and not ended
+	waiting list.List // the user's turns that have not begun, as *turn, the next one first
+	// used is how much of the user's allowance of the app's time was used up at the time usedAt. It shrinks as time
+	// passes; see refill.
 	used   time.Duration
 	usedAt time.Time
 }
 
-// turn is the right of one run to go to the app.
+// turn is the permission to send one request of a user to the app. A user has only a few turns at a time.
 type turn struct {
 	turns *turns
 	share *share
-	given chan struct{} // closed when the turn begins; nil if it has not waited
+	given chan struct{} // closed when the waiting turn begins; nil if the turn began at once
 	timer *time.Timer
 	ended sync.Once
 }
 
-// take waits for a user's turn. A call goes ahead of the user's queries, because it holds up its session. The errors are
-// errNoTurn for a call, errInterrupted, errAppLost and the cause of ctx. The zero user needs no turn, and gets nil.
+// take waits until the user may send another request to the app, and returns that permission as a turn. A call goes
+// ahead of the user's waiting queries, because a waiting call blocks its session. For the zero user, which stands for a
+// request without a user, take returns a nil turn at once.
+//
+// The errors are errNoTurn if a call has waited for callPatience, errInterrupted if the channel interrupted is closed,
+// errAppLost, and the cause of ctx.
 func (ts *turns) take(ctx context.Context, user wire.CallerKey, isCall bool, interrupted <-chan struct{}) (*turn, error) {
 	if user == (wire.CallerKey{}) {
 		return nil, nil
@@ -93,7 +111,8 @@ func (ts *turns) take(ctx context.Context, user wire.CallerKey, isCall bool, int
 	return t, nil
 }
 
-// enter returns a turn that has begun, or one with its place among those that wait.
+// enter creates a turn for one request of the user. If the user is below the limit of concurrent requests, the turn
+// begins at once, and place is nil. Otherwise the turn is queued, and place is its element in the user's queue.
 func (ts *turns) enter(user wire.CallerKey, isCall bool) (t *turn, place *list.Element) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -129,7 +148,8 @@ func (t *turn) await(ctx context.Context, isCall bool, interrupted <-chan struct
 	}
 }
 
-// leave gives up a turn that has waited.
+// leave withdraws a queued turn whose request has stopped waiting. If the turn has begun in the meantime, leave ends
+// it, so that the user's next request can go ahead.
 func (ts *turns) leave(t *turn, place *list.Element) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -141,7 +161,8 @@ func (ts *turns) leave(t *turn, place *list.Element) {
 	}
 }
 
-// account returns the number under which the app reports the run's time, or 0 for a nil turn.
+// account returns the number under which the app reports the time that it spends on the turn's user, or 0 for a nil
+// turn.
 func (t *turn) account() uint64 {
 	if t == nil {
 		return 0
@@ -149,8 +170,9 @@ func (t *turn) account() uint64 {
 	return t.share.account
 }
 
-// accountOf returns the account of a user, or 0 for an empty identity. It is for work that counts towards the user's rate, but
-// cannot wait for a turn: signals, and the hooks for joining and leaving.
+// accountOf returns the number under which the app reports the time that it spends on the user with the given identity,
+// or 0 for an empty identity. It is for work that counts against the user's rate limit but is sent without waiting for
+// a turn: signals, and the join and leave hooks.
 func (ts *turns) accountOf(identity string) uint64 {
 	if identity == "" {
 		return 0
@@ -158,12 +180,13 @@ func (ts *turns) accountOf(identity string) uint64 {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	s := ts.shareOf(wire.CallerKey{Kind: wire.CallerUser, Name: identity})
-	s.refill() // so that it does not seem idle
+	s.refill() // updates usedAt, so that sweep keeps the share
 	return s.account
 }
 
-// end ends the turn of a run that the app has finished, or has never got. It does nothing for a nil turn. A run that is
-// cancelled must keep its turn, because the app may still be busy with it.
+// end ends the turn, so that the user's next request can go to the app. Call it when the app has finished the request,
+// or has never received it. Do not call it for a cancelled request: the app may still be busy with that request, so its
+// turn ends only when the app answers a ping. end does nothing for a nil turn.
 func (t *turn) end() {
 	if t != nil {
 		t.timer.Stop()
@@ -187,7 +210,8 @@ func (t *turn) passOn() {
 	})
 }
 
-// passTurnOn ends one turn, and begins those that may follow.
+// passTurnOn ends one of the user's turns, and lets as many of the user's waiting requests go ahead as the limit
+// allows. turns.mu is held.
 func (s *share) passTurnOn() {
 	s.held--
 	for s.waiting.Len() > 0 && s.hasFreeTurn() {
@@ -207,7 +231,8 @@ func (s *share) refill() {
 	s.usedAt = now
 }
 
-// addUsage records that the runs of an account have used the app's thread for a time. It ignores an unknown account.
+// addUsage records an app's report of the time that it has spent on the user with the given account number. Time beyond
+// the user's allowance is charged to the user's rate limit. An unknown account is ignored.
 func (ts *turns) addUsage(account uint64, spent time.Duration) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -223,7 +248,7 @@ func (ts *turns) addUsage(account uint64, spent time.Duration) {
 	}
 }
 
-// shareOf returns a user's share, and adds it if necessary. ts.mu is held.
+// shareOf returns the record of a user's use of the app, and creates the record if there is none. ts.mu is held.
 func (ts *turns) shareOf(user wire.CallerKey) *share {
 	if s := ts.byUser[user]; s != nil {
 		return s
@@ -240,7 +265,8 @@ func (ts *turns) shareOf(user wire.CallerKey) *share {
 	return s
 }
 
-// sweep removes the idle shares each time that their number has doubled. ts.mu is held.
+// sweep removes the records of the users who have been idle for shareLife. To keep its amortized cost constant, it
+// works only if the number of records has doubled since the last sweep. ts.mu is held.
 func (ts *turns) sweep() {
 	if len(ts.byUser) < ts.sweepAt {
 		return

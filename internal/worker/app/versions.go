@@ -11,15 +11,19 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Each type of an app has a state version, and so has each session. A session is served by the connected apps with the
-// lowest version that is not below its own. If that version is higher, the session's first request makes the worker
-// run an upgrade, which commits the app's migration together with the new version. So an older app never gets a newer
-// session, and a newer app gets an older one only to migrate it.
+// An app declares a state version for each session type: the version of the data format that its handlers read and
+// write. Each session stores its version too. A session is served by the connected apps with the lowest version that is
+// not below the session's version. If the apps' version is higher, the session's next request first makes the worker
+// run an upgrade, which commits the changes of the app's migration hook together with the new version. So an older app
+// never gets a newer session, and a newer app gets an older session only to migrate it.
 
 const (
-	// versionKey holds a session's state version as a decimal number. Without it the version is 0.
+	// versionKey is the key under which a session stores the version of its app's data format, as a decimal number. A
+	// session without the key has version 0.
 	versionKey = wire.ReservedPrefix + "app-version"
-	// migrateMethod does nothing but wait for a session's migration. It is for work that runs outside the session's actor.
+	// migrateMethod is an internal method that changes nothing itself. Calling it makes the session's owner migrate the
+	// session's state to the version of the apps, if necessary. Tasks and authorizations use it, because they run
+	// outside the session's actor.
 	migrateMethod = wire.ReservedPrefix + "migrate"
 	// versionsLevel is the feature level from which all nodes keep newer sessions from older apps.
 	versionsLevel = 2
@@ -38,7 +42,9 @@ func versionOf(v *handler.View) uint32 {
 	return parseVersion(text)
 }
 
-// versionInReplica returns a session's version in the local replica, which may lag. Each run checks the version again.
+// versionInReplica returns a session's state version according to the local replica, or 0 if the replica lacks the
+// session. The replica may lag, so a handler is run only after the version has been read again from the handler's own
+// view.
 func (p *Pool) versionInReplica(session string) (version uint32) {
 	p.cfg.View(func(st *store.Reader) {
 		view := st.View()
@@ -67,8 +73,10 @@ func (p *Pool) checkVersions(types manifest) (err error) {
 	return err
 }
 
-// servingVersion returns the version of the apps that get the runs of a session with the version stored. That is the
-// version of the app that hosts its room, because that app must be able to save. It returns stored if there is no such app.
+// servingVersion returns the state version that an app must have to serve a session whose own version is stored. Apps
+// with a lower version than the session never qualify. If an app hosts the session's room, the result is that app's
+// version, because the host must be able to save its memory. Otherwise it is the lowest version among the apps that
+// qualify and are not leaving. If no app qualifies, the result is the session's own version.
 func (p *Pool) servingVersion(session string, stored uint32) uint32 {
 	typ, _ := typeOf(session)
 	lowest, found := stored, false
@@ -84,7 +92,8 @@ func (p *Pool) servingVersion(session string, stored uint32) uint32 {
 	return lowest
 }
 
-// hooksVersion returns the version of the apps whose hooks are in force for a session, and false if all apps have the same.
+// hooksVersion reports whether the connected apps of the session's type differ in their state version. If they differ,
+// it also returns the version of the apps that serve this session; only the hooks of those apps apply.
 func (p *Pool) hooksVersion(session string) (version uint32, differ bool) {
 	typ, _ := typeOf(session)
 	var first *sessionType
@@ -100,7 +109,9 @@ func (p *Pool) hooksVersion(session string) (version uint32, differ bool) {
 	return 0, false
 }
 
-// otherVersionError explains why the apps of another version than serving do not get a run.
+// otherVersionError returns the NO_APP error for a request whose handler exists only in apps with the wrong state
+// version. The parameter serving is the version that an app needs for the session, and other is the version of the apps
+// that have the handler.
 func otherVersionError(session, name string, serving, other uint32) error {
 	if other > serving {
 		return wire.Errorf(
@@ -121,7 +132,9 @@ func otherVersionError(session, name string, serving, other uint32) error {
 	)
 }
 
-// NewerSessions returns examples of the sessions that requests have met, and that are newer than all connected apps of their type.
+// NewerSessions returns the ids of some sessions that cannot be served because their state version is higher than that
+// of all connected apps of their type, as after the rollback of a deploy. It knows only sessions that have had requests
+// recently.
 func (p *Pool) NewerSessions() (ids []string) {
 	return p.tooNew.Select(func(session string) bool { return p.hasOnlyOlderApps(session, p.versionInReplica(session)) })
 }
@@ -148,13 +161,16 @@ func hasAppData(v *handler.View) bool {
 	return len(v.Collections()) > 0
 }
 
-// needsMigration reports whether a run must wait for the migration of its session to an app's version. A session
-// without data gets the version before its first change.
+// needsMigration reports whether the session must be migrated before the request runs, because the session's state
+// version, stored, is below the app's version, ofApp. A read of a session without data needs no migration. A write to
+// such a session does, so that the session records the version before it gets data.
 func (r *run) needsMigration(stored, ofApp uint32) bool {
 	return stored < ofApp && r.req.Kind != kindMigrate && (r.tx != nil || hasAppData(r.view))
 }
 
-// migrate is the worker's upgrade hook for apps. It does nothing if the newer apps have left in the meantime.
+// migrate brings a session to the state version of the apps that serve it. It runs the app's migration hook if the
+// session has data, and stores the new version in the same transaction. It does nothing if the newer apps have left in
+// the meantime.
 func (p *Pool) migrate(tx *handler.Tx) error {
 	from := versionOf(tx.View())
 	to := p.servingVersion(tx.Session(), from)
@@ -170,7 +186,7 @@ func (p *Pool) migrate(tx *handler.Tx) error {
 		if _, err := r.execute(); err != nil {
 			return err
 		}
-		to = r.req.StateVersion // of the app that has answered
+		to = r.req.StateVersion // the version of the app that has run the migration
 	}
 	if to == from {
 		return nil
@@ -178,7 +194,8 @@ func (p *Pool) migrate(tx *handler.Tx) error {
 	return tx.Put(versionKey, strconv.AppendUint(nil, uint64(to), 10))
 }
 
-// serveMigrateMethod is the handler of migrateMethod.
+// serveMigrateMethod handles a call of migrateMethod. If the apps have a higher state version than the session, it
+// returns handler.ErrNeedsUpgrade, which makes the worker migrate the session and run the call again.
 func (p *Pool) serveMigrateMethod(v *handler.View) error {
 	if stored := versionOf(v); p.servingVersion(v.Session(), stored) > stored {
 		return handler.ErrNeedsUpgrade
@@ -186,17 +203,20 @@ func (p *Pool) serveMigrateMethod(v *handler.View) error {
 	return nil
 }
 
-// awaitMigration returns when a session's owner has migrated it, or has found no need to.
+// awaitMigration asks the session's owner to migrate the session's state to the version of the apps. It returns when
+// the owner has done so, or has found that no migration is needed.
 func (p *Pool) awaitMigration(ctx context.Context, session string) error {
 	_, err := p.cfg.Call(ctx, session, migrateMethod, nil)
 	return err
 }
 
-// migrationRetry is the pause of a task whose session could not be migrated.
+// migrationRetry is the delay before a task is tried again if its session does not have the state version of the task's
+// app.
 const migrationRetry = time.Second
 
-// chooseForAttempt returns the app for an attempt of a task, after the migration that this app needs. Its errors are
-// those of RunTask.
+// chooseForAttempt returns the app that is to run an attempt of a task. If that app has a higher state version than the
+// session, chooseForAttempt first has the session migrated. The error is a task.PostponedError if there is no app or
+// the migration fails, and a permanent error if no app has had the task for missingHandlerWait.
 func (p *Pool) chooseForAttempt(a *task.Attempt, name string) (choice, error) {
 	stored := p.versionInReplica(a.Session)
 	app, err := p.chooseAt(a.Session, stored, kindTask, name)
@@ -211,8 +231,10 @@ func (p *Pool) chooseForAttempt(a *task.Attempt, name string) (choice, error) {
 	return app, nil
 }
 
-// checkAttemptVersion is called after a task's read. If the session has another version than the app, the app must not
-// see the result, and the task runs again. Versions only rise, so a newer state is also noticed for the time of the read.
+// checkAttemptVersion returns errOtherVersion if the session's state version differs from ofApp, the version of the app
+// that runs the task. Call it after each read of the task, before the app gets the data: after an error the app must
+// not see the data, and the task runs again. Checking afterwards suffices, because versions only rise: a migration
+// before the read is still visible at the check.
 func checkAttemptVersion(a *task.Attempt, ofApp uint32) error {
 	page, err := a.Read(&wire.Read{Key: versionKey})
 	if err != nil {
