@@ -1,19 +1,23 @@
 package handler
 
-// AppHooks lists the hooks that the apps of one session have. Each takes the place of the node's own hook.
+// AppHooks lists the hooks that the connected apps have for one session. An app's hook runs instead of the node's own
+// hook for the same event.
 type AppHooks struct {
 	Join, Leave, Expiry, Failure bool
-	// Away is set if the session has an app, but none is connected. Its hooks are then not known, and their work waits.
+	// Away is set if apps have served the session's type before, but none is connected now. The node then cannot tell
+	// which hooks exist, so events that might need a hook wait for an app.
 	Away bool
 }
 
-// Takes reports whether an app runs the hook for an origin, or has yet to say so.
+// Takes reports whether the hook for an event of the given origin belongs to an app instead of the node. It also
+// returns true while the session's app is disconnected, because the event must then wait for the app.
 func (h AppHooks) Takes(o Origin) bool {
 	return h.Away || o == FromJoin && h.Join || o == FromLeave && h.Leave || o == FromExpiry && h.Expiry ||
 		o == FromUndeliverable && h.Failure
 }
 
-// AppHooks returns the hooks of a session's apps. An Application with Hooks.Apps has a method of the same name for that.
+// AppHooks returns the hooks that the connected apps have for a session. It calls the method AppHooks of the wrapped
+// Application, and returns no hooks if the Application lacks that optional method.
 func (g *Guard) AppHooks(session string) AppHooks {
 	if apps, ok := g.Application.(interface{ AppHooks(string) AppHooks }); ok {
 		return apps.AppHooks(session)
@@ -21,7 +25,8 @@ func (g *Guard) AppHooks(session string) AppHooks {
 	return AppHooks{}
 }
 
-// TracksMembers reports whether a session records its members, because the node or an app has a join or a leave hook.
+// TracksMembers reports whether the session stores a record of each connected user in the replicated state. That is the
+// case if the node or an app has a join or a leave hook.
 func (g *Guard) TracksMembers(session string) bool {
 	own, app := g.Hooks(), g.AppHooks(session)
 	return own.Join || own.Leave || app.Join || app.Leave

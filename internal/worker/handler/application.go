@@ -19,37 +19,43 @@ type Application interface {
 	// Hooks reports which of the optional handlers the application has.
 	Hooks() Hooks
 
-	// Invoke runs a call, an alarm, a message or a hook that has a transaction. Its changes to tx commit together with the reply; after an
-	// error they are dropped, and the error is the reply, unless it is a NotRunError. Calls of one session never overlap.
+	// Invoke runs a handler or hook that may change the session: for a call, an alarm, a message, or an event such as a
+	// join. The changes in tx commit together with the reply. After an error the changes are dropped, and the error is
+	// committed as the reply; only a NotRunError commits nothing, and makes the request run again later. Invocations
+	// for one session never overlap.
 	Invoke(tx *Tx, call Call) ([]byte, error)
 	// Query runs a read-only method. It may overlap with other handlers of the session.
 	Query(v *View, method string, payload []byte) ([]byte, error)
-	// ServeStream serves a byte stream until it returns.
+	// ServeStream runs the handler of a byte stream, and returns when the handler has returned.
 	ServeStream(st Stream, method string) error
 
-	// Freeze gives up a session's live state for a move. No handler runs until Resume is called:
-	// at the target or, if the move aborts, here. After an error the move aborts, and the
-	// application keeps the state.
+	// Freeze hands over a session's live state, encoded, when the session is about to move. No handler of the session
+	// runs until Resume is called: at the target or, if the move aborts, at this node. If Freeze returns an error, the
+	// move aborts, and the application keeps the live state.
 	Freeze(session string, fence Fence) ([]byte, error)
-	// Resume passes the result of Freeze, before any handler of epoch runs. If ok is false, the
-	// live state was lost. It is not called for a session that was opened here.
+	// Resume gives the application the live state that Freeze has returned, before any handler runs in the given epoch.
+	// If ok is false, the live state was lost, as in a crash. Resume is not called for the epoch in which a session is
+	// opened.
 	Resume(session string, epoch uint64, live []byte, ok bool)
-	// End reports that this node does not own a session any more.
+	// End tells the application that this node no longer owns a session.
 	End(session string, why EndReason)
 }
 
 // Method describes a method of an Application.
 type Method struct {
 	Kind MethodKind
-	// Internal methods are for nodes, and for clients with PERMISSION_INTERNAL.
+	// Internal is set if only nodes, and clients with PERMISSION_INTERNAL, may call the method.
 	Internal bool
-	// Quick queries never block, so they run on the goroutine that reads the client's stream.
+	// Quick is set for a query that never blocks. The worker runs it directly on the goroutine that reads the client's
+	// stream.
 	Quick bool
-	// Builtin methods are Baton's own, so they are never suspected of crashing the node.
+	// Builtin is set for Baton's own methods. The worker never suspects such a method of having crashed the session's
+	// previous owners.
 	Builtin bool
-	// Remote methods run in an app, so they cannot crash the node. The Application enforces their time limit.
+	// Remote is set for a method that runs in an app, and so cannot crash the node. The Application enforces the time
+	// limit of such a method, not the worker.
 	Remote bool
-	// Resumable byte streams continue after a planned move.
+	// Resumable is set for a byte stream whose handler starts again at the new owner after a planned move.
 	Resumable bool
 }
 
@@ -68,7 +74,8 @@ type Hooks struct {
 	Alarm, AlarmFailure, Undeliverable, Join, Leave, Expiry, Upgrade, Freeze, Resume, End bool
 	// Apps is set if apps may serve sessions; see package app.
 	Apps bool
-	// AppsVersion changes whenever an app connects or leaves, and so Guard.AppHooks may have changed.
+	// AppsVersion changes whenever an app connects or disconnects. The worker then knows that the results of
+	// Guard.AppHooks may have changed.
 	AppsVersion uint64
 	// StateVersion is the version of the state that the handlers read and write.
 	StateVersion uint32
@@ -89,8 +96,8 @@ const (
 	EndExpired EndReason = "expired" // no client was attached for the session's TTL
 	EndMoved   EndReason = "moved"   // the session moved to another node, as planned
 	EndAsleep  EndReason = "asleep"  // the session was idle, and sleeps without an owner
-	// EndLost: the cluster has taken the session from this node, because it seemed dead
-	// or was cut off, or the cluster was restored without the session.
+	// EndLost means that the cluster has taken the session from this node, because the node seemed dead or was cut off,
+	// or that the cluster was restored without the session.
 	EndLost    EndReason = "lost"
 	EndStopped EndReason = "stopped" // this node stops, and still owned the session
 )
@@ -98,30 +105,35 @@ const (
 // Call is the request that Application.Invoke runs.
 type Call struct {
 	Origin  Origin
-	Method  string // or the name of the alarm or task
+	Method  string // the name of the method, or of the alarm or task
 	Payload []byte // a copy, which the application may change
-	// Timer is the alarm or task whose handler or failure hook runs.
+	// Timer identifies the alarm or task whose handler, result handler or failure hook runs. It is nil for other calls.
 	Timer *wire.TimerID
-	// Peer is the other session of a message, or the key of a task.
+	// Peer is the id of the sending session for a message, the id of the intended receiver for an undeliverable
+	// message, and the task's key for a task's result.
 	Peer string
-	// InApp is set if an app runs the hook of a member, an expiry or an undeliverable message.
+	// InApp is set if an app runs the hook instead of the node. It applies to the hooks for a join, a leave, an expiry,
+	// an undeliverable message and an upgrade of the state.
 	InApp bool
-	// Member has joined or left.
+	// Member is the user who has joined or left, for a join or leave hook.
 	Member Member
-	// Err is the failure of an alarm, a message or a task.
+	// Err is the error that a hook or a result handler is told of: why the alarm's handler or the task has failed, or
+	// why the message was not delivered.
 	Err error
-	// Task is set for the failure hook if a task's result handler has failed.
+	// Task is set if the failure hook runs because a task's result handler has failed. It holds the task's outcome.
 	Task *EndedTask
-	// ViaNode is set for a client's call that waits in a node's queue, as calls over HTTP do.
+	// ViaNode is set if a node has made the call on behalf of a client that is not attached, as for a call over HTTP.
+	// The call then shares that node's queue for the session with the calls of other clients.
 	ViaNode bool
-	// StateVersion is the session's version before an upgrade.
+	// StateVersion is set for the upgrade hook. It is the version of the state's format from which the hook must
+	// upgrade.
 	StateVersion uint32
 }
 
-// EndedTask is a task with the arguments of its result handler.
+// EndedTask is a task that has finished, with its result or its error.
 type EndedTask struct {
 	TaskID
-	Result []byte // a copy
+	Result []byte // a copy, which the application may change
 	Err    error
 }
 
@@ -133,7 +145,8 @@ const (
 	FromClient Origin = iota
 	FromNode
 	FromMessage
-	// The origins below do not name a method.
+	// For the origins below, the call runs a hook or the handler of an alarm or task, not a method that clients can
+	// call.
 	FromAlarm
 	FromAlarmFailure
 	FromUndeliverable
@@ -144,7 +157,8 @@ const (
 	FromUpgrade
 )
 
-// IsStored reports whether the origin is a timer or a message of the session.
+// IsStored reports whether calls of this origin are triggered by a timer or a message that is stored in the replicated
+// state, rather than by a waiting caller or by a change of the session's clients or version.
 func (o Origin) IsStored() bool {
 	switch o {
 	case FromMessage, FromAlarm, FromAlarmFailure, FromUndeliverable, FromTaskResult, FromExpiry:

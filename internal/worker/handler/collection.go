@@ -9,7 +9,8 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// trimBytesMax ends a Trim, which reads each item that it removes.
+// trimBytesMax bounds the bytes of the items that one call of Tx.Trim removes. The bound is needed because Trim reads
+// each item that it removes.
 const trimBytesMax = 4 << 20
 
 var (
@@ -25,13 +26,14 @@ var (
 	)
 )
 
-// CollectionID names a collection, and the kind that its user expects.
+// CollectionID names a collection of a session, and says whether the handler expects a list or a map.
 type CollectionID struct {
 	Name   string
 	IsList bool
 }
 
-// check returns an error unless id may be used for l, which is nil if the session has no such collection.
+// check compares id with l, the session's collection of that name, which is nil if there is none. It fails with
+// BAD_REQUEST if one is a list and the other a map, and with BAD_KEY if the name is not valid for a new collection.
 func (id CollectionID) check(l *wire.Collection) error {
 	switch {
 	case l == nil && !wire.IsCollectionName(id.Name):
@@ -48,13 +50,15 @@ func (id CollectionID) check(l *wire.Collection) error {
 	return nil
 }
 
-// withItems calls f, under the mutex, with a collection and its items as the handler sees them. l is nil if there is none.
+// withItems calls f with a collection's description and items, including the uncommitted changes of this and earlier
+// handlers. The description l is nil if the collection does not exist. withItems holds tx.mu while f runs. It may first
+// wait for the local replica, without the lock.
 func (tx *Tx) withItems(id CollectionID, f func(l *wire.Collection, items state.Ordered) error) (err error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	o, committed := tx.over, state.Ordered(state.Empty{})
 	if !tx.ended && !o.drafts.hidesCommitted(id.Name) && findCollection(o.base.Collections(), id.Name) != nil {
-		tx.mu.Unlock() // the call may wait
+		tx.mu.Unlock() // Items may wait for the replica
 		committed, err = o.base.Items(id.Name)
 		tx.mu.Lock()
 	}
@@ -71,7 +75,9 @@ func (tx *Tx) withItems(id CollectionID, f func(l *wire.Collection, items state.
 	return f(l, o.drafts.over(id.Name, committed))
 }
 
-// checkRoomFor returns an error unless the handler may set one more item of l, which may be nil. tx.mu is held.
+// checkRoomFor returns an error if storing the value as an item would exceed a limit: the size of a value, the number
+// or the bytes of the handler's changes, or the number of collections. l is the item's collection, or nil if the
+// collection must be created. tx.mu is held.
 func (tx *Tx) checkRoomFor(l *wire.Collection, value []byte) error {
 	switch {
 	case len(value) > wire.ValueBytesMax:
@@ -88,7 +94,8 @@ func (tx *Tx) checkRoomFor(l *wire.Collection, value []byte) error {
 
 func isOutput(l *wire.Collection) bool { return wire.IsOutputList(l.GetName()) }
 
-// changeItem records a change that has been checked. tx.mu is held.
+// changeItem records the handler's change of one item of a collection. The caller has checked the limits. tx.mu is
+// held.
 func (tx *Tx) changeItem(id CollectionID, c *wire.ItemChange) {
 	tx.itemChanges, tx.itemBytes = tx.itemChanges+1, tx.itemBytes+len(c.GetValue())
 	dr := tx.over.drafts.edit(tx.over.base, id)
@@ -121,7 +128,8 @@ func (tx *Tx) Append(list string, value []byte) (uint64, error) {
 	return n, nil
 }
 
-// replacedAt describes the item with a key, or returns nil if there is none.
+// replacedAt returns the size and hash of the present value of the item with the given key, which a change of that item
+// must state in its Write. It returns nil if there is no such item. The read counts against the handler's limits.
 func (tx *Tx) replacedAt(l *wire.Collection, items state.Ordered, key string) (*wire.Replaced, error) {
 	page, err := tx.reads.readPage(l, items, &wire.Read{Key: key})
 	if len(page.GetItems()) == 0 {
@@ -176,8 +184,9 @@ func (tx *Tx) DeleteItem(name, key string) (had bool, err error) {
 	return had, err
 }
 
-// Trim removes the first items of a list, up to the number upTo. It stops after wire.PageItemsMax items, or once
-// they have trimBytesMax, and reports whether more of them remain. It fails like SetItem.
+// Trim removes the items of a list whose numbers are at most upTo. One call removes at most wire.PageItemsMax items,
+// and stops once the removed values have reached trimBytesMax. The result more is true if items up to upTo remain. Trim
+// fails like SetItem.
 func (tx *Tx) Trim(list string, upTo uint64) (more bool, err error) {
 	id := CollectionID{list, true}
 	if all := tx.View().Collections(); upTo < findCollection(all, list).First() {
@@ -228,7 +237,8 @@ func (tx *Tx) Clear(name string) error {
 	return nil
 }
 
-// DiscardItems drops the handler's changes of collections, so that it can begin again.
+// DiscardItems drops the handler's changes of collections, and resets its counts of changed and read items, so that the
+// handler can be run again in the same transaction.
 func (tx *Tx) DiscardItems() {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()

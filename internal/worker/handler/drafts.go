@@ -12,15 +12,16 @@ import (
 
 // draft holds the uncommitted changes of one collection.
 type draft struct {
-	after   *wire.Collection // describes the collection with the changes
-	cleared bool             // none of the earlier items remains
+	after   *wire.Collection // the collection's description, such as its count, after the changes
+	cleared bool             // the collection was cleared or newly created, so no earlier item remains
 	items   btree.Map[string, *wire.ItemChange]
 }
 
-// drafts holds the uncommitted changes to the collections of a State, by name.
+// drafts holds the uncommitted changes that the handlers of one batch have made to a session's collections. Both maps
+// are keyed by the collection's name.
 type drafts struct {
-	kept map[string]*draft // of the finished handlers
-	own  map[string]*draft // of the running handler
+	kept map[string]*draft // the changes of the handlers that have finished successfully
+	own  map[string]*draft // the changes of the running handler
 }
 
 // findCollection returns the collection with a name, or nil.
@@ -31,12 +32,14 @@ func findCollection(all []*wire.Collection, name string) *wire.Collection {
 	return nil
 }
 
-// describe describes a collection with all changes, or returns nil if there is none. The next change may modify the result.
+// describe returns the description of a collection after all uncommitted changes, or nil if the collection does not
+// exist then. The result is not a copy: the next change of the collection may modify it.
 func (d *drafts) describe(base State, name string) *wire.Collection {
 	return describeAfter(base, name, d.own[name], d.kept[name])
 }
 
-// describeAfter is like describe for the first of the drafts that is not nil.
+// describeAfter returns the description of a collection according to the first draft in latestFirst that is not nil, or
+// according to the committed state if all are nil. It returns nil if the collection does not exist.
 func describeAfter(base State, name string, latestFirst ...*draft) *wire.Collection {
 	for _, dr := range latestFirst {
 		switch {
@@ -50,7 +53,8 @@ func describeAfter(base State, name string, latestFirst ...*draft) *wire.Collect
 	return findCollection(base.Collections(), name)
 }
 
-// describeAll is like describe for all collections, sorted by name.
+// describeAll returns the descriptions of all collections after all uncommitted changes, sorted by name. The
+// descriptions are not copies.
 func (d *drafts) describeAll(base State) (all []*wire.Collection) {
 	names := slices.AppendSeq(slices.Collect(maps.Keys(d.kept)), maps.Keys(d.own))
 	for _, l := range base.Collections() {
@@ -65,12 +69,13 @@ func (d *drafts) describeAll(base State) (all []*wire.Collection) {
 	return all
 }
 
-// hidesCommitted reports whether a collection was cleared, or created, after the committed state.
+// hidesCommitted reports whether an uncommitted change has cleared or created the collection, so that none of its
+// committed items is visible.
 func (d *drafts) hidesCommitted(name string) bool {
 	return d.kept[name] != nil && d.kept[name].cleared || d.own[name] != nil && d.own[name].cleared
 }
 
-// over returns the items of a collection with all changes, given the committed items.
+// over returns a view of a collection's items in which the uncommitted changes lie on top of the given committed items.
 func (d *drafts) over(name string, items state.Ordered) state.Ordered {
 	for _, dr := range [...]*draft{d.kept[name], d.own[name]} {
 		if dr == nil {
@@ -84,7 +89,8 @@ func (d *drafts) over(name string, items state.Ordered) state.Ordered {
 	return items
 }
 
-// edit returns the running handler's draft of a collection, which it creates if there is none.
+// edit returns the record of the running handler's changes to a collection, and creates that record at the first
+// change.
 func (d *drafts) edit(base State, id CollectionID) *draft {
 	l := d.describe(base, id.Name)
 	switch {
@@ -117,8 +123,9 @@ func (d *drafts) remove(base State, name string) {
 	}
 }
 
-// change records a change whose Replaced describes the item as the handler sees it. The Write describes the item as it
-// was before the handler.
+// change records the change of one item. On entry, c.Replaced describes the item's value as the running handler sees
+// it. If the handler has changed the item before, change resets c.Replaced to the value from before the handler, which
+// is what the Write must state. An item that the handler both adds and deletes leaves no change.
 func (dr *draft) change(c *wire.ItemChange) {
 	state.CountItemChange(dr.after, c)
 	if earlier, ok := dr.items.Get(c.GetKey()); ok {
@@ -131,7 +138,8 @@ func (dr *draft) change(c *wire.ItemChange) {
 	}
 }
 
-// ownChanges returns the changes of the running handler for its Write.
+// ownChanges returns the running handler's changes of collections in the form that a wire.Write carries, sorted by
+// name.
 func (d *drafts) ownChanges() (changes []*wire.CollectionChange) {
 	if len(d.own) == 0 {
 		return nil
@@ -146,7 +154,8 @@ func (d *drafts) ownChanges() (changes []*wire.CollectionChange) {
 	return changes
 }
 
-// keep shows the changes of the running handler to later handlers.
+// keep merges the running handler's changes into the changes of the finished handlers, so that the later handlers of
+// the batch see them.
 func (d *drafts) keep() {
 	if d.kept == nil {
 		d.kept, d.own = d.own, nil

@@ -49,15 +49,17 @@ func EffectBytes(w *wire.Write) int {
 	return n
 }
 
-// End makes later reads find nothing, and later writes fail. Call it when the handler has returned, and then Keep or Discard.
+// End ends the handler's use of the transaction: later reads find nothing, and later writes fail. Call End when the
+// handler has returned, and then call Keep or Discard.
 func (tx *Tx) End() {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
 	tx.ended = true
 }
 
-// Keep returns a Write with the handler's effects, and shows them to the overlay's later handlers. If they exceed
-// EffectBytesMax, it discards them and fails with VALUE_TOO_LARGE.
+// Keep accepts the effects of a handler that has succeeded. It returns a Write with the effects, for the caller to
+// propose, and makes them visible to the later handlers of the same Overlay. If the effects exceed EffectBytesMax, Keep
+// discards them and fails with VALUE_TOO_LARGE.
 func (tx *Tx) Keep() (*wire.Write, error) {
 	o := tx.over
 	tx.dropEndedOutputs()
@@ -93,7 +95,9 @@ func (tx *Tx) Discard() {
 	tx.over.bytes, tx.over.drafts.own = tx.over.keptBytes, nil
 }
 
-// SetCause replaces the Client and Seq of the Fence, before a handler runs for another cause than the request's.
+// SetCause replaces the Client and Seq of the transaction's Fence, and so the idempotency key that the handler gets.
+// Call it before a handler runs on behalf of something other than the request itself. For example, an operator's retry
+// of a failed alarm must give the handler the alarm's key.
 func (tx *Tx) SetCause(client string, seq uint64) {
 	tx.req.Fence.Client, tx.req.Fence.Seq = client, seq
 }

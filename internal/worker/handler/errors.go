@@ -10,7 +10,8 @@ import (
 // ErrorBytesMax bounds the text of a handler's error, which is committed and cached like a reply.
 const ErrorBytesMax = 4 << 10
 
-// The errors of a write beyond a limit, whether a Tx or the log refuses it.
+// The errors for a write that exceeds a limit of the session's state. They are the same whether a Tx or the store
+// detects the excess.
 var (
 	ErrBadKey        = wire.Errorf(wire.Code_BAD_KEY, "a key has 1 to %d bytes of UTF-8", wire.KeyBytesMax)
 	ErrValueTooLarge = wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a value has at most %d bytes", wire.ValueBytesMax)
@@ -27,11 +28,13 @@ var errEnded = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it 
 // for the handlers of apps.
 var ErrTimeLimit error = wire.Errorf(wire.Code_HANDLER_TIMEOUT, "the handler exceeded the server's time limit; nothing was changed")
 
-// ErrNoFailureHook is the outcome of a failure hook that the application does not have.
+// ErrNoFailureHook is the result of an attempt to call the application's hook for failed alarms, tasks or messages, if
+// the application has no such hook.
 var ErrNoFailureHook error = wire.Errorf(wire.Code_UNKNOWN_METHOD, "the application has no hook for this failure")
 
-// NotRunError is the result of Application.Invoke for a request that must run again later. Nothing is
-// committed. A node that waits for the request gets Err, which must have a retryable code.
+// NotRunError is the error with which Application.Invoke says that the request has not run, and must run again later,
+// for example because no app is connected. Nothing is committed, not even the error. If a node is waiting for the
+// request's reply, that node gets Err, which must have a retryable code.
 type NotRunError struct{ Err error }
 
 func (e NotRunError) Error() string { return e.Err.Error() }
@@ -48,7 +51,7 @@ func ErrorReply(err error) *wire.Reply {
 	return &wire.Reply{Code: code, Message: text}
 }
 
-// ReplyError is the inverse of ErrorReply. It returns nil for a reply without an error.
+// ReplyError returns the error that a reply records, or nil if the reply has none. It is the inverse of ErrorReply.
 func ReplyError(r *wire.Reply) error {
 	if r.GetCode() == wire.Code_OK {
 		return nil
@@ -69,15 +72,17 @@ func ClassifyError(err error) (wire.Code, string) {
 	return code, TruncateText(text)
 }
 
-// TruncateText shortens an application's text and makes it valid UTF-8, as the log's
-// format requires.
+// TruncateText cuts a text from the application to ErrorBytesMax bytes, and removes invalid UTF-8, which the log's
+// format cannot encode.
 func TruncateText(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), ErrorBytesMax)], "")
 }
 
-// ErrNeedsUpgrade is the result of Application.Invoke and of Application.Query if the session's app has a newer state
-// version. The worker then runs the upgrade hook with Call.InApp, and after that the request again.
+// ErrNeedsUpgrade is the error of Application.Invoke and Application.Query if the session's app uses a newer version of
+// the state's format than the session has. The worker then invokes the upgrade hook with Call.InApp set, and afterwards
+// runs the request again.
 var ErrNeedsUpgrade error = NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the session's state is being migrated: retry")}
 
-// ErrUpgraded is the result of an Authorizer that has had the session upgraded, so that its view is out of date.
+// ErrUpgraded is the error of an Authorizer that first had to have the session's state migrated to its app's version.
+// The View that the Authorizer was given is out of date then, so the caller must try again with a new View.
 var ErrUpgraded error = wire.Errorf(wire.Code_NO_APP, "the session's state version differs from that of this node's apps: retry")

@@ -32,20 +32,28 @@ type Fence struct {
 	Identity string
 }
 
-// IdempotencyKey returns the request's cause as 32 hexadecimal digits.
+// IdempotencyKey returns a hash of Session, Client and Seq as 32 hexadecimal digits. The key is the same in every run
+// of a handler for one request, so other systems can use it to detect repeats.
 func (f Fence) IdempotencyKey() string {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, f.Seq), f.Session+"\x00"+f.Client...))
 	return hex.EncodeToString(sum[:16])
 }
 
-// NewCause returns the number of a new cause, which is not 0. It must be committed before any handler gets it.
+// NewCause returns a random number, never 0, that identifies a new reason for running a handler, such as a newly set
+// alarm. The handler's idempotency key derives from the number. So the number must be committed before any handler gets
+// it; otherwise a run after a crash would get another key.
 func NewCause() uint64 { return max(rand.Uint64(), 1) }
 
-// causeOfTask returns the cause of a task that the request starts. If a restore runs a stored request once more, and it starts
-// the task with the same input, the task gets its former idempotency key.
+// causeOfTask returns the number from which the idempotency key derives for a task that this request starts with the
+// given input.
 //
-// A call may be made again with the same key after its record has expired, so its tasks get new causes. So do the alarms that a
-// handler sets: after a restore, one that sets itself again would otherwise get the keys of other days.
+// If the request is stored with the session, like an alarm or a message, the number is a hash of the request's key and
+// the input. A restore from a backup may run such a request once more, and the task then gets the same idempotency key
+// as before.
+//
+// For any other request the number is random, because a client may reuse an idempotency key for a new call after the
+// key's record has expired. The alarms that a handler sets always get random numbers too: after a restore, an alarm
+// that sets itself again would otherwise get the keys of its occurrences on other days.
 func (r Request) causeOfTask(input []byte) uint64 {
 	if !r.IsStored {
 		return NewCause()

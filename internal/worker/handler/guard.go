@@ -8,7 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Guard is a node's way into its Application. It turns panics into errors.
+// Guard wraps a node's Application. Its Call methods run the application's hooks and stream handlers, and turn panics
+// into errors.
 type Guard struct {
 	Application
 	Tasks TaskRunner // nil if the node runs no tasks
@@ -23,13 +24,14 @@ func (g *Guard) RecoverPanic(name string, err *error) {
 	}
 }
 
-// CallStreamHandler calls ServeStream.
+// CallStreamHandler runs the application's handler for a byte stream. A panic is returned as HANDLER_PANIC.
 func (g *Guard) CallStreamHandler(st Stream) (err error) {
 	defer g.RecoverPanic(st.Method(), &err)
 	return g.ServeStream(st, st.Method())
 }
 
-// CallFreezeHook calls Freeze.
+// CallFreezeHook calls Application.Freeze, and returns the session's encoded live state. A panic is returned as
+// HANDLER_PANIC.
 func (g *Guard) CallFreezeHook(fence Fence) (live []byte, err error) {
 	defer g.RecoverPanic("OnFreeze", &err)
 	if live, err = g.Freeze(fence.Session, fence); err != nil {
@@ -39,7 +41,8 @@ func (g *Guard) CallFreezeHook(fence Fence) (live []byte, err error) {
 	return live, nil
 }
 
-// CallResumeHook calls Resume, and reports whether the application has accepted the live state.
+// CallResumeHook calls Application.Resume, and reports whether the application has accepted the live state. The result
+// is false if the application has no such hook, or if the hook panics.
 func (g *Guard) CallResumeHook(session string, epoch uint64, live []byte, ok bool) bool {
 	if !g.Hooks().Resume {
 		return false
@@ -49,7 +52,7 @@ func (g *Guard) CallResumeHook(session string, epoch uint64, live []byte, ok boo
 	return true
 }
 
-// CallEndHook calls End.
+// CallEndHook calls Application.End. A panic is logged and otherwise ignored.
 func (g *Guard) CallEndHook(session string, why EndReason) {
 	defer g.RecoverPanic("OnEnd", new(error))
 	g.End(session, why)

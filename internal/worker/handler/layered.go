@@ -14,9 +14,10 @@ type Change interface {
 	GetDelete() bool
 }
 
-// Layered shows changes on top of older keys or items. It implements state.Ordered.
+// Layered is a read-only view of keys or items in which a set of changes overrides the older data. It implements
+// state.Ordered.
 type Layered[C Change] struct {
-	Changes *btree.Map[string, C] // by key
+	Changes *btree.Map[string, C] // the changes, by the key that each sets or deletes
 	Older   state.Ordered
 }
 

@@ -8,20 +8,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Authorizer decides what a login gives. The user is the Identity of the view's Fence. Both methods run on any node of
-// the session's cell, beside its handlers, and fail with ErrNoAuthorizer if this node has no hook for the session.
+// Authorizer decides what a user may do who has logged in, but has no secret of the session. The user's name is the
+// Identity of the view's Fence. Both methods may run on any node of the session's cell, concurrently with the session's
+// handlers. They fail with ErrNoAuthorizer if this node has no authorization hook for the session.
 type Authorizer interface {
-	// Authorize returns the user's permission in a session, or PERMISSION_UNSPECIFIED.
+	// Authorize returns the user's permission in a session, or PERMISSION_UNSPECIFIED to refuse the user.
 	Authorize(v *View, s SessionInfo) (wire.Permission, error)
-	// AuthorizeOpen returns the TTL with which the user may open a session, or 0. The view is empty.
+	// AuthorizeOpen decides whether the user may open a session that does not exist yet, so the view is empty. It
+	// returns the TTL of the new session, or 0 to refuse.
 	AuthorizeOpen(v *View, claims []byte) (time.Duration, error)
 }
 
-// SessionInfo holds what an Authorizer cannot read from its view.
+// SessionInfo holds the facts for an authorization that are not in the session's View: the identity that opened the
+// session, the version of the state's format, and the user's claims.
 type SessionInfo struct {
 	Opener       string
 	StateVersion uint32
-	Claims       []byte // of the user's credentials: a JSON object, or empty
+	Claims       []byte // the claims of the user's credentials: a JSON object, or empty
 }
 
 // ErrNoAuthorizer is the error of an Authorizer that has no hook for a session.
@@ -30,8 +33,9 @@ var ErrNoAuthorizer error = wire.Errorf(
 	"a login gives no access to this session, because its type has no authorize: define it, or use a ticket",
 )
 
-// Expel ends the access that a user's login has got so far, when this handler's Write commits. It fails with BAD_REQUEST,
-// or with TOO_MANY beyond wire.ExpelMax users.
+// Expel withdraws the permission that the authorization hook has given a logged-in user in this session. It takes
+// effect when this handler's Write commits; the user must then be authorized again. Expel fails with BAD_REQUEST for an
+// invalid identity, and with TOO_MANY if the handler expels more than wire.ExpelMax users.
 func (tx *Tx) Expel(user string) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -53,7 +57,8 @@ func (tx *Tx) Expel(user string) error {
 	return nil
 }
 
-// Expulsions returns the record of the users that earlier handlers have expelled, or nil.
+// Expulsions returns the session's committed record of the users whose access handlers have withdrawn with Tx.Expel, or
+// nil if there are none.
 func (v *View) Expulsions() *wire.Expulsions {
 	if v.tx != nil {
 		return v.tx.over.base.Expulsions()

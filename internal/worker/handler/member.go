@@ -9,20 +9,23 @@ import (
 
 // Member is a user that is attached to a session, with one or several clients.
 type Member struct {
-	ID       string // see wire.Tab.MemberID
+	ID       string // derived from the user's identity, or the tab's id if anonymous; see wire.Tab.MemberID
 	Identity string
 }
 
-// MemberOf returns the member of a record.
+// MemberOf converts a member's record in the replicated state to a Member.
 func MemberOf(m *wire.Member) Member { return Member{ID: m.GetId(), Identity: m.GetIdentity()} }
 
-// MemberOfTab returns the member to which a tab belongs.
+// MemberOfTab returns the member to which a tab belongs. A tab is one client's handle of a session, such as a browser
+// tab; all tabs of a user are one member.
 func MemberOfTab(t wire.Tab) Member { return Member{ID: t.MemberID(), Identity: t.Identity} }
 
-// Tab returns the caller of a call or a query. It is zero for a back end, a node, and work without a caller.
+// Tab identifies the client's handle of the session, such as a browser tab, that has made the call or query. It is zero
+// if the caller is a back end or a node, and for work without a caller, such as an alarm.
 func (v *View) Tab() wire.Tab { return v.req.Tab }
 
-// AwaitsJoin reports whether the caller of a call is attached, and the session has no record that its join hook has run.
+// AwaitsJoin reports whether the join hook has yet to run for the client that has made the call: either the session
+// records the hook as pending, or the client is attached and the session has no record of its user.
 func (tx *Tx) AwaitsJoin() bool {
 	caller, base := MemberOfTab(tx.req.Tab), tx.over.base
 	for m := range base.RecordedMembers() {

@@ -6,7 +6,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// addOutputs pushes a task's outputs, and appends them to its list.
+// addOutputs pushes the values that a task has emitted to the session's clients. It also appends the values to the
+// task's list of outputs, a collection from which they can be read again while the task exists.
 func (tx *Tx) addOutputs(task *wire.TimerID, pushes [][]byte) error {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -22,7 +23,9 @@ func (tx *Tx) addOutputs(task *wire.TimerID, pushes [][]byte) error {
 	return nil
 }
 
-// dropEndedOutputs removes the outputs of the tasks that a handler has ended. It could read them until it returned.
+// dropEndedOutputs deletes the stored outputs of each task that this transaction removes, because the task was
+// cancelled or its result was handled. It runs after the handler has returned, so that the handler can still read the
+// outputs.
 func (tx *Tx) dropEndedOutputs() {
 	drop := func(id *wire.TimerID) {
 		if id.IsTask() {
@@ -37,7 +40,8 @@ func (tx *Tx) dropEndedOutputs() {
 	}
 }
 
-// withoutPushedValues leaves out the values that the items of a Write share with its pushes.
+// withoutPushedValues removes the value from each item that refers to a push of the same Write, as a task's outputs do.
+// The log then holds the value only once, in the push. It modifies and returns changes.
 func withoutPushedValues(changes []*wire.CollectionChange) []*wire.CollectionChange {
 	for _, c := range changes {
 		for i, item := range c.Items {
@@ -49,16 +53,18 @@ func withoutPushedValues(changes []*wire.CollectionChange) []*wire.CollectionCha
 	return changes
 }
 
-// OutputPage is a part of what a task has pushed.
+// OutputPage is one page of the values that a task has emitted.
 type OutputPage struct {
 	// Outputs holds the JSON of topic.Output values.
 	Outputs []json.RawMessage `json:"outputs"`
-	// Next is the number of outputs up to the end of the page, and More reports whether further ones follow.
+	// Next is the number of the task's outputs up to the end of this page; pass it to ReadOutput for the next page.
+	// More is set if further outputs follow.
 	Next uint64 `json:"next"`
 	More bool   `json:"more"`
 }
 
-// ReadOutput returns the outputs of a task that follow its first after outputs. It fails like View.Read.
+// ReadOutput returns a page of the values that the task with the given name and key has emitted. The parameter after is
+// the number of outputs to skip. ReadOutput fails like View.Read.
 func ReadOutput(from Reader, task, key string, after uint64) (OutputPage, error) {
 	page, err := from.Read(
 		&wire.Read{Collection: wire.OutputList(task, key), List: true, After: wire.ListKey(after), Limit: wire.PageItemsMax},

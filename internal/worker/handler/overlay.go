@@ -9,22 +9,26 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// Overlay holds the uncommitted changes of handlers that run one after the other, on top of a State. Each handler sees
-// the changes that earlier handlers have kept.
+// Overlay holds the uncommitted changes of a batch of handlers, on top of a committed State. The handlers run one after
+// the other, and each sees the changes of the earlier handlers that have succeeded.
 type Overlay struct {
 	guard *Guard
 	base  State
 
-	kept      map[string]buffered // writes of the finished handlers; nil until a second handler begins
-	last      []*wire.Change      // writes of the last finished handler, which kept lacks
+	// kept has the writes of the finished handlers, by key, except the writes in last. It is allocated only when a
+	// later handler needs it.
+	kept map[string]buffered
+	// last has the writes of the handler that has finished most recently. Begin merges them into kept, so a batch with
+	// one handler never pays for that.
+	last      []*wire.Change
 	own       map[string]buffered // writes of the running handler
 	bytes     int                 // size of the state, including all writes
 	keptBytes int                 // size of the state without the writes in own
-	label     uint64              // of the state without the writes in own; see label.go
+	label     uint64              // label of the state without the writes in own; see label.go
 
-	timers  []*wire.TimerChange // of the finished handlers
+	timers  []*wire.TimerChange // the finished handlers' changes of alarms and tasks
 	member  *wire.MemberChange
-	removed *wire.TimerID // by the Write of the running handler
+	removed *wire.TimerID // the timer that the running handler's Write removes; see RemoveTimer
 	closing bool
 	drafts  drafts
 }
@@ -34,7 +38,8 @@ type buffered struct {
 	delete bool
 }
 
-// NewOverlay returns an overlay without changes. label is that of base; see NewLabel.
+// NewOverlay returns an overlay without changes on top of base. The parameter label is the number under which apps
+// cache the state in base; see NewLabel.
 func NewOverlay(guard *Guard, base State, label uint64) *Overlay {
 	return &Overlay{guard: guard, base: base, own: map[string]buffered{}, bytes: base.Bytes(), keptBytes: base.Bytes(), label: label}
 }
@@ -54,30 +59,37 @@ func (o *Overlay) Begin(r Request) *Tx {
 // IsClosing reports whether a handler has closed the session.
 func (o *Overlay) IsClosing() bool { return o.closing }
 
-// Label returns the label of the state with all changes that were kept.
+// Label returns the number under which an app may cache the state that includes the changes of all finished handlers;
+// see NewLabel.
 func (o *Overlay) Label() uint64 { return o.label }
 
-// RemoveTimer shows later handlers the session without a timer that their Write removes. They may use its bytes, unless it recurs.
+// RemoveTimer hides a timer from the handlers that follow. Call it before the handler of a due alarm or of a task's
+// result runs, because that handler's Write removes the timer. Unless the timer recurs, its bytes no longer count
+// towards the limit of the state's size.
 func (o *Overlay) RemoveTimer(t *wire.Timer) {
 	o.ChangeTimer(&wire.TimerChange{Id: t.GetId(), Cancel: true})
 	o.releaseBytes(t)
 	o.keptBytes, o.removed = o.bytes, t.GetId()
 }
 
-// releaseBytes lets a handler use the bytes of a timer. So a result fits if it fits instead of its stored copy.
+// releaseBytes subtracts the size of a timer that is about to be removed from the size of the state. So a handler can
+// store a task's result in a nearly full session, in place of the copy in the task's timer. A recurring timer stays,
+// and is not subtracted.
 func (o *Overlay) releaseBytes(t *wire.Timer) {
 	if t.GetState().GetEveryUs() == 0 {
 		o.bytes -= state.TimerBytes(t)
 	}
 }
 
-// ChangeTimer shows later handlers a change that the caller adds to a Write.
+// ChangeTimer makes a change of a timer visible to the handlers that follow. It is for changes that the worker adds to
+// a Write itself, outside any transaction.
 func (o *Overlay) ChangeTimer(c *wire.TimerChange) { o.timers = append(o.timers, c) }
 
-// ChangeMember is ChangeTimer for the one member whose hook runs.
+// ChangeMember makes a join or leave visible to the hook that runs for it, so that View.Members already includes or
+// omits that member. The worker adds the change to the Write itself. The overlay holds only one such change.
 func (o *Overlay) ChangeMember(c *wire.MemberChange) { o.member = c }
 
-// Timers returns all timers, with the changes that were kept.
+// Timers returns all timers of the session, including the changes of the finished handlers.
 func (o *Overlay) Timers() []*wire.Timer { return timersAfter(o.base, o.timers) }
 
 // timersAfter returns the timers of base after some changes.
@@ -92,7 +104,9 @@ func timersAfter(base State, changes []*wire.TimerChange) []*wire.Timer {
 	return timers
 }
 
-// uncommittedTimer returns the timer that c sets, or nil. Its due time is valid only if c names a log time.
+// uncommittedTimer returns the timer as it will be after the change, or nil if the change cancels the timer. The due
+// time of the result is valid only if the change gives an absolute log time; a relative delay is resolved only when the
+// change commits.
 func uncommittedTimer(base State, c *wire.TimerChange) *wire.Timer {
 	return state.TimerAfter(c, base.Timer(c.GetId()), 0, 0)
 }
@@ -117,7 +131,8 @@ func (o *Overlay) set(key string, b buffered) {
 	o.own[key] = b
 }
 
-// bufferedKeys returns the buffered keys that begin with prefix and are above after, in order.
+// bufferedKeys returns, in order, the keys with uncommitted writes or deletions that begin with prefix and are greater
+// than the key in after.
 func (o *Overlay) bufferedKeys(prefix, after string) []string {
 	var keys []string
 	for _, m := range []map[string]buffered{o.kept, o.own} {
@@ -131,8 +146,10 @@ func (o *Overlay) bufferedKeys(prefix, after string) []string {
 	return slices.Compact(keys)
 }
 
-// scanMerged merges the keys of base with the sorted buffered keys, and yields each key that begins with prefix, is above
-// after, and for which get returns a value.
+// scanMerged yields, in order, the keys of a session that begin with prefix and are greater than the key in after, with
+// copies of their values. It merges the committed keys of base with the slice written, which lists the matching keys
+// with uncommitted changes in order. The callback get supplies each key's present value; keys without a value are
+// skipped.
 func scanMerged(base State, written []string, get func(string) ([]byte, bool), prefix, after string, yield func(string, []byte) bool) {
 	visit := func(key string) bool {
 		value, ok := get(key)
@@ -155,7 +172,8 @@ func scanMerged(base State, written []string, get func(string) ([]byte, bool), p
 	}
 }
 
-// scanKeys yields the keys of base that begin with prefix and are above after, with their values.
+// scanKeys yields, in order, the keys of base that begin with prefix and are greater than the key in after, with their
+// values.
 func scanKeys(base State, prefix, after string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		for key, value := range base.Keys(max(prefix, after)) {

@@ -7,8 +7,9 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// ReadItemsMax and ReadBytesMax bound the items that one run of a handler reads (D9). The read that passes a bound is
-// its last. A read that finds nothing counts as an item.
+// ReadItemsMax and ReadBytesMax bound the number and the size of the collection items that one run of a handler may
+// read (D9). The read that exceeds a bound still succeeds; all later reads fail. A read that finds nothing counts as
+// one item.
 const (
 	ReadItemsMax = 16_384
 	ReadBytesMax = 16 << 20
@@ -26,7 +27,8 @@ type Reader interface {
 // readBudget counts the items that one run of a handler has read.
 type readBudget struct{ items, bytes atomic.Int64 }
 
-// readPage is state.ReadPage within the budget.
+// readPage reads the items that r selects from a collection, and counts them against the handler's limits. It fails
+// with TOO_MANY_ITEMS if the handler has already reached ReadItemsMax or ReadBytesMax.
 func (b *readBudget) readPage(l *wire.Collection, from state.Ordered, r *wire.Read) (*wire.Page, error) {
 	if b.items.Load() >= ReadItemsMax || b.bytes.Load() >= ReadBytesMax {
 		return nil, errTooManyReads
@@ -39,10 +41,12 @@ func (b *readBudget) readPage(l *wire.Collection, from state.Ordered, r *wire.Re
 	return page, nil
 }
 
-// Read implements Reader. A read of items may wait briefly for the node's replica. It fails with BAD_KEY, BAD_REQUEST
-// or TOO_MANY_ITEMS. After any other error the run has no outcome, and the handler runs again.
+// Read implements Reader. A read of items may wait briefly for the node's replica. An invalid or excessive read fails
+// with BAD_KEY, BAD_REQUEST or TOO_MANY_ITEMS. After any other error the worker drops whatever the handler returns, and
+// the request runs again.
 //
-// Keys are not paged, because all of them are no larger than wire.StateBytesMax.
+// A read of the session's keys returns all selected keys at once, because together they have at most wire.StateBytesMax
+// bytes.
 func (v *View) Read(r *wire.Read) (*wire.Page, error) {
 	if v.tx != nil {
 		return v.read(r, &v.tx.reads)
@@ -85,7 +89,8 @@ func (v *View) read(r *wire.Read, budget *readBudget) (page *wire.Page, err erro
 	return budget.readPage(l, items, r)
 }
 
-// describeCollections describes all collections, and checks id if it has a name.
+// describeCollections returns a page with the descriptions of all collections, and no items. If id has a name, it also
+// returns an error if that name is invalid, or if a list is used as a map or the reverse.
 func (v *View) describeCollections(id CollectionID) (*wire.Page, error) {
 	page := &wire.Page{Collections: v.Collections()}
 	if id.Name == "" {
@@ -123,7 +128,8 @@ func (v *View) readKeys(r *wire.Read) *wire.Page {
 	return page
 }
 
-// IsCurrentAttempt reports whether the session has the task of ref, and no other attempt has replaced that one.
+// IsCurrentAttempt reports whether ref names the current attempt of one of the session's tasks. The result is false if
+// the task has ended or was cancelled, or if a later attempt has replaced the attempt.
 func (v *View) IsCurrentAttempt(ref *wire.AttemptRef) bool {
 	attempt := v.timer(ref.GetTask()).GetAttempt()
 	return attempt != nil && attempt.GetToken() == ref.GetToken()

@@ -10,7 +10,9 @@ import (
 // SignalsMax bounds the signals of one run of a handler.
 const SignalsMax = 128
 
-// SendSignal sends a signal when this handler's Write has committed. It fails like room.NewSignal, or with TOO_MANY.
+// SendSignal sends the session's clients a signal, a message that is not stored and may be dropped, after this
+// handler's Write has committed. The parameter to is the id of the receiving member or tab, or "" for all clients.
+// SendSignal fails like room.NewSignal, or with TOO_MANY beyond SignalsMax signals.
 func (tx *Tx) SendSignal(to, name string, payload []byte) error {
 	signal, err := room.NewSignal(to, name, bytes.Clone(payload))
 	tx.mu.Lock()

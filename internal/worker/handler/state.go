@@ -13,50 +13,58 @@ import (
 type State interface {
 	// Ordered reads the session's keys.
 	state.Ordered
-	// Bytes returns the size of keys and timers, as it counts towards wire.StateBytesMax.
+	// Bytes returns the size of the session's keys, values and timers, as it counts towards wire.StateBytesMax.
 	Bytes() int
 	// Collections describes the session's collections, sorted by name.
 	Collections() []*wire.Collection
-	// Items returns the items of one of these collections. It may wait briefly. If it fails, whoever runs the handler
-	// drops the outcome of the run.
+	// Items returns the items of one of the session's collections. It may wait briefly for the local replica. If Items
+	// fails, the code that runs the handler must drop whatever the handler returns.
 	Items(collection string) (state.Ordered, error)
 	// Timer returns the timer with an id, or nil.
 	Timer(id *wire.TimerID) *wire.Timer
 	// Timers yields all timers, in any order.
 	Timers() iter.Seq[*wire.Timer]
-	// RecordedMembers yields the members of which the session has a record, sorted by id.
+	// RecordedMembers yields the users of which the replicated state has a record, sorted by id. A session has such
+	// records only if the application has a join or leave hook.
 	RecordedMembers() iter.Seq[*wire.Member]
 	// AttachedMembers returns the members that have an attachment, sorted by ID.
 	AttachedMembers() []Member
-	// Expulsions returns the record of the users that handlers have expelled, or nil.
+	// Expulsions returns the record of the users whose access handlers have withdrawn with Tx.Expel, or nil if there
+	// are none.
 	Expulsions() *wire.Expulsions
 }
 
 // Request is the request for which a handler runs.
 type Request struct {
 	Fence Fence
-	// IsStored is set if the request's cause is stored with the session, so that a restore may run it once more.
+	// IsStored is set if a stored timer or message has triggered the request. After a restore from a backup, such a
+	// request may run once more.
 	IsStored bool
 	// Internal is set if the caller may call internal methods.
 	Internal bool
-	// Tab is the client or page that has made a call or a query. It is zero for all other requests.
+	// Tab identifies the client's handle of the session, such as a browser tab, that has made a call or a query. It is
+	// zero for all other requests.
 	Tab wire.Tab
-	// User is the user, or the address of the anonymous page, that has made a call, a query or a login. It is zero for back
-	// ends, and for all other requests.
+	// User identifies whose limits a call, a query or a login counts against: the user, or the network address of an
+	// anonymous client. It is zero for back ends, and for all other requests.
 	User   wire.CallerKey
 	Caller Caller
 }
 
-// Caller connects a handler to whoever waits for it.
+// Caller is the worker's side of a running request. Through it, a handler learns whether its result is still wanted,
+// and tells the worker about its run.
 type Caller interface {
 	// Context ends when the handler's result is no longer wanted.
 	Context() context.Context
-	// Interrupted returns the channel of Tx.Interrupted, which may be nil.
+	// Interrupted returns a channel that is closed when a move has waited too long for the handler; see Tx.Interrupted.
+	// The channel may be nil.
 	Interrupted() <-chan struct{}
-	// Protect is called by Tx.Protect.
+	// Protect keeps the request's caller from cancelling the handler from now on. Tx.Protect explains the parameter and
+	// the error.
 	Protect(first bool) error
-	// Traceparent returns the parent for the spans of the handler's messages and tasks, or "".
+	// Traceparent returns the W3C trace context that the messages and tasks of the handler inherit, or "" if the
+	// request is not traced.
 	Traceparent() string
-	// ConfirmMethod is called by View.ConfirmMethod.
+	// ConfirmMethod records that an app has the request's handler, and the name under which metrics count the request.
 	ConfirmMethod(name string)
 }

@@ -14,14 +14,15 @@ import (
 // TaskKeyBytesMax bounds the key of a task.
 const TaskKeyBytesMax = 256
 
-// TaskRunner runs the attempts of tasks beside their sessions.
+// TaskRunner runs tasks: slow work of the application that runs outside the session's actor, so that the session's
+// calls can go on.
 type TaskRunner interface {
-	// Policy returns nil if the application has no task of that name. The session matters only for
-	// the task of an app.
+	// Policy returns the limits for the attempts of a task, or nil if the application has no task of that name. The
+	// session's id is used only for a task of an app, to find the app.
 	Policy(session, name string) *TaskPolicy
 	// HasTasks reports whether the application has any task.
 	HasTasks() bool
-	// HasRoom reports whether another attempt may begin on this node.
+	// HasRoom reports whether this node is below its limit of running attempts, so that another attempt may begin.
 	HasRoom() bool
 	// Start begins an attempt that the log has recorded. It does not block.
 	Start(TaskAttempt)
@@ -30,28 +31,29 @@ type TaskRunner interface {
 // TaskPolicy bounds a task's attempts.
 type TaskPolicy struct {
 	Attempts uint32        // at least 1
-	Timeout  time.Duration // of each attempt
-	Backoff  time.Duration // the delay after the first failure; see Backoff
+	Timeout  time.Duration // the time limit of each attempt
+	Backoff  time.Duration // the delay after the first failure, which then doubles; see the function Backoff
 }
 
 // TaskAttempt is one run of a task.
 type TaskAttempt struct {
 	Session, Name, Key string
 	Policy             TaskPolicy
-	Traceparent        string           // of the handler that started the task, or empty
-	Identity           string           // of the client that opened the session
-	Epoch              uint64           // in which the attempt began
-	Cause              uint64           // see wire.TimerState
-	Number             uint32           // from 1
-	Losses             *wire.TaskLosses // of the earlier attempts; may be nil
+	Traceparent        string           // the trace context of the handler that started the task, or empty
+	Identity           string           // the identity of the client that opened the session
+	Epoch              uint64           // the session's epoch when the attempt began
+	Cause              uint64           // the same in all attempts; determines the task's idempotency key
+	Number             uint32           // 1 for the task's first attempt
+	Losses             *wire.TaskLosses // the earlier attempts whose app was lost; may be nil
 	Ref                *wire.AttemptRef
 	Runner             *wire.Owner
-	Index              uint64 // of the log entry that began the attempt
+	Index              uint64 // the index of the log entry that began the attempt
 	Input, Checkpoint  []byte // must not be modified
-	Outputs            uint64 // the number of outputs before Checkpoint
+	Outputs            uint64 // how many outputs the task had emitted when it saved Checkpoint
 }
 
-// Fence returns the attempt's fence. All attempts of a task have the same idempotency key.
+// Fence returns the fencing token and the idempotency key that the attempt passes to other systems. All attempts of a
+// task have the same idempotency key.
 func (a *TaskAttempt) Fence() Fence {
 	return Fence{Session: a.Session, Epoch: a.Epoch, Client: "task " + a.Ref.GetTask().Label(), Seq: a.Cause, Identity: a.Identity}
 }
@@ -60,11 +62,13 @@ func (a *TaskAttempt) Fence() Fence {
 type TaskProgress struct {
 	Attempts   uint32
 	Checkpoint []byte
-	Outputs    uint64 // the number of outputs before Checkpoint
+	Outputs    uint64 // how many outputs the task had emitted when it saved Checkpoint
 }
 
-// StartTask starts a task when this handler's Write commits. name contains no slash. It fails with
-// TASK_RUNNING, BAD_KEY or VALUE_TOO_LARGE.
+// StartTask starts the task with the given name when this handler's Write commits. The name must contain no slash. The
+// key distinguishes tasks of the same name within the session. StartTask fails with TASK_RUNNING if the session already
+// has that task, and with BAD_REQUEST, BAD_KEY or VALUE_TOO_LARGE for an unknown name, an invalid key or too large an
+// input.
 func (tx *Tx) StartTask(name, key string, input []byte) error {
 	switch {
 	case tx.over.guard.Tasks == nil || !wire.IsAppTask(name) && tx.over.guard.Tasks.Policy(tx.Session(), name) == nil:
@@ -128,8 +132,9 @@ func (v *View) Tasks() (ids []TaskID) {
 	return ids
 }
 
-// ApplyTaskReport applies an attempt's output, checkpoint and result. It does not check the attempt: the log
-// refuses the Write unless the attempt is current.
+// ApplyTaskReport records in the transaction what an attempt of a task has reported: outputs, a checkpoint, the time of
+// a retry, or the result. It does not check that the attempt is still the task's current attempt, because the store
+// refuses the Write otherwise.
 func (tx *Tx) ApplyTaskReport(report *wire.TaskReport) error {
 	if err := tx.addOutputs(report.GetAttempt().GetTask(), report.GetPushes()); err != nil {
 		return err

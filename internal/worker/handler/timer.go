@@ -17,9 +17,9 @@ import (
 // AlarmPeriodMin is the shortest period of a recurring alarm.
 const AlarmPeriodMin = 10 * time.Millisecond
 
-// SetAlarm makes the alarm handler run after some time, with name and payload: once, or repeatedly if
-// every is not 0. It replaces the session's alarm of the same name. It fails with BAD_KEY,
-// VALUE_TOO_LARGE or BAD_REQUEST.
+// SetAlarm schedules a run of the application's alarm handler, which gets the name and the payload. The parameter after
+// is the delay until the first run. The parameter every is the period of a recurring alarm, or 0 for a single run.
+// SetAlarm replaces the session's alarm of the same name. It fails with BAD_KEY, VALUE_TOO_LARGE or BAD_REQUEST.
 func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) error {
 	switch {
 	case !isAlarmName(name):
@@ -35,7 +35,9 @@ func (tx *Tx) SetAlarm(name string, after, every time.Duration, payload []byte) 
 	return tx.setAlarm(&wire.TimerID{Name: name}, after, every, payload)
 }
 
-// SetAppAlarm is SetAlarm for an app, whose alarms have the name of their handler, and a key.
+// SetAppAlarm schedules an alarm whose handler runs in an app. The name selects the app's handler, and the key
+// distinguishes several alarms with the same handler. It replaces the alarm with the same name and key. The other
+// parameters and the errors are as in SetAlarm.
 func (tx *Tx) SetAppAlarm(name, key string, after, every time.Duration, payload []byte) error {
 	if len(key) > TaskKeyBytesMax {
 		return wire.Errorf(wire.Code_BAD_KEY, "the key of an alarm has at most %d bytes", TaskKeyBytesMax)
@@ -43,7 +45,7 @@ func (tx *Tx) SetAppAlarm(name, key string, after, every time.Duration, payload 
 	return tx.setAlarm(appAlarm(name, key), after, every, payload)
 }
 
-// CancelAppAlarm removes an alarm of SetAppAlarm, if the session has it.
+// CancelAppAlarm removes the alarm that SetAppAlarm has set with this name and key, if the session has it.
 func (tx *Tx) CancelAppAlarm(name, key string) {
 	if len(key) <= TaskKeyBytesMax {
 		_ = tx.ChangeTimer(&wire.TimerChange{Id: appAlarm(name, key), Cancel: true})
@@ -112,7 +114,8 @@ func (tx *Tx) Timer(id *wire.TimerID) *wire.Timer {
 	return tx.over.base.Timer(id)
 }
 
-// allTimers is Timer for all ids.
+// allTimers returns all timers of the session, with the uncommitted changes of this and earlier handlers. It returns
+// nil after the handler has returned.
 func (tx *Tx) allTimers() []*wire.Timer {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -122,7 +125,9 @@ func (tx *Tx) allTimers() []*wire.Timer {
 	return timersAfter(tx.over.base, slices.Concat(tx.over.timers, tx.timers))
 }
 
-// DropKeptFailure removes the kept failure of t, and t itself unless it recurs. The handler may then use its bytes.
+// DropKeptFailure removes the record of failed work that a timer has kept for an operator to retry or discard. It
+// cancels the timer too, unless the timer is a recurring alarm. The bytes of a cancelled timer no longer count towards
+// the limit of the state's size.
 func (tx *Tx) DropKeptFailure(t *wire.Timer) error {
 	change := &wire.TimerChange{Id: t.GetId(), Cancel: true}
 	if state := CloneState(t); state.GetEveryUs() != 0 {
@@ -143,9 +148,10 @@ func CloneState(t *wire.Timer) *wire.TimerState {
 // backoffMax bounds the delay between the attempts of an alarm or a task.
 const backoffMax = 5 * time.Minute
 
-// Backoff returns the delay after the given number of failures, from 1. It begins at first and
-// doubles up to five minutes. Up to a quarter is subtracted, depending on the session, so that
-// sessions that fail together do not retry together.
+// Backoff returns the delay before the next attempt of an alarm or task that has failed the given number of times, at
+// least once. The parameter first is the delay after one failure; the delay doubles with each further failure, up to
+// five minutes. A jitter of up to a quarter, derived from the session's id, is subtracted, so that sessions that fail
+// together do not retry together.
 func Backoff(first time.Duration, failures uint32, session string) time.Duration {
 	d := first
 	for i := uint32(1); i < failures && d < backoffMax; i++ {

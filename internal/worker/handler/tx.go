@@ -13,62 +13,68 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// Tx is a write-class handler's view of its session: the committed state with
-// the writes of earlier handlers on top. Its writes commit with
-// the reply or not at all.
+// Tx is the transaction of a handler that may change its session. It shows the committed state, with the uncommitted
+// writes of the batch's earlier handlers on top. Its writes commit together with the reply, or not at all.
 //
-// After the handler has returned, reads find nothing and writes fail with BAD_REQUEST. So a
-// goroutine that still has the Tx by mistake cannot change later calls.
+// After the handler has returned, reads find nothing and writes fail with BAD_REQUEST. So a goroutine that still has
+// the Tx by mistake cannot change later calls.
 type Tx struct {
 	mu sync.Mutex
-	// ended is set when the handler has returned. over then belongs to the
-	// next handlers.
+	// ended is set when the handler has returned. The Tx must not touch its Overlay from then on, because the next
+	// handler uses it.
 	ended bool
 
 	over       *Overlay
 	req        Request
 	pushes     [][]byte
-	pushed     int // bytes of pushes
+	pushed     int // the total size of the pushes, in bytes
 	timers     []*wire.TimerChange
 	sends      []*wire.Message
-	sent       int      // bytes of sends
-	recipients []string // as in wire.Write
+	sent       int      // the total size of the payloads in sends, in bytes
+	recipients []string // the recipient of each push, "" for all clients; nil if every push is for all
 	expelled   []string
 	closes     bool
 	signals    []room.Addressed
-	advances   bool   // see AdvanceLabel
+	advances   bool   // the state gets a new label even if no key changes; see AdvanceLabel
 	label      uint64 // the last result of NextLabel, or 0
 
-	itemChanges, itemBytes int // of all changes of items, also of those that later ones have replaced
+	// itemChanges and itemBytes count the handler's changes of collection items, and the bytes of their values, for the
+	// limits. A change counts even if a later change has overwritten it.
+	itemChanges, itemBytes int
 	reads                  readBudget
 }
 
 // Session is the session's id.
 func (tx *Tx) Session() string { return tx.req.Fence.Session }
 
-// Fence identifies the request to other systems.
+// Fence returns the fencing token and the idempotency key that the handler passes to other systems.
 func (tx *Tx) Fence() Fence { return tx.req.Fence }
 
-// Context ends when the caller gives up, when its deadline passes, when this
-// node stops or loses the session, and when the handler has returned. If it
-// ends first, the handler's result and writes are dropped.
+// Context returns a context that ends when the caller gives up, when the call's deadline passes, when this node stops
+// or loses the session, or when the handler has returned. If the context ends before the handler returns, the handler's
+// result and writes are dropped.
 func (tx *Tx) Context() context.Context {
 	return context.WithValue(tx.req.Caller.Context(), holdsSessionKey{}, true)
 }
 
-// holdsSessionKey marks the contexts of transactions.
+// holdsSessionKey is the context key that marks the context of a transaction; see HoldsSession.
 type holdsSessionKey struct{}
 
-// HoldsSession reports whether ctx derives from the context of a transaction, whose session
-// runs no other handler meanwhile.
+// HoldsSession reports whether ctx derives from Tx.Context. Code with such a context runs inside a handler that blocks
+// its session, so it must not wait for a call to a session, which could deadlock.
 func HoldsSession(ctx context.Context) bool { return ctx.Value(holdsSessionKey{}) != nil }
 
 // Interrupted returns a channel that is closed when a move has waited too long for this handler. A handler
 // that only waits for another process should then return a NotRunError: the next owner runs it.
 func (tx *Tx) Interrupted() <-chan struct{} { return tx.req.Caller.Interrupted() }
 
-// Protect is for a handler whose changes cannot all be undone. From now on its caller can no longer cancel it. With first, its
-// Write also follows no other of its batch, whose refusal would drop it. After an error the handler must return that error.
+// Protect keeps the handler's result from being dropped. It is for a handler with effects that cannot be undone, such
+// as changes of an app's memory. From now on, neither a cancellation by the caller nor the caller's deadline ends the
+// handler.
+//
+// If the parameter first is true, the handler's Write must also be the first of its batch, because the refusal of an
+// earlier Write would drop it. Protect fails if the caller has already given up, or if the handler must wait for a
+// later batch. The handler must then return that error without doing anything.
 func (tx *Tx) Protect(first bool) error { return tx.req.Caller.Protect(first) }
 
 // Get returns a copy of the value at key, and whether there is one.
@@ -82,8 +88,8 @@ func (tx *Tx) Get(key string) ([]byte, bool) {
 	return copyValue(v, ok), ok
 }
 
-// copyValue returns a copy of a value; nil only if there is none. An empty value may be nil in the
-// state, and CompareAndSet takes nil for a missing key.
+// copyValue returns a copy of a value, or nil if ok is false. The copy of an empty value is never nil, although the
+// state may store it as nil, because CompareAndSet takes nil to mean a missing key.
 func copyValue(value []byte, ok bool) []byte {
 	if !ok {
 		return nil
@@ -91,8 +97,8 @@ func copyValue(value []byte, ok bool) []byte {
 	return append([]byte{}, value...)
 }
 
-// Scan returns the keys that begin with prefix and are above after, in order, with
-// copies of their values. Keys that are added while the loop runs are not in it.
+// Scan yields, in order, the keys that begin with prefix and are greater than the key in after, with copies of their
+// values. Keys that the handler adds during the iteration are not yielded.
 func (tx *Tx) Scan(prefix, after string) iter.Seq2[string, []byte] {
 	return func(yield func(string, []byte) bool) {
 		tx.mu.Lock()
@@ -179,8 +185,8 @@ func (tx *Tx) Incr(key string, n int64) (int64, error) {
 	return sum, tx.put(key, strconv.AppendInt(nil, sum, 10))
 }
 
-// CompareAndSet sets key to value if it holds old; nil stands for absent on
-// both sides. It reports whether it did.
+// CompareAndSet stores the value under the key if the key's present value equals old, and reports whether the
+// comparison held. A nil old means that the key must be absent, and a nil value deletes the key.
 func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 	tx.mu.Lock()
 	defer tx.mu.Unlock()
@@ -204,7 +210,8 @@ func (tx *Tx) CompareAndSet(key string, old, value []byte) (bool, error) {
 // the session can hold for its clients.
 func (tx *Tx) Push(payload []byte) error { return tx.push("", payload) }
 
-// PushTo is Push for the member or the tab with an id. It also fails with BAD_REQUEST.
+// PushTo sends a durable push to one recipient only: the id of a member, or of one of a member's tabs. It fails like
+// Push, and with BAD_REQUEST if the recipient's id is invalid.
 func (tx *Tx) PushTo(recipient string, payload []byte) error {
 	if err := wire.CheckRecipient(recipient); err != nil {
 		return err
@@ -212,7 +219,8 @@ func (tx *Tx) PushTo(recipient string, payload []byte) error {
 	return tx.push(recipient, payload)
 }
 
-// ErrTooManyPushes is the error for the pushes of one handler that do not fit the outbox. A retry would not help.
+// ErrTooManyPushes is the error of a handler whose pushes alone exceed what a session can buffer for its clients. A
+// retry would not help.
 var ErrTooManyPushes = wire.Errorf(
 	wire.Code_VALUE_TOO_LARGE,
 	"a handler makes at most %d pushes of %d bytes together: push several values as one",
@@ -250,7 +258,8 @@ func (tx *Tx) Send(to, method string, payload []byte) error {
 	return tx.SendOpening(to, method, payload, nil)
 }
 
-// ErrTooManyMessages is the error for the messages of one handler beyond their limits.
+// ErrTooManyMessages is the error of a handler that sends more than wire.SendsMax messages to other sessions, or more
+// than wire.SendBytesMax bytes.
 var ErrTooManyMessages = wire.Errorf(
 	wire.Code_INBOX_FULL,
 	"a handler sends at most %d messages of %d bytes together",
@@ -258,7 +267,9 @@ var ErrTooManyMessages = wire.Errorf(
 	wire.SendBytesMax,
 )
 
-// SendOpening is Send for a message that opens its receiver if there is none, unless open is nil.
+// SendOpening sends a message to a session when this handler's Write commits. If the receiving session does not exist
+// and the parameter open is not nil, the message opens that session with the options in open. SendOpening fails like
+// Send, and also if the options are invalid.
 func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageOpen) error {
 	if err := wire.CheckSessionID(to); err != nil {
 		return err

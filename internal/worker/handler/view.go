@@ -9,7 +9,8 @@ import (
 
 // View is a query's view of its session: one immutable version of the state.
 type View struct {
-	tx *Tx // set instead of state and label if the client sent the query as a call
+	// tx is set if the view reads through a transaction; see Tx.View. The fields state and label are unused then.
+	tx *Tx
 
 	guard *Guard
 	state State
@@ -18,18 +19,21 @@ type View struct {
 	reads readBudget
 }
 
-// NewView returns a view of state, which has the given label.
+// NewView returns the view on which a query runs. The parameter label is the number under which apps cache this version
+// of the state; see NewLabel.
 func NewView(guard *Guard, state State, label uint64, r Request) View {
 	return View{guard: guard, state: state, label: label, req: r}
 }
 
-// View returns a read-only view of the transaction, for a query that a client sends as a call.
+// View returns a read-only view that shows the transaction's uncommitted changes too. It serves code that takes a View,
+// such as the handler of a query that a client has sent as a call.
 func (tx *Tx) View() *View { return &View{tx: tx, guard: tx.over.guard, req: tx.req} }
 
 // MayCallInternal reports whether the caller may call internal methods.
 func (v *View) MayCallInternal() bool { return v.req.Internal }
 
-// User returns Request.User.
+// User returns the user, or the address of the anonymous client, whose limits the request counts against. It is zero if
+// the request has no user.
 func (v *View) User() wire.CallerKey { return v.req.User }
 
 // ConfirmMethod records that an app has the request's handler, and under which name metrics count it.
@@ -38,7 +42,7 @@ func (v *View) ConfirmMethod(name string) { v.req.Caller.ConfirmMethod(name) }
 // Session is the session's id.
 func (v *View) Session() string { return v.req.Fence.Session }
 
-// Fence names the request.
+// Fence returns the fencing token and the idempotency key that the handler passes to other systems.
 func (v *View) Fence() Fence { return v.req.Fence }
 
 // Context ends when the caller gives up or is disconnected, when its deadline
@@ -59,7 +63,8 @@ func (v *View) Get(key string) ([]byte, bool) {
 	return copyValue(value, ok), ok
 }
 
-// Scan is like Tx.Scan.
+// Scan yields, in order, the keys that begin with prefix and are greater than the key in after, with copies of their
+// values.
 func (v *View) Scan(prefix, after string) iter.Seq2[string, []byte] {
 	if v.tx != nil {
 		return v.tx.Scan(prefix, after)

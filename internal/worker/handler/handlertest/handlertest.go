@@ -16,9 +16,9 @@ import (
 type Session struct {
 	keys        values
 	collections []*wire.Collection
-	items       map[string]values // by collection
+	items       map[string]values // the items of each collection, by the collection's name
 	timers      []*wire.Timer
-	// Recorded and Attached are sorted by id.
+	// Recorded and Attached are what RecordedMembers and AttachedMembers return. The test must keep both sorted by id.
 	Recorded []*wire.Member
 	Attached []handler.Member
 	Expelled *wire.Expulsions
@@ -88,8 +88,10 @@ func (s *Session) Timers() iter.Seq[*wire.Timer] { return slices.Values(s.timers
 // RecordedMembers implements handler.State.
 func (s *Session) RecordedMembers() iter.Seq[*wire.Member] { return slices.Values(s.Recorded) }
 
+// Expulsions implements handler.State.
+func (s *Session) Expulsions() *wire.Expulsions { return s.Expelled }
+
 // AttachedMembers implements handler.State.
-func (s *Session) Expulsions() *wire.Expulsions      { return s.Expelled }
 func (s *Session) AttachedMembers() []handler.Member { return s.Attached }
 
 // Apply applies a Write's changes of keys, items and timers, at log time 0.
@@ -118,8 +120,9 @@ func (s *Session) Apply(w *wire.Write) {
 	}
 }
 
-// Invoke runs a call of the guard's application. It applies the effects and returns them, with the reply, unless the
-// handler fails or panics.
+// Invoke runs a call of the guard's application on the session. If the handler succeeds, Invoke applies its effects to
+// the session, and returns a Write with the effects and the reply. If the handler fails or panics, the session is
+// unchanged.
 func (s *Session) Invoke(guard *handler.Guard, call handler.Call) (_ *wire.Write, err error) {
 	defer guard.RecoverPanic(call.Method, &err)
 	tx := handler.NewOverlay(guard, s, 0).Begin(Request())
@@ -136,7 +139,7 @@ func (s *Session) Invoke(guard *handler.Guard, call handler.Call) (_ *wire.Write
 	return w, err
 }
 
-// Request returns a request of the session "s", whose caller waits for ever.
+// Request returns a request for tests. Its session has the id "s", and its caller never gives up.
 func Request() handler.Request {
 	return handler.Request{Fence: handler.Fence{Session: "s", Epoch: 1, Client: "test", Seq: 1}, Caller: patientCaller{}}
 }
