@@ -8,19 +8,24 @@ import (
 )
 
 const (
-	// unknownTypeWait is how long a request waits for the first app of its session's type while other apps are connected.
+	// unknownTypeWait is how long a request waits for an app if other apps are connected, but no app has ever served
+	// the session's type. The wait is short because the session's id is then probably misspelt.
 	unknownTypeWait = 2 * time.Second
-	// lastAttemptTime is the time that an attempt needs before the deadline, at most. A request that waits for an app ends
-	// between two attempts, so that its error is NO_APP.
+	// lastAttemptTime is the most time that a request which waits for an app reserves for one more attempt. If less
+	// than the reserve remains before its deadline, the request gives up. So it fails with the informative NO_APP,
+	// instead of with DEADLINE_EXCEEDED in the middle of an attempt.
 	lastAttemptTime = 250 * time.Millisecond
 )
 
-// appWait paces the attempts of a request that finds no app. The zero value is ready to use.
+// appWait is the state of the exponential backoff of a request that has found no app: the total time waited, and the
+// last delay. The zero value is ready to use.
 type appWait struct {
 	waited, pause time.Duration
 }
 
-// awaitApp pauses after an attempt that has failed with NO_APP. It reports false if that is the request's outcome.
+// awaitApp sleeps for the next backoff delay after an attempt that has failed with NO_APP, and reports whether the
+// request should try again. It returns false if ctx has ended or its deadline is near, or if the session's type is
+// still unknown to all apps after unknownTypeWait.
 func (c *Caller) awaitApp(ctx context.Context, session string, w *appWait) bool {
 	w.pause = min(max(2*w.pause, pauseMin), pauseMax)
 	if at, ok := ctx.Deadline(); ok && time.Until(at) < w.pause+min(w.waited/4, lastAttemptTime) {

@@ -45,7 +45,7 @@ type Peers interface {
 	SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error)
 }
 
-// Config of a Caller. All fields are required but Meter.
+// Config holds the dependencies of a Caller. All fields except Meter are required.
 type Config struct {
 	ID     string // the node's id
 	Worker Worker
@@ -63,9 +63,9 @@ type Caller struct {
 	cfg      Config
 	ctx      context.Context // ends when the node stops
 	jobs     gopool.Pool
-	seq      atomic.Uint64 // the last number that a call or query got
+	seq      atomic.Uint64 // the last seq given to a call or query, across all sessions
 	queues   callQueues
-	instance string // see wire.CallReq
+	instance string // a random id of this process, from which handlers' idempotency keys derive
 }
 
 // New returns a Caller that works until ctx ends.
@@ -73,7 +73,7 @@ func New(ctx context.Context, cfg Config) *Caller {
 	return &Caller{cfg: cfg, ctx: ctx, instance: rand.Text()}
 }
 
-// Wait returns when the Caller's goroutines have ended. The context of New must have ended.
+// Wait returns when the Caller's goroutines have ended. Call it after the context that was passed to New has ended.
 func (c *Caller) Wait() { c.jobs.Wait() }
 
 var errBlockingCall = wire.Errorf(
@@ -148,8 +148,9 @@ func (c *Caller) OpenSession(ctx context.Context, o SessionOptions) (id string, 
 	return c.OpenSessionFor(ctx, o, nil, nil)
 }
 
-// OpenSessionFor is OpenSession for an authorized client or back end, whose quotas, revocations and open token
-// apply. client may be nil. A repeat with the same nonce opens no second session (S10); nil stands for a random nonce.
+// OpenSessionFor opens a session on behalf of an authorized client or back end, and returns the session's id and
+// secret. The quotas, revocations and open token of that client apply; client is nil if the node itself opens the
+// session. A repeated call with the same nonce opens no second session (S10). If nonce is nil, a random nonce is used.
 func (c *Caller) OpenSessionFor(
 	ctx context.Context,
 	o SessionOptions,
@@ -196,8 +197,9 @@ func (c *Caller) CloseSession(ctx context.Context, session string) error {
 	return c.CloseLife(ctx, session, wire.Life{})
 }
 
-// CloseLife closes the session that life names, and succeeds if that session has ended already. For the zero
-// Life it closes the session that its first attempt finds.
+// CloseLife closes a session. An id can be opened again after its session has ended, so the parameter life says which
+// of the sessions with this id is meant. CloseLife succeeds without effect if that session has ended already. With the
+// zero Life, it closes the session that its first attempt finds.
 func (c *Caller) CloseLife(ctx context.Context, session string, life wire.Life) error {
 	if handler.HoldsSession(ctx) {
 		return errBlockingCall

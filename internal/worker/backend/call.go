@@ -15,44 +15,54 @@ import (
 )
 
 const (
-	// requestCallsMax and requestBytesMax bound the calls in one request. A larger call travels
-	// alone.
+	// requestCallsMax and requestBytesMax bound the number and the total payload of the calls that a node sends to a
+	// session's owner in one request. A call with a larger payload is sent alone.
 	requestCallsMax = wire.RepliesMax / 2
 	requestBytesMax = 256 << 10
-	// requestCallsFirst bounds the calls in a session's first request, before it is known how long they take.
+	// requestCallsFirst bounds the calls in the first request that a node sends from its queue for a session. The bound
+	// is low because the node does not know yet how slow the handlers are; see callQueue.size.
 	requestCallsFirst = 4
-	// keptBytesMax is the size of the replies that this node may leave unacknowledged after
-	// its last call to a session. The session stores unacknowledged replies.
+	// keptBytesMax bounds the bytes of replies that this node leaves unacknowledged when it has no more calls for a
+	// session. A session stores each reply until the node's next call acknowledges it. If the last replies are larger
+	// than this bound, the node sends an extra call just to acknowledge them.
 	keptBytesMax = 4 << 10
 	// ackTime bounds how long a node tries to acknowledge replies. It is longer than a failover.
 	ackTime = 30 * time.Second
 )
 
-// call is a call that waits for its outcome.
+// call is one call of this node to a session, from the moment it is queued until it has a reply.
 type call struct {
-	ctx              context.Context
-	incarnation, seq uint64 // seq is 0 until the call has its turn
-	firstSeq         uint64 // see wire.NodeCall
-	method           string
-	payload          []byte
-	key              string
-	caller           *wire.ExternalCaller
+	ctx context.Context
+	// incarnation is this node's incarnation when the call was queued. seq is the call's sequence number, which is 0
+	// until the call is about to be sent.
+	incarnation, seq uint64
+	// firstSeq is the call's first seq if the call has had to give that seq up, and otherwise 0. It keeps the handler's
+	// idempotency key the same under a new seq.
+	firstSeq uint64
+	method   string
+	payload  []byte
+	key      string
+	caller   *wire.ExternalCaller
 
-	// Only the queue's sender uses these until done is closed.
-	sent    bool // an owner may have the call
+	// Until done is closed, only the goroutine that sends the session's queue uses the following fields.
+	//
+	// sent is set if an owner may have received the call and may still run it.
+	sent    bool
 	owners  ownerCount
-	delayed bool // an attempt has found no owner, or has had no response
-	// life is set once a call without a key may have taken effect. Only that life's deduplication window can tell,
-	// so the call goes to no other life (P3).
+	delayed bool // an attempt has failed with a retryable error, as during a failover
+	// life identifies the session in which a call without an idempotency key may already have taken effect; it is zero
+	// before that. If the id is then opened again, or the cluster is recovered, the call is not retried, because only
+	// the original session's deduplication window can recognize the repeat (P3).
 	life wire.Life
 
 	reply *wire.Reply
 	done  chan struct{} // closed when reply is set
 }
 
-// ownerCount counts the owners to which a request was sent.
+// ownerCount counts the successive owners of a session to which one request was sent. The next owner is told the count,
+// because a request that has outlived several owners may be what crashes them.
 type ownerCount struct {
-	epoch   uint64 // of the last owner
+	epoch   uint64 // the epoch of the last owner that got the request
 	earlier uint32
 }
 
@@ -65,8 +75,9 @@ func (o *ownerCount) countBefore(loc *wire.Location) uint32 {
 	return o.earlier
 }
 
-// Call runs a method on a session, once, and returns its reply. The method may be a reserved one.
-// Calls that wait are bounded by the goroutines that make them.
+// Call runs a method on a session, and returns its reply. It retries through moves and failovers, and the call takes
+// effect once. The method may be one of Baton's reserved methods. The queue of waiting calls needs no limit of its own,
+// because each call blocks its goroutine.
 func (c *Caller) Call(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
 	resp, err := c.call(ctx, Request{Session: session, Method: method, Payload: payload})
 	return resp.Payload, err
@@ -127,7 +138,8 @@ func (c *Caller) awaitReply(session string, cl *call) (*wire.Reply, error) {
 	return nil, q.lastErr
 }
 
-// enqueue queues a call. It starts the session's sender if necessary.
+// enqueue adds a call to the session's queue, and returns the queue. If the session has no queue, enqueue creates it
+// and starts the goroutine that sends its calls.
 func (c *Caller) enqueue(session string, cl *call) *callQueue {
 	c.queues.mu.Lock()
 	defer c.queues.mu.Unlock()
@@ -169,8 +181,9 @@ func (c *Caller) sendQueue(session string, q *callQueue) {
 	}
 }
 
-// attemptCalls sends calls to the session's owner, once. It returns the outcomes of the first
-// calls, in which a final refusal counts as an outcome, and the retryable error of the others.
+// attemptCalls makes one attempt to send the calls to the session's owner, in one request. It returns the replies for a
+// prefix of the calls, which may be empty; a refusal that is final is returned as a reply too. The remaining calls must
+// be sent again. The error, if any, is the retryable reason why they have no reply.
 func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, error) {
 	var resp *wire.CallResp
 	loc, err := c.find(c.ctx, session)
@@ -183,6 +196,8 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 		Recovery:    life.Recovery,
 	}
 	if err == nil {
+		// A call that may have taken effect in an earlier session of this id must not go to the present session. Send
+		// only the calls before it; it is refused once it is the first.
 		switch n := slices.IndexFunc(calls, func(cl *call) bool { return cl.life != wire.Life{} && cl.life != life }); {
 		case n == 0:
 			return c.refuseOtherLife(session, calls[0])
@@ -204,6 +219,8 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 			})
 			cl.sent = true
 		}
+		// Unless the owner says that it has run none of the unanswered calls, record which of them may take effect: all
+		// except the calls that the owner has dropped from the end of the request.
 		if resp, err = c.send(c.ctx, loc, req); !resp.GetUntouched() {
 			kept := len(calls) - int(resp.GetDropped())
 			for i, cl := range calls[kept:] {
@@ -235,7 +252,9 @@ func (c *Caller) attemptCalls(session string, calls []*call) ([]*wire.Reply, err
 	return resp.GetReplies(), err
 }
 
-// refuseOtherLife is attemptCalls for a call that may have taken effect in another life than the located one.
+// refuseOtherLife handles a call that may have taken effect in a session whose id now seems to belong to another
+// session, because the id was opened again or the cluster was recovered. If the log confirms that, refuseOtherLife
+// returns a reply with CLIENT_GONE for the call. Otherwise it returns no reply, and the call is tried again.
 func (c *Caller) refuseOtherLife(session string, cl *call) ([]*wire.Reply, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, attemptTimeout)
 	defer cancel()
@@ -249,7 +268,7 @@ func (c *Caller) refuseOtherLife(session string, cl *call) ([]*wire.Reply, error
 	))}, nil
 }
 
-// errorReply returns the reply whose outcome is err.
+// errorReply returns a reply that carries the code and the message of err.
 func errorReply(err error) *wire.Reply {
 	reply := &wire.Reply{Code: wire.CodeOf(err), Message: err.Error()}
 	if typed := (*wire.Error)(nil); errors.As(err, &typed) {

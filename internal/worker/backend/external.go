@@ -17,25 +17,29 @@ type Request struct {
 	// Key is a call's idempotency key, of up to wire.IdempotencyKeyBytesMax bytes of UTF-8. Without
 	// a key, each CallAs is a new call.
 	Key string
-	// Caller is required, and must not be changed afterwards. The code that has authenticated a
-	// back end must also check its prefix, and that it may call.
+	// Caller says who has made the request. It is required, and must not be modified afterwards. If the caller is a
+	// back end with an API token, the code that builds the Request must check that the token covers the session's id
+	// and permits calls.
 	Caller *wire.ExternalCaller
 }
 
 // Response is the outcome of a Request.
 type Response struct {
 	Payload []byte // must not be changed
-	// Replayed is set if an earlier call with the same key produced the payload, or the error. It may
-	// be missing if this node had to repeat its request to the owner.
+	// Replayed is set if the payload or the error is the stored outcome of an earlier call with the same idempotency
+	// key. The flag may be false for such an outcome if this node had to repeat its request to the owner.
 	Replayed bool
-	// LastPush is the position after the last push that a query's state includes.
+	// LastPush is set for a query. It is the position in the session's pushes that matches the state which the query
+	// has read, so a client that subscribes from there misses no later push.
 	LastPush wire.PushCursor
-	// MayHaveRun is set if a call without a key has failed, but an earlier attempt may have taken effect.
+	// MayHaveRun is set if a call without an idempotency key has failed, but an earlier attempt of the same call may
+	// have taken effect.
 	MayHaveRun bool
 }
 
-// CallAs is Call for a caller outside the cluster. It restarts the session's TTL. A call with a key
-// takes effect once through all nodes; it may fail with IDEMPOTENCY_KEY_REUSED or TOO_MANY_KEYS.
+// CallAs runs a method on a session on behalf of a caller outside the cluster, such as an HTTP client. The call
+// restarts the session's TTL. A call with an idempotency key takes effect once, even if the caller repeats it through
+// another node; such a call may fail with IDEMPOTENCY_KEY_REUSED or TOO_MANY_KEYS.
 func (c *Caller) CallAs(ctx context.Context, req Request) (Response, error) {
 	if err := req.check(); err != nil {
 		return Response{}, err
@@ -43,8 +47,9 @@ func (c *Caller) CallAs(ctx context.Context, req Request) (Response, error) {
 	return c.call(ctx, req)
 }
 
-// QueryAs is Query for a caller outside the cluster. It ignores the request's key. The method may be
-// wire.ReadMethod, which then only describes the collections.
+// QueryAs runs a read-only method on a session on behalf of a caller outside the cluster. It ignores the request's
+// idempotency key. Of Baton's reserved methods it accepts only wire.ReadMethod, which for such a caller only describes
+// the session's collections.
 func (c *Caller) QueryAs(ctx context.Context, req Request) (Response, error) {
 	if err := req.check(wire.ReadMethod); err != nil {
 		return Response{}, err
@@ -52,8 +57,9 @@ func (c *Caller) QueryAs(ctx context.Context, req Request) (Response, error) {
 	return c.query(ctx, req)
 }
 
-// check refuses a request that the owner must not get. Text that is not UTF-8 cannot be encoded,
-// and would block the other calls to the session. Of the reserved methods it accepts only those that are allowed.
+// check returns an error if the request has no credentials, an invalid idempotency key or an invalid method. It refuses
+// Baton's reserved methods, except the methods listed in allowed. It also refuses text that is not UTF-8: protobuf
+// could not encode the request, which would block the other calls in the session's queue.
 func (r *Request) check(allowed ...string) error {
 	switch {
 	case !r.Caller.GetBackend() && r.Caller.GetGrant() == nil:
@@ -68,7 +74,9 @@ func (r *Request) check(allowed ...string) error {
 	return CheckMethod(r.Method)
 }
 
-// recordPause records that a caller outside the cluster has had to wait for an owner, as attached clients report it.
+// recordPause records in the metrics how long a call from outside the cluster has taken, after the call had to wait for
+// the session's owner, as in a failover. Attached clients report such pauses themselves. The parameter began is the
+// call's start on Config.Clock.
 func (c *Caller) recordPause(req Request, began time.Duration) {
 	if req.Caller != nil && c.cfg.Meter != nil {
 		took := min(c.cfg.Clock.Now()-began, meter.PauseMax)

@@ -9,22 +9,24 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// callQueue holds this node's unanswered calls to one session. One goroutine sends them, with one request in flight.
-// The calls of a request share a commit, and acknowledge all earlier replies.
+// callQueue holds this node's unanswered calls to one session. One goroutine sends the calls, in batches, with one
+// request in flight. The calls of a request share a commit, and acknowledge all earlier replies.
 //
-// Calls must reach the owner in the order of their seq. So a call gets its seq only when it is about to be sent, and
-// until then the callers take turns (P9).
+// Calls must reach the owner in the order of their seq. So a call gets its seq only when it is about to be sent. Until
+// then it waits in a separate queue for its caller, a lane, and the lanes are served round-robin, so that no caller can
+// starve the others (P9).
 type callQueue struct {
-	numbered []*call // by rising seq
-	lanes    []*lane // the next turn is that of the first
+	numbered []*call // the calls that have a seq, by rising seq
+	lanes    []*lane // the callers' queues in round-robin order; the first is served next
 	byCaller map[wire.CallerKey]*lane
-	// size bounds the numbered calls. It shrinks when the owner returns only the first replies, as it does for slow
-	// handlers, so that a new caller waits for few of them.
+	// size bounds the calls that have a seq, and so the calls in one request. It doubles after a full request was
+	// answered completely. It shrinks when the owner answers only the first calls of a request, as the owner does if
+	// handlers are slow, so that a new caller waits behind only a few slow calls.
 	size    int
-	lastErr error // of the last attempt
+	lastErr error // the retryable error of the last attempt to send calls, or nil
 }
 
-// lane holds one caller's calls that have no seq yet, the oldest first.
+// lane is the queue of one caller's calls to a session that have no seq yet, the oldest call first.
 type lane struct {
 	key   wire.CallerKey
 	calls []*call
@@ -35,7 +37,8 @@ func (q *callQueue) add(cl *call) {
 	l.calls = append(l.calls, cl)
 }
 
-// laneOf returns the lane of a call's caller. A new lane has the last turn.
+// laneOf returns the queue of the call's caller. If the caller has none, laneOf creates it at the end of the
+// round-robin order.
 func (q *callQueue) laneOf(cl *call) *lane {
 	key := cl.caller.Key()
 	l := q.byCaller[key]
@@ -49,8 +52,10 @@ func (q *callQueue) laneOf(cl *call) *lane {
 	return l
 }
 
-// unnumber returns the last calls that no owner has to their lanes, so that they take turns with the calls that have
-// arrived since. Their callers get their turns back, except those of the calls that were served.
+// unnumber is called after the owner has answered only the calls in served, and has dropped later calls of the request.
+// It takes the seqs away from the trailing calls that no owner holds, and puts those calls back at the front of their
+// callers' queues, so that they compete fairly with calls that have arrived since. Their callers move to the front of
+// the round-robin order, and the callers of the served calls move to its end.
 func (q *callQueue) unnumber(served []*call) {
 	for n := len(q.numbered); n > 0 && !q.numbered[n-1].sent; n-- {
 		cl := q.numbered[n-1]
@@ -70,7 +75,8 @@ func (q *callQueue) lanesWithout(l *lane) []*lane {
 	return slices.DeleteFunc(q.lanes, func(other *lane) bool { return other == l })
 }
 
-// remove removes a call, if the queue has it. An empty lane stays until its turn.
+// remove removes a call, if the queue has it. If the caller's lane becomes empty, the method number removes the lane
+// later.
 func (q *callQueue) remove(cl *call) {
 	calls := &q.numbered
 	if l := q.byCaller[cl.caller.Key()]; cl.seq == 0 && l != nil {
@@ -81,7 +87,8 @@ func (q *callQueue) remove(cl *call) {
 	}
 }
 
-// number gives seqs to the calls that fill the next request, one from each lane in turn.
+// number selects the calls for the next request: it takes one call from each caller in round-robin order, and gives the
+// call the next seq from the counter, until the request is full.
 func (q *callQueue) number(seq *atomic.Uint64) {
 	bytes := 0
 	for _, cl := range q.numbered {
@@ -104,14 +111,15 @@ func (q *callQueue) number(seq *atomic.Uint64) {
 	}
 }
 
-// callQueues holds the queues of the sessions that have a sender.
+// callQueues holds a queue for each session to which this node is sending calls. Each queue has one goroutine that
+// sends its calls.
 type callQueues struct {
-	mu sync.Mutex // also guards the queues
+	mu sync.Mutex // guards the map, and the contents of every queue in it
 	of map[string]*callQueue
 }
 
-// nextCallsOrRelease returns the calls for the next request. If there are none, it removes the queue, whose sender must
-// then end.
+// nextCallsOrRelease returns the calls for the next request to the session's owner. If the queue is empty, it removes
+// the queue and returns nil; the goroutine that sends the queue must then end.
 func (qs *callQueues) nextCallsOrRelease(session string, q *callQueue, seq *atomic.Uint64) []*call {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
@@ -130,7 +138,9 @@ func (qs *callQueues) nextCallsOrRelease(session string, q *callQueue, seq *atom
 	return slices.Clone(calls[:n])
 }
 
-// finishCalls passes the replies to the first calls. err is the attempt's retryable error, or nil.
+// finishCalls handles the outcome of one request. It completes calls[i] with replies[i]; there may be fewer replies
+// than calls, and the remaining calls stay queued. It also adapts the size of the next request. err is the request's
+// retryable error, or nil.
 func (qs *callQueues) finishCalls(q *callQueue, calls []*call, replies []*wire.Reply, err error) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()

@@ -9,10 +9,13 @@ import (
 	"github.com/baton-cluster/baton/internal/worker"
 )
 
-// Resolution is the way in which a kept failure has ended.
+// Resolution is the outcome of an operator's request to retry or discard a kept failure. A kept failure is an alarm, a
+// task's result or an undeliverable message that no handler or hook has applied, and that the session stores until an
+// operator decides.
 type Resolution uint8
 
-// The resolutions. AlreadyResolved means that the session no longer had the failure.
+// The outcomes of RetryFailure and DiscardFailure: the session no longer had the failure; the handler has succeeded
+// this time; the failure hook has accepted the failure; or the failure was deleted.
 const (
 	AlreadyResolved Resolution = iota
 	Applied
@@ -20,11 +23,12 @@ const (
 	Discarded
 )
 
-// RetryFailure runs the handler of a kept failure and, if the handler fails again,
-// the failure hook. After an error the failure is still kept, unless the call's outcome is unknown.
+// RetryFailure retries an alarm, a task's result or an undeliverable message that the session has kept after its
+// handler had failed. It runs the handler again and, if the handler fails again, the failure hook. After an error the
+// session still keeps the failure, unless the error leaves the call's outcome unknown, as a timeout does.
 func (c *Caller) RetryFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
 	req := &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause(), Step: wire.ResolveFailure_STEP_HOOK}
-	if kept.GetTo() != "" { // a returned message has only a hook
+	if kept.GetTo() != "" { // an undeliverable message has no handler here, only the hook
 		return c.resolveFailure(ctx, session, req, PassedToHook)
 	}
 	how, err := c.resolveFailure(ctx, session, &wire.ResolveFailure{Timer: kept.Timer, Cause: kept.GetCause()}, Applied)
@@ -47,7 +51,8 @@ func isFailureOfHandler(err error) bool {
 	}
 }
 
-// DiscardFailure deletes a kept failure. No handler runs.
+// DiscardFailure deletes an alarm, a task's result or an undeliverable message that the session has kept after its
+// handler had failed. No handler runs.
 func (c *Caller) DiscardFailure(ctx context.Context, session string, kept worker.Kept) (Resolution, error) {
 	return c.resolveFailure(
 		ctx,
@@ -57,7 +62,8 @@ func (c *Caller) DiscardFailure(ctx context.Context, session string, kept worker
 	)
 }
 
-// resolveFailure returns done if the request has taken effect.
+// resolveFailure sends the request about a kept failure to the session's owner. It returns the parameter done if the
+// request has taken effect, and AlreadyResolved if the session no longer had the failure or there is an error.
 func (c *Caller) resolveFailure(ctx context.Context, session string, req *wire.ResolveFailure, done Resolution) (Resolution, error) {
 	payload, err := proto.Marshal(req)
 	if err == nil {

@@ -12,11 +12,12 @@ const (
 	// pauseMin and pauseMax bound the backoff between attempts.
 	pauseMin = 2 * time.Millisecond
 	pauseMax = 100 * time.Millisecond
-	// attemptTimeout bounds the wait for another node, which may be unreachable although it
-	// is not fenced.
+	// attemptTimeout bounds one attempt's wait for another node. That node may be unreachable from here while it is
+	// still the session's valid owner.
 	attemptTimeout = 5 * time.Second
-	// watchAfter is how long an attempt waits before it watches for the loss of the owner.
-	// Most attempts end sooner, and need no goroutine for that.
+	// watchAfter is how long a request to a session's owner runs before a goroutine begins to watch the local replica
+	// for the owner's fence or replacement, to cancel the request then. Most requests end sooner, and so need no such
+	// goroutine.
 	watchAfter = 50 * time.Millisecond
 )
 
@@ -53,7 +54,7 @@ func (c *Caller) unfinishedError(session string, last error) error {
 	)
 }
 
-// find is Worker.Find, bounded by attemptTimeout.
+// find returns the session's location from Router.Find. It waits for at most attemptTimeout.
 func (c *Caller) find(ctx context.Context, session string) (*wire.Location, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
@@ -68,7 +69,7 @@ func (c *Caller) send(ctx context.Context, loc *wire.Location, req *wire.CallReq
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if req.GetQuery() == nil { // a query that is cut off starts again, so a slow one would never end
+	if req.GetQuery() == nil { // no timeout for a query: each retry starts over, so a slow query would never end
 		defer c.cfg.Clock.AfterFunc(attemptTimeout, cancel).Stop()
 	}
 	defer c.cfg.Clock.AfterFunc(watchAfter, func() {

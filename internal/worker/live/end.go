@@ -6,8 +6,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// scheduleEndHook calls Application.End for a holding, once, after any running hook
-// of the session. It does not wait; h.over is closed when End has returned.
+// scheduleEndHook tells the application that this node's ownership of the session, which h records, has ended. It calls
+// Application.End on another goroutine, after any running hook of the session, and then removes h from the table. Only
+// the first call for a holding has an effect. It does not wait; h.over is closed when End has returned.
 func (l *Table) scheduleEndHook(session string, h *holding, why handler.EndReason) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -29,7 +30,8 @@ func (l *Table) scheduleEndHook(session string, h *holding, why handler.EndReaso
 	})
 }
 
-// remove forgets a holding that has ended. l.mu is held.
+// remove deletes the record of an ownership that has ended, unless a later epoch has replaced the record, and wakes the
+// goroutines that wait for h.over. l.mu is held.
 func (l *Table) remove(session string, h *holding) {
 	if l.held[session] == h {
 		delete(l.held, session)
@@ -37,8 +39,8 @@ func (l *Table) remove(session string, h *holding) {
 	close(h.over)
 }
 
-// endFormerEpoch ends the holding of a former epoch before the next epoch begins
-// here. It waits for Application.End for at most handler.FreezeGrace.
+// endFormerEpoch calls Application.End for h, the record of an earlier epoch of the session, because this node is about
+// to serve the session in the new epoch of row. It waits for End to return for at most handler.FreezeGrace.
 func (l *Table) endFormerEpoch(row *wire.SessionRow, h *holding) {
 	session, why := row.GetId(), handler.EndLost
 	if store.IsWokenAfter(row.GetHistory(), h.epoch) {
@@ -55,7 +57,8 @@ func (l *Table) endFormerEpoch(row *wire.SessionRow, h *holding) {
 	}
 }
 
-// EndIfEpochOver ends a holding whose epoch is over in the local state machine.
+// EndIfEpochOver schedules Application.End for the session if the local replica shows that the epoch in which this node
+// owned the session is over.
 func (l *Table) EndIfEpochOver(session string) {
 	if h := l.findBySession(session); h != nil {
 		if why := l.findEndReason(session, h); why != "" {
@@ -64,7 +67,8 @@ func (l *Table) EndIfEpochOver(session string) {
 	}
 }
 
-// EndAllSessions ends all holdings: the incarnation that they belong to is over.
+// EndAllSessions schedules Application.End for every session in the table, because the worker's incarnation is over.
+// The hook gets the given reason, unless the local replica shows another reason for that session.
 func (l *Table) EndAllSessions(why handler.EndReason) {
 	for _, id := range l.SessionIDs() {
 		// Check the log first: its reason for the end takes precedence over why.
@@ -75,15 +79,15 @@ func (l *Table) EndAllSessions(why handler.EndReason) {
 	}
 }
 
-// findEndReason returns why the session's epoch is over according to the local state
-// machine, "" if it is not.
+// findEndReason returns why this node's ownership of the session in the epoch of h has ended, according to the local
+// replica. It returns "" if the epoch is not over, or if the replica lags too far to tell.
 func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason) {
 	l.cfg.View(func(st *store.Reader) {
 		sum, found := st.Session(session)
 		switch {
 		case found && sum.Asleep && sum.Epoch == h.epoch:
 			why = handler.EndAsleep
-		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index():
+		case found && sum.Epoch <= h.epoch, !found && h.first>>store.PositionBits > st.Index(): // not over, or the replica lags
 		case found && sum.FirstEpoch > h.epoch: // another session has its id
 			why = handler.EndClosed
 		case found && store.IsWokenAfter(st.History(session), h.epoch):
@@ -106,7 +110,7 @@ func (l *Table) findEndReason(session string, h *holding) (why handler.EndReason
 		}
 	})
 	if why == handler.EndMoved && l.cfg.App.Hooks().Freeze && !h.frozen.Load() {
-		return handler.EndLost // the move was a later owner's
+		return handler.EndLost // a later owner has moved the session; this node never handed over its live state
 	}
 	return why
 }

@@ -16,19 +16,20 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// holding records that the application may hold live state for one epoch of a
-// session. It outlives activations: a session whose clients left and came back
-// keeps its live state.
+// holding records that the application may hold live state for one epoch of a session, because this node owns the
+// session in that epoch. A holding outlives activations: a session whose clients left and came back keeps its live
+// state.
 type holding struct {
 	epoch uint64
 	first uint64 // log position of the command that first activated the epoch here
-	// identity belongs to the client that opened the session.
+	// identity is the identity of the client that opened the session.
 	identity string
-	lost     bool // the epoch began without the previous epoch's live state
-	// frozen is set while Application.Freeze has given the live state to a move.
+	lost     bool // the live state did not arrive with this epoch, or Application.Resume has failed
+	// frozen is set once Application.Freeze has handed over the live state for a move. It is cleared if the move
+	// aborts.
 	frozen atomic.Bool
-	// turn holds one token while a hook of the session runs. A later holding of
-	// the session inherits it: the application sees one hook at a time.
+	// turn is a semaphore that is held while a hook of the session runs. The holding of the session's next epoch shares
+	// the channel, so the application sees one hook at a time even across epochs.
 	turn chan struct{}
 	// ending is set once Application.End is scheduled; over is closed when it has
 	// returned.
@@ -36,14 +37,14 @@ type holding struct {
 	over   chan struct{}
 }
 
-// Config of a Table. All fields are required.
+// Config holds the dependencies of a Table. All fields are required.
 type Config struct {
 	App   *handler.Guard
 	View  func(func(*store.Reader))
 	Clock env.Clock
 	// Incarnation returns the worker's current incarnation, or 0.
 	Incarnation func() uint64
-	// Spawn runs a function on a goroutine for which the Table's creator waits.
+	// Spawn runs a function on a new goroutine. The worker waits for these goroutines when it stops.
 	Spawn func(func())
 }
 
@@ -56,7 +57,7 @@ type Table struct {
 	held map[string]*holding
 }
 
-// New returns a Table that waits for hooks until ctx ends.
+// New returns an empty Table. When ctx ends, the Table stops waiting for the application's hooks.
 func New(ctx context.Context, cfg Config) *Table {
 	return &Table{cfg: cfg, ctx: ctx, held: map[string]*holding{}}
 }
@@ -64,16 +65,17 @@ func New(ctx context.Context, cfg Config) *Table {
 // State is a session's live state during a move.
 type State struct {
 	Data    []byte
-	Present bool // otherwise the application had none to give, or it was lost
+	Present bool // false if the application had no live state to hand over, or if the state was lost
 }
 
-// MustMove reports whether a move has to carry live state of an epoch of a session.
+// MustMove reports whether the application may hold live state for the session in the given epoch and has a Freeze
+// hook, so that a move of the session must carry that state to the target.
 func (l *Table) MustMove(session string, epoch uint64) bool {
 	return l.cfg.App.Hooks().Freeze && l.findByEpoch(session, epoch) != nil
 }
 
-// findByEpoch returns the holding for an epoch of a session, or nil if there is
-// none or it is ending.
+// findByEpoch returns the record of the session's live state if the record belongs to the given epoch. It returns nil
+// otherwise, and also once Application.End has been scheduled.
 func (l *Table) findByEpoch(session string, epoch uint64) *holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -83,16 +85,16 @@ func (l *Table) findByEpoch(session string, epoch uint64) *holding {
 	return nil
 }
 
-// findBySession returns a session's holding of any epoch, or nil.
+// findBySession returns the record of the session's live state, whatever its epoch, or nil.
 func (l *Table) findBySession(session string) *holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.held[session]
 }
 
-// Identity returns the identity that opened a session. It is taken from the
-// holding, which lasts until Application.End has returned, or else from the
-// local state machine.
+// Identity returns the identity of the client that opened a session. The table remembers the identity until
+// Application.End has returned, even if the session is gone. For a session that is not in the table, Identity reads the
+// local replica.
 func (l *Table) Identity(session string) (identity string) {
 	if h := l.findBySession(session); h != nil {
 		return h.identity
@@ -104,8 +106,9 @@ func (l *Table) Identity(session string) (identity string) {
 	return identity
 }
 
-// addEpoch creates the holding for a new epoch of a session, and returns it with
-// the former holding. Both are nil if the epoch is not new.
+// addEpoch records that this node owns the session in the epoch of row, since the given log position. It returns the
+// new record, and the record that was replaced, which may be nil. If the table already has this epoch or a later epoch,
+// addEpoch changes nothing and both results are nil.
 func (l *Table) addEpoch(row *wire.SessionRow, position uint64) (h, former *holding) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -151,10 +154,14 @@ func (l *Table) SessionIDs() []string {
 	return ids
 }
 
-// BeginEpoch notifies the application that an epoch of a session begins here, once,
-// before the session is served. live is the state that came with the pivot. beginResume is called before the
-// Resume hook, and returns the function to call after it, or nil if the hook must not run. BeginEpoch blocks, and returns
-// whether existing live state was lost.
+// BeginEpoch tells the application that this node begins to own a session, in the epoch of the row in res. Call it
+// before the session is served; repeated calls for one epoch run no hooks. BeginEpoch ends an earlier epoch of the
+// session, and calls Application.Resume unless the session is new. It blocks while the hooks run, and reports whether
+// the session's live state was lost.
+//
+// The parameter live is the state that a move has brought, if any. The callback beginResume runs before the Resume
+// hook, so that the worker can detect a hook that crashes nodes. It returns a function to call after the hook, or nil
+// if the hook must not run.
 func (l *Table) BeginEpoch(res *wire.Result, live State, beginResume func(context.Context) (end func())) (lost bool) {
 	row := res.GetRow()
 	app := l.cfg.App.Hooks()
@@ -185,8 +192,8 @@ func (l *Table) BeginEpoch(res *wire.Result, live State, beginResume func(contex
 	return l.IsLostInEpoch(row.GetId(), row.GetEpoch())
 }
 
-// WasLostSince reports whether live state was lost after epoch seen, in which the client
-// was last attached.
+// WasLostSince reports whether the session's live state was lost at some time after a client was last attached, so that
+// the client must be told of a gap. The parameter seen is the epoch of that last attachment, or 0 for a new client.
 func (l *Table) WasLostSince(row *wire.SessionRow, seen uint64) bool {
 	if seen == 0 || seen >= row.GetEpoch() || !l.cfg.App.Hooks().KeepsLiveState() {
 		return false
@@ -203,10 +210,12 @@ func (l *Table) WasLostSince(row *wire.SessionRow, seen uint64) bool {
 	return l.IsLostInEpoch(row.GetId(), row.GetEpoch())
 }
 
-// Freeze takes the session's live state from the application. The
-// application must have been notified of the epoch: otherwise its state is out
-// of date. The session is frozen, and none of its commands are in flight. If the move
-// is aborted, also after an error, the caller passes the result to Unfreeze.
+// Freeze calls Application.Freeze at the source of a move, and returns the session's live state. The session must be
+// frozen, with no command in flight. If BeginEpoch was not called for the source's epoch, whatever the application
+// holds is out of date, and Freeze returns no state.
+//
+// Freeze fails if the hook fails, exceeds handler.FreezeGrace, or returns more than wire.LiveBytesMax bytes. If the
+// move is aborted, also because of such an error, the caller must pass the returned State to Unfreeze.
 func (l *Table) Freeze(m *wire.Migration) (State, error) {
 	h := l.findByEpoch(m.GetSession(), m.GetSourceEpoch())
 	if !l.cfg.App.Hooks().Freeze || h == nil {
@@ -217,6 +226,7 @@ func (l *Table) Freeze(m *wire.Migration) (State, error) {
 	ok := l.runHook(h, func() {
 		live, refused = l.cfg.App.CallFreezeHook(handler.Fence{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Identity: h.identity})
 	}, func() {
+		// The hook has returned too late, and the move has gone on without its result. Give the state back.
 		if refused == nil && l.findByEpoch(m.GetSession(), m.GetSourceEpoch()) != nil {
 			l.cfg.App.CallResumeHook(m.GetSession(), m.GetSourceEpoch(), live, true)
 		}
@@ -263,9 +273,9 @@ func (l *Table) runResumeHook(h *holding, session string, live []byte, ok bool, 
 	return l.runHook(h, hook, func() {}) && took
 }
 
-// runHook runs a hook on its own goroutine, after any running hook of the
-// session, and reports whether it returned within handler.FreezeGrace. If it returns
-// later, late runs before the session's next hook.
+// runHook calls the function hook on its own goroutine, after any running hook of the session. It reports whether hook
+// has returned within handler.FreezeGrace. If hook has begun but returns only after that time, the callback late runs
+// next, before any other hook of the session.
 func (l *Table) runHook(h *holding, hook, late func()) bool {
 	over := make(chan struct{})
 	t := l.cfg.Clock.AfterFunc(handler.FreezeGrace, func() { close(over) })

@@ -9,11 +9,14 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// drawsMax bounds the search for an id. It finds a given slot with a probability of 99.97%.
+// drawsMax bounds the random session ids that are tried in search of an id in a suitable cell. Ids hash to wire.Slots
+// slots, and even if only one slot is suitable, this many tries find it with a probability of 99.97%.
 const drawsMax = 8 * wire.Slots
 
-// ChooseID returns id, which is random, or another random id, such that the session's cell responds. If nearby is
-// set, that is this node's cell, provided that it has slots. Otherwise all cells get their share.
+// ChooseID returns a random id for a new session. The id determines the session's cell, so ChooseID keeps the proposed
+// random id only if its cell is suitable, and otherwise draws another id. If nearby is set, only this node's cell is
+// suitable, unless that cell takes no sessions. Otherwise any cell that responds is suitable, so sessions spread over
+// all cells. If the search fails, ChooseID returns the proposed id.
 func (r *Router) ChooseID(ctx context.Context, id string, nearby bool) string {
 	if r.accepts(ctx, id, nearby) {
 		return id
@@ -24,7 +27,8 @@ func (r *Router) ChooseID(ctx context.Context, id string, nearby bool) string {
 	return id
 }
 
-// drawNonce returns a random nonce whose generated id ChooseID would accept, or nil.
+// drawNonce searches for a random nonce from which wire.GeneratedID derives a session id in a suitable cell, as
+// ChooseID defines it. It returns nil if it finds none within drawsMax tries, or if ctx ends.
 func (r *Router) drawNonce(ctx context.Context, nearby bool) []byte {
 	var random [sha256.Size]byte
 	if _, err := io.ReadFull(r.cfg.Rand, random[:]); err != nil {
@@ -38,7 +42,8 @@ func (r *Router) drawNonce(ctx context.Context, nearby bool) []byte {
 	return nil
 }
 
-// accepts reports whether ChooseID may return id. It avoids the slots that this cell is handing off.
+// accepts reports whether a new session with this id would be in a suitable cell, as ChooseID defines it. It refuses an
+// id in a range of ids (a slot) that this cell is handing over to another cell.
 func (r *Router) accepts(ctx context.Context, id string, nearby bool) bool {
 	var cell uint32
 	var here, leaving, hasSlots bool
@@ -53,10 +58,13 @@ func (r *Router) accepts(ctx context.Context, id string, nearby bool) bool {
 	return !(nearby && hasSlots) && r.cfg.Cells.Responds(ctx, cell)
 }
 
-// IsNearby reports whether ChooseID with nearby would keep id.
+// IsNearby reports whether a new session with this id would be in this node's own cell. If this cell takes no new
+// sessions, any cell that responds counts as nearby.
 func (r *Router) IsNearby(id string) bool { return r.accepts(r.ctx, id, true) }
 
-// NearbyNonce returns the nonce of a generated id for which IsNearby holds. It returns nil if there is one cell, or no such id.
+// NearbyNonce returns a random nonce from which wire.GeneratedID derives a session id that IsNearby accepts. The node
+// offers the nonce to a client that would otherwise open a session in another cell. The result is nil if the cluster
+// has only one cell, or if no such nonce is found.
 func (r *Router) NearbyNonce() []byte {
 	var enabled bool
 	r.cfg.View(func(st *store.Reader) { enabled = st.Cells().Enabled() })

@@ -9,7 +9,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// cacheLife and cacheMax bound the age and the number of cached locations.
+// cacheLife and cacheMax bound the age and the number of the cached locations of sessions in other cells.
 const (
 	cacheLife = 5 * time.Second
 	cacheMax  = 1 << 15
@@ -22,9 +22,10 @@ func (r *Router) LocalLocation(id string) (loc *wire.Location) {
 	return loc
 }
 
-// Find returns where a session is served, in any cell. The local state machine may not know a new session
-// yet, so a missing session is looked up in the log. The location of a session in another cell, with its
-// secret's hash, may be as old as cacheLife. The caller must not modify it.
+// Find returns the location of a session in any cell, and has an owner assigned if the session has none. The local
+// replica may not know a new session yet, so Find asks the log before it reports a session as missing. The location of
+// a session in another cell may come from a cache, so the location, including the hash of the session's secret, may be
+// as old as cacheLife. The caller must not modify the location.
 func (r *Router) Find(ctx context.Context, session string) (*wire.Location, error) {
 	if loc := r.LocalLocation(session); loc.GetFound() {
 		return r.EnsureOwner(ctx, session, loc)
@@ -43,8 +44,8 @@ func (r *Router) Find(ctx context.Context, session string) (*wire.Location, erro
 	return loc, err
 }
 
-// FindInLog returns the present location of a session, which may have no owner. It never returns an earlier session of the
-// same id.
+// FindInLog returns the present location of a session, without relying on a cache or on a replica that may lag. So it
+// never returns an earlier session with the same id. Unlike Find, it assigns no owner, so the location may have none.
 func (r *Router) FindInLog(ctx context.Context, session string) (*wire.Location, error) {
 	return r.findRemotely(ctx, &wire.LocateReq{Session: session, InLog: true})
 }
@@ -64,8 +65,9 @@ func (r *Router) findRemotely(ctx context.Context, req *wire.LocateReq) (*wire.L
 	return loc, nil
 }
 
-// CloseUnowned closes a session that has had no owner since an epoch. No worker needs to be able to serve it. After RETRY
-// the session may have an owner, or may have ended.
+// CloseUnowned closes a session that has no valid owner, directly through the log. So it works even if no worker can
+// serve the session. The command is refused if the session is no longer in the given epoch. Every failure is RETRY: the
+// session may have got an owner, or may have ended, so the caller must locate it again.
 func (r *Router) CloseUnowned(ctx context.Context, session string, epoch uint64) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -87,7 +89,8 @@ func (r *Router) CloseUnowned(ctx context.Context, session string, epoch uint64)
 	return wire.Errorf(wire.Code_RETRY, "the session cannot be closed at the moment: retry")
 }
 
-// IsOfUnknownType is store.Reader.IsOfUnknownType in the local state machine.
+// IsOfUnknownType reports whether, according to the local replica, apps are connected but none has ever served the
+// session's type. The session's id is then probably misspelt.
 func (r *Router) IsOfUnknownType(session string) (unknown bool) {
 	r.cfg.View(func(st *store.Reader) { unknown = st.IsOfUnknownType(session) })
 	return unknown
@@ -115,8 +118,10 @@ func (r *Router) AwaitOwnerLoss(ctx context.Context, session string, loc *wire.L
 	}
 }
 
-// EnsureOwner returns loc if its owner is valid. It wakes a sleeping session on this node if it can, and otherwise has the
-// leader of the session's cell assign an owner. Check the caller's access first (P9).
+// EnsureOwner returns a location of the session that has a valid owner: loc itself, if its owner is valid. A session
+// that is asleep, which means idle and without an owner, is assigned to this node if this node can serve it. In all
+// other cases the leader of the session's cell assigns an owner. An assignment costs a log entry, so check the client's
+// access before the call (P9).
 func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
 	if loc.GetValid() {
 		return loc, nil
@@ -136,8 +141,9 @@ func (r *Router) EnsureOwner(ctx context.Context, session string, loc *wire.Loca
 	return r.assignByLeader(ctx, session, loc)
 }
 
-// wakeHere proposes this worker as the owner of a session that fell asleep in an epoch, if the worker is active, and
-// does not lack the session's app. It returns the session's location afterwards, or nil.
+// wakeHere proposes this worker as the owner of an idle session that has no owner; the parameter epoch is the session's
+// last epoch. It returns the session's location after the proposal, whose owner may be another worker. It returns nil
+// if the proposal fails, or if this worker is unsuitable because it is not active or lacks the session's app.
 func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wire.Location {
 	self, suited := r.cfg.Self(), false
 	r.cfg.View(func(st *store.Reader) {
@@ -155,7 +161,8 @@ func (r *Router) wakeHere(ctx context.Context, session string, epoch uint64) *wi
 	return r.LocalLocation(session)
 }
 
-// assignByLeader is EnsureOwner for a session of this cell, whose leader chooses the owner.
+// assignByLeader asks this cell's leader to assign an owner to a session of this cell, and returns the new location. If
+// loc already has a valid owner, it returns loc. Errors have the code RETRY, except STATE_TOO_NEW.
 func (r *Router) assignByLeader(ctx context.Context, session string, loc *wire.Location) (*wire.Location, error) {
 	if loc.GetValid() {
 		return loc, nil
@@ -175,10 +182,11 @@ func (r *Router) assignByLeader(ctx context.Context, session string, loc *wire.L
 type locationCache struct {
 	mu    sync.Mutex
 	since time.Duration
-	of    map[string]*wire.Location // a nil entry has proved wrong
+	of    map[string]*wire.Location // by session id; nil marks a session whose cached location has proved wrong
 }
 
-// get returns a session's location, or nil. wrong is set if the last location has proved wrong.
+// get returns the cached location of a session, or nil. The result wrong is true if the session's last cached location
+// has proved wrong, so that the next lookup should consult the log.
 func (c *locationCache) get(now time.Duration, session string) (loc *wire.Location, wrong bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,7 +206,7 @@ func (c *locationCache) put(now time.Duration, session string, loc *wire.Locatio
 	c.of[session] = loc
 }
 
-// forget marks a session's entry, if it has one, as wrong.
+// forget drops the session's cached location, if there is one, and remembers that the location was wrong.
 func (c *locationCache) forget(session string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

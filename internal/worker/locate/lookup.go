@@ -8,8 +8,13 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// locateCurrent finds a session that the local state machine does not know, knows with another secret than the one with
-// the hash secretHash, or may know in an earlier life. A client that guesses ids or secrets costs no log entry.
+// locateCurrent returns the up-to-date location of a session of this cell. It is for cases in which the local replica
+// may be out of date: the replica lacks the session, has a secret whose hash is not secretHash, or may have an earlier
+// session with the same id.
+//
+// Normally locateCurrent commits a Locate command. But if both the replica and the leader say that the session is
+// missing or has another secret, it returns the leader's answer, so a client that guesses ids or secrets costs no log
+// entry.
 func (r *Router) locateCurrent(ctx context.Context, session string, secretHash []byte) (*wire.Location, error) {
 	if r.cfg.Leader != nil && !fits(r.LocalLocation(session), secretHash) {
 		if _, loc, err := r.cfg.Leader.Peek(ctx, session); err == nil && !fits(loc, secretHash) {
@@ -27,17 +32,20 @@ func (r *Router) locateCurrent(ctx context.Context, session string, secretHash [
 	return nil, wire.Errorf(wire.Code_RETRY, "the cluster does not serve yet: retry")
 }
 
-// fits reports whether there is a session, and whether its secret has the given hash unless that is empty.
+// fits reports whether loc describes an existing session whose secret has the given hash. An empty secretHash matches
+// any secret.
 func fits(loc *wire.Location, secretHash []byte) bool {
 	return loc.GetFound() && (len(secretHash) == 0 || subtle.ConstantTimeCompare(secretHash, loc.GetSecretHash()) == 1)
 }
 
-// CatchUp returns when the local state machine has all entries that were committed before the call. It waits for a
-// request to the leader that begins after the call, and which concurrent calls share.
+// CatchUp returns when the local replica has applied all entries that were committed before the call. Concurrent calls
+// share one request to the leader, but never a request that began before the call.
 func (r *Router) CatchUp(ctx context.Context) error { return r.join(ctx, &r.catchUps, r.cfg.CatchUp) }
 
-// CatchUpPassively is CatchUp for a caller that will probably be refused. It costs no log entry, but a follower of an
-// idle leader learns of the last commit only after some tenths of a second.
+// CatchUpPassively waits, like CatchUp, until the local replica has applied all entries that were committed before the
+// call. Unlike CatchUp it normally writes no log entry, so it suits requests that will probably be refused, such as
+// those of strangers. It is slower: if the leader is idle, a follower learns of the last commit only after some tenths
+// of a second.
 func (r *Router) CatchUpPassively(ctx context.Context) error {
 	if r.cfg.Leader == nil {
 		return r.CatchUp(ctx)
@@ -56,10 +64,11 @@ func (r *Router) CatchUpPassively(ctx context.Context) error {
 
 var errNoQuorum = wire.Errorf(wire.Code_UNAVAILABLE, "no quorum answered in time: retry, or try another node")
 
-// catchUps lets concurrent callers share one request to the leader.
+// catchUps lets concurrent callers that wait for the local replica to become current share one request to the leader.
+// One request runs at a time, and all callers that arrive meanwhile share the next.
 type catchUps struct {
 	mu   sync.Mutex
-	next *catchUp // the next catch-up, not yet started
+	next *catchUp // the request that new callers join; it has not started yet, and may be nil
 	busy bool
 }
 
@@ -70,7 +79,8 @@ type catchUp struct {
 	err  error
 }
 
-// join waits for the next catch-up of l, which is a call of run.
+// join waits for the next shared request in l, and returns its error. It starts the goroutine that runs the requests,
+// if necessary; each request is one call of the callback run. If ctx ends first, join fails with UNAVAILABLE.
 func (r *Router) join(ctx context.Context, l *catchUps, run func(context.Context) error) error {
 	l.mu.Lock()
 	if l.next == nil {
@@ -90,7 +100,8 @@ func (r *Router) join(ctx context.Context, l *catchUps, run func(context.Context
 	}
 }
 
-// runAll runs catch-ups one after the other while callers wait.
+// runAll calls the callback run once for each group of waiting callers, one call after the other, and passes the result
+// to that group. It returns when no caller waits.
 func (l *catchUps) runAll(ctx context.Context, run func(context.Context) error) {
 	for {
 		l.mu.Lock()

@@ -17,7 +17,9 @@ import (
 // refuses it. Closed sessions are remembered that long (S10).
 const openGrace = 60 * time.Second
 
-// Open commits an Open, which has no owner yet, in the home of its slot. The result is never OTHER_CELL.
+// Open opens a session: it commits the command in the cell to which the session's id belongs. The command must have no
+// owner yet; that cell chooses the owner. Open follows redirections between cells, so the result's code is never
+// OTHER_CELL.
 func (r *Router) Open(ctx context.Context, o *wire.OpenSession) (res *wire.Result, err error) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -33,7 +35,8 @@ func (r *Router) Open(ctx context.Context, o *wire.OpenSession) (res *wire.Resul
 	return res, err
 }
 
-// ServeOpen serves an Open that a node of another cell has authorized. The result's row has no state.
+// ServeOpen opens a session in this cell for a node of another cell, which has already authorized the client. The row
+// in the result has only the session's owner, epochs and secret's hash and version, and no state.
 func (r *Router) ServeOpen(ctx context.Context, o *wire.OpenSession) (*wire.Result, error) {
 	if err := r.CheckServing(); err != nil {
 		return nil, err
@@ -64,8 +67,9 @@ func (r *Router) openHere(ctx context.Context, o *wire.OpenSession, forwarded bo
 	return res, err
 }
 
-// isRevoked reports whether the local state machine would refuse an Open for its credentials. It is false if an
-// earlier copy has opened the session.
+// isRevoked reports whether, according to the local replica, the command would be refused because its client's
+// credentials are revoked. The result is false if an earlier copy of the same command has opened the session, or if the
+// session belongs to another cell.
 func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
 	r.cfg.View(func(st *store.Reader) {
 		revoked = st.Revoked(o.GetSession(), o.GetIdentity(), o.GetIssuedUs())
@@ -78,7 +82,10 @@ func (r *Router) isRevoked(o *wire.OpenSession) (revoked bool) {
 	return revoked
 }
 
-// openInPlaceOf proposes an Open again that needs the room of idle sessions, and lets it end those that nobody uses.
+// openInPlaceOf retries an Open that the log has refused because the client's quota of sessions is used up. The refusal
+// has listed in idle the client's disposable sessions that seem unused. The log does not know of queries and listening
+// clients, so openInPlaceOf asks the nodes which of these sessions are really unused, and allows the new command to end
+// them.
 func (r *Router) openInPlaceOf(ctx context.Context, o *wire.OpenSession, idle []string, forwarded bool) (_ *wire.Result, err error) {
 	o = proto.CloneOf(o)
 	o.Checked, o.Unused = true, idle
@@ -90,10 +97,13 @@ func (r *Router) openInPlaceOf(ctx context.Context, o *wire.OpenSession, idle []
 	return r.proposeOpen(ctx, o, forwarded)
 }
 
-// proposeOpen gives an Open an owner, and a deadline unless it has its open token's, and proposes it in
-// this cell. The open clock that this node knows may be old: in an idle cluster only the next
-// entry advances it. An Open that the log refuses as too late is therefore
-// proposed once more, with the time that the refusal carries.
+// proposeOpen chooses the first owner of a new session, and proposes the Open in this cell. The parameter forwarded is
+// set if another cell has sent the command.
+//
+// Each Open has a deadline, after which the log refuses late copies. Unless the client's open token has supplied the
+// deadline, proposeOpen computes it from the time in the local replica. That time may be old, because only new entries
+// advance it. So if the log refuses the Open as too late, proposeOpen proposes it once more, with a deadline based on
+// the time in the refusal.
 func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded bool) (*wire.Result, error) {
 	o = proto.CloneOf(o)
 	o.Owner = r.chooseFirstOwner(o.GetSession(), forwarded)
@@ -123,9 +133,9 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 	}
 }
 
-// chooseFirstOwner returns the owner of a new session: this worker, or any suited worker that seems alive if this one
-// drains, lacks the session's app, or another cell has forwarded the Open. (A client that cannot reach that worker can use
-// a relay.)
+// chooseFirstOwner returns the owner for a new session. That is normally this worker. But if this worker is draining or
+// lacks the session's app, or if another cell has forwarded the Open, chooseFirstOwner picks among all suitable workers
+// that seem alive. A client that cannot reach the chosen worker can have another node relay its requests.
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
 	r.cfg.View(func(st *store.Reader) {
@@ -146,8 +156,8 @@ func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	return owner
 }
 
-// seemsDead reports whether Config.Alive considers a node dead. The log records
-// that only some seconds later.
+// seemsDead reports whether Config.Alive considers a node dead. That knowledge comes some seconds before the log
+// records the node's fence.
 func (r *Router) seemsDead(id string) bool {
 	if r.cfg.Alive == nil {
 		return false

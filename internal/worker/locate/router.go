@@ -1,5 +1,6 @@
-// Package locate finds and opens sessions, in this cell or in the cell that answers for them, and does so for the
-// nodes of other cells. It reads the local state machine, and consults the log where that may lag. It serves no session.
+// Package locate finds the owner of a session and opens new sessions, in whichever cell the session's id belongs to. It
+// also answers such requests from the nodes of other cells. It reads the local replica, and consults the log where the
+// replica may lag. It serves no session itself.
 package locate
 
 import (
@@ -33,32 +34,33 @@ type Leader interface {
 	WaitApplied(ctx context.Context, index uint64) error
 }
 
-// Config of a Router. All fields are required but Cells, CatchUp, Leader, Unused and Alive.
+// Config holds the dependencies of a Router. All fields are required, except Cells, CatchUp, Leader, Unused and Alive.
 type Config struct {
 	// Self returns this node's worker, with its current incarnation.
 	Self func() *wire.Owner
-	// Serving reports whether this node can serve other cells.
+	// Serving reports whether this node is able to work: to answer requests from other cells, and to take over an idle
+	// session.
 	Serving func() bool
 	View    func(func(*store.Reader))
-	// Changed returns a channel that is closed when View next shows a change.
+	// Changed returns a channel that is closed at the next change of the local replica.
 	Changed func() <-chan struct{}
-	// CatchUp returns when View shows all that was committed when it was called.
+	// CatchUp returns when the local replica has applied all entries that were committed before the call.
 	CatchUp func(context.Context) error
-	// Propose returns the results of commands, or an error when ctx ends.
+	// Propose commits commands in this cell's log, and returns their results. It fails if ctx ends first.
 	Propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
-	// AwaitApplied returns when View shows the entry with an index, or ctx has ended.
+	// AwaitApplied returns when the local replica has applied the log entry with the given index, or when ctx ends.
 	AwaitApplied func(ctx context.Context, index uint64) error
 	// Assign has the leader assign an owner to a session that has none.
 	Assign func(ctx context.Context, session string) (*wire.Location, error)
-	// Alive reports whether a node seems alive, if that is known.
+	// Alive reports whether a node seems alive. The result known is false if there is no information about the node.
 	Alive func(id string) (alive, known bool)
-	// Unused returns those of some sessions that no caller uses at any node.
+	// Unused returns the subset of the given sessions that no client is using at any node.
 	Unused func(ctx context.Context, sessions []string) ([]string, error)
 	Leader Leader
 	Cells  Cells
 	Clock  env.Clock
 	Rand   io.Reader
-	// Spawn runs a function on a goroutine for which the Router's creator waits.
+	// Spawn runs a function on a new goroutine. The worker waits for these goroutines when it stops.
 	Spawn func(func())
 }
 
@@ -80,7 +82,9 @@ func (r *Router) OwnCell() (id uint32) {
 	return id
 }
 
-// Follow is Cells.Follow, also without Config.Cells.
+// Follow finds the cell that has a session. It calls try with the likeliest cell. As long as try returns true, which
+// means that the session is elsewhere, Follow calls try again with the cell that try has returned. Without
+// Config.Cells, it calls try once, with this node's cell. It returns the first error.
 func (r *Router) Follow(session string, try func(cell uint32) (uint32, bool, error)) error {
 	if r.cfg.Cells == nil {
 		_, _, err := try(r.OwnCell())
@@ -89,7 +93,8 @@ func (r *Router) Follow(session string, try func(cell uint32) (uint32, bool, err
 	return r.cfg.Cells.Follow(session, try)
 }
 
-// CheckServing returns UNAVAILABLE if another cell should try another node.
+// CheckServing returns UNAVAILABLE if this node cannot answer requests from other cells at the moment. The requesting
+// node then tries another node of this cell.
 func (r *Router) CheckServing() error {
 	if !r.cfg.Serving() {
 		return wire.Errorf(wire.Code_UNAVAILABLE, "its nodes are stopping, or have no quorum")
@@ -97,7 +102,8 @@ func (r *Router) CheckServing() error {
 	return nil
 }
 
-// Locate serves req in the cell that answers for its session. The location is never OTHER_CELL.
+// Locate looks up a session in the cell that has it, which may be this node's cell. It follows redirections between
+// cells, so the location never has the code OTHER_CELL.
 func (r *Router) Locate(ctx context.Context, req *wire.LocateReq) (resp *wire.LocateResp, err error) {
 	err = r.Follow(req.GetSession(), func(cell uint32) (uint32, bool, error) {
 		resp, err = r.locateIn(ctx, cell, req)
@@ -115,14 +121,17 @@ func (r *Router) locateIn(ctx context.Context, cell uint32, req *wire.LocateReq)
 	}
 	resp, err := r.cfg.Cells.Locate(ctx, cell, req)
 	if loc := resp.GetLocation(); err == nil && !req.GetInLog() && loc.GetValid() && r.hasEnded(loc.GetOwner()) {
-		req = proto.CloneOf(req) // the node that has responded lags behind the roster, and may be cut off
+		// The node that has responded names an owner whose incarnation has ended. So its replica lags, perhaps because
+		// the node is cut off. Ask again, through the log.
+		req = proto.CloneOf(req)
 		req.InLog = true
 		return r.locateIn(ctx, cell, req)
 	}
 	return resp, err
 }
 
-// hasEnded reports whether the local state machine shows that an incarnation of a worker of any cell is over.
+// hasEnded reports whether the local replica shows that the owner's incarnation has ended. The owner may be a worker of
+// any cell.
 func (r *Router) hasEnded(o *wire.Owner) (ended bool) {
 	r.cfg.View(func(st *store.Reader) {
 		ended = st.Cells().AnyWorker(o.GetWorker()).GetIncarnation() >= o.GetIncarnation() && !st.Cells().IsValidCaller(o)
@@ -150,14 +159,15 @@ func (r *Router) locateHere(ctx context.Context, req *wire.LocateReq) (resp *wir
 		loc, err = r.locateCurrent(ctx, id, hash)
 	}
 	if req.GetAssign() && loc.GetFound() {
-		loc, err = r.assignByLeader(ctx, id, loc) // this node is only the other cell's contact
+		loc, err = r.assignByLeader(ctx, id, loc) // not wakeHere: the client is not connected to this node
 	}
 	resp.Location = loc
 	return resp, err
 }
 
-// HasAttemptEnded reports whether a task's attempt is known to be cancelled or superseded, or its session to have
-// ended, whichever cell has the session. The attempt began in epoch.
+// HasAttemptEnded asks the session's cell whether an attempt of a task is over: because the task was cancelled, a later
+// attempt has begun, or the session has ended. The parameter epoch is the session's epoch when the attempt began. The
+// result is false if the cell does not answer.
 func (r *Router) HasAttemptEnded(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()

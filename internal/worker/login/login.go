@@ -1,5 +1,6 @@
-// Package login admits users who have no secret of a session: it asks the session's type, and opens the session if the
-// type allows that. DESIGN.md has the rules.
+// Package login admits users who have logged in, but have no secret of a session. It asks the application's
+// authorization hook for the session's type, and opens a missing session if the application allows that. DESIGN.md has
+// the rules.
 package login
 
 import (
@@ -13,25 +14,28 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Hooks runs the application's authorization on the local replica. Its errors are those of handler.Authorizer, with
-// the codes NO_APP, RETRY, APPLICATION_ERROR, UPGRADE_FAILED or HANDLER_ERROR.
+// Hooks runs the application's authorization hooks on the session's state in the local replica. The methods return the
+// errors of handler.Authorizer, or errors with the codes NO_APP, RETRY, APPLICATION_ERROR, UPGRADE_FAILED or
+// HANDLER_ERROR.
 type Hooks interface {
 	Authorize(ctx context.Context, session string, user User) (Answer, error)
-	// AuthorizeOpen returns the TTL with which a user may open a session, or 0.
+	// AuthorizeOpen decides whether a user may open a session that does not exist. It returns the TTL of the new
+	// session, or 0 to refuse.
 	AuthorizeOpen(ctx context.Context, session string, user User) (time.Duration, error)
 }
 
-// User is what verified credentials say.
+// User is the name and the claims from a client's verified credentials.
 type User struct {
 	Name   string
 	Claims string // a JSON object, or empty
 }
 
-// Answer is the result of Hooks.Authorize, with the state that it has read.
+// Answer is the result of Hooks.Authorize. Login has the user's permission. FirstEpoch and Change identify the session
+// and the version of its state that the hook has read, so that a cached Answer can be checked later.
 type Answer struct {
 	Login      *wire.Login
 	FirstEpoch uint64
-	Change     uint64 // the session's change position
+	Change     uint64 // the log position of the session's last change
 }
 
 // Router is the subset of locate.Router that a Service uses.
@@ -42,25 +46,28 @@ type Router interface {
 	CatchUpPassively(context.Context) error
 }
 
-// Peers pass a request to Service.Serve at another node.
+// Peers sends an authorization request to Service.Serve at another node: at any node of a given cell, or at a given
+// worker.
 type Peers interface {
 	AskCell(ctx context.Context, cell uint32, req *wire.LoginReq) (*wire.LoginResp, error)
 	AskWorker(ctx context.Context, w *wire.WorkerRow, req *wire.LoginReq) (*wire.LoginResp, error)
 }
 
-// Config of a Service. All fields are required, but Peers only if there are cells or apps.
+// Config holds the dependencies of a Service. All fields are required, except that Peers is needed only if the cluster
+// has several cells or uses apps.
 type Config struct {
 	Self   string // the node's id
 	View   func(func(*store.Reader))
 	Router Router
 	Hooks  Hooks
 	Peers  Peers
-	// Open opens a session, and succeeds if there is one with the id.
+	// Open opens a session. It also succeeds if a session with that id exists already.
 	Open  func(context.Context, *wire.OpenSession) error
 	Clock env.Clock
 }
 
-// Service admits the logins of one node's clients, and answers for the sessions of its cell. It is safe for concurrent use.
+// Service decides which sessions a logged-in user may access. It does so for the clients of this node, and answers the
+// requests of other nodes about the sessions of its cell. It is safe for concurrent use.
 type Service struct {
 	cfg     Config
 	turns   turns
@@ -73,18 +80,24 @@ func New(cfg Config) *Service { return &Service{cfg: cfg} }
 // Request is a user's request for access to a session.
 type Request struct {
 	Session string
-	// Grant has the user, and the first epoch of the session that the client has known, if any.
+	// Grant holds the user's verified identity and claims. If the client has been attached to the session before, Grant
+	// also has that session's first epoch, so that the client never reaches a later session with the same id.
 	Grant *wire.Grant
 	Needs wire.Permission
-	// Opener is set if the client wants a missing session to be opened. All requests with the same value open at most one
-	// session, also if a copy arrives after that session has ended (S10).
+	// Opener is not nil if the client wants the session to be opened in case it is missing. The nonce of the Open
+	// derives from this value. So all requests with the same value open at most one session, even if a delayed copy
+	// arrives after that session has ended (S10).
 	Opener []byte
 }
 
-// Admit returns the location of a session in which the user has the needed permission, and sets Login and FirstEpoch
-// of the grant in place of its claims. It wakes no session, and a refusal costs no log entry. It does not check revocations.
+// Admit checks that the application gives the user the permission r.Needs in the session, and returns the session's
+// location. It opens a missing session if the request asks for that and the application allows it. On success Admit
+// modifies r.Grant: it sets Login and FirstEpoch, and removes the claims.
 //
-// Errors: NOT_AUTHORISED without an identity; PERMISSION_DENIED; those of a missing session, of an Open, and of Hooks.
+// Admit assigns no owner to an idle session, and a refusal costs no log entry. It does not check revocations.
+//
+// It fails with NOT_AUTHORISED if the grant has no identity, and with PERMISSION_DENIED if the application refuses. It
+// also returns the errors of a missing session, of an Open, and of Hooks.
 func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) {
 	g := r.Grant
 	if g.GetIdentity() == "" {
@@ -103,7 +116,8 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	if opens {
 		err = s.cfg.Open(ctx, r.openCommand(resp.GetTtlUs()))
 	}
-	// An admitted user may know a later session of the id than a node that lags.
+	// If the client knows a later session of this id than the node that has answered, that node's replica lags. Ask
+	// again on a current state, as after an Open.
 	lags := resp.GetLogin().GetPermission() >= r.Needs && resp.GetLocation().GetFirstEpoch() < g.GetFirstEpoch()
 	if err == nil && (opens || lags) {
 		resp, err = s.ask(
@@ -122,8 +136,9 @@ func (s *Service) Admit(ctx context.Context, r Request) (*wire.Location, error) 
 	return resp.GetLocation(), nil
 }
 
-// errClaimsDropped is for a grant from a pass or a relay whose answer has become void. The hook must not decide without
-// the claims, which the client's next attempt brings again.
+// errClaimsDropped is the error for a client that must be authorized again, but whose grant no longer has the claims of
+// its credentials. A grant keeps only a hash of the claims after its first authorization. The hook must not decide
+// without the claims, so the client must attach again, which brings the claims.
 var errClaimsDropped = wire.Errorf(wire.Code_RETRY, "the user's access may have changed: attach again")
 
 func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {
@@ -159,8 +174,9 @@ func (r Request) checkAnswer(resp *wire.LoginResp, wantedOpen bool) error {
 	return nil
 }
 
-// openCommand returns the Open of a session that only logins and back ends can reach: no secret has its hash. The
-// session is shared, so that a user's devices do not displace each other.
+// openCommand returns the command that opens the session for a logged-in user. The hash of the session's secret is made
+// up so that no secret matches it, and so only logged-in users and back ends can reach the session. The session is
+// shared, so that a user's devices do not displace each other.
 func (r Request) openCommand(ttlUS uint64) *wire.OpenSession {
 	g := r.Grant
 	nonce := sha256.Sum256(slices.Concat([]byte("baton login\x00"+r.Session+"\x00"+g.GetIdentity()+"\x00"), r.Opener))
@@ -171,7 +187,8 @@ func (r Request) openCommand(ttlUS uint64) *wire.OpenSession {
 	}
 }
 
-// ask serves req in the cell that answers for its session.
+// ask has the request answered in the cell that has the session: by Serve if that is this node's cell, and otherwise by
+// a node of the other cell.
 func (s *Service) ask(ctx context.Context, req *wire.LoginReq) (resp *wire.LoginResp, err error) {
 	err = s.cfg.Router.Follow(req.GetSession(), func(cell uint32) (uint32, bool, error) {
 		if cell == s.cfg.Router.OwnCell() {

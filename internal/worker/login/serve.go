@@ -13,9 +13,12 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Serve answers for a session of this cell, or returns a location with OTHER_CELL.
+// Serve decides what a user may do in a session of this cell, from a cached result or by running the authorization
+// hook. If the session belongs to another cell, the response has a location with the code OTHER_CELL.
 func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
-	mayLag := !req.GetOpen() && !req.GetCurrent() // the session may have ended, or begun, just now
+	// A cached answer is checked only against the local replica. That is not enough if the session may have ended, or
+	// may have been opened, just now.
+	mayLag := !req.GetOpen() && !req.GetCurrent()
 	if resp := s.recall(req); resp != nil && mayLag {
 		return resp, nil
 	}
@@ -25,7 +28,7 @@ func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginRes
 	}
 	defer end()
 	catchUp := s.cfg.Router.CatchUpPassively
-	if req.GetCurrent() || s.recall(req) != nil { // the user is no stranger
+	if req.GetCurrent() || s.recall(req) != nil { // the user was admitted, so is worth the faster, costlier wait
 		catchUp = s.cfg.Router.CatchUp
 	}
 	if err := catchUp(ctx); err != nil {
@@ -44,8 +47,9 @@ func (s *Service) Serve(ctx context.Context, req *wire.LoginReq) (*wire.LoginRes
 	return resp, err
 }
 
-// recall returns a recent answer that gives the needed permission, or nil. The local replica may lag, so the answer may
-// be that of a user who has just been expelled. The session's owner and the log check it again.
+// recall returns a response from the cache if a recent run of the hook has given the user the needed permission, and
+// the user has not been expelled since. Otherwise it returns nil. The local replica may lag, so recall may miss a very
+// recent expulsion; the session's owner and the store check for that again.
 func (s *Service) recall(req *wire.LoginReq) *wire.LoginResp {
 	a := s.answers.get(s.cfg.Clock.Now(), keyOf(req))
 	if a.Login.GetPermission() < max(req.GetNeeds(), wire.Permission_PERMISSION_LISTEN) {
@@ -66,7 +70,9 @@ func (s *Service) read(session string) (loc *wire.Location, sum store.Summary) {
 	return loc, sum
 }
 
-// answerHere runs this node's hooks, unless they have just answered on the same state.
+// answerHere answers a request with this node's hooks: Authorize if the session exists, and AuthorizeOpen if the
+// session is missing and the client wants to open it. It uses a cached result of Authorize instead if the session has
+// not changed since.
 func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.LoginResp, error) {
 	key, now := keyOf(req), s.cfg.Clock.Now()
 	loc, sum := s.read(key.session)
@@ -99,8 +105,9 @@ func (s *Service) answerHere(ctx context.Context, req *wire.LoginReq) (*wire.Log
 	return resp, nil
 }
 
-// answerElsewhere passes a request to a node that has the session's app, if this node has none. lack is the error of this
-// node's hooks.
+// answerElsewhere handles a request for which this node has found no authorization hook or no app; the parameter lack
+// is the error that says so. It forwards the request, at most once, to a node that has the session's app. If the
+// session's type has no hook at all, or no such node exists, it returns an error, or the location of a missing session.
 func (s *Service) answerElsewhere(ctx context.Context, req *wire.LoginReq, lack error) (*wire.LoginResp, error) {
 	var workers []*wire.WorkerRow
 	var hasApp, hadApp bool

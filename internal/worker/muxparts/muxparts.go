@@ -15,5 +15,6 @@ type Parts struct {
 	Tasks   map[string]*task.Definition
 }
 
-// Of returns the parts of a *server.Mux. Package server sets it when it is initialized.
+// Of returns the parts of its argument, which must be a *server.Mux. Package server sets this variable in its
+// initialization.
 var Of func(mux any) Parts

@@ -1,4 +1,4 @@
-// Package recent remembers the last few sessions that have met a fault, so that a status can name examples.
+// Package recent remembers the last few sessions that had a certain problem, so that a status report can name examples.
 package recent
 
 import (
@@ -9,13 +9,14 @@ import (
 // idsMax is how many ids a Sessions keeps.
 const idsMax = 32
 
-// Sessions holds the ids that were added last. The zero value is ready for use, also by several goroutines.
+// Sessions holds the most recently added session ids, at most idsMax. The zero value is ready to use, and safe for
+// concurrent use.
 type Sessions struct {
 	mu  sync.Mutex
 	ids []string // oldest first
 }
 
-// Add makes id the newest, and forgets the oldest id if there are too many.
+// Add records a session id as the most recent, and forgets the oldest id if there are more than idsMax.
 func (s *Sessions) Add(id string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -25,7 +26,8 @@ func (s *Sessions) Add(id string) {
 	}
 }
 
-// Select returns the ids for which hasFault still holds, in order. It calls hasFault without a lock.
+// Select returns the recorded ids for which the callback hasFault returns true, sorted by id. It holds no lock while
+// the callback runs.
 func (s *Sessions) Select(hasFault func(id string) bool) []string {
 	s.mu.Lock()
 	ids := slices.Sorted(slices.Values(s.ids))

@@ -9,27 +9,33 @@ import (
 )
 
 const (
-	// flushEvery is the least time between two frames to a receiver. A signal in a quiet room leaves at once.
+	// flushEvery is the least time between two frames of signals to a client; signals in between are sent together. The
+	// first signal after a quiet period is sent at once.
 	flushEvery = 20 * time.Millisecond
-	// The pause after a flush grows with its frames and bytes, so that a large audience takes about a tenth of a processor.
+	// After a room has sent signals to its clients, it pauses for pausePerFrame for each frame and pausePerByte for
+	// each byte, or for flushEvery if that is longer. So a room with many clients uses about a tenth of a processor.
 	pausePerFrame = 200 * time.Microsecond
 	pausePerByte  = 50 * time.Nanosecond
-	// returnGrace is how long a new room does not claim to know all presence. The members of a session that has moved restore
-	// theirs meanwhile, so nobody sees them leave.
+	// returnGrace is how long a new room does not tell clients that its list of presence values is complete. After a
+	// session has moved, its clients set their presence again within that time. Until then the other clients keep the
+	// old values, so nobody appears to leave and return.
 	returnGrace = 3 * time.Second
 
-	// windowBytes bounds what is on its way to a receiver. A frame counts as at least frameBytesMin, so that few are.
+	// windowBytes bounds the bytes of signals that were sent to a receiver and not yet acknowledged. A frame counts as
+	// at least frameBytesMin, which also bounds the number of unacknowledged frames.
 	windowBytes   = 64 << 10
 	frameBytesMin = 4 << 10
 )
 
-// Window bounds the signals that a receiver has not handled yet. The zero value is open.
+// Window is the flow control for the signals to one receiver. Its fields are cumulative counts of bytes: sent so far,
+// sent when the last acknowledgement was requested, and acknowledged. The zero value allows sending.
 type Window struct{ sent, marked, handled uint64 }
 
 // IsOpen reports whether the receiver may get another frame.
 func (w *Window) IsOpen() bool { return w.sent-w.handled < windowBytes }
 
-// Charge counts a frame with these signals. It returns the mark that the receiver must return, or 0.
+// Charge counts a frame with these signals as sent. After each half window it returns a mark, a number that the frame
+// must carry and that the receiver sends back as its acknowledgement. Otherwise it returns 0.
 func (w *Window) Charge(signals []*wire.Signal) (mark uint64) {
 	if w.sent += uint64(max(bytesOf(signals), frameBytesMin)); w.sent-w.marked < windowBytes/2 {
 		return 0
@@ -38,7 +44,8 @@ func (w *Window) Charge(signals []*wire.Signal) (mark uint64) {
 	return w.marked
 }
 
-// Acknowledge records a mark that the receiver has returned.
+// Acknowledge records that the receiver has handled all frames up to the frame for which Charge returned this mark, so
+// that further frames may be sent.
 func (w *Window) Acknowledge(mark uint64) { w.handled = max(w.handled, min(mark, w.marked)) }
 
 func bytesOf(signals []*wire.Signal) (n int) {
@@ -48,29 +55,33 @@ func bytesOf(signals []*wire.Signal) (n int) {
 	return n
 }
 
-// receiver is a client's position in the feed.
+// receiver is the state of one client that receives a room's signals: its flow control, and how far it has got in the
+// room's queue of outgoing signals.
 type receiver struct {
 	Window
 	place *list.Element
-	seen  uint64 // the seq of the last entry that it has had
-	// isBehind is set if it is new, or its window was closed during a flush. It gets all presence with its next frame.
+	seen  uint64 // the seq of the last queued signal that the client was sent or has skipped
+	// isBehind is set if the client may have missed changes of presence, for example because it is new or because flow
+	// control has made a flush skip it. Its next frame then has the present value of every presence.
 	isBehind bool
-	// isNew is set until its first frame. That frame is sent even if it is empty, because it tells the client that it hears.
+	// isNew is set until the client has been sent its first frame. That frame is sent even if it is empty, because it
+	// confirms to the client that signals now reach it.
 	isNew bool
 }
 
-// feed holds the signals and changes of presence that some receiver has yet to get. The room's mutex guards it.
+// feed is a room's queue of outgoing signals and changes of presence, with the clients that receive them. All clients
+// share the queue, and each has only a position in it. The room's mutex guards the feed.
 type feed struct {
-	receivers list.List // of *Peer
+	receivers list.List // the clients that want signals, as *Peer
 	queue     queue
 	seq       uint64
 
-	completeAt time.Duration // see returnGrace
+	completeAt time.Duration // from this time on, the room's list of presence counts as complete; see returnGrace
 	completion env.Timer
 
 	isDue, isFlushing bool
-	nextAt            time.Duration // the earliest time of the next flush
-	isSlowed          bool          // the pause before it is longer than flushEvery
+	nextAt            time.Duration // the earliest time at which signals may be sent again
+	isSlowed          bool          // the load has put nextAt more than flushEvery after the last flush
 }
 
 func (f *feed) add(p *Peer) {
@@ -105,21 +116,22 @@ func (f *feed) close() {
 	}
 }
 
-// publish adds a signal to the feed. r.mu is held.
+// publish queues a signal or a change of presence for the room's clients, and schedules its sending. r.mu is held.
 func (r *Room) publish(s Addressed) {
 	f := &r.feed
 	if r.closed || f.receivers.Len() == 0 {
 		return
 	}
 	f.seq++
-	if f.queue.bytes+costOf(s.Signal) > waitingBytesMax { // a change of presence may be dropped
+	if f.queue.bytes+costOf(s.Signal) > waitingBytesMax { // the queue overflows, and may drop a change of presence
 		f.resendPresence()
 	}
 	f.queue.add(entry{s, f.seq}, &r.cfg.Counts)
 	r.scheduleFlush()
 }
 
-// scheduleFlush makes sure that a flush follows. r.mu is held.
+// scheduleFlush makes sure that flush will send the queued signals, as soon as the pause after the last flush has
+// passed. r.mu is held.
 func (r *Room) scheduleFlush() {
 	f := &r.feed
 	if !f.isDue && !f.isFlushing {
@@ -128,13 +140,14 @@ func (r *Room) scheduleFlush() {
 	f.isDue = true
 }
 
-// delivery is a frame for a receiver.
+// delivery is a frame of signals, with the stream of the client to which the frame is to be sent.
 type delivery struct {
 	link  Link
 	frame *wire.ServerFrame
 }
 
-// flush sends each receiver with an open window what it has not had.
+// flush sends each client the queued signals that the client has not had yet, unless flow control blocks the client. It
+// takes r.mu, but sends without the lock.
 func (r *Room) flush() {
 	f := &r.feed
 	r.mu.Lock()
@@ -157,7 +170,9 @@ func (r *Room) flush() {
 	}
 }
 
-// collectFrames returns the frames of a flush, and the pause that must follow them. r.mu is held.
+// collectFrames builds the next frame of signals for each client that flow control does not block, and drops the queued
+// signals that are no longer needed. It returns the frames, and a pause in proportion to the cost of sending them.
+// knowsAllPresence is set if the room's list of presence values counts as complete. r.mu is held.
 func (r *Room) collectFrames(knowsAllPresence bool) (deliveries []delivery, pause time.Duration) {
 	f := &r.feed
 	if r.closed {
@@ -188,7 +203,9 @@ func (r *Room) collectFrames(knowsAllPresence bool) (deliveries []delivery, paus
 	return deliveries, pause
 }
 
-// frameFor returns the next frame of a receiver, or nil if there is nothing to send. r.mu is held.
+// frameFor returns the next frame of signals for one client, and advances the client's position in the queue. It
+// returns nil if there is nothing to send. If the client may have missed changes of presence, the frame has all
+// presence values; knowsAllPresence says whether the frame may declare that list complete. r.mu is held.
 func (r *Room) frameFor(p *Peer, knowsAllPresence bool) *wire.Signals {
 	to, entries := p.receiver, r.feed.queue.entries
 	first := len(entries)
@@ -196,6 +213,8 @@ func (r *Room) frameFor(p *Peer, knowsAllPresence bool) *wire.Signals {
 		first--
 	}
 	signals := make([]*wire.Signal, 0, len(entries)-first)
+	// A client does not get its own signals. An entry without a name is a change of presence; a client that is behind
+	// gets the present values below instead, and from the queue only the removals.
 	for _, e := range entries[first:] {
 		if e.Tab != p.tab.ID && p.tab.Receives(e.To) && (e.Name != "" || !to.isBehind || len(e.Payload) == 0) {
 			signals = append(signals, e.Signal)

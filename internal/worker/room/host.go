@@ -2,16 +2,18 @@ package room
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// Host is the right to receive a room's signals for an app. A room has at most one.
+// Host is the handle through which package app reads what happens in a room, to pass it on to the app that handles the
+// room's signals and ticks. A room has at most one Host.
 type Host struct {
 	room *Room
-	// News has an element after a change that Poll may report.
+	// News receives a value after something has happened in the room. The reader should then call Poll.
 	News <-chan struct{}
 
-	roster, settled uint64 // as of the last Poll
+	roster, settled uint64 // the room's counters of the same names at the last Poll, to detect changes
 }
 
-// Host returns the room's Host. The caller must close it before it requests another.
+// Host creates the handle through which an app's signals and the changes of the room are read. The caller must close
+// the handle before it calls Host again.
 func (r *Room) Host() *Host {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -20,13 +22,15 @@ func (r *Room) Host() *Host {
 	return &Host{room: r, News: r.news}
 }
 
-// IsHosted reports whether the room has a Host.
+// IsHosted reports whether the room has an open Host, which means that an app handles the room's signals and ticks, or
+// that the node is looking for such an app.
 func (r *Room) IsHosted() bool { return r.hosted.Load() }
 
-// Close gives up the right.
+// Close releases the handle, so that the room no longer counts as hosted by an app.
 func (h *Host) Close() { h.room.hosted.Store(false) }
 
-// notifyHost wakes the Host, if there is one. r.mu is held.
+// notifyHost signals on Host.News that something has happened in the room. It never blocks, and does nothing if the
+// room has never had a Host. r.mu is held.
 func (r *Room) notifyHost() {
 	select {
 	case r.news <- struct{}{}:
@@ -34,7 +38,9 @@ func (r *Room) notifyHost() {
 	}
 }
 
-// Settle records that no handler's changes wait for their commit, and that the state has the label version.
+// Settle is called when the session has no uncommitted changes. The parameter version is the label of the committed
+// state, the number under which apps cache that state. The next Host.Poll reports the label, so that the app can check
+// whether its memory of the session is current.
 func (r *Room) Settle(version uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -43,17 +49,19 @@ func (r *Room) Settle(version uint64) {
 	r.notifyHost()
 }
 
-// Update is what has happened in a room.
+// Update is the result of Host.Poll: what has happened in a room since the previous call.
 type Update struct {
 	Closed bool
-	// Members is nil if it has not changed, and Version is 0 if Settle was not called.
+	// Members lists the connected members; it is nil if they have not changed. Version is the label of the committed
+	// state; it is 0 if Room.Settle was not called since the previous Poll.
 	Members []wire.Tab
 	Version uint64
 	Signals []*wire.Signal
 }
 
-// Poll returns what has happened since the last call. With all, it also reports what has not changed. It leaves the
-// signals waiting unless withSignals is set.
+// Poll returns what has happened in the room since the last call. If the parameter all is set, Poll reports the members
+// and the state's label even if they are unchanged. If withSignals is set, it also removes and returns the signals that
+// wait for the app; otherwise these signals stay queued.
 func (h *Host) Poll(all, withSignals bool) (u Update) {
 	r := h.room
 	r.mu.Lock()

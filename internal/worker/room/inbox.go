@@ -7,15 +7,19 @@ import (
 )
 
 const (
-	// entryBytes is the cost of a signal beside its texts.
+	// entryBytes is the fixed overhead that each signal counts in the limits of queues and flow control, in addition to
+	// the bytes of its name, payload and sender's identity.
 	entryBytes = 128
-	// waitingBytesMax bounds the signals that wait in an inbox, and in the feed. Beyond it the oldest are dropped.
+	// waitingBytesMax bounds the bytes in each of a room's queues of signals: the queues for handlers, and the queue
+	// for clients. Beyond this bound, superseded signals and then the oldest signals are dropped.
 	waitingBytesMax = 256 << 10
-	// inboxLag is the number of waiting signals at which a handler counts as overloaded.
+	// inboxLag is the number of waiting signals above which their handler counts as overloaded. The handler then gets
+	// only the newest signal of each sender and name.
 	inboxLag = 64
 )
 
-// entry is a signal that waits. seq orders the entries of the feed.
+// entry is a queued signal. In the queue for clients, seq numbers the entries in rising order, so that each client can
+// keep its position. In the queues for handlers, seq is 0.
 type entry struct {
 	Addressed
 	seq uint64
@@ -38,7 +42,8 @@ func (q *queue) add(e entry, counts *Counts) {
 	}
 }
 
-// keepNewest keeps only the newest entry of each sender, name and receiver, and of those the newest that fit bytesMax.
+// keepNewest shrinks the queue. Of the signals with the same sender, name and recipient, it keeps only the newest. If
+// the remaining signals exceed bytesMax, it also drops older ones until the rest fits.
 func (q *queue) keepNewest(bytesMax int, counts *Counts) {
 	type key struct{ tab, name, to string }
 	seen, kept := make(map[key]bool, len(q.entries)), len(q.entries)
@@ -55,14 +60,15 @@ func (q *queue) keepNewest(bytesMax int, counts *Counts) {
 	q.entries = slices.Delete(q.entries, 0, kept)
 }
 
-// inbox holds the signals for a handler. The room's mutex guards it.
+// inbox holds the clients' signals that wait for the application's signal handlers. The room's mutex guards it.
 type inbox struct{ queue queue }
 
 func (in *inbox) add(s *wire.Signal, counts *Counts) {
 	in.queue.add(entry{Addressed: Addressed{Signal: s}}, counts)
 }
 
-// take empties the inbox.
+// take removes and returns all waiting signals, oldest first. If more than inboxLag are waiting, it returns only the
+// newest signal of each sender and name.
 func (in *inbox) take(counts *Counts) []entry {
 	if len(in.queue.entries) > inboxLag {
 		in.queue.keepNewest(waitingBytesMax, counts)

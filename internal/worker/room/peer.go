@@ -7,12 +7,14 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A member's allowance is about 120 small signals a second, or 25 of the largest.
+// These constants limit the rate at which one client may send signals, its allowance: about 120 small signals a second,
+// or 25 signals of the largest size.
 const (
 	allowanceBytesPerSecond = 128 << 10
 	allowanceBurst          = 250 * time.Millisecond
-	signalCharge            = 1 << 10 // beside the payload
-	// heldMax bounds the names of a member's signals that wait for its allowance.
+	signalCharge            = 1 << 10 // the bytes that each signal counts in addition to its payload
+	// heldMax bounds the signals that wait because their client has exceeded its rate limit. Only the newest signal of
+	// each name waits, so this is also the number of different names.
 	heldMax = 16
 )
 
@@ -28,15 +30,19 @@ type Peer struct {
 	tab      wire.Tab
 	isMember bool
 
-	// The room's mutex guards the other fields.
-	hasLeft   bool
-	paidUntil time.Duration  // when the allowance is full again
-	held      []*wire.Signal // beyond the allowance; a timer runs while there are any
-	refusedAt time.Duration  // when the client was last told of a refusal
-	receiver  *receiver      // nil until the client wants signals
+	// hasLeft is set by Leave. The room's mutex guards this field and all fields below it.
+	hasLeft bool
+	// paidUntil implements the client's rate limit. Each signal moves this time forward by the signal's cost, and
+	// signals wait while it is more than allowanceBurst in the future.
+	paidUntil time.Duration
+	// held has the signals that wait because of the rate limit. A timer for their release runs while there are any.
+	held      []*wire.Signal
+	refusedAt time.Duration // when the client was last told of a refusal
+	receiver  *receiver     // nil until the client wants signals
 }
 
-// Leave removes the client. Its presence ends after grace, unless its tab has returned by then. Only the first call counts.
+// Leave removes the client's stream from the room. The client's presence value stays for the duration grace, and is
+// then removed, unless the same tab has set its presence again on a new stream. Only the first call has an effect.
 func (p *Peer) Leave(grace time.Duration) {
 	r := p.room
 	r.mu.Lock()
@@ -54,7 +60,8 @@ func (p *Peer) Leave(grace time.Duration) {
 	}
 }
 
-// Receive handles a signal or a presence of the client. It keeps only the name and the payload of f.
+// Receive handles a signal that the client has sent; a signal without a name sets the client's presence. Receive uses
+// only the name and the payload of f, and fills in the sender itself, so a client cannot pose as another.
 func (p *Peer) Receive(f *wire.Signal) {
 	r := p.room
 	route, err := p.findRoute(f)
@@ -98,7 +105,8 @@ func (p *Peer) findRoute(f *wire.Signal) (Route, error) {
 	return route, err
 }
 
-// refuse drops a signal. It tells the client of err at most once a second, so that refusals fill no queue.
+// refuse counts a signal of the client as refused. If err is not nil, it sends the error to the client, but at most
+// once a second, so that refusals cannot fill the client's send queue. The room's mutex is held.
 func (p *Peer) refuse(name string, err error) {
 	cfg := p.room.cfg
 	cfg.Counts.Refused.Add(1)
@@ -111,7 +119,8 @@ func (p *Peer) refuse(name string, err error) {
 	}
 }
 
-// hold passes a signal on as soon as the allowance admits it.
+// hold passes a client's signal on at once if the client's rate limit allows that, and otherwise queues the signal. A
+// queued signal replaces a waiting signal of the same name. The room's mutex is held.
 func (p *Peer) hold(s *wire.Signal) {
 	if len(p.held) == 0 {
 		p.held = append(p.held, s)
@@ -128,7 +137,8 @@ func (p *Peer) hold(s *wire.Signal) {
 	p.room.cfg.Counts.Replaced.Add(1)
 }
 
-// release passes on the held signals that the allowance admits, and sets a timer for the rest.
+// release passes on as many of the client's waiting signals as its rate limit allows, and sets a timer for the rest.
+// The room's mutex is held.
 func (p *Peer) release() {
 	r := p.room
 	now := r.cfg.Clock.Now()
@@ -149,7 +159,8 @@ func (p *Peer) release() {
 	}
 }
 
-// Want makes the client a receiver, or opens its window up to a mark that it has returned.
+// Want handles a client's request for signals. The first call subscribes the client to the room's signals. The
+// parameter mark acknowledges the frames up to the frame that carried this mark, for flow control; see Window.
 func (p *Peer) Want(mark uint64) {
 	r := p.room
 	r.mu.Lock()

@@ -8,19 +8,23 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// presence is the latest value of a tab. It belongs to the tab rather than to a stream, so it outlasts a stream that the tab
-// replaces. The room's mutex guards it.
+// presence is the latest value that a client has published about itself, such as the position of its cursor. The value
+// belongs to the client's tab, its handle of the session, rather than to one stream, so it survives a reconnect. The
+// room's mutex guards it.
 type presence struct {
 	*wire.Signal
-	// peer is the stream that has set the value. It is nil once that stream has ended, and expiry then runs.
+	// peer is the stream that has set the value. When that stream ends, peer becomes nil, and the timer expiry removes
+	// the value unless the client sets it again in time.
 	peer   *Peer
 	expiry env.Timer
 }
 
-// lingeringMax bounds the values whose streams have ended, so that a client that attaches in a loop cannot pile them up (P9).
+// lingeringMax bounds the presence values that a room keeps for a grace period after their clients have disconnected.
+// So a client that attaches in a loop cannot pile such values up (P9).
 const lingeringMax = wire.ClientWindowsMax
 
-// setPresence replaces the value of the peer's tab. An empty payload ends it. r.mu is held.
+// setPresence stores the signal as the presence value of the client's tab, and publishes the change to the other
+// clients. An empty payload removes the value. r.mu is held.
 func (r *Room) setPresence(p *Peer, s *wire.Signal) {
 	i := slices.IndexFunc(r.presence, func(old *presence) bool { return old.Tab == s.Tab })
 	switch {
@@ -38,7 +42,9 @@ func (r *Room) setPresence(p *Peer, s *wire.Signal) {
 	r.publish(Addressed{Signal: s})
 }
 
-// releasePresence ends the value that a leaving peer has set after grace, unless its tab sets another by then. r.mu is held.
+// releasePresence schedules the removal of the presence value that a disconnecting client has set. The value stays for
+// the duration grace, in case the same tab reconnects and sets it again. It is removed at once if grace is 0, or if
+// lingeringMax values are waiting already. r.mu is held.
 func (r *Room) releasePresence(p *Peer, grace time.Duration) {
 	var own *presence
 	lingering := 0
@@ -64,7 +70,8 @@ func (r *Room) releasePresence(p *Peer, grace time.Duration) {
 	}
 }
 
-// endPresence removes a value, unless another has replaced it. r.mu is held.
+// endPresence removes a presence value, and tells the other clients. It does nothing if a newer value has replaced v.
+// r.mu is held.
 func (r *Room) endPresence(v *presence) {
 	i := slices.Index(r.presence, v)
 	if i < 0 {

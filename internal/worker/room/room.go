@@ -20,31 +20,34 @@ import (
 	"github.com/baton-cluster/baton/internal/wire/topic"
 )
 
-// Route is where the members' signals of one name go.
+// Route says where a room sends the signals of a given name that its clients send.
 type Route uint8
 
-// The routes.
+// The routes of signals. ToNode and ToApp lead to a signal handler, in the node's own application or in an app.
 const (
 	Refused   Route = iota // the application has not declared the name
-	Unknown                // no app is connected that could tell
-	ToMembers              // and to listeners
+	Unknown                // the session's app is not connected, so its declarations are unknown
+	ToMembers              // straight to the other clients, including clients that only listen
 	ToNode
 	ToApp
 )
 
-// Handlers is the application's side of all rooms.
+// Handlers is what the rooms of a worker need from the application: the routes and handlers of signals, and hooks for
+// the data that the application keeps in memory for a session.
 type Handlers interface {
-	// Route returns the route of a name, and an error if it does not accept the payload. It must be quick.
+	// Route returns where the session's signals of the given name go. It returns an error if the application does not
+	// accept the payload. It must return quickly.
 	Route(session, name string, payload []byte) (Route, error)
 	// Handle runs the handler of a signal with the route ToNode. Its calls for one room do not overlap.
 	Handle(*Room, *wire.Signal)
 	// Occupied is called when a room without members gets one. It must be quick.
 	Occupied(*Room)
-	// Suspend commits what the application keeps in memory for a session that is about to move, and keeps it from changing
-	// until resume is called. It waits for the running handler, and fails if ctx ends first.
+	// Suspend commits the data that the application keeps in memory for a session that is about to move, and keeps that
+	// data from changing until the caller calls resume. It waits for the session's running handler, and fails if ctx
+	// ends first.
 	Suspend(ctx context.Context, session string) (resume func(), err error)
-	// Release is called when an activation has ended, with or without a room. hasEnded is set if the session no longer exists.
-	// It must be quick.
+	// Release is called when a session's activation has ended, even if the session had no room, so that the application
+	// can free its memory of the session. hasEnded is set if the session no longer exists. Release must return quickly.
 	Release(session string, epoch uint64, hasEnded bool)
 }
 
@@ -59,19 +62,21 @@ type Config struct {
 
 // Counts counts signals and changes of presence.
 type Counts struct {
-	Received  atomic.Uint64 // from members and handlers
-	Delivered atomic.Uint64 // once for each client or handler
-	Replaced  atomic.Uint64 // by a newer one, or dropped, before all receivers had it
+	Received  atomic.Uint64 // signals accepted from clients and from handlers
+	Delivered atomic.Uint64 // signals passed on, counted once for each receiving client or handler
+	Replaced  atomic.Uint64 // waiting signals that a newer signal has replaced, or that a full queue has dropped
 	Refused   atomic.Uint64
 }
 
 // Addressed is a signal and its receivers.
 type Addressed struct {
 	*wire.Signal
-	To string // see wire.Tab.Receives
+	To string // the id of the receiving member or tab, or "" for all clients
 }
 
-// Room is safe for concurrent use. No method waits for a client, a handler or the log.
+// Room relays signals and presence between the clients of one session and the application's handlers. Signals and
+// presence are short-lived values that skip the log and may be dropped. A Room is safe for concurrent use, and none of
+// its methods waits for a client, a handler or the log.
 type Room struct {
 	Session string
 	Epoch   uint64
@@ -82,18 +87,19 @@ type Room struct {
 	closed   bool
 	members  []*Peer
 	presence []*presence
-	roster   uint64           // counts the changes of members
-	version  uint64           // see Settle
+	roster   uint64           // incremented whenever a member joins or leaves
+	version  uint64           // the label of the session's committed state; see Settle
 	settled  uint64           // counts the calls of Settle
-	routes   map[string]Route // the last known route of each declared name that was used
+	routes   map[string]Route // by signal name, the last known route; used while no app is connected
 	feed     feed
 	forNode  inbox
-	handling bool // a goroutine empties forNode
+	handling bool // a goroutine is running the handlers for the signals in forNode
 	forApp   inbox
-	news     chan struct{} // see Host
+	news     chan struct{} // the sending side of Host.News; nil until the room has had a Host
 }
 
-// New returns an empty room. version is as for Settle.
+// New returns an empty room for a session's activation. The parameter version is the label of the session's committed
+// state, the number under which apps cache that state.
 func New(cfg *Config, session string, epoch, version uint64) *Room {
 	return &Room{Session: session, Epoch: epoch, cfg: cfg, version: version, feed: feed{completeAt: cfg.Clock.Now() + returnGrace}}
 }
@@ -112,7 +118,8 @@ func (r *Room) Close() {
 	r.notifyHost()
 }
 
-// Join adds a client. Only a member may send. The caller must call Leave when the client's stream has ended.
+// Join adds a client's stream to the room. If isMember is false, the client only listens, and may not send signals or
+// presence. The caller must call Leave on the result when the client's stream has ended.
 func (r *Room) Join(link Link, tab wire.Tab, isMember bool) *Peer {
 	p := &Peer{room: r, link: link, tab: tab, isMember: isMember}
 	if !isMember {
@@ -137,7 +144,8 @@ func (r *Room) HasMembers() bool {
 	return len(r.members) > 0
 }
 
-// Members returns the tabs of the members that are connected, sorted by id.
+// Members returns the tabs, or client handles, that are connected and may send signals. They are sorted by id, and each
+// appears once.
 func (r *Room) Members() []wire.Tab {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -149,7 +157,7 @@ func (r *Room) Members() []wire.Tab {
 	return slices.Compact(tabs)
 }
 
-// Send sends the signals of a handler; see NewSignal.
+// Send queues signals that a handler has created with NewSignal for the room's clients.
 func (r *Room) Send(signals ...Addressed) {
 	r.cfg.Counts.Received.Add(uint64(len(signals)))
 	r.mu.Lock()
@@ -159,7 +167,8 @@ func (r *Room) Send(signals ...Addressed) {
 	}
 }
 
-// NewSignal returns a signal of a handler, which keeps payload. It fails with BAD_REQUEST or VALUE_TOO_LARGE.
+// NewSignal checks and returns a signal that a handler sends to clients. The parameter to is the id of the receiving
+// member or tab, or "" for all clients. The payload is not copied. NewSignal fails with BAD_REQUEST or VALUE_TOO_LARGE.
 func NewSignal(to, name string, payload []byte) (Addressed, error) {
 	if err := CheckName(name); err != nil {
 		return Addressed{}, err
@@ -187,7 +196,8 @@ func CheckName(name string) error {
 	return nil
 }
 
-// dispatch passes on a member's signal that its allowance has admitted. r.mu is held.
+// dispatch passes on a client's signal that has passed the client's rate limit: to the other clients or to a handler's
+// queue, according to the signal's route. A signal without a name sets the client's presence. r.mu is held.
 func (r *Room) dispatch(from *Peer, s *wire.Signal) {
 	if s.Name == "" {
 		r.setPresence(from, s)
@@ -208,7 +218,8 @@ func (r *Room) dispatch(from *Peer, s *wire.Signal) {
 	}
 }
 
-// runHandlers runs the node's handlers until no signal waits for them.
+// runHandlers passes the waiting signals to the signal handlers of the node's own application, one at a time, until no
+// signal waits or the room is closed.
 func (r *Room) runHandlers() {
 	for {
 		r.mu.Lock()

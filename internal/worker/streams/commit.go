@@ -9,12 +9,11 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// A stream's handler changes the session's state through a write that the
-// client has numbered, so that it is applied once, in this epoch or not at all.
-// The owner sends the client a StreamCommit frame, the client makes the call,
-// and the call runs the function that was passed to Commit.
+// A byte stream's handler changes the session's state through an ordinary call of its client. The call has a seq, so
+// the change takes effect once, in this epoch or not at all. Run.Commit sends the client a StreamCommit frame, the
+// client responds with the call, and the call's handler runs the function that was passed to Commit.
 
-// streamCommit is a change that a stream's handler waits for.
+// streamCommit is one pending call of Run.Commit: the function that changes the session's state, and its outcome.
 type streamCommit struct {
 	number  uint64
 	fn      func(*handler.Tx) error
@@ -78,7 +77,9 @@ func (st *Stream) requestCommit() {
 	}}})
 }
 
-// findCommit returns the stream that waits for the commit which a call names.
+// findCommit decodes the payload of a client's call of wire.StreamCommitMethod. It returns the byte stream that the
+// payload names, and the decoded payload. The stream is nil if the payload is invalid, or if the stream does not exist
+// in the payload's epoch.
 func (t *Table) findCommit(session, client string, payload []byte) (*Stream, *wire.StreamCommit) {
 	m := &wire.StreamCommit{}
 	if proto.Unmarshal(payload, m) != nil {
@@ -93,7 +94,9 @@ func (t *Table) findCommit(session, client string, payload []byte) (*Stream, *wi
 	return e.byKey[streamKey{client, m.GetStream()}], m
 }
 
-// RunCommit is the handler of wire.StreamCommitMethod.
+// RunCommit handles a client's call of wire.StreamCommitMethod: it runs, in the call's transaction, the function that a
+// byte stream's handler has passed to Run.Commit. It fails with STREAM_ENDED if no handler waits for that commit any
+// more.
 func (t *Table) RunCommit(tx *handler.Tx, payload []byte) ([]byte, error) {
 	gone := wire.Errorf(wire.Code_STREAM_ENDED, "no handler waits for this commit")
 	st, m := t.findCommit(tx.Fence().Session, tx.Fence().Client, payload)
@@ -117,7 +120,8 @@ func (t *Table) RunCommit(tx *handler.Tx, payload []byte) ([]byte, error) {
 	return nil, c.fn(tx)
 }
 
-// DeliverCommit returns the outcome of a commit to the handler.
+// DeliverCommit passes the outcome of a client's call of wire.StreamCommitMethod to the stream handler that waits in
+// Run.Commit. The payload is the call's payload, and code and message are the call's outcome.
 func (t *Table) DeliverCommit(session, client string, payload []byte, code wire.Code, message string) {
 	st, m := t.findCommit(session, client, payload)
 	if st == nil {

@@ -9,15 +9,14 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// A planned move and a session's byte streams. Before the session is frozen its
-// stream handlers are cancelled: they may write and acknowledge a last time,
-// and leave a cookie. The remaining bytes of each stream travel with the
-// connection state. The handlers are started again at the target, or here if
-// the move is cancelled. Clients reconnect, and both sides exchange their
-// offsets.
+// This file carries a session's byte streams through a planned move. Before the session is frozen, its stream handlers
+// are cancelled. Each may acknowledge a last time, and leave a cookie: a few bytes of its own for its next run. The
+// unacknowledged bytes of each stream travel to the target with the connection state. The handlers are started again at
+// the target, or here if the move is aborted. The clients reconnect, and both sides exchange their offsets.
 
-// StopHandlers stops the handlers of the migration's session. After an error the handlers
-// continue, or another migration has stopped them.
+// StopHandlers prepares a session's byte streams for a move. It cancels their handlers, waits up to handler.FreezeGrace
+// for the handlers to return, and disconnects their clients. After an error the caller has nothing to undo: the
+// handlers have been restarted, or this call has not stopped them.
 func (t *Table) StopHandlers(m *wire.Migration) error {
 	t.mu.Lock()
 	e := t.enterEpoch(m.GetSession(), m.GetSourceEpoch(), m.GetId())
@@ -108,8 +107,8 @@ func (t *Table) DropMovedStreams(session string) {
 	}
 }
 
-// CaptureStates adds the streams' state to the connection state. All handlers have
-// been stopped for the migration.
+// CaptureStates adds the state of the session's byte streams to cs, which the move sends to the target: offsets,
+// unacknowledged bytes and the handlers' cookies. StopHandlers must have succeeded for this migration.
 func (t *Table) CaptureStates(m *wire.Migration, cs *wire.ConnectionState) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -139,8 +138,8 @@ func (t *Table) CaptureStates(m *wire.Migration, cs *wire.ConnectionState) {
 	cs.Streams = states
 }
 
-// InstallMovedStreams takes over the streams that came with the snapshot,
-// before the session is served. If the next move has already begun, their
+// InstallMovedStreams recreates at the target of a move the byte streams that the source has captured, and starts their
+// handlers. Call it with the pivot's result before the session is served. If the next move has already begun, the
 // handlers are not started.
 func (t *Table) InstallMovedStreams(res *wire.Result, states []*wire.StreamState) {
 	row := res.GetRow()
@@ -179,7 +178,8 @@ func (t *Table) InstallMovedStreams(res *wire.Result, states []*wire.StreamState
 	}
 }
 
-// IdentityOf returns the identity of a client of the session.
+// IdentityOf returns the authenticated identity that the session's row records for a client instance, or "" if the row
+// lacks that client.
 func IdentityOf(row *wire.SessionRow, client string) string {
 	for _, c := range row.GetClients() {
 		if string(c.GetClient()) == client {

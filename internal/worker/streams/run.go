@@ -28,8 +28,8 @@ func (r *Run) Context() context.Context { return r.ctx }
 // Session is the session's id.
 func (r *Run) Session() string { return r.st.session }
 
-// Fence names the stream for other systems: the epoch rises with each owner,
-// and Seq is the stream's number, which is unique per client.
+// Fence returns the fencing token and the idempotency key that the handler passes to other systems. The epoch rises
+// with each owner. Seq is the stream's number, which is unique for its client.
 func (r *Run) Fence() handler.Fence {
 	return handler.Fence{Session: r.st.session, Epoch: r.st.epoch, Client: r.st.key.client, Seq: r.st.key.id, Identity: r.st.identity}
 }
@@ -40,8 +40,8 @@ func (r *Run) Method() string { return r.st.method }
 // Argument returns the argument that the client opened the stream with.
 func (r *Run) Argument() []byte { return bytes.Clone(r.st.argument) }
 
-// Resumed reports whether another run came before this one, here or on another
-// node, and returns the cookie of its last Ack.
+// Resumed reports whether the stream's handler has run before, at this node or at the source of a move. It also returns
+// the cookie that the earlier run passed to its last Ack.
 func (r *Run) Resumed() (cookie []byte, again bool) { return bytes.Clone(r.cookie), r.again }
 
 // ReadOffset is how many bytes from the client have been read since the stream
@@ -113,13 +113,13 @@ func (r *Run) SendMessage(m []byte) error {
 // once the message is processed.
 func (r *Run) RecvMessage() ([]byte, error) { return bytestream.ReadMessage(r) }
 
-// Ack acknowledges the bytes below offset to, and stores cookie, of at most
-// wire.StreamCookieBytesMax bytes, for the run that continues from there after
-// a move. The client can be at most bytestream.WindowBytes ahead, so
-// acknowledge at least that often. Errors: BAD_REQUEST beyond ReadOffset,
-// VALUE_TOO_LARGE, or the Context's cause if the stream has ended. While the
-// session is about to move (STREAM_MOVED) a last Ack still counts: the next run
-// starts from it.
+// Ack acknowledges the client's bytes below the given offset. After a move, the handler's next run reads from that
+// offset, and gets the cookie: up to wire.StreamCookieBytesMax bytes of the handler's own state. The client can send at
+// most bytestream.WindowBytes beyond the acknowledged offset, so acknowledge at least that often.
+//
+// Ack fails with BAD_REQUEST for an offset beyond ReadOffset, with VALUE_TOO_LARGE, or with the Context's cause if the
+// stream has ended. It still succeeds after the Context has ended with STREAM_MOVED, so a handler can record its
+// position before it returns.
 func (r *Run) Ack(to uint64, cookie []byte) error {
 	if len(cookie) > wire.StreamCookieBytesMax {
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "a cookie has at most %d bytes, this one %d", wire.StreamCookieBytesMax, len(cookie))
@@ -138,8 +138,9 @@ func (r *Run) Ack(to uint64, cookie []byte) error {
 	return nil
 }
 
-// retryUntilDone runs step, under the stream's mutex, whenever the stream has changed, until
-// it is done or the handler must return.
+// retryUntilDone calls the callback step under the stream's mutex, at once and after each change of the stream, until
+// step reports that it is done. It returns the error of step, or the reason why the handler must return if that comes
+// first.
 func (r *Run) retryUntilDone(step func(*Stream) (done bool, err error)) error {
 	st := r.st
 	for {

@@ -2,14 +2,14 @@ package streams
 
 // Status describes the byte streams of a session at one moment. Tests wait on it.
 type Status struct {
-	Stopped bool // for a move
-	HasLost bool // a client has lost a stream that it may try to open again
+	Stopped bool // the handlers are stopped for a move
+	HasLost bool // the table remembers a stream that it has ended, and that the client might try to open again
 	Streams []Progress
 }
 
 // Progress is the state of one byte stream.
 type Progress struct {
-	Number   uint64 // that its client gave it
+	Number   uint64 // the number that the client has given the stream
 	Read     uint64 // bytes that the handler has read
 	Writable int    // bytes that the handler can write without waiting
 }

@@ -16,11 +16,12 @@ import (
 // reconnect. The client library gives up opening a stream well before that.
 const ReconnectTimeout = 30 * time.Second
 
-// errStreamMoved is the cause when a handler is stopped for a move.
+// errStreamMoved is the cause with which the context of a byte stream's handler is cancelled when the session is about
+// to move.
 var errStreamMoved = wire.Errorf(wire.Code_STREAM_MOVED, "the session is moved to another node, and the stream's handler does not go along")
 
-// Stream is a byte stream at its owner. It outlives connections, and the runs of
-// its handler.
+// Stream is the state of one byte stream at the session's owner. It outlives the client's connections, and the single
+// runs of its handler.
 type Stream struct {
 	t         *Table
 	session   string
@@ -40,12 +41,12 @@ type Stream struct {
 	again          bool          // the handler has run before, here or on another node
 	link           Link          // the link to the client; nil while disconnected
 	reconnectTimer env.Timer     // removes the stream unless the client reconnects; nil while connected
-	commit         *streamCommit // the pending commit
-	commits        uint64        // number of commits so far
+	commit         *streamCommit // the call of Run.Commit that is waiting, or nil
+	commits        uint64        // the number of calls of Run.Commit so far
 
-	// stopping: a move is in progress, so no run starts. gone: no client can
-	// reconnect to the stream. ended: the handler has returned; code and message
-	// are sent after its data.
+	// stopping is set during a move, so that the handler is not started. gone is set when the stream has been removed,
+	// so that no client can reconnect. ended is set when the handler has returned for good; code and message then hold
+	// its result, which is sent after its data.
 	stopping, gone, ended bool
 	code                  wire.Code
 	message               string
@@ -57,7 +58,7 @@ func (st *Stream) notify() {
 	st.changed = make(chan struct{})
 }
 
-// startHandler runs the handler. st.mu is held.
+// startHandler starts a run of the stream's handler on a new goroutine. st.mu is held.
 func (st *Stream) startHandler() {
 	m := st.t.cfg.App.Method(st.method)
 	if m.Kind != handler.MethodStream {
@@ -75,7 +76,9 @@ func (st *Stream) startHandler() {
 	})
 }
 
-// finishRun handles the return of the handler.
+// finishRun is called when the stream's handler has returned with err. It ends the stream with that result, unless the
+// handler is resumable and was stopped for a move. Such a handler runs again: at the target, or here if the move is
+// aborted.
 func (st *Stream) finishRun(r *Run, err error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
@@ -97,8 +100,8 @@ func (st *Stream) finishRun(r *Run, err error) {
 	}
 }
 
-// restartHandler begins a new run at the acknowledged offset. The client sends again
-// from there, on a new link. st.mu is held.
+// restartHandler starts the handler again after an aborted move. The new run reads from the last acknowledged offset.
+// The client is disconnected, so that it reconnects and sends its bytes again from that offset. st.mu is held.
 func (st *Stream) restartHandler() {
 	st.disconnectLink(wire.Code_FROZEN, "the stream's handler starts again: retry")
 	st.in = bytestream.NewReceiver(st.in.AckedOffset())
@@ -116,8 +119,8 @@ func (st *Stream) finishWithResult(err error) {
 	st.sendBufferedData()
 }
 
-// sendBufferedData sends as much data as the window allows. Nothing blocks: the link's
-// backlog is no longer than the window. st.mu is held.
+// sendBufferedData sends the client the bytes that the handler has written and that were not sent yet. It never blocks:
+// flow control bounds the unacknowledged bytes, and so the connection's send queue. st.mu is held.
 func (st *Stream) sendBufferedData() {
 	if st.link == nil {
 		return
@@ -146,8 +149,8 @@ func (st *Stream) sendAck() {
 	}
 }
 
-// connectLink connects the stream to link, and continues at the offsets in f. st.mu
-// is held.
+// connectLink makes link the stream's connection to its client, in place of any former connection. It resumes sending
+// at the offsets that the client states in the request f, and fails if those offsets are invalid. st.mu is held.
 func (st *Stream) connectLink(link Link, f *wire.StreamReq) error {
 	if err := st.out.Ack(f.GetRead()); err != nil {
 		return err
@@ -167,8 +170,8 @@ func (st *Stream) connectLink(link Link, f *wire.StreamReq) error {
 	return nil
 }
 
-// disconnectLink ends the stream's current link. The client may reconnect on a new link.
-// st.mu is held.
+// disconnectLink closes the stream's connection to its client, if there is one, with the given code and message. The
+// stream remains, and the client may reconnect within ReconnectTimeout. st.mu is held.
 func (st *Stream) disconnectLink(code wire.Code, message string) {
 	if st.link != nil {
 		st.link.Bye(code, message)
@@ -201,7 +204,8 @@ func (st *Stream) stopReconnectTimer() {
 	}
 }
 
-// Serve handles the frames of the link that Connect has connected, until that link ends.
+// Serve reads and handles the client's frames until the connection ends or is replaced. Call it with the link that was
+// passed to Table.Connect.
 func (st *Stream) Serve(link Link) {
 	for {
 		frame, err := link.Recv()
@@ -219,9 +223,9 @@ func (st *Stream) Serve(link Link) {
 	st.handleLinkEnd(link)
 }
 
-// handleFrame handles a frame from link. on reports whether the link continues.
-// over reports that the stream must be removed: because of why, or because the
-// client has received all of it.
+// handleFrame handles one frame that the client has sent on link. The result on is true if the caller should go on
+// reading from link. The result over is true if the caller must remove the stream; the result why is then the error
+// that has ended the stream, or nil if the client has received the whole stream.
 func (st *Stream) handleFrame(link Link, f *wire.ClientFrame) (on, over bool, why error) {
 	st.mu.Lock()
 	defer st.mu.Unlock()

@@ -25,18 +25,18 @@ const streamsMax = 4096
 type Link interface {
 	Recv() (*wire.ClientFrame, error)
 	Send(*wire.ServerFrame) error
-	// Bye sends the last frame.
+	// Bye sends the connection's last frame, which tells the client why the connection ends.
 	Bye(code wire.Code, message string)
 }
 
-// Config of a Table. All fields are required.
+// Config holds the dependencies of a Table. All fields are required.
 type Config struct {
 	App   *handler.Guard
 	View  func(func(*store.Reader))
 	Clock env.Clock
 	// Incarnation returns the worker's current incarnation, or 0.
 	Incarnation func() uint64
-	// Spawn runs a function on a goroutine for which the Table's creator waits.
+	// Spawn runs a function on a new goroutine. The worker waits for these goroutines when it stops.
 	Spawn func(func())
 }
 
@@ -52,34 +52,37 @@ type Table struct {
 	of map[string]*sessionStreams
 }
 
-// New returns a Table that starts streams until ctx ends. Its creator then calls EndAllStreams.
+// New returns an empty Table. After ctx has ended, the caller must call EndAllStreams.
 func New(ctx context.Context, cfg Config) *Table {
 	return &Table{cfg: cfg, ctx: ctx, of: map[string]*sessionStreams{}}
 }
 
-// Attachment describes the client that connects, and the epoch in which it is attached.
+// Attachment describes a client that connects to a byte stream, and the epoch of the session to which the client is
+// attached.
 type Attachment struct {
 	Epoch uint64
-	First uint64 // log position at which the epoch was first seen here
-	// Since is the earliest epoch since which every change of owner was a move that carried all byte streams.
+	First uint64 // the log position at which this node first saw the epoch
+	// Since is the earliest epoch from which on every change of owner was a move that carried all byte streams. If the
+	// client first requested a stream in that epoch or later, and this node does not know the stream, its handler has
+	// never started.
 	Since    uint64
-	Shared   bool // of the session
+	Shared   bool // the session admits several clients at once
 	Identity string
 }
 
 type sessionStreams struct {
-	epoch, first uint64 // first: log position at which the epoch was first seen here
-	// migration, while not 0, has stopped all handlers; none may start.
+	epoch, first uint64 // the session's epoch, and the log position at which this node first saw it
+	// migration is the id of the move for which all handlers are stopped, or 0. No handler may start while it is set.
 	migration uint64
 	byKey     map[streamKey]*Stream
-	// lost holds, by client, the highest number of a stream that the server
-	// ended. The client may still try to open that stream, if it never received
-	// the confirmation.
+	// lost holds, for each client instance, the highest number of a stream that the node has ended while the client was
+	// away or displaced. A client that never got the confirmation of the stream's start may request the stream again,
+	// and its handler must not start twice.
 	lost map[string]uint64
 }
 
-// lostMax bounds the clients of a session whose lost streams are remembered. A
-// session has more only if clients keep displacing each other.
+// lostMax bounds the clients of one session for which the table remembers streams that it has ended without the client
+// knowing. A session has more such clients only if its clients keep displacing each other.
 const lostMax = 256
 
 func (e *sessionStreams) markLost(key streamKey) {
@@ -96,7 +99,8 @@ func (e *sessionStreams) markLost(key streamKey) {
 	e.lost[key.client] = max(before, key.id)
 }
 
-// streamKey is the client instance and its number for the stream.
+// streamKey identifies a byte stream within a session: by its client instance, and the number that the client has given
+// the stream.
 type streamKey struct {
 	client string
 	id     uint64
@@ -105,8 +109,9 @@ type streamKey struct {
 // ErrFrozen is the error for a client whose session is moving.
 var ErrFrozen = wire.Errorf(wire.Code_FROZEN, "the session is moving: retry")
 
-// Connect connects a client's link to its stream, and starts a new stream. The caller
-// has authenticated the client, keeps it attached during the call, and then calls Serve.
+// Connect connects a client's link to the byte stream that the request f names. If that stream is new, Connect creates
+// it and starts its handler. The caller must have authenticated the client, must keep the client attached during the
+// call, and must then call Serve on the result.
 func (t *Table) Connect(link Link, f *wire.StreamReq, att Attachment) (*Stream, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -184,8 +189,9 @@ func (t *Table) newStream(session string, e *sessionStreams, key streamKey, iden
 	return &Stream{t: t, session: session, key: key, identity: identity, epoch: e.epoch, changed: make(chan struct{})}
 }
 
-// enterEpoch returns the session's streams of an epoch, and ends the streams of
-// earlier epochs. It returns nil if the epoch is over. t.mu is held.
+// enterEpoch returns the record of the session's byte streams for the given epoch, and creates the record if necessary.
+// It ends the streams of an earlier epoch. It returns nil if the table already has a later epoch. The parameter first
+// is the log position at which this node first saw the epoch. t.mu is held.
 func (t *Table) enterEpoch(session string, epoch, first uint64) *sessionStreams {
 	e := t.of[session]
 	switch {
@@ -209,7 +215,8 @@ func (t *Table) removeIfEmpty(session string, e *sessionStreams) {
 	}
 }
 
-// removeStream ends a stream permanently; why is nil when everything was delivered.
+// removeStream ends a stream permanently, and removes it from the table. The error why is passed to the handler and the
+// client; it is nil if the stream has completed and all its data was delivered.
 func (t *Table) removeStream(st *Stream, why error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -255,7 +262,7 @@ func (t *Table) endSessionStreams(session string, e *sessionStreams, why error) 
 	}
 }
 
-// EndEarlierEpochs starts an epoch of a session, and ends the streams of earlier epochs.
+// EndEarlierEpochs ends the session's byte streams with STREAM_LOST if they belong to an epoch before the given epoch.
 func (t *Table) EndEarlierEpochs(session string, epoch uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,8 +271,8 @@ func (t *Table) EndEarlierEpochs(session string, epoch uint64) {
 	}
 }
 
-// DisconnectLinks ends the links of a client's streams, or of all streams if client is "".
-// The clients may reconnect.
+// DisconnectLinks closes the connections of a client instance's byte streams in a session, or of all the session's byte
+// streams if client is "". The streams remain, and the clients may reconnect.
 func (t *Table) DisconnectLinks(session, client string, code wire.Code, message string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -303,9 +310,8 @@ func (t *Table) EndClientStreams(session, client string, why error) {
 	t.removeIfEmpty(session, e)
 }
 
-// HandleDeactivation ends a session's streams when its activation ends. After
-// NOT_ATTACHED they stay: the epoch is still this worker's, and the client may
-// reconnect.
+// HandleDeactivation ends a session's byte streams when the session's activation ends; code and message say why. If the
+// code is NOT_ATTACHED, the streams remain, because this worker still owns the session and the client may reconnect.
 func (t *Table) HandleDeactivation(session string, code wire.Code, message string) {
 	if code == wire.Code_NOT_ATTACHED {
 		return
@@ -335,14 +341,15 @@ func (t *Table) EndAllStreams(code wire.Code, message string) {
 	}
 }
 
-// HasSession reports whether the table has streams of a session, or a record of lost streams.
+// HasSession reports whether the table has a record of the session: because the session has byte streams, is stopped
+// for a move, or had streams that ended while their client was away.
 func (t *Table) HasSession(id string) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.of[id] != nil
 }
 
-// SessionIDs returns the sessions for which HasSession holds.
+// SessionIDs returns the ids of all sessions of which the table has a record, in no order.
 func (t *Table) SessionIDs() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

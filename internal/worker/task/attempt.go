@@ -15,13 +15,16 @@ import (
 )
 
 const (
-	// reportEvery is the least time between two reports of outputs that nothing waits for.
+	// reportEvery is the least time between two commits of a task's outputs in the background; outputs in between are
+	// sent together. A checkpoint, a call, a result or a full queue sends the outputs at once.
 	reportEvery = 50 * time.Millisecond
-	// outputsMax and outputsBytesMax bound the outputs that wait for a report; Emit then blocks.
-	// They are a fraction of a session's outbox, so that a client can keep up.
+	// outputsMax and outputsBytesMax bound the outputs of an attempt that are queued but not yet sent to the session;
+	// Emit blocks beyond them. They are a quarter of the pushes that a session buffers for its clients, so that a
+	// client can keep up.
 	outputsMax      = wire.OutboxMax / 4
 	outputsBytesMax = wire.OutboxBytesMax / 4
-	// roomRetry is the pause before a report is sent again that the cluster had no room for.
+	// roomRetry is the delay before an attempt sends a report again that was refused because of a quota, a storage
+	// limit or overload.
 	roomRetry = time.Second
 )
 
@@ -33,7 +36,8 @@ type Attempt struct {
 	reporter *reporter
 }
 
-// Emit queues an output, which must be valid JSON. It blocks while the queue is full.
+// Emit queues an output of the task, which is then pushed to the session's clients. The value must be valid JSON. Emit
+// blocks while the queue is full.
 func (a *Attempt) Emit(value []byte) error {
 	if len(value) > wire.ValueBytesMax {
 		return wire.Errorf(wire.Code_VALUE_TOO_LARGE, "an output of a task has at most %d bytes, not %d", wire.ValueBytesMax, len(value))
@@ -49,7 +53,8 @@ func (a *Attempt) Emit(value []byte) error {
 	return context.Cause(a)
 }
 
-// SaveCheckpoint returns when the earlier outputs and the checkpoint are committed.
+// SaveCheckpoint stores a value from which a later attempt of the task can continue. It returns when the checkpoint and
+// all earlier outputs are committed.
 func (a *Attempt) SaveCheckpoint(value []byte) error {
 	switch {
 	case len(value) > wire.ValueBytesMax:
@@ -60,8 +65,8 @@ func (a *Attempt) SaveCheckpoint(value []byte) error {
 	return a.reporter.sendAfterOutputs(&wire.TaskReport{HasCheckpoint: true, Checkpoint: value})
 }
 
-// Call runs a method of the attempt's session once, after the earlier outputs. It fails like a node's call, and with
-// TASK_SUPERSEDED once the attempt has been replaced.
+// Call commits the attempt's queued outputs, and then calls a method of the task's session. The call takes effect once.
+// Call fails like backend.Caller.Call, and with TASK_SUPERSEDED if the task was cancelled or a later attempt has begun.
 func (a *Attempt) Call(method string, payload []byte) ([]byte, error) {
 	if len(payload) > wire.ValueBytesMax {
 		return nil, wire.Errorf(
@@ -102,21 +107,22 @@ func (a *Attempt) Read(r *wire.Read) (*wire.Page, error) {
 	}
 }
 
-// reporter sends an attempt's reports, one at a time and in order.
+// reporter sends an attempt's outputs, checkpoints and result to the session's current owner. Each such report is one
+// call, and the reporter makes these calls one at a time and in order.
 type reporter struct {
-	ctx    context.Context // ends when the attempt can report no more
+	ctx    context.Context // ends when the attempt is cancelled; unlike Attempt.Context, not at its timeout
 	cancel context.CancelCauseFunc
 	cfg    *Config
 	info   handler.TaskAttempt
 	wake   chan struct{} // signals that queue is not empty
 
-	// sending is held during a report. It is not a mutex, because virtual time stands still while a
-	// goroutine waits for a mutex.
+	// sending is a semaphore that is held while a report is being sent. It is not a mutex because of the simulation,
+	// whose virtual time stands still while a goroutine waits for a mutex.
 	sending chan struct{}
 
 	mu    sync.Mutex
 	queue [][]byte // outputs that are not sent yet
-	bytes int      // of queue
+	bytes int      // the total size of the outputs in queue
 	next  uint64   // index of the next output
 }
 
@@ -132,7 +138,8 @@ func newReporter(ctx context.Context, cancel context.CancelCauseFunc, cfg *Confi
 	}
 }
 
-// queueOutput reports false if the queue is full.
+// queueOutput numbers an output of the task, and queues it for sending. If the queue is full, it queues nothing and
+// returns false.
 func (r *reporter) queueOutput(value []byte) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -148,8 +155,8 @@ func (r *reporter) queueOutput(value []byte) bool {
 	return true
 }
 
-// sendOutputs sends queued outputs until the attempt ends. Outputs that follow a report within
-// reportEvery share the next.
+// sendOutputs sends queued outputs in the background until the attempt ends. It sends at most once in reportEvery, so
+// that outputs in quick succession share a commit.
 func (r *reporter) sendOutputs() {
 	for {
 		select {
@@ -186,8 +193,8 @@ func (r *reporter) sendAfterOutputs(report *wire.TaskReport) error {
 	return r.send(report)
 }
 
-// sendResult adds the attempt's outcome to its last report, and sends that. A result that does not fit the session is
-// replaced by an error.
+// sendResult sends the attempt's last report, after the queued outputs. It adds the outcome to the report: failure if
+// that is not nil, and otherwise result. A result that is too large for the session is replaced by an error.
 func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure error) error {
 	report.Result = &wire.Reply{Payload: result}
 	if failure == nil && len(result) > wire.ValueBytesMax {
@@ -212,8 +219,9 @@ func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure er
 	return err
 }
 
-// send commits a report. It retries while the cluster has no room. Any other error but
-// STATE_TOO_LARGE cancels the attempt, because the report may or may not have taken effect.
+// send commits one report at the session's owner. It retries while the report is refused because of a quota, a storage
+// limit or overload. It returns STATE_TOO_LARGE to the caller. Any other error also cancels the attempt, because the
+// report may or may not have taken effect.
 func (r *reporter) send(report *wire.TaskReport) error {
 	report.Attempt = r.info.Ref
 	payload, err := proto.Marshal(report)

@@ -26,36 +26,42 @@ import (
 const (
 	// RunningMax bounds the attempts on one node. Further tasks wait.
 	RunningMax = 10_000
-	// watchEvery is how often an attempt checks in the local state machine that it is still current.
+	// watchEvery is how often a running attempt checks in the local replica whether its task was cancelled, or a later
+	// attempt has replaced it.
 	watchEvery = 100 * time.Millisecond
-	// watchForeignEvery replaces watchEvery while the session is in another cell, where each check is a request.
+	// watchForeignEvery is how often a running attempt checks whether it was cancelled or replaced while its session is
+	// in another cell. It is longer than watchEvery, because each check is then a network request.
 	watchForeignEvery = 500 * time.Millisecond
 )
 
 // Definition is a task of the application.
 type Definition struct {
 	handler.TaskPolicy
-	// Run returns the encoded result.
+	// Run is the task's function. It is called once for each attempt, and returns the encoded result.
 	Run func(*Attempt) ([]byte, error)
 }
 
 // Apps runs the tasks of apps; see package app.
 type Apps interface {
-	// TaskPolicy returns nil if no connected app has the task.
+	// TaskPolicy returns the limits that the session's app has declared for the attempts of a task. It returns nil if
+	// the task must wait, because no connected app has it.
 	TaskPolicy(session, name string) *handler.TaskPolicy
-	// RunTask is the Run of a Definition. It may fail with a PostponedError or a LostError.
+	// RunTask runs one attempt of a task in an app, and returns the encoded result. Besides the task's own error, it
+	// may return a PostponedError or a LostError.
 	RunTask(*Attempt) ([]byte, error)
 }
 
-// PostponedError is the result of an attempt whose function has not begun. The attempt is repeated after a delay.
+// PostponedError is the error of an attempt whose function could not begin, for example because no app was available.
+// The attempt does not count, and is repeated after the delay in After.
 type PostponedError struct{ After time.Duration }
 
 func (PostponedError) Error() string { return "the attempt is postponed" }
 
-// LostError is the result of an attempt whose app was lost.
+// LostError is the error of an attempt that has ended because its app crashed or disconnected, or because the session
+// was migrated to a newer state version than that app has.
 type LostError struct {
 	Err    error
-	Losses *wire.TaskLosses // including this one
+	Losses *wire.TaskLosses // the task's history of lost attempts, including this attempt
 	After  time.Duration    // the delay before the next attempt; 0: the task's backoff
 }
 
@@ -70,9 +76,10 @@ type Config struct {
 	Meter  *meter.Meter
 	// Call runs a method on a session once, with retries, at its current owner.
 	Call func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
-	// Query is like Call for a query.
+	// Query runs a read-only method on a session, with retries, at its current owner.
 	Query func(ctx context.Context, session, method string, payload []byte) ([]byte, error)
-	// HasEnded is locate.Router.HasAttemptEnded. It is called only if there are several cells.
+	// HasEnded asks another cell whether an attempt was cancelled or replaced, or its session has ended; see
+	// locate.Router.HasAttemptEnded. It is called only for sessions in other cells.
 	HasEnded func(ctx context.Context, session string, epoch uint64, attempt *wire.AttemptRef) bool
 	View     func(func(*store.Reader))
 	Clock    env.Clock
@@ -97,7 +104,7 @@ type Runner struct {
 
 	mu      sync.Mutex
 	running int
-	began   map[*Attempt]time.Duration // of the functions that are running
+	began   map[*Attempt]time.Duration // when each running task function began, on Config.Clock
 	idle    chan struct{}              // closed while running is 0
 }
 
@@ -210,7 +217,9 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 	endSpan(err)
 	endRun(err)
 	stop()
-	stopWatch() // the result ends the attempt in the log, which must not cancel its report
+	// Committing the result ends the attempt in the log. The watcher must stop first, or it would take that for a
+	// cancellation, and cancel the call that reports the result.
+	stopWatch()
 	report := planRetry(&info, def.TaskPolicy, err)
 	reportErr := a.reporter.sendResult(report, result, err)
 	log := r.cfg.Log.With("session", info.Session, "task", info.Name, "key", info.Key, "attempt", info.Number)
@@ -232,7 +241,8 @@ func (r *Runner) runAttempt(info handler.TaskAttempt, def *Definition) {
 
 func isPostponed(err error) bool { return errors.As(err, new(PostponedError)) }
 
-// planRetry returns the report of an attempt that has ended with err, without the result.
+// planRetry returns the last report of an attempt that has ended with err, which is nil after a success. If the task is
+// to be tried again, the report has the delay until then. The caller adds the attempt's result.
 func planRetry(a *handler.TaskAttempt, policy handler.TaskPolicy, err error) *wire.TaskReport {
 	report, losses, after := &wire.TaskReport{}, a.Losses, time.Duration(0)
 	if postponed, ok := errors.AsType[PostponedError](err); ok {
@@ -247,7 +257,8 @@ func planRetry(a *handler.TaskAttempt, policy handler.TaskPolicy, err error) *wi
 	return report
 }
 
-// beginRun records that an attempt's function starts. Call end with the function's error.
+// beginRun records, for the metrics, that an attempt's function starts. Call the returned function with the error of
+// the task's function when that has returned.
 func (r *Runner) beginRun(a *Attempt) (end func(error)) {
 	began := r.cfg.Clock.Now()
 	r.mu.Lock()
@@ -279,7 +290,8 @@ func (r *Runner) callFunction(a *Attempt, def *Definition) (_ []byte, err error)
 	return def.Run(a)
 }
 
-// watchAttempt cancels an attempt that the log has replaced or removed, even if it reports nothing.
+// watchAttempt polls until ctx ends, and cancels the attempt if its task was cancelled, a later attempt has begun, or
+// this node's incarnation has ended. Without it, an attempt would learn of that only from its next report.
 func (r *Runner) watchAttempt(ctx context.Context, cancel context.CancelCauseFunc, info handler.TaskAttempt) {
 	for every := watchEvery; env.Sleep(ctx, r.cfg.Clock, every) == nil; {
 		var here bool
