@@ -12,42 +12,47 @@ import (
 )
 
 const (
-	// absenteesPage is the number of sessions whose absent clients are detached at once, and absenteesPause the time
-	// between two pages that have some.
+	// absenteesPage is the number of sessions whose absent clients are detached in one go. absenteesPause is the pause
+	// before the next such group, which keeps the Detach commands from flooding the log.
 	absenteesPage  = 256
 	absenteesPause = 50 * time.Millisecond
-	// absenteesPoll is how often a wait for absent clients checks whether it is over.
+	// absenteesPoll is how often the worker checks whether it has waited long enough for absent clients to reconnect.
 	absenteesPoll = time.Second
-	// returnsOverAfter is the time without a returning client after which no more are on their way. It is the longest pause
-	// between two attempts of a client.
+	// returnsOverAfter is how long no absent client must have reconnected before the worker assumes that no more will.
+	// It equals a client's longest pause between two attempts to connect.
 	returnsOverAfter = 5 * time.Second
-	// absenteesWaitMax bounds a wait that delays or returns keep extending. The delays themselves do not count.
+	// absenteesWaitMax is the longest wait for absent clients, however often the wait is extended. Time in which the
+	// log does not answer, or the process is paused, does not count.
 	absenteesWaitMax = 10 * time.Minute
 )
 
-// absentees detaches the clients that are attached without a stream, once they have had their time to return (F3). They are
-// those of inherited sessions (heir.go), and those whose stream a stall has ended (return.go).
+// absentees waits for clients that are attached in the log but have no stream, and detaches those that do not reconnect
+// in time (F3). There are two kinds: the clients of sessions that this worker got in a failover (heir.go), and clients
+// whose stream ended while the log did not answer (return.go).
 type absentees struct {
 	w *Worker
-	// givenUp is the last epoch whose clients have had their time to return.
+	// givenUp is the highest epoch for which the wait is over. The absent clients of sessions that were inherited in
+	// this epoch or earlier are no longer expected.
 	givenUp atomic.Uint64
-	// returningUntil is returnsOverAfter after the last return of an absent client, by the worker's clock.
+	// returningUntil is the time on the worker's clock until which more clients are expected. Each absent client that
+	// reconnects sets it to returnsOverAfter from then.
 	returningUntil atomic.Int64
 
 	mu        sync.Mutex
-	waiting   bool // a goroutine runs await
-	inherited bool // more sessions were inherited since it began its wait
-	// ended holds the streams that have ended since it began its wait.
+	waiting   bool // the goroutine of the method await is running
+	inherited bool // this worker has inherited more sessions since the current wait began
+	// ended holds the attachments whose streams have ended since the current wait began. The next wait covers them.
 	ended map[sessionClient]*attachment
 }
 
 // sessionClient names a client instance of a session.
 type sessionClient struct{ session, client string }
 
-// areAwaited reports whether the clients that an epoch has inherited may still return.
+// areAwaited reports whether the worker still waits for the clients of a session that it inherited in the given epoch.
 func (a *absentees) areAwaited(epoch uint64) bool { return epoch > a.givenUp.Load() }
 
-// expect begins the wait for the clients of the sessions that the local replica shows as inherited. It does not block.
+// expect schedules a wait for the clients of the sessions that this worker has got in a failover. Clients that have not
+// reconnected after the wait are detached. expect does not block.
 func (a *absentees) expect() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -55,7 +60,8 @@ func (a *absentees) expect() {
 	a.startWaiting()
 }
 
-// expectClient begins the wait for a client whose stream has ended. It does not block.
+// expectClient schedules a wait for one client whose stream has ended. The client is detached if it has not reconnected
+// after the wait. expectClient does not block.
 func (a *absentees) expectClient(session string, att *attachment) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -66,7 +72,8 @@ func (a *absentees) expectClient(session string, att *attachment) {
 	a.startWaiting()
 }
 
-// startWaiting starts await, unless it runs. a.mu is held.
+// startWaiting starts the goroutine that waits for absent clients and then detaches them, unless it is running. a.mu is
+// held.
 func (a *absentees) startWaiting() {
 	if !a.waiting {
 		a.waiting = true
@@ -74,7 +81,7 @@ func (a *absentees) startWaiting() {
 	}
 }
 
-// noteReturn records that an absent client has returned, so that others may be behind it.
+// noteReturn records that an absent client has reconnected. That extends the wait, because more clients may follow.
 func (a *absentees) noteReturn() {
 	a.returningUntil.Store(int64(a.w.cfg.Clock.Now() + returnsOverAfter))
 }
@@ -102,7 +109,8 @@ func (a *absentees) await() {
 	}
 }
 
-// beginWait returns what the next wait is for. If that is nothing, await must return.
+// beginWait takes the work that has piled up for the next wait: whether sessions were inherited, and which streams have
+// ended. If there is none, it records that the waiting goroutine ends, and the caller must return.
 func (a *absentees) beginWait() (inherited bool, ended map[sessionClient]*attachment) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -112,8 +120,9 @@ func (a *absentees) beginWait() (inherited bool, ended map[sessionClient]*attach
 	return inherited, ended
 }
 
-// awaitReturns returns when the worker has been able to take clients back for a whole period, and clients have stopped
-// returning. It fails if the worker is closed.
+// awaitReturns blocks until absent clients have had a fair chance to reconnect: the worker has run for the given period
+// without a delay of the log or a pause of the process, and no client has reconnected lately. absenteesWaitMax bounds
+// the wait. It fails if the worker is closed.
 func (a *absentees) awaitReturns(period time.Duration) error {
 	w := a.w
 	began := w.cfg.Clock.Now()
@@ -132,7 +141,7 @@ func (a *absentees) awaitReturns(period time.Duration) error {
 	return nil
 }
 
-// detachEnded detaches the clients of ended streams, unless they have returned.
+// detachEnded detaches the clients of the given ended streams, except those that have reconnected.
 func (a *absentees) detachEnded(ended map[sessionClient]*attachment) {
 	w, clients := a.w, 0
 	for key, att := range ended {
@@ -150,7 +159,8 @@ func (a *absentees) detachEnded(ended map[sessionClient]*attachment) {
 	}
 }
 
-// detachUnlessReturned detaches the client of an ended stream, and reports true, if it has no newer stream.
+// detachUnlessReturned queues a Detach for the client of an ended stream, and reports true. It does nothing and reports
+// false if the client has a newer stream or is gone already.
 func (s *session) detachUnlessReturned(att *attachment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +171,8 @@ func (s *session) detachUnlessReturned(att *attachment) bool {
 	return true
 }
 
-// detachAll detaches the clients of inherited sessions that are no longer awaited.
+// detachAll goes through the sessions that this worker got in failovers. In each session whose wait is over, it
+// detaches the clients that have not reconnected.
 func (a *absentees) detachAll() {
 	w, self := a.w, a.w.selfAsOwner()
 	sessions := 0

@@ -11,27 +11,29 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// access ends the streams of clients whose access was revoked or has expired (P7).
-// The log refuses the Attach of a revoked client; access covers the
-// clients that are attached already, and listeners, which the log does not know.
+// access ends the streams of clients whose access was revoked or has expired (P7). The log refuses the Attach of a
+// revoked client. This type covers the clients that are attached already, and the read-only listeners, of which the log
+// has no record.
 //
-// Invariant: a client is added before its grant is checked against the local state machine. So
-// a revocation is seen either by that check, or by expelDeniedClients.
+// A client is added here before its access is checked against the local replica. So a revocation is seen either by that
+// check, or by expelDeniedClients.
 type access struct {
 	w *Worker
 
-	mu         sync.Mutex // lock order: session.mu before access.mu
-	byIdentity map[string]map[*attachment]*session
+	// mu guards byIdentity.
+	mu         sync.Mutex
+	byIdentity map[string]map[*attachment]*session // the connected clients of each user, with their sessions
 }
 
 var (
-	// errCheckAgain refuses a client because of the local state machine, which
-	// may lag. The client's next attach gets the final result.
+	// errCheckAgain tells a client to attach again, because the local replica shows no access for it. The replica may
+	// lag, so this error is retryable, and the next attach gets the final answer.
 	errCheckAgain   = wire.Errorf(wire.Code_RETRY, "the client's access may have ended: attach again")
 	errGrantExpired = wire.Errorf(wire.Code_TOKEN_EXPIRED, "the client's credentials have expired: attach with new ones")
 )
 
-// addClient registers a client that a session serves. s.mu is held.
+// addClient indexes a connected client by its user, so that a revocation finds it, and starts a timer that ends its
+// stream when its credentials expire. s.mu is held.
 func (a *access) addClient(s *session, att *attachment) {
 	if us := att.grant.GetExpiresUs(); us != 0 {
 		att.expiry = a.w.cfg.Clock.AfterFunc(time.UnixMicro(us).Sub(a.w.cfg.Wall()), func() {
@@ -74,7 +76,8 @@ func (a *access) removeClient(att *attachment) {
 	}
 }
 
-// denialError returns why a grant gives no access to a session, or nil. The local state machine may lag behind the grant.
+// denialError checks a client's authorization (its grant) against the local replica. It returns nil if the grant gives
+// access to the session, and otherwise the error for the client. It allows for a grant that is newer than the replica.
 func denialError(st *store.Reader, session string, g *wire.Grant) *wire.Error {
 	switch code := store.CheckGrant(st, session, g, true); code {
 	case wire.Code_OK:
@@ -86,8 +89,8 @@ func denialError(st *store.Reader, session string, g *wire.Grant) *wire.Error {
 	}
 }
 
-// isGrantValid reports whether a grant has neither expired nor been revoked, by the local
-// state machine.
+// isGrantValid reports whether a client's authorization (its grant) has not expired, and has not been revoked according
+// to the local replica.
 func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 	if us := g.GetExpiresUs(); us != 0 && us <= a.w.cfg.Wall().UnixMicro() {
 		return false
@@ -96,8 +99,8 @@ func (a *access) isGrantValid(session string, g *wire.Grant) (ok bool) {
 	return ok
 }
 
-// checkGrant returns an error if a grant gives no access to a session, even after the local state machine has caught up
-// with the log.
+// checkGrant returns an error if a client's authorization (its grant) gives no access to a session. Before it refuses,
+// it lets the local replica catch up with the log, and checks again.
 func (a *access) checkGrant(ctx context.Context, session string, g *wire.Grant) error {
 	var denial *wire.Error
 	check := func(st *store.Reader) { denial = denialError(st, session, g) }
@@ -114,9 +117,9 @@ func (a *access) checkGrant(ctx context.Context, session string, g *wire.Grant) 
 	return nil
 }
 
-// forEachSession calls f for each session that may have clients of identity, with the
-// session's mutex held. f gets these clients, members first. An empty id or identity
-// stands for all.
+// forEachSession calls the callback for each session that may have connected clients of the given user, with the
+// session's mutex held. The callback gets those clients, listeners last. An empty session id selects all sessions, and
+// an empty identity all users.
 func (a *access) forEachSession(id, identity string, f func(*session, []*attachment)) {
 	var sessions []*session
 	switch {
@@ -148,8 +151,9 @@ func (a *access) forEachSession(id, identity string, f func(*session, []*attachm
 	}
 }
 
-// expelDeniedClients expels the clients of a session and an identity whose access the
-// local state machine denies. An empty id or identity stands for all.
+// expelDeniedClients ends the streams of the clients whose access is no longer valid according to the local replica. It
+// checks the clients of one user in one session. An empty session id selects all sessions, and an empty identity all
+// users.
 func (a *access) expelDeniedClients(id, identity string) {
 	for _, sb := range a.w.standbys.listMatching(id, identity) {
 		a.endStandbyIfDenied(sb)
@@ -170,7 +174,8 @@ func (a *access) expelDeniedClients(id, identity string) {
 	})
 }
 
-// endStandbyIfDenied ends a standby whose access the local state machine denies.
+// endStandbyIfDenied ends the stream of a client that waits here for a failover, if the local replica shows that the
+// client's access has ended.
 func (a *access) endStandbyIfDenied(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
@@ -190,8 +195,8 @@ type Client struct {
 	Permission wire.Permission
 }
 
-// Clients returns the clients of a session and an identity, listeners included. An empty id
-// or identity stands for all.
+// Clients returns the connected clients of one user in one session, listeners included. An empty session id selects all
+// sessions, and an empty identity all users.
 func (w *Worker) Clients(id, identity string) (list []Client) {
 	w.access.forEachSession(id, identity, func(s *session, clients []*attachment) {
 		for _, att := range clients {
@@ -201,9 +206,9 @@ func (w *Worker) Clients(id, identity string) (list []Client) {
 	return list
 }
 
-// Enforce ends the streams of the clients of a session and an identity whose access the local
-// state machine denies, without waiting for its events. If instance is set, that client's stream
-// ends with REVOKED in any case.
+// Enforce ends the streams of the clients whose access the local replica shows as revoked. Observe does that too, but
+// possibly later. An empty session id selects all sessions, and an empty identity all users. If a client instance of
+// the user is given, its stream ends with REVOKED even if its access is valid.
 func (w *Worker) Enforce(id, identity string, instance []byte) {
 	w.access.expelDeniedClients(id, identity)
 	if len(instance) == 0 {

@@ -6,9 +6,9 @@ import "github.com/baton-cluster/baton/internal/wire"
 // PushAck frame. The last replies of an idle client therefore stay in its share
 // of the reply cache.
 
-// hasReplyRoom reports whether the client's share of the reply cache has room
-// for the reply to r. It counts the replies to batch b, which r joins, but not
-// the replies that r acknowledges. s.mu is held.
+// hasReplyRoom reports whether a client's deduplication window has space for the reply to one more request. The slice
+// holds the client's requests that are already in the batch, whose replies will need space too. Replies that the new
+// request acknowledges do not count. s.mu is held.
 func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
 	replies := s.act.windows[q.att.name].replies
 	if s.isHosted() && !r.cancel && bytesFrom(replies, r.ack) > hostedReplyBytesMax {
@@ -31,11 +31,12 @@ func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
 	return kept < wire.RepliesMax
 }
 
-// hostedReplyBytesMax bounds a client's unacknowledged replies while an app hosts the session's room. If the log refused a Write
-// for its reply, the app would lose the memory that the handler has changed. So the client must acknowledge before the handler runs.
+// hostedReplyBytesMax bounds a client's unacknowledged replies, in bytes, while an app keeps state of the session in
+// its own memory. An app cannot undo a handler's changes to that memory, so it would lose the memory if the log refused
+// the Write because the reply does not fit. Above this bound, the client must acknowledge before its handler runs.
 const hostedReplyBytesMax = wire.SharedReplyBytesMax / 8
 
-// bytesFrom returns the size of the replies whose seq is at least first.
+// bytesFrom returns the total size of the replies from the given seq on.
 func bytesFrom(replies map[uint64]*wire.Reply, first uint64) (bytes int) {
 	for seq, reply := range replies {
 		if seq >= first {
@@ -62,12 +63,14 @@ func (s *session) requestAck(q *queue) {
 	}
 }
 
-// idleReplyBytesMax is how many bytes of replies a guest or a member of a shared session may leave
-// unacknowledged. A failover detaches all members at once, and none of them may then lose
-// its window.
+// idleReplyBytesMax is the size of unacknowledged replies above which the worker asks a client to acknowledge them. It
+// applies where a session can have many clients. The store keeps only a bounded sum of replies for detached clients. If
+// all clients are detached at once, this bound lets each keep its deduplication window.
 const idleReplyBytesMax = wire.DetachedReplyBytesMax / wire.ClientWindowsMax
 
-// requestAckOfLargeReplies is requestAck for a member above idleReplyBytesMax. s.mu is held.
+// requestAckOfLargeReplies asks a client for an acknowledgement if its unacknowledged replies exceed idleReplyBytesMax.
+// It does so only where a session can have many clients: in a shared session, or for a guest such as a web page. s.mu
+// is held.
 func (s *session) requestAckOfLargeReplies(q *queue) {
 	win := s.act.windows[q.att.name]
 	if !s.act.isShared() && !q.att.guest || win == nil {
@@ -114,14 +117,16 @@ func (s *session) handleAck(q *queue, f *wire.PushAck) {
 	}))
 }
 
-// newAck returns the command that acknowledges the pushes that a client has received, and its replies below ack.
+// newAck returns an Ack command for a client. The command acknowledges all pushes that the client has reported as
+// received, and its replies below the given seq.
 func (s *session) newAck(q *queue, ack uint64) *wire.Command {
 	return &wire.Command{Kind: &wire.Command_Ack{Ack: &wire.Ack{
 		Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner, Client: q.att.client, PushAck: q.received, Ack: ack,
 	}}}
 }
 
-// ackOp returns the operation that commits the Acks that build returns.
+// ackOp returns an operation for the actor that proposes the Ack commands which the callback builds, and applies their
+// results to the activation.
 func ackOp(build func(*session) []*wire.Command) op {
 	var cmds []*wire.Command
 	return op{
@@ -162,8 +167,8 @@ func (s *session) handlePushAck(q *queue, seq uint64) {
 	}
 }
 
-// hasAckToCommit reports whether the client's acknowledgements are worth committing:
-// they cover pushes in the outbox, or the worker requested them for replies.
+// hasAckToCommit reports whether a client's latest acknowledgement is worth a command in the log. It is if it may free
+// stored pushes, or if it frees replies and the worker has asked for it. s.mu is held.
 func (s *session) hasAckToCommit(q *queue) bool {
 	win := s.act.windows[q.att.name]
 	if win == nil {
@@ -173,17 +178,17 @@ func (s *session) hasAckToCommit(q *queue) bool {
 }
 
 const (
-	// ownAcksMax is the most members for which each acknowledgement is committed
-	// separately. With more, there would be more acknowledgements than messages.
+	// ownAcksMax is the largest number of attached clients for which each client's acknowledgement gets a proposal of
+	// its own. In larger sessions the acknowledgements are committed together, or each push would cause many commits.
 	ownAcksMax = 4
-	// jointAckPushesMin is how many pushes all members of a larger session must
-	// have received before their acknowledgements are committed.
+	// jointAckPushesMin is how many stored pushes all clients of a session with many clients must have received before
+	// the worker commits their acknowledgements together.
 	jointAckPushesMin = wire.OutboxMax / 4
 )
 
-// proposeJointAck proposes the acknowledgements of all members together, once
-// that frees jointAckPushesMin pushes. A member that receives nothing does no
-// harm: a full outbox drops its oldest pushes. s.mu is held.
+// proposeJointAck queues one operation that commits the acknowledgements of all attached clients, if that frees at
+// least jointAckPushesMin stored pushes. A client that never acknowledges does no harm, because the store drops the
+// oldest pushes when the outbox is full. s.mu is held.
 func (s *session) proposeJointAck() {
 	if s.jointAckQueued || s.lastPushReceivedByAll() < s.act.outbox.firstSeq()+jointAckPushesMin-1 {
 		return

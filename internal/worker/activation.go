@@ -10,23 +10,25 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// activation is the owner's copy of a session that it serves. It is built from the result of a committed command, and
-// advanced only by results that follow it without a gap. Keys and pushes that a partial row leaves out stay in the local
-// replica; see replica.go.
+// activation is the owner's copy in memory of a session that it serves. It is built from the result of a committed
+// command, and advances only with the results of the commands that follow without a gap. For a large session it does
+// not hold the keys and earlier pushes, which are read from the local replica; see replica.go. The session's mutex
+// guards it.
 type activation struct {
 	epoch uint64
 	owner *wire.Owner // this worker, with the incarnation that serves the session
-	// closeProposed is set before the owner proposes the session's Close, whose result may never arrive.
+	// closeProposed is set before the owner proposes to close the session. From then on the session may have ended,
+	// even if the result never arrives.
 	closeProposed atomic.Bool
 
-	// Invariant: keys, items, timers, members, windows and outbox are those at change position change; nothing uncommitted is
-	// ever in them.
+	// change is the log position of the last command that changed the session. The activation holds exactly the state
+	// after that command, and never anything uncommitted.
 	change uint64
 	committed
-	allKeys       *allKeys       // nil if the activation was built from a partial row
-	recentKeys    *recentChanges // nil unless it was
+	allKeys       *allKeys       // all keys of a small session; nil for a large one
+	recentKeys    *recentChanges // a large session's changes that the replica may lack; nil for a small one
 	recentItems   recentItems
-	windows       map[string]*window
+	windows       map[string]*window // the deduplication windows, by client instance or calling node
 	outbox        outbox
 	offered       uint64            // the value of outbox.next when pushes were last sent to all listeners
 	sent          *wire.ServerFrame // the frame of the last push, shared by all its recipients
@@ -34,24 +36,28 @@ type activation struct {
 	presence      presence
 	records       recentRecords
 	history       historyWait
-	ttlUS         uint64 // the session's TTL in microseconds; 0 for a shared session
+	ttlUS         uint64 // the session's TTL in microseconds; 0 if several clients may share the session
 	life          wire.Life
-	secretVersion uint64 // as of the last row
-	opening       uint64 // differs between sessions of the same id, also where their first epochs are equal
+	secretVersion uint64 // counts the replacements of the session's secret, as of the last rebuild
+	opening       uint64 // a hash that tells this session from earlier and later ones with the same id
 	opener        string // identity of the client that opened the session
 
-	dismissed uint64 // the count of the expulsions whose clients have been dismissed
+	// dismissed is the value of expulsions.Count when the streams of expelled users were last ended. A higher count
+	// means that a handler has revoked another user's access since.
+	dismissed uint64
 
-	stateVersion uint32 // of state
-	label        uint64 // of state; see handler.NewLabel
+	stateVersion uint32 // the version of the application's format in which the state is stored
+	label        uint64 // a random name of the present state, under which apps cache it
 
-	// numbers holds the attachments in the row: client instance → number.
+	// numbers holds the number of each attachment that the log records, by client instance.
 	numbers map[string]uint64
 
-	first, last uint64 // positions of the first and last command seen committed
+	// first and last are the log positions of the first and the last command that this worker has seen committed for
+	// the session in this epoch.
+	first, last uint64
 
-	// streamsSince is the earliest epoch since which every change of owner was a
-	// move that carried all byte streams. It is at most epoch.
+	// streamsSince is the earliest epoch whose byte streams can still exist here: each change of owner since then was a
+	// move that carried all byte streams along. It is at most the current epoch.
 	streamsSince uint64
 
 	guard *crashGuard // nil unless the two previous owners crashed
@@ -60,7 +66,8 @@ type activation struct {
 
 func (a *activation) isShared() bool { return a.ttlUS == 0 }
 
-// isFarAheadOfReplica reports whether the activation holds as many changes as it may that its replica lacks.
+// isFarAheadOfReplica reports whether the committed changes that the activation keeps in memory, because the local
+// replica has not applied them yet, have reached their limit. No handler may write until the replica catches up.
 func (a *activation) isFarAheadOfReplica() bool {
 	return a.recentKeys != nil && a.recentKeys.bytes >= recentKeysBytesMax || a.recentItems.isFull()
 }
@@ -75,18 +82,20 @@ func (a *activation) pushFrame(p *wire.Push) *wire.ServerFrame {
 	return a.sent
 }
 
-// window is one client instance's dedup window.
+// window is the activation's copy of a deduplication window: that of one client instance, or of one calling node.
 type window struct {
-	last    uint64
-	ack     uint64
-	pushAck uint64
+	last    uint64 // seq of the last request that has taken effect
+	ack     uint64 // the replies below this seq are acknowledged and dropped
+	pushAck uint64 // seq of the last push that the client has acknowledged in the log
 	replies map[uint64]*wire.Reply
 	// identity is the client's identity, from the application's authorization.
 	identity string
-	tab      string // see wire.TabID
+	tab      string // names the browser tab or client handle; see wire.TabID
 }
 
-// newActivation returns the activation of a row that was committed at position. A partial row must have been completed.
+// newActivation builds an activation from a session's record in the replicated state, and from the log position of the
+// command that returned the record. If the record has only the header of a large session, the caller must have added
+// the timers, members and replies, as completeRow does.
 func newActivation(row *wire.SessionRow, position uint64) *activation {
 	a := &activation{
 		epoch:        row.GetEpoch(),
@@ -119,7 +128,9 @@ func newActivation(row *wire.SessionRow, position uint64) *activation {
 	return a
 }
 
-// adoptHeader takes from a row all that an Attach may change. The row is the activation's, or follows it directly.
+// adoptHeader copies from a session's record everything that an Attach can change: attachments, deduplication windows
+// and the size of the outbox. It keeps keys and timers. So the record must be the one from which the activation was
+// built, or come from the command that directly follows the activation's last change.
 func (a *activation) adoptHeader(row *wire.SessionRow, position uint64) {
 	a.change, a.last, a.secretVersion = row.GetChange(), max(a.last, position), row.GetSecretVersion()
 	a.outbox.resize(row.GetOutboxPushes())
@@ -198,8 +209,8 @@ func (a *activation) clientIdentity(client string) string {
 	return ""
 }
 
-// cacheReply stores the reply to seq in the client's window, and drops the replies
-// below ack.
+// cacheReply stores a reply in a client's deduplication window, and drops the replies that the client has acknowledged.
+// It does nothing if the client has no window.
 func (a *activation) cacheReply(client []byte, seq, ack uint64, reply *wire.Reply) {
 	win := a.windows[string(client)]
 	if win == nil {
@@ -222,7 +233,8 @@ func (win *window) ackReplies(ack uint64) {
 	}
 }
 
-// acknowledge records that a client has received the replies below ack, and the pushes up to pushAck.
+// acknowledge records a committed acknowledgement in a client's deduplication window. The client has all replies below
+// the first number, and all pushes up to the second.
 func (a *activation) acknowledge(client []byte, ack, pushAck uint64) {
 	if win := a.windows[string(client)]; win != nil {
 		win.ackReplies(ack)

@@ -17,13 +17,16 @@ import (
 // An active session wakes up for its first timer. A session without clients
 // is activated shortly before its timer is due; see wakeup.go.
 
-// timerPolicy waits for space without a limit. A full inbox counts as a failure of the handler.
+// timerPolicy is the retry policy for alarms and tasks. If a Write exceeds a budget or a quota, the handler runs again
+// until there is space, however long that takes. Any other refusal, such as a receiver's full inbox, counts as a
+// failure of the handler.
 var timerPolicy = policy{
 	roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED}, roomWait: math.MaxInt64,
 	recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
 }
 
-// timerLane is the lane of one timer, until it is set again.
+// timerLane is the key under which the retries of one timer back off, without delaying other timers. It includes the
+// log position at which the timer was set, so a timer that is set again starts without a backoff.
 type timerLane struct {
 	kind      wire.TimerKind
 	name, key string
@@ -34,7 +37,8 @@ func laneOfTimer(t *wire.Timer) timerLane {
 	return timerLane{t.GetId().GetKind(), t.GetId().GetName(), t.GetId().GetKey(), t.GetSet()}
 }
 
-// timerSource offers the timer that has been due for the longest time, and is not paused.
+// timerSource is the workSource for alarms and tasks. It offers one timer at a time: the most overdue one that is not
+// waiting for a retry.
 type timerSource struct{}
 
 func (timerSource) hasWork(s *session) bool { return len(s.act.timers) > 0 }
@@ -58,8 +62,8 @@ func (src timerSource) offer(b *batch) {
 	})
 }
 
-// findDueTimer returns the timer that runs next if it may run now, and the time until the next other timer is due, or 0.
-// s.mu is held.
+// findDueTimer returns the most overdue timer that may run now, or nil. It also returns the time until the next timer
+// becomes due, or 0 if no timer lies in the future. s.mu is held.
 func (s *session) findDueTimer() (due *wire.Timer, next time.Duration) {
 	at := s.w.cfg.LogTime()
 	for _, t := range s.act.timers {

@@ -14,7 +14,8 @@ const (
 	AlarmAttempts = 6
 	// alarmBackoff is the delay after an alarm's first failure.
 	alarmBackoff = time.Second
-	// failureBytesMax bounds the stored text of a failure, so that it fits state.TimerStateFreeBytes.
+	// failureBytesMax bounds the error text that is stored for a failed alarm or message. The text thus fits into the
+	// part of a timer's state that no quota counts (state.TimerStateFreeBytes).
 	failureBytesMax = 256
 )
 
@@ -63,8 +64,9 @@ func (run *alarmRun) runHandler(b *batch, r *request) (*wire.Write, error) {
 	return w, nil
 }
 
-// aimAtAlarm makes r run the handler of an alarm or of a task's result or, if failure is not nil, the failure
-// hook. It returns the Client of the run's Fence.
+// aimAtAlarm fills in a request so that it runs the handler of a timer: the alarm's handler, or for a task the handler
+// of its result. If a failure is given, the request runs the failure hook instead. The result is the Client of the
+// handler's Fence, which is part of its idempotency key.
 func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wire.Reply) (client string) {
 	id, result := a.GetId(), state.GetResult()
 	r.origin, r.method, r.payload, r.traceparent, r.event = handler.FromAlarm, id.GetName(), a.GetPayload(), state.GetTraceparent(), &event{
@@ -82,8 +84,9 @@ func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wir
 	return "alarm " + id.Label()
 }
 
-// scheduleNext returns the change that sets the alarm again: for a retry, for the failure hook, for
-// its next period, or to keep its failure. It returns nil if the alarm is finished.
+// scheduleNext decides what follows a run of an alarm, and returns the change that sets the timer again: for a retry,
+// to run the failure hook, for the next period, or to keep an unhandled failure for an operator. It returns nil if the
+// alarm is finished.
 func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wire.TimerChange {
 	w, state, id := s.w, run.state, run.alarm.GetId()
 	log := func(outcome Outcome, text string) {
@@ -138,7 +141,8 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 	return next
 }
 
-// setAlarmAgain returns the change that gives an alarm another state and time, and keeps its payload.
+// setAlarmAgain returns the change that makes an existing timer due after the given number of microseconds, with a new
+// state and the same payload.
 func setAlarmAgain(id *wire.TimerID, state *wire.TimerState, afterUS uint64) *wire.TimerChange {
 	return &wire.TimerChange{Id: id, KeepPayload: true, AfterUs: afterUS, State: state}
 }

@@ -21,7 +21,8 @@ import (
 // briefly doubles its memory.
 const arrivingBytesMax = 8 * migrate.SealedBytesMax
 
-// arrivalBudget counts the bytes reserved of arrivingBytesMax.
+// arrivalBudget counts the memory that this node has reserved for the snapshots of sessions that move here. The limit
+// is arrivingBytesMax.
 type arrivalBudget struct{ used atomic.Int64 }
 
 func (r *arrivalBudget) reserve(n int64) bool {
@@ -34,11 +35,11 @@ func (r *arrivalBudget) reserve(n int64) bool {
 
 func (r *arrivalBudget) release(n int64) { r.used.Add(-n) }
 
-// arrival is a snapshot that the target receives, and the outcome of its pivot.
-// incoming.mu guards all fields but resp and err, which may be read once done
-// is closed.
+// arrival is the target's record of one snapshot (the encrypted live state of a moving session), from its first chunk
+// until the outcome of the pivot. incoming.mu guards all fields but resp and err, which may be read once done is
+// closed.
 type arrival struct {
-	capture uint32
+	capture uint32            // numbers the source's snapshots within one move
 	bytes   int64             // bytes reserved for the snapshot in the node's arrivalBudget
 	in      *migrate.Incoming // the chunks received so far; nil once the snapshot is complete
 	done    chan struct{}     // closed after resp and err are set
@@ -55,10 +56,9 @@ func (a *arrival) hasOutcome() bool {
 	}
 }
 
-// Transfer receives a sealed snapshot, or a chunk of it. The request that
-// completes the snapshot commits the pivot, activates the session and returns
-// the outcome; so does a retry of it. The pivot continues when ctx ends,
-// because the log decides it.
+// Transfer receives the snapshot (the encrypted live state) of a session that moves here, or one chunk of the snapshot.
+// The request that completes the snapshot commits the pivot, activates the session and returns the outcome. A retry of
+// that request returns the same outcome. A proposed pivot goes on even if ctx ends, because the log decides it.
 func (t *Target) Transfer(ctx context.Context, req *wire.TransferReq) (*wire.TransferResp, error) {
 	in := t.findOrRegisterIncoming(req.GetMigration(), req.GetSession())
 	if in == nil {
@@ -107,9 +107,9 @@ func (t *Target) respondToUnexpectedTransfer(req *wire.TransferReq) (*wire.Trans
 	return nil, wire.Errorf(wire.Code_UNKNOWN_MIGRATION, "this node expects no such migration")
 }
 
-// receiveChunk stores a chunk. It returns the arrival if the caller must wait for
-// the outcome. It returns the whole snapshot to the one caller that must
-// propose the pivot.
+// receiveChunk stores a chunk of a snapshot, and returns the number of bytes received so far. The arrival is nil while
+// chunks are missing. Otherwise the caller must wait for the arrival's outcome. Only the call that completes the
+// snapshot also gets the snapshot itself, and that caller must propose the pivot.
 func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, received uint64, whole *migrate.Incoming, err error) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -132,8 +132,8 @@ func (t *Target) receiveChunk(in *incoming, req *wire.TransferReq) (a *arrival, 
 	return a, received, whole, nil
 }
 
-// findOrCreateArrival returns the arrival that req belongs to, and creates it for the
-// first chunk. in.mu is held.
+// findOrCreateArrival returns the record of the snapshot to which a chunk belongs. For the first chunk of a snapshot it
+// reserves memory and creates the record, which replaces that of an older snapshot. in.mu is held.
 func (t *Target) findOrCreateArrival(in *incoming, req *wire.TransferReq) (*arrival, error) {
 	old := in.arrival
 	switch {
@@ -160,8 +160,8 @@ func (t *Target) findOrCreateArrival(in *incoming, req *wire.TransferReq) (*arri
 	return in.arrival, nil
 }
 
-// releaseArrivalBytes returns an arrival's bytes to the budget, unless its pivot is in
-// flight. in.mu is held.
+// releaseArrivalBytes frees the memory that is reserved for a move's snapshot. It does nothing while the snapshot's
+// pivot is in flight, because finishArrival frees the memory then. in.mu is held.
 func (t *Target) releaseArrivalBytes(in *incoming) {
 	if a := in.arrival; a != nil && (a.in != nil || a.hasOutcome()) {
 		t.arriving.release(a.bytes)
@@ -169,9 +169,9 @@ func (t *Target) releaseArrivalBytes(in *incoming) {
 	}
 }
 
-// finishArrival publishes an arrival's outcome. It then checks whether the log has
-// ended the migration, because rejectIfMigrationEnded may skip that while a pivot is
-// in flight.
+// finishArrival records the response to a complete snapshot, wakes the Transfer calls that wait for it, and frees the
+// snapshot's memory. It then checks whether the log has ended the migration, because that check is skipped while a
+// pivot is in flight.
 func (t *Target) finishArrival(in *incoming, a *arrival, resp *wire.TransferResp, err error) {
 	in.mu.Lock()
 	a.resp, a.err = resp, err
@@ -183,18 +183,20 @@ func (t *Target) finishArrival(in *incoming, a *arrival, resp *wire.TransferResp
 	t.rejectIfMigrationEnded(in.key)
 }
 
-// hasPivotInFlight reports whether the result of a pivot has yet to be handled.
+// hasPivotInFlight reports whether this node has a complete snapshot for the move, and has not finished handling the
+// snapshot's pivot.
 func (in *incoming) hasPivotInFlight() bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	return in.pivots > 0
 }
 
-// proposePivot unseals the snapshot, proposes CommitPivot and settles the arrival.
+// proposePivot decrypts a complete snapshot and proposes the pivot. The outcome, or any error, is reported through
+// finishArrival. The last argument lists the clients that the source expects to be connected here.
 //
-// The pivot is queued like any other operation of the session, so no other
-// command of the session is in flight with it. Its row is therefore the newest
-// when it becomes the activation, and a freeze for the next move waits for it.
+// The pivot is queued at the session's actor like any other operation, so no other command of the session is in flight
+// with it. The state in its result is therefore the newest when it becomes the activation, and a freeze for the next
+// move waits for it.
 func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, whole *migrate.Incoming, warm [][]byte) {
 	state, digest, err := t.unsealSnapshot(ctx, in, whole)
 	if err != nil {
@@ -250,8 +252,9 @@ func (t *Target) proposePivot(ctx context.Context, in *incoming, a *arrival, who
 	})
 }
 
-// installCarriedState begins the epoch of a pivot's result, if it has moved the session. It uses the state only if the
-// commit names its snapshot (H4). s.mu is not held.
+// installCarriedState hands the live state and the byte streams from a move's snapshot to the application, if the pivot
+// has succeeded. The boolean says whether the log's record of the pivot has the digest of this very snapshot. If not,
+// the snapshot is ignored, and the live state counts as lost (H4). s.mu is not held.
 func (s *session) installCarriedState(r *wire.Result, state *wire.ConnectionState, committed bool) (with carried) {
 	if r.GetCode() != wire.Code_OK || r.GetRow() == nil {
 		return with
@@ -264,7 +267,8 @@ func (s *session) installCarriedState(r *wire.Result, state *wire.ConnectionStat
 	return with
 }
 
-// refuseIfNoClientWarm settles the arrival, and reports true, if all clients that the source counts on have left.
+// refuseIfNoClientWarm refuses a snapshot with CLIENT_CANNOT_REACH, and reports true, if the source has listed clients
+// as connected to this target, and none of them is connected any more.
 func (t *Target) refuseIfNoClientWarm(in *incoming, a *arrival, warm [][]byte) bool {
 	refused := len(warm) > 0 && !in.isAnyClientWarm(warm)
 	if refused {
@@ -273,8 +277,9 @@ func (t *Target) refuseIfNoClientWarm(in *incoming, a *arrival, warm [][]byte) b
 	return refused
 }
 
-// exportFromOtherCell commits the pivot in the source's cell, and returns the import and the migration. If it
-// returns nil, it has settled the arrival.
+// exportFromOtherCell commits the pivot of a move from another cell in the log of that cell. It returns the command
+// that imports the session into this cell, and the migration's record. If the pivot fails, it reports the failure to
+// the source through finishArrival, and returns nil.
 func (t *Target) exportFromOtherCell(in *incoming, a *arrival, pivot *wire.CommitPivot) (*wire.Command, *wire.Migration) {
 	if t.refuseIfNoClientWarm(in, a, pivot.GetWarm()) {
 		return nil, nil
@@ -317,9 +322,9 @@ func (t *Target) unsealSnapshot(ctx context.Context, in *incoming, whole *migrat
 	return state, digest, err
 }
 
-// awaitSealKey returns the key of a generation. It waits, until ctx ends, for a
-// generation that is newer than this node knows. A missing older generation has
-// been dropped.
+// awaitSealKey returns the key with the given generation number, to decrypt a snapshot. If the generation is newer than
+// all that this node has, it waits for the key until ctx ends. It fails with KEY_UNKNOWN then, and at once for an old
+// key that has been deleted.
 func (t *Target) awaitSealKey(ctx context.Context, generation uint64) (migrate.SealKey, error) {
 	for {
 		changed := t.w.changed.nextWake()

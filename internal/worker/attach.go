@@ -124,10 +124,9 @@ func (w *Worker) locateOrAssignOwner(f *wire.AttachReq) (*wire.Location, error) 
 	return loc, err
 }
 
-// locateAndCheckAccess returns the location of a session to which the client has
-// access, and binds the client's grant to that session. It reads the local
-// state machine, which may lag, and so consults the log before it returns a
-// final error.
+// locateAndCheckAccess finds the session that a client wants to attach to, and checks the client's access. It records
+// the session's first epoch and secret version in the client's grant, so that the grant is void for a later session
+// with the same id. It reads the local replica, which may lag, and so asks the leader before it returns a final error.
 func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	locate := w.locateBySecret
 	if f.GetLogin() {
@@ -159,7 +158,7 @@ func (w *Worker) locateAndCheckAccess(ctx context.Context, f *wire.AttachReq) (*
 	return loc, w.access.checkGrant(ctx, f.GetSession(), g)
 }
 
-// locateBySecret returns the location of a session whose secret the client has.
+// locateBySecret returns a session's owner and epoch if the AttachReq has the session's secret, and otherwise an error.
 func (w *Worker) locateBySecret(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	loc := w.router.LocalLocation(f.GetSession())
 	if !loc.GetFound() || !secretMatches(f.GetSecret(), loc) || f.GetEpoch() > loc.GetEpoch() {
@@ -204,8 +203,9 @@ func secretMatches(secret []byte, loc *wire.Location) bool {
 	return wire.CheckSecret(secret) == nil && subtle.ConstantTimeCompare(wire.HashSecret(secret), loc.GetSecretHash()) == 1
 }
 
-// attachLocally attaches a client, whose secret has been checked, to a session that
-// this worker owns according to loc. It returns nil if it has ended the stream.
+// attachLocally attaches a client to a session that this worker owns according to the given location, and waits until
+// that is done. The caller has checked the client's access. It returns nil if the attach failed, and has then ended the
+// stream.
 func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location) *attachment {
 	if loc.GetOwner().GetIncarnation() != w.Incarnation() {
 		link.Bye(wire.Code_RETRY, "the node has registered again in the meantime: retry")
@@ -237,8 +237,9 @@ func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location)
 // piling up behind a handler that never returns.
 const attachQueueTimeout = 10 * time.Second
 
-// awaitAttached waits for the result of att's operation on attached, and
-// reports whether the session serves att.
+// awaitAttached waits until the actor reports on the channel whether it has attached the client, and returns that
+// answer. If the operation is still queued after attachQueueTimeout, or the worker stops, awaitAttached ends the stream
+// and returns false.
 func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool) bool {
 	late, stallBegan := make(chan struct{}), w.stallBegan.nextWake()
 	defer w.cfg.Clock.AfterFunc(attachQueueTimeout, func() { close(late) }).Stop()
@@ -267,8 +268,8 @@ func (w *Worker) awaitAttached(att *attachment, id string, attached <-chan bool)
 	}
 }
 
-// withdrawAttach removes the queued operations that would attach att. It reports false
-// if the last of them has already begun.
+// withdrawAttach removes the queued operations that would attach a client. It reports false if there are none, because
+// the actor has already begun the attach.
 func (s *session) withdrawAttach(att *attachment) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -277,8 +278,9 @@ func (s *session) withdrawAttach(att *attachment) bool {
 	return len(s.ops) < n
 }
 
-// attachOp returns the operation that commits an Attach, or resumes an attachment
-// that the client still has. attached receives whether it succeeded.
+// attachOp returns the operation with which the actor attaches a client. The operation commits an Attach command,
+// unless the log still has an attachment that the client can resume. The channel receives whether the client was
+// attached.
 func attachOp(att *attachment, f *wire.AttachReq, loc *wire.Location, attached chan<- bool) op {
 	no := func(code wire.Code, msg string) {
 		att.link.Bye(code, msg)
@@ -373,10 +375,10 @@ func (s *session) handleAttachRefusal(no func(wire.Code, string), code wire.Code
 	}
 }
 
-// completeAttach makes att the client's current attachment, notifies the
-// client, and sends it the pending replies and pushes. It reports false if the
-// client's access was revoked since the Attach was applied. res is the result of
-// the Attach, or nil if att has taken over an attachment. s.mu is held.
+// completeAttach starts to serve a client on a new stream, in place of any former stream, and sends the Attached frame
+// and the pending replies and pushes. The result is that of the Attach command, or nil if the stream has taken over an
+// existing attachment. The boolean tells the client that live state was lost. completeAttach reports false if the
+// client's access has been revoked meanwhile. s.mu is held.
 func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bool {
 	old := s.queues[att.name]
 	if old != nil {
@@ -398,8 +400,8 @@ func (s *session) completeAttach(att *attachment, res *wire.Result, gap bool) bo
 	return valid
 }
 
-// sendAttached sends the Attached frame. gap is set if live state was lost
-// since the client was last attached.
+// sendAttached sends a client the Attached frame, which completes its attach. The frame's two flags say whether the
+// client has come with a move, and whether live state was lost since it was last attached. s.mu is held.
 func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	win := s.act.windows[att.name]
 	if win == nil { // a listener has no window
@@ -427,7 +429,8 @@ func (s *session) sendAttached(att *attachment, pivoted, gap bool) {
 	}}})
 }
 
-// detachClient detaches a client whose stream has ended, unless a stall is the probable cause.
+// detachClient cleans up after a client's stream has ended, and queues a Detach. If the stream probably ended because
+// the log did not answer, the client stays attached instead; see return.go.
 func (w *Worker) detachClient(att *attachment, id string) {
 	s := w.findSession(id)
 	if s == nil {
@@ -451,7 +454,8 @@ func (w *Worker) detachClient(att *attachment, id string) {
 	}
 }
 
-// expelClient ends a client's stream and its byte streams with an error. s.mu is held.
+// expelClient ends a client's stream with an error, and queues its Detach. If the error is not retryable, the client's
+// byte streams and presence end too. s.mu is held.
 func (s *session) expelClient(att *attachment, why *wire.Error) {
 	if !why.Code.Retryable() {
 		s.w.streams.EndClientStreams(s.id, att.name, why)
@@ -476,10 +480,9 @@ func (s *session) disconnectClient(att *attachment, why *wire.Error) {
 	}
 }
 
-// detachOp returns the operation that closes an attachment: running requests
-// finish, no new request is served, and the Detach is retried until it has a
-// result (S7). requested is set if the client sent a Detach and waits for a
-// Bye.
+// detachOp returns the operation with which the actor ends an attachment. From its start no new request of the client
+// is served, and the Detach command is retried until it has a result (S7). The boolean is true if the client has asked
+// to detach, and waits for a Bye frame as confirmation.
 func detachOp(att *attachment, requested bool) op {
 	forget := requested && att.guest // guests come and go, and no later client displaces their windows
 	bye := func(code wire.Code, msg string) {

@@ -11,19 +11,19 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// Backend is the worker's interface to the applications on the cluster's nodes, which call
-// sessions through package backend.
+// Backend is the owner's end of node calls: calls, queries, opens and closes that a node sends for its own application
+// or for an HTTP client. Package backend is the sending end.
 type Backend struct{ w *Worker }
 
-// Backend returns the worker's interface to the applications on nodes.
+// Backend returns the part of the worker that serves the requests of nodes, as opposed to those on clients' streams.
 func (w *Worker) Backend() Backend { return Backend{w} }
 
 // Incarnation returns the worker's current incarnation, or 0.
 func (b Backend) Incarnation() uint64 { return b.w.Incarnation() }
 
-// Open opens a session without attaching a client. After RETRY or UNAVAILABLE it may be called
-// again with the same request. client is the admission of the HTTP client that requests the session,
-// or nil for the application.
+// Open opens a session without attaching a client. After RETRY or UNAVAILABLE it may be called again with the same
+// request. The Admission is the result of authorizing the HTTP client that asks for the session. It is nil if the
+// node's own application opens the session.
 func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, client *Admission) error {
 	w := b.w
 	if err := w.checkOpen(f); err != nil {
@@ -67,8 +67,8 @@ func (b Backend) Open(ctx context.Context, f *wire.OpenReq, identity string, cli
 	return nil
 }
 
-// Serve serves a request of the node with the id from, for a session that this worker owns.
-// After an error the node may send the request again.
+// Serve runs a node's request on a session that this worker owns. The request is a list of calls, a query, or else a
+// close. The string is the id of the sending node. After an error that node may send the request again.
 func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire.CallResp, error) {
 	w := b.w
 	var sum store.Summary
@@ -91,7 +91,7 @@ func (b Backend) Serve(ctx context.Context, from string, f *wire.CallReq) (*wire
 	return &wire.CallResp{}, b.serveClose(ctx, sum.ID, f.Life())
 }
 
-// isOwner reports whether o is this worker's current incarnation.
+// isOwner reports whether the argument names this worker and its current incarnation.
 func (w *Worker) isOwner(o *wire.Owner) bool {
 	return o.GetWorker() == w.cfg.ID && o.GetIncarnation() == w.Incarnation()
 }
@@ -165,8 +165,9 @@ func (b Backend) await(ctx context.Context, done <-chan struct{}) error {
 	}
 }
 
-// serveClose closes the session that life names. The owner proposes the
-// command, so that it has stopped answering queries under its lease when the caller returns.
+// serveClose closes a session, unless its id now belongs to another session than the one that the wire.Life names. The
+// owner itself proposes the Close command, so that it has stopped answering queries under its lease by the time the
+// caller gets the response.
 func (b Backend) serveClose(ctx context.Context, id string, life wire.Life) error {
 	loc := b.w.router.LocalLocation(id)
 	if !loc.Life().IsSameSession(life) || !b.w.isOwner(loc.GetOwner()) {

@@ -2,7 +2,8 @@ package worker
 
 import "sync"
 
-// broadcast wakes all waiting goroutines.
+// broadcast is a condition variable for select statements: goroutines wait on the channel from nextWake, and wakeAll
+// wakes them all.
 type broadcast struct {
 	mu sync.Mutex
 	ch chan struct{}

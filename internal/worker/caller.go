@@ -11,25 +11,25 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// caller tracks whether, and until when, a request's client waits for the
-// response. The handler's context ends when it stops waiting.
+// caller tracks whether the sender of a request still waits for the response, and ends the handler's context when it
+// stops waiting.
 //
-// If the caller stops waiting before the handler returns, the handler's outcome
-// is dropped: a cancelled call changes nothing later. The exception is a protected run, for which the
-// caller is too late, as if the handler had returned.
+// If the sender stops waiting before the handler returns, the handler's outcome is dropped, so a cancelled call changes
+// nothing later. A handler whose effects cannot be undone can opt out of that; see the method protect.
 type caller struct {
 	expires time.Duration // the request's deadline on the worker's clock; 0 if it has none
 	span    trace.Span    // the handler's span, or nil; set before the handler runs
-	// methodExists is set once the node's own application is known to have the request's method.
+	// methodExists is set once the request's method has been found in the node's own application. Metrics use only the
+	// names of methods that exist.
 	methodExists bool
-	appHandler   atomic.Pointer[string] // see View.ConfirmMethod
+	appHandler   atomic.Pointer[string] // the method's name for metrics, once an app has confirmed that it has the method
 
 	mu        sync.Mutex
 	ctx       context.Context // nil until the handler requests it
 	end       context.CancelCauseFunc
 	gone      error // why the caller stopped waiting
-	returned  bool
-	protected bool
+	returned  bool  // the handler has returned
+	protected bool  // cancellation and deadline no longer discard this run
 }
 
 var (
@@ -70,8 +70,9 @@ func (c *caller) context(w *Worker) context.Context {
 	return c.ctx
 }
 
-// abandon records that the caller has stopped waiting, and cancels the context.
-// It reports false if the handler has already returned, or its run is protected.
+// abandon records that the caller has stopped waiting, and cancels the handler's context with the given cause. It does
+// nothing and reports false if the handler has already returned. The same holds after protect, unless the cause is
+// errNotServed.
 func (c *caller) abandon(why error) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -87,7 +88,8 @@ func (c *caller) abandon(why error) bool {
 	return true
 }
 
-// protect lets the run go on whatever the caller does. It returns an error if the caller has stopped waiting already.
+// protect makes the current run of the handler immune to the caller's cancellation and deadline. It fails if the caller
+// has stopped waiting already.
 func (c *caller) protect(now time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -2,11 +2,11 @@ package worker
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// meteredLink is a Link whose client may have a rate.
+// meteredLink is a Link whose client may have a rate limit. ChargeWrites counts written bytes against that limit.
 type meteredLink interface{ ChargeWrites(bytes int) }
 
-// chargeWrites charges a request's caller for the bytes that the handler has written beyond the payload, which the
-// caller has paid for already (P9).
+// chargeWrites counts the bytes that a handler has written against the rate limit of the request's caller (P9). It
+// subtracts the size of the request's payload, which was counted when the request arrived.
 func (w *Worker) chargeWrites(r *request, written int) {
 	extra := written - len(r.payload)
 	if extra <= 0 {
@@ -21,7 +21,9 @@ func (w *Worker) chargeWrites(r *request, written int) {
 	}
 }
 
-// user returns handler.Request.User. Go clients without an identity count as back ends, as they do for rates.
+// user returns the key under which the request's user takes turns with other users at an app (handler.Request.User). It
+// returns the zero key for trusted callers: nodes, back ends, clients with the permission internal, and Go clients
+// without an identity.
 func (r *request) user() wire.CallerKey {
 	switch {
 	case r.internal:

@@ -8,13 +8,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// clientPolicy records no refusal, because the client does, by its Cancel (R2).
+// clientPolicy is the retry policy for the calls of clients. If the log refuses a call, the client gets the error at
+// once. The worker need not commit the refusal, because the client makes it final with a Cancel (R2).
 var clientPolicy = policy{hasCaller: true, pauseMin: 5 * time.Millisecond, pauseMax: 200 * time.Millisecond}
 
-// clientSource offers the writes and cancels of attached clients. Each client's queue is a lane.
+// clientSource is the workSource for the calls and cancellations of attached clients. After a failure, each client
+// backs off by itself.
 type clientSource struct{}
 
-// hasWork and offer range over the attached members, because s.queues may also hold thousands of listeners.
+// hasWork reports whether any attached client has a pending call. Like offer, it ranges over the attachments and not
+// over s.queues, which may also hold thousands of listeners.
 func (clientSource) hasWork(s *session) bool {
 	for client := range s.act.numbers {
 		if q := s.queues[client]; q != nil && len(q.waiting) > 0 {
@@ -24,7 +27,8 @@ func (clientSource) hasWork(s *session) bool {
 	return false
 }
 
-// offer begins with the caller whose last write is longest ago, and among its clients likewise, so that both take turns.
+// offer adds the clients' pending calls to the batch, fairly. It begins with the user whose last call was answered
+// longest ago, and orders the clients of one user in the same way.
 func (clientSource) offer(b *batch) {
 	waiting := make([]*queue, 0, 8)
 	for client := range b.act.numbers {
@@ -40,7 +44,8 @@ func (clientSource) offer(b *batch) {
 	}
 }
 
-// offer adds the client's requests that follow seq prev to b. s.mu is held.
+// offer adds the client's pending calls to the batch in order, beginning with the call that follows the given seq. It
+// stops at a missing call, or when the batch or the client's deduplication window is full. s.mu is held.
 func (q *queue) offer(b *batch, prev uint64) {
 	others := len(b.reqs)
 	for r := q.waiting[prev]; r != nil; r = q.waiting[r.seq] {
@@ -62,10 +67,12 @@ func (q *queue) offer(b *batch, prev uint64) {
 	}
 }
 
-// callerTurnsMax bounds session.callerTurns. It is above the number of a session's clients.
+// callerTurnsMax is the number of users at which session.callerTurns is emptied. It is higher than the number of
+// clients that can be attached to a session.
 const callerTurnsMax = 256
 
-// recordTurn notes that a client's write was answered. s.mu is held.
+// recordTurn notes that a client's call was answered, which moves the client and its user to the back of the order in
+// which calls are served. s.mu is held.
 func (s *session) recordTurn(q *queue) {
 	s.writesAnswered++
 	q.turn = s.writesAnswered
@@ -124,7 +131,8 @@ func (q *queue) finish(b *batch, r *request, res *wire.Result, err error) {
 	}
 }
 
-// queues yields the queue of each client of the batch that is still connected. s.mu is held.
+// queues is an iterator over the request queues of the clients that have a call in the batch and are still connected.
+// s.mu is held.
 func (b *batch) queues(yield func(*queue) bool) {
 	for i, r := range b.reqs {
 		if r.att == nil || i > 0 && r.att == b.reqs[i-1].att {
@@ -136,7 +144,8 @@ func (b *batch) queues(yield func(*queue) bool) {
 	}
 }
 
-// sendCommittedReply sends a committed reply, or holds it while the activation is stale.
+// sendCommittedReply sends a client the reply to a committed call. While the activation may lack a committed change,
+// the reply is held back until the activation has been rebuilt. s.mu is held.
 func (s *session) sendCommittedReply(q *queue, r *request, res *wire.Result) {
 	f := resultFrame(s.act.epoch, r.attempt, res.GetReply(), res.GetAfter())
 	if s.stale {

@@ -26,8 +26,8 @@ func (s *session) removeClient(client string) {
 	}
 }
 
-// clients yields the queues of the members, then of the listeners in order of
-// arrival. The caller may remove the current queue. s.mu is held.
+// clients iterates over the queues of all connected clients: first those that may write, then the listeners in order of
+// arrival. The loop's body may remove the current queue. s.mu is held.
 //
 // Clients that connected at the same time lie close together in memory, here
 // and in the kernel. A push to thousands takes a quarter less time in this
@@ -44,7 +44,8 @@ func (s *session) clients() iter.Seq[*queue] {
 	}
 }
 
-// members returns the clients that are attached, without the listeners. s.mu is held.
+// members iterates over the names and queues of the connected clients that are attached in the log, that is, all but
+// the read-only listeners. s.mu is held.
 func (s *session) members() iter.Seq2[string, *queue] {
 	return func(yield func(string, *queue) bool) {
 		for q := range s.clients() {
@@ -55,8 +56,9 @@ func (s *session) members() iter.Seq2[string, *queue] {
 	}
 }
 
-// connectedMembers returns the members without those that are awaited after a stall. A move does not wait for these, and
-// delays the TTL instead. s.mu is held.
+// connectedMembers iterates over the attached clients that have a working stream. It skips listeners, and clients whose
+// stream ended while the log did not answer. A move does not wait for the latter; it delays the session's TTL for them
+// instead. s.mu is held.
 func (s *session) connectedMembers() iter.Seq2[string, *queue] {
 	return func(yield func(string, *queue) bool) {
 		for client, q := range s.members() {

@@ -6,7 +6,8 @@ import "github.com/baton-cluster/baton/internal/wire"
 // clients first. The handler's Write marks the session as closing. The session's owner, or its next owner, then
 // runs no other handler, and proposes Close.
 
-// closeAfterHandlerOp returns the operation that deletes a session that is closing.
+// closeAfterHandlerOp returns the operation with which the actor deletes a session, after a handler's request to close
+// the session has been committed.
 func closeAfterHandlerOp() op {
 	return op{
 		retry: true,

@@ -10,13 +10,15 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// committed is the part of a session that handlers read, besides its contents and its attached members.
+// committed holds the committed parts of a session that an activation always has in memory for handlers. Keys and items
+// are read through the type contents instead. Queries share the slices and pointers, so a change replaces them and
+// never modifies them.
 type committed struct {
 	bytes       int                // total size of keys and timers
-	timers      []*wire.Timer      // in no order; copied on change, because queries share it
-	members     []*wire.Member     // sorted by id; likewise
-	collections []*wire.Collection // sorted by name; likewise
-	expulsions  *wire.Expulsions   // likewise
+	timers      []*wire.Timer      // in no order
+	members     []*wire.Member     // the members whose joins are recorded, sorted by id
+	collections []*wire.Collection // names and sizes, without items; sorted by name
+	expulsions  *wire.Expulsions   // the users whose access handlers have revoked
 }
 
 func (c *committed) Bytes() int                              { return c.bytes }
@@ -61,7 +63,8 @@ func (c *committed) findMember(id string) (int, bool) {
 	return slices.BinarySearchFunc(c.members, id, func(m *wire.Member, id string) int { return cmp.Compare(m.GetId(), id) })
 }
 
-// applyMemberChanges applies the member changes of a Write that was committed at a position.
+// applyMemberChanges applies the joins and leaves of a committed Write to the list of members, as the store does. The
+// last argument is the Write's position in the log.
 func (c *committed) applyMemberChanges(changes []*wire.MemberChange, position uint64) {
 	if len(changes) > 0 {
 		c.members = slices.Clone(c.members)
@@ -86,7 +89,8 @@ type version struct {
 
 func (v *version) AttachedMembers() []handler.Member { return v.attached }
 
-// versionWith returns the activation's present state, given its contents. The session's mutex is held.
+// versionWith returns a snapshot of the activation's state for handlers. The argument supplies the keys and items. The
+// session's mutex is held.
 func (a *activation) versionWith(c contents) version {
 	return version{a.committed, c, a.cachedMembers()}
 }

@@ -9,15 +9,16 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// contents reads the keys and items of a session at one change position (D5), for one batch or one query. Call close when
-// its handlers have returned.
+// contents gives one batch or one query a consistent view of a session's keys and of the items in its collections. It
+// lays the activation's recent changes over the local replica (D5). Call close when the handlers have returned.
 type contents struct {
-	state.Ordered // the keys
-	recent        map[string]itemLayer
-	replica       *replicaView // nil if the activation has all keys, and no collection
+	state.Ordered                      // the keys
+	recent        map[string]itemLayer // the changes of items that the replica may lack, by collection
+	replica       *replicaView         // nil if all keys are in memory and the session has no collection
 }
 
-// Items implements handler.State.
+// Items returns the items of a collection. It fails if the local replica is ahead of the activation, or too far behind.
+// It implements handler.State.
 func (c *contents) Items(collection string) (items state.Ordered, err error) {
 	layer, isRecent := c.recent[collection]
 	if layer.isCleared {
@@ -31,8 +32,8 @@ func (c *contents) Items(collection string) (items state.Ordered, err error) {
 	return items, nil
 }
 
-// failure returns why a read of items has failed, or nil. The outcome of that run must be dropped: it must never become
-// a reply.
+// failure returns the error of a read of items that failed because the local replica was behind or ahead, or nil. After
+// such an error the handler's outcome must be discarded, and must never become a reply.
 func (c *contents) failure() error {
 	if c.replica == nil {
 		return nil
@@ -48,11 +49,12 @@ func (c *contents) close() {
 	}
 }
 
-// readContents returns the contents of the activation's present state. Those of a batch are valid until its Writes are
-// applied, and those of a query are immutable. ok is false if the replica is ahead of the activation. s.mu is held.
+// readContents returns a view of the session's keys and items as of the activation's last change. A view for a query is
+// immutable. A view for a batch is valid only until the batch's Writes are applied. The second result is false if the
+// local replica is ahead of the activation. s.mu is held.
 //
-// A batch takes its view of the items when it first reads one, because the session cannot change meanwhile. A query takes
-// it now, unless the replica is still behind the activation's row.
+// A batch opens the replica's items only at its first read of one, because the session cannot change meanwhile. A query
+// opens them now, unless the replica has not yet reached the state from which the activation was built.
 func (s *session) readContents(forQuery bool) (c contents, ok bool) {
 	act := s.act
 	s.dropAppliedItems()
@@ -81,22 +83,27 @@ var (
 	errViewClosed     = wire.Errorf(wire.Code_BAD_REQUEST, "the handler has returned: it must not keep its view")
 )
 
-// replicaView is a view of one session in the local replica, which is not ahead of a change position. A goroutine of the
-// application may outlive its handler, so the view is safe for concurrent use, and reads nothing once it is closed.
+// replicaView is a snapshot of one session in the local replica, which is taken on first use. Taking it fails if the
+// replica has a later state of the session than the reader expects. A goroutine of the application may outlive its
+// handler, so the view is safe for concurrent use, and reads nothing once it is closed.
 type replicaView struct {
-	w            *Worker
-	id           string
-	change, base uint64 // base is the log index that the replica must have reached
+	w  *Worker
+	id string
+	// change is the log position of the latest change of the session that the view may contain. base is the log index
+	// that the replica must have applied before the view is taken.
+	change, base uint64
 
 	mu       sync.Mutex
 	view     state.View
 	session  *state.SessionView // nil until the view is taken
-	err      error              // why it was not
+	err      error              // why the view could not be taken
 	readers  int
 	isClosed bool
 }
 
-// take takes the view, unless that has been tried. The replica has reached base.
+// take takes the snapshot of the replica. Later calls return the first call's result. It fails with errReplicaIsAhead
+// if the replica has a later state of the session than r.change, or lacks the session. The caller makes sure that the
+// replica has applied r.base.
 func (r *replicaView) take() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,7 +142,8 @@ func (r *replicaView) items(collection string) (state.Ordered, error) {
 
 func (r *replicaView) keys() state.Ordered { return guardedRows{r, ""} }
 
-// beginRead reports whether the view may be read until endRead.
+// beginRead keeps the view open until the matching endRead. It reports false if the view is already closed, and the
+// caller must then neither read nor call endRead.
 func (r *replicaView) beginRead() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -166,7 +174,8 @@ func (r *replicaView) freeIfUnused() {
 	}
 }
 
-// guardedRows reads the keys, or the items of a collection, in a view that has been taken. It implements state.Ordered.
+// guardedRows reads a session's keys, or the items of one collection, from a replicaView. After the view is closed it
+// finds nothing, instead of reading freed data. It implements state.Ordered.
 type guardedRows struct {
 	*replicaView
 	collection string // empty for the keys

@@ -5,25 +5,24 @@ import (
 	"sync/atomic"
 )
 
-// Outcome is a result that operators watch, mostly of work that has no caller. The worker counts outcomes for
-// metrics.
+// Outcome is a kind of event that the worker counts for metrics, such as a failed alarm or a dropped message.
 type Outcome uint8
 
-// The outcomes. An alarm includes the result handler of a task.
+// The events that the worker counts. The three for alarms also count the handlers of tasks' results.
 const (
 	AlarmOK Outcome = iota
 	AlarmRetried
 	AlarmFailed
 	MessageDelivered
-	MessageReturned // its handler failed
-	MessageDropped  // its sender has ended, or has no hook and no room to keep it
-	TaskLost        // an attempt timed out, or its node was lost
-	HookFailed      // a join, leave, expiry, upgrade or alarm failure hook
+	MessageReturned // a message's handler failed, so the message went back to its sender
+	MessageDropped  // a returned message was lost: its sender has ended, or could not keep it
+	TaskLost        // an attempt of a task timed out, or its node was lost
+	HookFailed      // a hook of the application failed, such as that for a join or an upgrade
 	HandlerTimedOut
-	KeyReplayed // a call was answered from an idempotency record
-	KeyReused
-	KeyShareFull
-	ClientSentAway // to another node, because the log does not answer
+	KeyReplayed    // a call got the recorded reply to its idempotency key
+	KeyReused      // a call was refused because its key was used with other input
+	KeyShareFull   // a call was refused because its caller has too many recorded keys
+	ClientSentAway // a client was sent to another node, because the log does not answer
 	outcomeCount
 )
 

@@ -38,7 +38,7 @@ func (w *Worker) mayCrashNode(r *request) bool {
 	return !w.runsInApp(r)
 }
 
-// runsInApp reports whether a request's handler, if it has one, runs in an app.
+// runsInApp reports whether a request's handler runs in an app, and not in the node's process.
 func (w *Worker) runsInApp(r *request) bool {
 	switch r.origin {
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
@@ -49,7 +49,8 @@ func (w *Worker) runsInApp(r *request) bool {
 	return r.event != nil && r.event.inApp
 }
 
-// dispatch runs a call. The worker's own methods do not reach the application.
+// dispatch runs a request's handler in a transaction, and turns a panic into an error. The worker serves its reserved
+// methods itself, such as the reports of tasks. All other requests go to the application.
 func (w *Worker) dispatch(tx *handler.Tx, r *request, payload []byte) (_ []byte, err error) {
 	defer w.app.RecoverPanic(r.method, &err)
 	switch {
@@ -105,12 +106,14 @@ func (w *Worker) runQuery(v *handler.View, r *request) (_ []byte, err error) {
 	return w.app.Query(v, r.method, r.payload)
 }
 
-// isNodesRead reports whether a query is a wire.ReadMethod that a node has sent.
+// isNodesRead reports whether a query calls the built-in method that reads a session's keys and items
+// (wire.ReadMethod), and has come from a node and not over a client's stream.
 func (r *request) isNodesRead() bool {
 	return r.method == wire.ReadMethod && (r.origin == handler.FromNode || r.external != nil)
 }
 
-// serveRead is the handler of wire.ReadMethod. A caller outside the cluster gets only the sizes of the collections.
+// serveRead is the handler of the built-in query that reads a session's keys and items (wire.ReadMethod). A caller
+// outside the cluster gets only the sizes of the collections.
 func (r *request) serveRead(v *handler.View) ([]byte, error) {
 	read := &wire.Read{}
 	switch {

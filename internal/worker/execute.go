@@ -12,40 +12,42 @@ const (
 	// batchRequestsMax bounds the requests in a batch. Larger batches amortize
 	// more, and waste more work when a request is refused.
 	batchRequestsMax = 32
-	// The log takes proposals of up to 4 MiB. A batch ends once it has batchBytesMax, so that one more
-	// handler's effects always fit; see handler.EffectBytesMax.
+	// batchBytesMax is the size of Writes after which a batch runs no further handler. It is far enough below the log's
+	// limit of 4 MiB for a proposal that the last handler's effects always fit; see handler.EffectBytesMax.
 	batchBytesMax = 512 << 10
 )
 
-// batch holds requests of one source that run in order, each on top of the writes of the
-// earlier requests, and are proposed together. If the log refuses a request, it
-// must also refuse all that may have seen its writes. So all Writes but
-// the first set Write.Follows.
+// batch holds requests of one session whose handlers run in order and whose Writes are proposed together. Each handler
+// sees the changes of the handlers before it. So if the log refuses one Write, it must refuse the later ones too. For
+// that purpose all Writes but the first set Write.Follows.
 type batch struct {
 	s    *session
 	act  *activation
 	reqs []*request
-	// refusal, if set, is the reply to all requests for the application, whose handlers do not run.
+	// refusal, if set, is the error that the batch's calls get instead of a run of their handlers. It is set after the
+	// session's upgrade has failed.
 	refusal *wire.Error
 
 	// The following fields are set while the handlers run.
 	state version
-	over  *handler.Overlay
-	cmds  []*wire.Command // of the first requests
-	err   error           // if set, why the request after those has no command
-	bytes int             // of cmds, approximately
-	// listBytes is the size of the replies to nodes; see listReplyBytes.
+	over  *handler.Overlay // the uncommitted changes of the handlers that have run
+	cmds  []*wire.Command  // cmds[i] is the command for reqs[i]; later requests may have none
+	err   error            // why the request reqs[len(cmds)] has no command, or nil
+	bytes int              // the approximate size of cmds
+	// listBytes is the total size of the batch's replies to calls from nodes. The batch ends when it exceeds
+	// listReplyBytes.
 	listBytes int
 
-	interrupt   chan struct{} // see handler.Tx.Interrupted
+	interrupt   chan struct{} // closed when a move has waited too long for the running handler
 	interrupted bool
 	current     atomic.Pointer[handlerRun] // nil unless a handler is running
 	spans       requestSpans
 	overtime    overtime
 }
 
-// takeNextBatch returns the next batch to run, or nil. The upgrade hook comes first, then join and leave hooks, so
-// that a member's join precedes its calls. All other sources take turns. s.mu is held.
+// takeNextBatch collects the requests that run next, or returns nil if there are none. A pending upgrade of the
+// session's state comes first. Join and leave hooks come next, so that a client's join precedes its calls. The other
+// sources of work take turns. s.mu is held.
 func (s *session) takeNextBatch() *batch {
 	if s.act == nil {
 		s.refuseNodeCalls()
@@ -74,14 +76,14 @@ func (s *session) takeNextBatch() *batch {
 	return b
 }
 
-// hasWork reports whether takeNextBatch might do anything in an active session. s.mu is held.
+// hasWork reports whether takeNextBatch might find anything to do. The session must be active. s.mu is held.
 func (s *session) hasWork() bool {
 	return len(s.retries) > 0 || len(s.act.numbers) == 0 || s.upgrade.isNeeded(s) || presenceSource{}.hasWork(s) ||
 		slices.ContainsFunc(s.w.sources, func(src workSource) bool { return src.hasWork(s) })
 }
 
-// add appends a request whose work, lane and policy are set. It reports false, and does nothing, if the batch is
-// full or the request's lane is paused. s.mu is held.
+// add appends a request to the batch. It reports false, and does nothing, if the batch is full or if the request must
+// still pause after an earlier failure. The caller has set the request's fields work, lane and policy. s.mu is held.
 func (b *batch) add(r *request) bool {
 	if len(b.reqs) == batchRequestsMax || !b.s.isReady(r.lane) {
 		return false
@@ -95,8 +97,9 @@ func (b *batch) add(r *request) bool {
 	return true
 }
 
-// bindState gives the batch the state on which it runs. If the replica is ahead or far behind, it settles the batch
-// instead, and reports false. s.mu is held.
+// bindState sets b.state to the committed state that the batch's handlers will read. It reports false if the handlers
+// cannot run, and has then dealt with the requests: if the local replica is ahead of the activation, they run after a
+// rebuild, and if the replica is far behind, they are treated as in an overload. s.mu is held.
 func (b *batch) bindState() bool {
 	switch c, ok := b.s.readContents(false); {
 	case !ok:
@@ -115,8 +118,9 @@ func (b *batch) bindState() bool {
 	return false
 }
 
-// runHandlers runs the requests in order and builds their commands, until the batch is full, is in overtime, a
-// request has no command, or a handler has expelled a user. The session's mutex is not held.
+// runHandlers runs the batch's handlers in order, and collects their commands. It stops early if the batch has grown
+// too large or has taken too long, if a request yields no command, or if a handler has revoked a user's access. The
+// remaining requests run in a later batch. The session's mutex is not held.
 func (b *batch) runHandlers() {
 	b.over = handler.NewOverlay(b.s.w.app, &b.state, b.act.label)
 	for _, r := range b.reqs {
@@ -144,8 +148,8 @@ func (b *batch) runHandlers() {
 	}
 }
 
-// addWrite completes a request's Write, and appends it to the commands. The log accepts it only on top of the state
-// that its handler saw.
+// addWrite fills in the session, epoch and owner of a request's Write, and appends the Write to the batch's commands.
+// It also records in the Write which state the handler saw, because the log must refuse the Write on any other state.
 func (b *batch) addWrite(r *request, w *wire.Write) {
 	w.Session, w.Epoch, w.Owner = b.s.id, b.act.epoch, b.act.owner
 	if w.Origin == nil {
@@ -189,8 +193,8 @@ func (s *session) commitBatch(b *batch) {
 	})
 }
 
-// propose proposes the batch's commands, and calls done under the session's mutex, on the worker's reply executor.
-// s.mu is held.
+// propose submits the batch's commands to the log. When the log has answered, the callback runs under the session's
+// mutex, on the goroutine that handles the results of all batches (Worker.replies). s.mu is held.
 func (b *batch) propose(done func([]*wire.Result, error)) {
 	s := b.s
 	b.spans.startCommit(len(b.cmds))
@@ -206,7 +210,8 @@ func (b *batch) propose(done func([]*wire.Result, error)) {
 	})
 }
 
-// propose submits commands to the log and updates the stall detector.
+// propose submits commands to the log, and calls the callback with their results, on a goroutine that must not block.
+// It also notes how long the log takes to answer, which reveals an outage.
 func (w *Worker) propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	w.progress.beginProposal(w.cfg.Clock.Now())
 	w.cfg.Log.Propose(cmds, func(res []*wire.Result, err error) {

@@ -2,10 +2,9 @@ package worker
 
 import "sync"
 
-// executor runs functions one after the other, on a goroutine that exists only
-// while functions are queued. It sends the replies of one log entry, so that
-// replies on the same connection share packets. The functions must not block,
-// or run a handler.
+// executor runs functions one after the other, on a goroutine that exists only while functions are queued. The worker
+// uses one executor for the results of all sessions' batches. So the replies for one log entry are sent in a row, and
+// replies on the same connection share packets. The functions must not block or run a handler.
 type executor struct {
 	mu      sync.Mutex
 	waiting []func()

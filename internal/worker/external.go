@@ -8,20 +8,20 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// externalCall is the part of a request that a node sent for a caller outside the cluster. The
-// methods that the common path calls accept a nil receiver.
+// externalCall holds the extra fields of a request that a node has forwarded for a caller outside the cluster, such as
+// an HTTP client. The methods that all requests pass through accept a nil receiver.
 type externalCall struct {
 	caller *wire.ExternalCaller
 	keyed  *wire.KeyedCall // nil without an idempotency key
 
 	// The following fields describe the request's latest run.
 	admitted bool // the caller has access to the session
-	isNew    bool // the key had no record, so the outcome must be recorded
-	replayed bool
+	isNew    bool // the idempotency key was not used before, so the reply must be recorded
+	replayed bool // the reply is the recorded reply to an earlier call with the same key
 }
 
-// setExternalCaller turns a node's request into the request of c's caller. To middleware, a back end's
-// call is a node's call, and the call of a ticket's holder is a client's call.
+// setExternalCaller marks a node's request as made for a caller outside the cluster, such as an HTTP client. Middleware
+// then sees a back end with an API token as a node, and any other caller as a client.
 func (r *request) setExternalCaller(session string, c *wire.NodeCall) {
 	r.external, r.internal = &externalCall{caller: c.GetCaller()}, false
 	if !c.GetCaller().GetBackend() {
@@ -33,9 +33,9 @@ func (r *request) setExternalCaller(session string, c *wire.NodeCall) {
 	}
 }
 
-// checkExternalCaller returns an error unless the caller of r has the needed permission in the
-// activation's session. It also sets r.internal. The calling node has checked the same, but the
-// request may have waited since.
+// checkExternalCaller returns an error unless the outside caller (such as an HTTP client) of a request has the given
+// permission in the session. It also sets r.internal. The node that forwarded the request has checked the same, but the
+// access may have ended while the request waited.
 func (a *access) checkExternalCaller(session string, act *activation, r *request, needed wire.Permission) (denial *wire.Error) {
 	c := r.external.caller
 	if c.GetBackend() {
@@ -61,8 +61,9 @@ func (a *access) checkExternalCaller(session string, act *activation, r *request
 	return denial
 }
 
-// checkAPIToken returns REVOKED if the token with a hash is still unknown after the local state machine
-// has caught up with the log: a new token may not have arrived yet. An empty hash is accepted.
+// checkAPIToken returns REVOKED unless the API token with the given hash exists. A new token may not have reached the
+// local replica yet, so the replica first catches up with the log; if that takes too long, the error is UNAVAILABLE. An
+// empty hash is accepted.
 func (a *access) checkAPIToken(hash []byte) *wire.Error {
 	isKnown := func() (known bool) {
 		a.w.cfg.View(func(st *store.Reader) { known = st.APITokenByHash(hash) != nil })
@@ -82,8 +83,9 @@ func (a *access) checkAPIToken(hash []byte) *wire.Error {
 	return wire.Errorf(wire.Code_REVOKED, "the API token was revoked, or has expired")
 }
 
-// prepareExternalCall sets the outcome of an external call whose handler must not run: the caller
-// has no access, or the key has a record or gets none.
+// prepareExternalCall checks the access and the idempotency key of a call from outside the cluster, such as an HTTP
+// call. It sets r.outcome, so that the handler does not run, if the caller has no access, if the key already has a
+// recorded reply, or if the key is refused. It does nothing for other requests.
 func (b *batch) prepareExternalCall(r *request) {
 	x := r.external
 	if x == nil {
@@ -113,9 +115,9 @@ func (b *batch) prepareExternalCall(r *request) {
 	}
 }
 
-// adjustFence gives the handler the caller's identity and, for a call with a key, a client and seq
-// that are the same through every node. Like the key's record, they hold in a later session of the same id
-// only for a back end.
+// adjustFence puts the identity of an outside caller into the Fence that the handler gets. For a call with an
+// idempotency key it also derives Client and Seq from that key, so that they are the same whichever node forwards the
+// call. For a back end they stay the same even in a later session with the same id, as the key's record does.
 func (x *externalCall) adjustFence(f *handler.Fence, act *activation) {
 	if x == nil {
 		return
@@ -131,7 +133,9 @@ func (x *externalCall) adjustFence(f *handler.Fence, act *activation) {
 	}
 }
 
-// completeOrigin makes the call's Write restart the session's TTL, and record its reply.
+// completeOrigin adds two instructions for the store to the Write of a call from outside the cluster: restart the
+// session's TTL if the caller had access, and record the reply under the idempotency key if the key is new and the
+// outcome is final.
 func (x *externalCall) completeOrigin(from *wire.NodeOrigin, reply *wire.Reply) {
 	if x == nil {
 		return
@@ -142,8 +146,8 @@ func (x *externalCall) completeOrigin(from *wire.NodeOrigin, reply *wire.Reply) 
 	}
 }
 
-// isFinalOutcome reports whether a repeat of a call must get the same code. After the other codes
-// nothing has changed, and a repeat runs the handler.
+// isFinalOutcome reports whether a reply with this code is recorded under the call's idempotency key, so that a repeat
+// gets the same reply. After the other codes nothing has changed, and a repeat runs the handler.
 func isFinalOutcome(code wire.Code) bool {
 	switch code {
 	case wire.Code_DEADLINE_EXCEEDED, wire.Code_CANCELLED, wire.Code_UNKNOWN_METHOD, wire.Code_PERMISSION_DENIED,
@@ -153,7 +157,8 @@ func isFinalOutcome(code wire.Code) bool {
 	return !code.Retryable()
 }
 
-// markReplayed sets Replayed in the committed reply to a call that was answered from a record.
+// markReplayed returns a copy of the reply with Replayed set, if the call was answered with the recorded reply to its
+// idempotency key. Otherwise it returns the reply unchanged.
 func (x *externalCall) markReplayed(reply *wire.Reply) *wire.Reply {
 	if x == nil || !x.replayed {
 		return reply

@@ -11,31 +11,37 @@ import (
 // The target's side of a move from another cell. The migration is in that cell's log, so the target sends the
 // pivot there, and then commits the import in its own log; see internal/leader/cells/DESIGN.md.
 
-// SourceCells reaches the cells from which sessions arrive.
+// SourceCells lets the target of a move call the other cell from which the session comes. The migration is in that
+// cell's log.
 type SourceCells interface {
-	// Export commits a pivot in the source's cell. A repeat gets the same outcome.
+	// Export commits a move's pivot in the given cell, and returns the command that imports the session here. A
+	// repeated call gets the same outcome.
 	Export(ctx context.Context, cell uint32, pivot *wire.CommitPivot) (*wire.ExportResp, error)
-	// Migration returns a migration of that cell, or UNKNOWN_MIGRATION if it ended long ago.
+	// Migration returns the record of a move from the given cell's log. It fails with UNKNOWN_MIGRATION if the move
+	// ended long ago.
 	Migration(ctx context.Context, cell uint32, id uint64) (*wire.Migration, error)
 }
 
 const (
-	// foreignPollEvery is how often the target reads the phase of a foreign migration that has not been decided.
+	// foreignPollEvery is how often the target of a move from another cell asks that cell whether the move is still
+	// under way.
 	foreignPollEvery = 250 * time.Millisecond
-	// exportRetryMin is the first pause before an export is repeated. A refused export is repeated for
-	// exportRefusalMax, because the session's messages may be about to leave its cell.
+	// exportRetryMin is the first pause before the target retries a pivot in another cell. exportRefusalMax is how long
+	// it retries a pivot that the other cell refuses with RETRY, as that cell does while messages of the session are
+	// about to leave it.
 	exportRetryMin   = 2 * time.Millisecond
 	exportRefusalMax = 100 * time.Millisecond
 )
 
-// foreignMove is a migration from another cell.
+// foreignMove is the target's handle on a move whose source is in another cell.
 type foreignMove struct {
 	t    *Target
 	in   *incoming
 	cell uint32
 }
 
-// watch rejects the migration when the source's cell has decided it without this node, or stays silent.
+// watch polls the source's cell until the move is over at this target. It gives the move up if that cell has ended the
+// move without this node, or has not answered for transferTimeout.
 func (f foreignMove) watch() {
 	w := f.t.w
 	for heard := w.cfg.Clock.Now(); env.Sleep(w.ctx, w.cfg.Clock, foreignPollEvery) == nil && !f.in.isClosed(); {
@@ -52,8 +58,8 @@ func (f foreignMove) watch() {
 	}
 }
 
-// export commits the pivot in the source's cell. After an error the session may be exported nevertheless. That
-// cell's leader then imports it without an owner.
+// export commits the pivot in the source's cell, with retries. After an error the pivot may have been committed
+// nevertheless. The leader of that cell then has the session imported here without an owner.
 func (f foreignMove) export(pivot *wire.CommitPivot) (*wire.ExportResp, error) {
 	w := f.t.w
 	ctx, cancel := context.WithTimeout(w.ctx, transferTimeout)

@@ -16,15 +16,17 @@ import (
 // has returned, the activation does not count it as attached. Clients that stay away are detached when the time for
 // reconnects has passed, or when a new client may need their places. See F1 to F3 in DESIGN.md.
 
-// lastResults holds, for each session, a log index at or above that of the last result which this worker has got for it.
-// Sessions share places, so it needs no cleaning.
+// lastResults remembers for each session the log index of the last result that this worker has received. Once the local
+// replica has applied that index, it has all of the worker's answered commands for the session. Sessions are hashed to
+// a fixed number of slots, so a value may be too high, which is safe, and nothing has to be deleted.
 type lastResults [4096]atomic.Uint64
 
 func (l *lastResults) of(session string) *atomic.Uint64 {
 	return &l[xxhash.Sum64String(session)%uint64(len(l))]
 }
 
-// record notes the results of commands, which are all of one session, or of none.
+// record raises the slot of a session to the log index of a proposal's last result. The commands of one proposal
+// concern at most one session.
 func (l *lastResults) record(cmds []*wire.Command, res []*wire.Result) {
 	session := cmds[0].GetWrite().GetSession()
 	if session == "" {
@@ -36,9 +38,10 @@ func (l *lastResults) record(cmds []*wire.Command, res []*wire.Result) {
 	}
 }
 
-// resumeInherited returns a result that stands for that of an Attach, if the client has an inherited attachment, and the
-// replica shows the session as the log has it (F2). Otherwise it returns nil. It is called in the actor's turn, so no command
-// of the session is in flight. s.mu is held.
+// resumeInherited lets a client continue after a failover without a commit. If the client is still attached in the log,
+// it checks the Attach command against the local replica, and returns the result that the log would give. It returns
+// nil if the command must go through the log, for example because the replica may be out of date or the worker has no
+// lease (F2). Only the actor calls it, so no command of the session is in flight. s.mu is held.
 func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Result) {
 	w := s.w
 	if s.queues[att.name] != nil || s.act != nil && s.act.epoch != c.GetEpoch() || !w.absentees.areAwaited(c.GetEpoch()) {
@@ -61,7 +64,9 @@ func (s *session) resumeInherited(att *attachment, c *wire.Attach) (res *wire.Re
 	return res
 }
 
-// omitAbsentClients removes from the activation the inherited attachments whose clients may still return. s.mu is held.
+// omitAbsentClients hides from the activation the clients that were attached before a failover and have not reconnected
+// yet. Handlers and moves then treat them as absent, although the log keeps their attachments. It does nothing once the
+// wait for those clients is over. s.mu is held.
 func (s *session) omitAbsentClients() {
 	if !s.w.absentees.areAwaited(s.act.epoch) {
 		return
@@ -73,19 +78,22 @@ func (s *session) omitAbsentClients() {
 	}
 }
 
-// absentOf returns the inherited attachments whose clients have no stream. s.mu is held.
+// absentOf returns the attachments that the session kept in a failover and whose clients have not reconnected to this
+// node. s.mu is held.
 func (s *session) absentOf(in state.Inheritance) []state.Attachment {
 	return slices.DeleteFunc(slices.Clone(in.Attachments), func(a state.Attachment) bool { return s.queues[a.Client] != nil })
 }
 
-// inheritance returns the session's inherited attachments, as the local replica shows them.
+// inheritance returns the attachments that the session kept when a failover gave it to this worker, as the local
+// replica shows them.
 func (s *session) inheritance(self *wire.Owner) (in state.Inheritance) {
 	s.w.cfg.View(func(st *store.Reader) { in = st.Inheritance(self, s.id) })
 	return in
 }
 
-// makeRoomFor detaches the absent clients before a new client attaches. The log would take them for present ones, and
-// refuse the new client or evict a present one. s.mu is held.
+// makeRoomFor queues the Detach of clients that have not reconnected after a failover or an outage, ahead of a new
+// client's Attach. The log cannot tell absent clients from connected ones. So it might otherwise refuse the new client,
+// or evict a connected one. s.mu is held.
 func (s *session) makeRoomFor(att *attachment) {
 	s.detachAwaitedIfFull()
 	if len(s.absentOf(s.inheritance(s.w.selfAsOwner()))) > 0 {
@@ -95,8 +103,8 @@ func (s *session) makeRoomFor(att *attachment) {
 	}
 }
 
-// detachAbsentOp returns the operation that ends the inherited attachments whose clients have not returned. It needs no
-// activation.
+// detachAbsentOp returns the operation with which the actor detaches the clients that have not reconnected after a
+// failover. The session need not be active.
 func detachAbsentOp() op {
 	var in state.Inheritance
 	var absent []state.Attachment

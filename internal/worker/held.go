@@ -1,22 +1,24 @@
 package worker
 
-// The memory of a client's request that has no response yet, beside its fields. A query has a goroutine.
+// These are estimates of the memory, in bytes, that an unanswered call or query of a client takes besides its method
+// name and payload. A query takes more, because it has its own goroutine.
 const (
 	heldCallBytes  = 1 << 10
 	heldQueryBytes = 6 << 10
 )
 
-// hold counts a request that the session keeps towards its client's memory (P9), until release or the end of the stream.
+// hold adds an unanswered request to the memory that the node counts for the request's client (P9). It counts until
+// release is called or the stream ends.
 func (a *attachment) hold(r *request, overheadBytes int) {
 	r.heldBytes = overheadBytes + len(r.method) + len(r.payload) + len(r.traceparent)
 	a.link.CountMemory(r.heldBytes)
 }
 
-// release undoes hold.
+// release subtracts a request from the memory that the node counts for its client, after hold has added it.
 func (a *attachment) release(r *request) { a.link.CountMemory(-r.heldBytes) }
 
-// dropUnstarted drops the requests that have not started, because their stream has ended and no longer counts them. The
-// client sends them again when it returns. s.mu is held.
+// dropUnstarted drops a client's calls and queries that have not started, after its stream has ended. Their memory
+// would otherwise count against nobody's limit. The client sends them again when it reconnects. s.mu is held.
 func (q *queue) dropUnstarted() {
 	for _, r := range q.bySeq {
 		if !r.running {

@@ -8,18 +8,20 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The log decides whether a call with an idempotency key takes effect (I1). The owner looks the key up
-// first, so that the handler of a repeat does not run. The local state machine may lag, so the owner
-// also searches the running batch, and the records that it has committed recently. If the state machine
-// stays further behind for catchUpTime, the handler of a repeat may run, and the log drops its changes.
+// The log decides whether a call with an idempotency key takes effect (I1). The owner looks the key up first, so that
+// the handler of a repeat does not run. The local replica may lag, so the owner also searches the running batch, and
+// the records that it has committed recently. If the replica stays further behind for catchUpTime, the handler of a
+// repeat may run, and the log drops its changes.
 
-// recentRecordsMax bounds an activation's recent records.
+// recentRecordsMax bounds the idempotency records that an activation keeps in memory while the local replica may lack
+// them.
 const recentRecordsMax = 256
 
-// recentRecords holds the records of a session that the local state machine may lack. Only the
-// session's one batch at a time uses it.
+// recentRecords holds a session's latest idempotency records (keys with their replies), which the local replica may not
+// have applied yet. It needs no lock, because a session runs one batch at a time.
 type recentRecords struct {
-	// Invariant: each record of the session is in list, or was committed at or before the log index base.
+	// base is a log index. Each idempotency record of the session is in list, or was committed at or before base, so
+	// that a replica which has applied base has it.
 	base uint64
 	list []recentRecord // by rising index
 }
@@ -30,7 +32,8 @@ type recentRecord struct {
 	reply *wire.Reply
 }
 
-// add notes the record of a Write that was committed at position, if it has one.
+// add remembers the idempotency record of a committed Write, if the Write has one. The second argument is the Write's
+// position in the log.
 func (t *recentRecords) add(w *wire.Write, position uint64) {
 	if w.GetNode().GetRecord() == nil {
 		return
@@ -41,7 +44,8 @@ func (t *recentRecords) add(w *wire.Write, position uint64) {
 	t.list = append(t.list, recentRecord{position >> store.PositionBits, w.GetNode().GetRecord(), w.GetReply()})
 }
 
-// dropUpTo drops the records up to a log index, and raises base accordingly.
+// dropUpTo forgets the idempotency records that were committed at or before a log index. Lookups must then find them in
+// the replica, so it raises t.base to the last one.
 func (t *recentRecords) dropUpTo(index uint64) {
 	n := 0
 	for ; n < len(t.list) && t.list[n].index <= index; n++ {
@@ -50,7 +54,9 @@ func (t *recentRecords) dropUpTo(index uint64) {
 	t.list = slices.Delete(t.list, 0, n)
 }
 
-// lookUpKey is store.Reader.LookUpKey for the state that the batch's next handler would see.
+// lookUpKey returns the reply that is recorded for a call's idempotency key. It searches the batch's earlier Writes,
+// the activation's recent records and the local replica. Without a reply, the code is OK if the call may run, and
+// otherwise IDEMPOTENCY_KEY_REUSED or TOO_MANY_KEYS.
 func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code) {
 	for _, cmd := range b.cmds {
 		if w := cmd.GetWrite(); k.HasSameKey(w.GetNode().GetRecord()) {
@@ -79,7 +85,8 @@ func (b *batch) lookUpKey(k *wire.KeyedCall) (reply *wire.Reply, code wire.Code)
 	return reply, code
 }
 
-// replyIfSameCall returns the reply to the first call with a key, unless the repeat differs from it.
+// replyIfSameCall compares two calls that have the same idempotency key. It returns the first call's reply if method
+// and input are the same, and otherwise IDEMPOTENCY_KEY_REUSED.
 func replyIfSameCall(repeat, first *wire.KeyedCall, reply *wire.Reply) (*wire.Reply, wire.Code) {
 	if repeat.GetDigest() != first.GetDigest() {
 		return nil, wire.Code_IDEMPOTENCY_KEY_REUSED
@@ -87,7 +94,8 @@ func replyIfSameCall(repeat, first *wire.KeyedCall, reply *wire.Reply) (*wire.Re
 	return reply, wire.Code_OK
 }
 
-// countKeyOutcome counts a call that was answered from a record, or was refused because of its key.
+// countKeyOutcome updates the metrics for a finished call with an idempotency key, if the call got a recorded reply or
+// was refused because of its key.
 func (c *counters) countKeyOutcome(r *request, res *wire.Result, err error) {
 	if r.external == nil || r.external.keyed == nil {
 		return

@@ -2,9 +2,9 @@ package worker
 
 import "sync"
 
-// Served is the record of having served a session under one epoch: the log
-// positions of the first and last command or read marker that were committed
-// for it here. Intervals of different epochs must not overlap (P1).
+// Served records that this node has served a session in one epoch. First and Last are the log positions of the first
+// and the last command or confirmed read of that time. Active is set if the node still serves the session. Checkers
+// verify that the intervals of different epochs do not overlap (P1).
 type Served struct {
 	Session     string
 	Epoch       uint64
@@ -13,7 +13,7 @@ type Served struct {
 	Active      bool
 }
 
-// servedMax bounds the ended intervals that a node remembers.
+// servedMax is how many ended periods of ownership a node remembers for OwnershipIntervals.
 const servedMax = 1 << 16
 
 type servedRing struct {
@@ -39,7 +39,8 @@ func (r *servedRing) list() []Served {
 	return append([]Served(nil), r.ring...)
 }
 
-// OwnershipIntervals lists the node's serving intervals, ended ones first.
+// OwnershipIntervals returns which sessions this node has served, in which epochs and over which range of the log. The
+// intervals that have ended come first, and only the latest servedMax of those are kept.
 func (w *Worker) OwnershipIntervals() []Served {
 	out := w.served.list()
 	w.mu.RLock()

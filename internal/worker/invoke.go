@@ -18,17 +18,20 @@ type handlerRun struct {
 	fence handler.Fence
 	began time.Duration
 	batch *batch // nil for a query
-	// before is set when the handler of a batch begins.
+	// before holds the commands of the earlier handlers in the same batch. They can be committed early if this handler
+	// is slow.
 	before batchPrefix
 }
 
 func (run *handlerRun) Context() context.Context  { return run.req.caller.context(run.w) }
 func (run *handlerRun) ConfirmMethod(name string) { run.req.caller.appHandler.Store(&name) }
 
-// errNotFirst ends a batch before a request, which then runs in a later batch.
+// errNotFirst is returned for a handler that must be the first of its batch, but is not. The batch ends before that
+// request, and the request runs in a later batch.
 var errNotFirst error = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "the handler waits for the commit of earlier requests")}
 
-// Protect implements handler.Caller.
+// Protect implements handler.Caller. From now on the caller's cancellation or deadline no longer discards this run. If
+// the argument is true and the run is not the first of its batch, Protect fails with errNotFirst.
 func (run *handlerRun) Protect(first bool) error {
 	if first && len(run.before.cmds) > 0 {
 		return errNotFirst
@@ -36,7 +39,8 @@ func (run *handlerRun) Protect(first bool) error {
 	return run.req.caller.protect(run.w.cfg.Clock.Now())
 }
 
-// handlerRequest returns the request as its handler sees it.
+// handlerRequest returns what the handler may know about its request: the Fence, the caller's identity and permission,
+// and the context.
 func (run *handlerRun) handlerRequest() handler.Request {
 	return handler.Request{
 		Fence:    run.fence,
@@ -48,9 +52,10 @@ func (run *handlerRun) handlerRequest() handler.Request {
 	}
 }
 
-// invokeHandler runs a request's handler on top of the changes of the batch's earlier handlers. It returns the
-// Write, to which the caller adds the request's origin. It fails if the request has no outcome: with a
-// handler.NotRunError, or with errNotServed if the next owner runs it.
+// invokeHandler runs a request's handler on top of the changes of the batch's earlier handlers, and returns its Write.
+// The two strings become Client and Identity of the handler's Fence. The caller sets the Write's origin. A handler's
+// own error becomes the reply in the Write. invokeHandler fails only if the request has no outcome yet: with a
+// handler.NotRunError, or with errNotServed if the request is left to the next owner.
 func (b *batch) invokeHandler(r *request, client, identity string) (w *wire.Write, err error) {
 	r.report, r.signals = nil, nil
 	run := &handlerRun{w: b.s.w, req: r, batch: b, fence: handler.Fence{
@@ -80,8 +85,9 @@ func (r *request) failWith(err error) *wire.Write {
 	return &wire.Write{Reply: reply}
 }
 
-// runHandler runs the handler and returns its Write. A handler that fails, or whose caller gives up first, leaves no
-// changes. Its errors are those of invokeHandler.
+// runHandler runs the handler in a transaction and returns its Write. If the handler fails, or its caller gives up
+// first, the Write has no changes and has the error as its reply. runHandler itself fails only if the request has no
+// outcome yet: with a handler.NotRunError or errNotServed.
 func (run *handlerRun) runHandler() (*wire.Write, error) {
 	r, tx := run.req, run.batch.over.Begin(run.handlerRequest())
 	payload, err := run.runUnlessAbandoned(tx)

@@ -14,34 +14,38 @@ import (
 // changes that the local replica may lack, and reads all other items from a view of the replica; see contents.go.
 
 const (
-	// recentItemsBytesMax bounds the changes in recentItems (D5). It has room for several of the largest batches.
+	// recentItemsBytesMax bounds the changes of items that an activation keeps in memory until the local replica has
+	// applied them (D5). Several of the largest batches fit into it.
 	recentItemsBytesMax = 16 << 20
-	// recentItemsTime is how often an activation without calls drops the changes that its replica has.
+	// recentItemsTime is how often an idle activation frees the changes of items that the local replica has applied
+	// meanwhile.
 	recentItemsTime = time.Second
 )
 
 // recentItems holds an activation's committed changes to items until the local replica has applied them.
 type recentItems struct {
-	// base is the log index from which the replica has all items that byName lacks.
+	// base is the log index that the local replica must have applied before items are read from it. From there on, the
+	// replica and byName together have all items.
 	base   uint64
 	byName map[string]*recentCollection
-	copied map[string]itemLayer // nil until the first call of layers after a change
-	// isWatched is set while a timer will drop changes.
+	copied map[string]itemLayer // caches the result of layers; nil after a change
+	// isWatched is set while the timer of watchRecentItems is pending.
 	isWatched bool
 }
 
 type recentCollection struct {
 	recentChanges
-	cleared uint64 // the position of a clear that the replica may lack, or 0
+	cleared uint64 // the log position at which the collection was emptied, if the replica may lack that; or 0
 }
 
-// itemLayer is an immutable copy of a recentCollection.
+// itemLayer is an immutable copy of the changes to one collection that the local replica may lack. Readers lay it over
+// the replica's items, or ignore those items if isCleared is set.
 type itemLayer struct {
 	changes   *btree.Map[string, recentChange]
 	isCleared bool
 }
 
-// add adds the changes of a Write that was committed at a position.
+// add remembers a committed Write's changes to collections. The second argument is the Write's position in the log.
 func (r *recentItems) add(changes []*wire.CollectionChange, position uint64) {
 	r.copied = nil
 	if r.byName == nil {
@@ -61,7 +65,8 @@ func (r *recentItems) add(changes []*wire.CollectionChange, position uint64) {
 	}
 }
 
-// dropUpTo drops the changes up to a log index that the replica has applied.
+// dropUpTo forgets the changes that were committed at or before a log index. The local replica must have applied that
+// index.
 func (r *recentItems) dropUpTo(index uint64) {
 	r.base = max(r.base, index)
 	position := (index+1)<<store.PositionBits - 1
@@ -80,7 +85,8 @@ func (r *recentItems) dropUpTo(index uint64) {
 	}
 }
 
-// isFull reports whether no handler may run until the replica has applied more.
+// isFull reports whether the remembered changes have reached recentItemsBytesMax. No handler may then write until the
+// local replica has applied some of them.
 func (r *recentItems) isFull() bool {
 	bytes := 0
 	for name, recent := range r.byName {
@@ -100,14 +106,16 @@ func (r *recentItems) layers() map[string]itemLayer {
 	return r.copied
 }
 
-// dropAppliedItems drops the recent changes of items that the replica has. s.mu is held.
+// dropAppliedItems frees the activation's copies of the changes to items that the local replica has applied meanwhile.
+// s.mu is held.
 func (s *session) dropAppliedItems() {
 	if r := &s.act.recentItems; len(r.byName) > 0 {
 		r.dropUpTo(s.w.appliedIndex())
 	}
 }
 
-// watchRecentItems frees the activation's recent changes of items even if no further call arrives. s.mu is held.
+// watchRecentItems starts a timer that frees the activation's changes of items once the local replica has applied them.
+// Otherwise they would stay in memory until the next call. s.mu is held.
 func (s *session) watchRecentItems() {
 	act := s.act
 	if r := &act.recentItems; r.isWatched || len(r.byName) == 0 {

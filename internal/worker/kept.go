@@ -25,10 +25,11 @@ import (
 // An operator retries or discards a kept failure with a node's call of wire.ResolveMethod.
 
 const (
-	// keptUS is the delay of an alarm that only keeps a failure.
+	// keptUS is the delay, in microseconds, of a timer that only stores an unhandled failure for an operator. It is the
+	// longest possible delay, so the timer in effect never fires.
 	keptUS = uint64(wire.AlarmDelayMax / time.Microsecond)
-	// KeptMessagesMax and keptMessageBytesMax bound the returned messages that a session keeps, so that they leave
-	// room for the application's own alarms and keys. The last message may exceed the bytes.
+	// KeptMessagesMax and keptMessageBytesMax bound the undeliverable messages that a session stores for an operator,
+	// so that space remains for the application's own alarms and keys. The last message may exceed the limit on bytes.
 	KeptMessagesMax     = 64
 	keptMessageBytesMax = wire.StateBytesMax / 8
 )
@@ -37,19 +38,20 @@ func isMissingHook(reply *wire.Reply) bool {
 	return proto.Equal(reply, handler.ErrorReply(handler.ErrNoFailureHook))
 }
 
-// hasFailureHook reports whether the application may have a hook for the failure of an alarm. Only an app
-// knows whether it has one.
+// hasFailureHook reports whether there may be a hook to call when the given timer's handler has failed for good. For
+// the timer of an app it is always true, because only the app knows.
 func (w *Worker) hasFailureHook(id *wire.TimerID) bool {
 	return id.BelongsToApp() || w.app.Hooks().AlarmFailure
 }
 
-// Kept is a kept failure, with the timer that holds it.
+// Kept is a failed alarm, task result or message that no hook has handled, with the id of the timer in which the
+// session stores it until an operator retries or discards it.
 type Kept struct {
 	Timer *wire.TimerID
 	*wire.KeptFailure
 }
 
-// ListKept returns the failures that a session keeps, the oldest first.
+// ListKept returns the unhandled failures that a session stores for an operator, oldest first.
 func ListKept(row *wire.SessionRow) (list []Kept) {
 	for _, a := range row.GetTimers() {
 		if a.KeepsFailure() {
@@ -60,7 +62,8 @@ func ListKept(row *wire.SessionRow) (list []Kept) {
 	return list
 }
 
-// keepFailure turns the failure in an alarm's state into a kept failure.
+// keepFailure changes a timer's state so that it stores its failure for an operator, because no hook has handled the
+// failure. If a recurring alarm already stores one, further failures are only counted.
 func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
 	if state.Kept != nil {
 		state.Kept.Later++
@@ -71,7 +74,8 @@ func (w *Worker) keepFailure(session, alarm string, state *wire.TimerState) {
 	state.Failure = nil
 }
 
-// keepMessage returns the change that keeps a returned message, or nil if the session keeps too many.
+// keepMessage returns the change that stores an undeliverable message in a new timer of its sender, where an operator
+// can retry or discard it. It returns nil if the session already stores too many such messages.
 func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.TimerChange {
 	count, size := 0, 0
 	for _, t := range over.Timers() {
@@ -95,8 +99,10 @@ func keepMessage(over *handler.Overlay, m *wire.Message, now time.Time) *wire.Ti
 	}
 }
 
-// resolveFailure is the handler of wire.ResolveMethod. It removes a kept failure, and runs the failure's handler or hook
-// in the same transaction, with the idempotency key of the earlier runs. Its reply is empty if the failure is not kept any more.
+// resolveFailure is the handler of wire.ResolveMethod, by which an operator retries or discards a failure that the
+// session has stored. It removes the failure and, for a retry, runs the failed handler or its hook in the same
+// transaction, with the idempotency key of the earlier runs. The reply is empty if the session no longer has that
+// failure.
 func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) {
 	req := &wire.ResolveFailure{}
 	if err := proto.Unmarshal(payload, req); err != nil {
@@ -114,7 +120,8 @@ func (w *Worker) resolveFailure(tx *handler.Tx, payload []byte) ([]byte, error) 
 	return []byte{1}, err
 }
 
-// runKeptFailure runs the handler or the hook of a kept failure. A returned message has only a hook.
+// runKeptFailure retries the failure that is stored in a timer. It runs the handler that failed or, if the boolean is
+// true, the failure hook. For an undeliverable message it always runs the hook.
 func (w *Worker) runKeptFailure(tx *handler.Tx, a *wire.Timer, hook bool) error {
 	state, kept := a.GetState(), a.GetState().GetKept()
 	r, client, exists := &request{}, "", true

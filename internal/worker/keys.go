@@ -16,7 +16,7 @@ import (
 // allKeys holds all keys of a session. It implements state.Ordered.
 type allKeys struct {
 	values btree.Map[string, []byte]
-	copied *allKeys // nil until the first snapshot after a change
+	copied *allKeys // caches the result of snapshot; nil after a change
 }
 
 func newAllKeys(entries []*wire.Change) *allKeys {
@@ -52,7 +52,8 @@ func (k *allKeys) snapshot() *allKeys {
 	return k.copied
 }
 
-// recentKeysBytesMax bounds the recent changes of keys. Their values need no bound, because they are part of the state.
+// recentKeysBytesMax bounds the changes of keys that the activation of a large session keeps in memory until the local
+// replica has applied them. The values do not count, because the limit on a session's size already bounds them.
 const recentKeysBytesMax = 4 << 20
 
 var errReplicaLags = wire.Errorf(wire.Code_OVERLOADED, "the session's owner is behind with the log: retry")
@@ -61,8 +62,8 @@ var errReplicaLags = wire.Errorf(wire.Code_OVERLOADED, "the session's owner is b
 // replica has applied them.
 type recentChanges struct {
 	latest  btree.Map[string, recentChange] // by key
-	changes []changedKey                    // by rising position
-	bytes   int                             // of changes
+	changes []changedKey                    // every change, oldest first
+	bytes   int                             // the sum of the sizes in changes
 }
 
 type recentChange struct {
@@ -76,20 +77,21 @@ type changedKey struct {
 	bytes    int
 }
 
-// add adds a change that was committed at a position, and counts as many bytes.
+// add remembers a committed change of one key or item, with its position in the log and the number of bytes that it
+// counts towards the limit.
 func (k *recentChanges) add(key string, c handler.Change, position uint64, bytes int) {
 	k.latest.Set(key, recentChange{c, position})
 	k.changes, k.bytes = append(k.changes, changedKey{key, position, bytes}), k.bytes+bytes
 }
 
-// addKeys adds the changes of keys of a Write that was committed at a position.
+// addKeys remembers a committed Write's changes to keys. The second argument is the Write's position in the log.
 func (k *recentChanges) addKeys(changes []*wire.Change, position uint64) {
 	for _, c := range changes {
 		k.add(c.GetKey(), c, position, state.EntryBytes(c.GetKey(), nil))
 	}
 }
 
-// dropUpTo drops the changes up to a position.
+// dropUpTo forgets the changes that were committed at or before a log position.
 func (k *recentChanges) dropUpTo(position uint64) {
 	for ; len(k.changes) > 0 && k.changes[0].position <= position; k.changes = k.changes[1:] {
 		key := k.changes[0].key
@@ -103,8 +105,9 @@ func (k *recentChanges) dropUpTo(position uint64) {
 	}
 }
 
-// over returns the activation's keys, given those of a view that has the change position and is not ahead of the
-// activation. It drops the changes that the view has, because no later view lacks them. The result is immutable.
+// over lays the remembered changes over the keys from a view of the replica, and returns the result, which is
+// immutable. The number is the log position of the session's last change in that view, which must not be ahead of the
+// activation. over forgets the changes up to that position, because every later view has them too.
 func (k *recentChanges) over(keys state.Ordered, change uint64) state.Ordered {
 	k.dropUpTo(change)
 	if k.latest.Len() == 0 {

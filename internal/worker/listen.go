@@ -13,8 +13,8 @@ import (
 // moves, or its owner is lost, they attach to the next owner, and get the
 // missed pushes that are still in the push history or the outbox.
 
-// listenOp returns the operation that adds a listener, and activates the
-// session if necessary. joined receives whether it succeeded.
+// listenOp returns the operation with which the actor adds a listener: a read-only client of which the log has no
+// record. The operation activates the session if necessary. The channel receives whether the listener was added.
 func listenOp(att *attachment, f *wire.AttachReq, loc *wire.Location, joined chan<- bool) op {
 	refuse := func(code wire.Code, message string) {
 		att.link.Bye(code, message)
@@ -97,11 +97,11 @@ const (
 // sessions.
 type departures struct {
 	mu   sync.Mutex
-	last time.Duration // the latest slot; a listener leaves listenersAtOnce slots before its own
+	last time.Duration // the time slot of the latest listener; each may reconnect listenersAtOnce slots early
 }
 
-// reserveDelay returns the delay for the next listener. It is never 0, which browser
-// clients interpret as the loss of the node.
+// reserveDelay returns how long the next listener must wait before it reconnects to another node. The delay is never 0,
+// which browser clients would take for the loss of the node.
 func (d *departures) reserveDelay(now time.Duration) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()

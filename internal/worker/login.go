@@ -13,18 +13,23 @@ import (
 )
 
 const (
-	// authorizeTime bounds a run of the application's authorization, and loginTime all steps of a login.
+	// authorizeTime bounds one run of the application's authorization hook. loginTime bounds the whole admission of a
+	// user who has no session secret, which includes that run.
 	authorizeTime = 2 * time.Second
 	loginTime     = 5 * time.Second
 )
 
-// errExpelled ends the streams of a login that a handler has expelled. The client's next attach gets the final result.
+// errExpelled ends the streams of a user whose access a handler has revoked. It is retryable: the client attaches
+// again, and the application's authorization then decides anew.
 var errExpelled = wire.Errorf(wire.Code_RETRY, "the user's access may have changed: retry")
 
 // Logins returns the part of the worker that admits users without a secret.
 func (w *Worker) Logins() *login.Service { return w.logins }
 
-// bindLogin makes a client's grant that of a login, or that of a secret, as its request says. A pass may be of either kind.
+// bindLogin makes the grant in an AttachReq match the way in which the client asks for access. For a client that
+// presents the session's secret, it removes any login from the grant. For a client that logs in as a user, it makes
+// sure that the grant has a login, and names the session that the client knew before. The grant may have come from an
+// earlier attachment of either kind.
 func bindLogin(f *wire.AttachReq) {
 	if !f.GetLogin() {
 		f.Grant.Login = nil
@@ -34,8 +39,10 @@ func bindLogin(f *wire.AttachReq) {
 	f.Grant.Login, f.Grant.FirstEpoch = cmp.Or(f.Grant.Login, &wire.Login{}), cmp.Or(f.Grant.FirstEpoch, known.Life.FirstEpoch)
 }
 
-// locateByLogin is locateBySecret for a login. An answer that comes with a pass or from a relay is enough as long as it
-// counts, so a client that follows its session waits for no app.
+// locateByLogin returns a session's owner and epoch for a client that has a user's credentials instead of the session's
+// secret, and asks the application whether that user has access. If the grant still has a valid answer from an earlier
+// attachment or from a relaying node, the application is not asked again. So a client that follows its session to a new
+// owner waits for no app.
 func (w *Worker) locateByLogin(ctx context.Context, f *wire.AttachReq) (*wire.Location, error) {
 	r := login.Request{Session: f.GetSession(), Grant: f.GetGrant(), Needs: min(f.RequestedPermission(), wire.Permission_PERMISSION_CALL)}
 	if g := r.Grant; g.GetLogin().GetPermission() >= r.Needs {
@@ -66,7 +73,8 @@ func (w *Worker) locateByLogin(ctx context.Context, f *wire.AttachReq) (*wire.Lo
 	return loc, err
 }
 
-// openForLogin implements login.Config.Open.
+// openForLogin opens a session for a user who has no session secret. It succeeds also if the session exists already. It
+// implements login.Config.Open.
 func (w *Worker) openForLogin(ctx context.Context, o *wire.OpenSession) error {
 	res, err := w.router.Open(ctx, o)
 	if code := res.GetCode(); err == nil && code != wire.Code_OK && code != wire.Code_SESSION_EXISTS {
@@ -75,13 +83,14 @@ func (w *Worker) openForLogin(ctx context.Context, o *wire.OpenSession) error {
 	return err
 }
 
-// admitsLogin reports whether a grant, if it is that of a login, still counts. The activation learns of an expulsion
-// before the local replica may.
+// admitsLogin reports false if a grant comes from a user's login, and a handler has revoked that user's access since,
+// or the session was recovered. It asks the activation, which may learn of a revocation before the local replica does.
 func (a *activation) admitsLogin(g *wire.Grant) bool {
 	return g.GetLogin() == nil || g.GetLogin().Counts(g.GetIdentity(), a.life.Recovery, a.expulsions)
 }
 
-// dismissExpelledClients ends the streams of the logins that handlers have expelled since its last call. s.mu is held.
+// dismissExpelledClients ends the streams of the users whose access a handler has revoked since the last call of this
+// method. s.mu is held.
 func (s *session) dismissExpelledClients() {
 	if s.act.dismissed == s.act.expulsions.GetCount() {
 		return
@@ -94,7 +103,9 @@ func (s *session) dismissExpelledClients() {
 	}
 }
 
-// loginHooks implements login.Hooks. It needs no activation, so it runs for sessions that sleep or have another owner.
+// loginHooks runs the application's hooks that decide whether a user may use or open a session. It implements
+// login.Hooks. It reads the local replica and needs no activation, so it also works for sessions that sleep or have
+// another owner.
 type loginHooks struct{ w *Worker }
 
 func (h loginHooks) Authorize(ctx context.Context, session string, user login.User) (a login.Answer, err error) {
@@ -146,7 +157,8 @@ func (h loginHooks) AuthorizeOpen(ctx context.Context, session string, user logi
 	return ttl, err
 }
 
-// run calls hook with a view of a session.
+// run calls an authorization hook with a read-only view of a session, within authorizeTime. It logs an unexpected
+// error, and returns a general error in its place, because the user may be a stranger.
 func (h loginHooks) run(ctx context.Context, row *wire.SessionRow, c contents, user string, hook func(*handler.View) error) error {
 	ctx, cancel := context.WithTimeout(ctx, authorizeTime)
 	defer cancel()
@@ -176,7 +188,7 @@ func (h loginHooks) run(ctx context.Context, row *wire.SessionRow, c contents, u
 	return wire.Errorf(wire.Code_HANDLER_ERROR, "the authorize of the session's type has failed; the logs of node and app have the reason")
 }
 
-// loginCaller implements handler.Caller.
+// loginCaller is the handler.Caller of an authorization hook. It only supplies the hook's context.
 type loginCaller struct{ ctx context.Context }
 
 func (c loginCaller) Context() context.Context   { return c.ctx }

@@ -6,11 +6,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// markers confirms queries that are not answered under a lease. A marker is a
-// command that names the incarnation on which a query ran. It is refused once
-// that incarnation is over, in the log or in an up-to-date leader's state
-// (cluster/marker.go). At most one marker is in flight; the next one covers
-// all queries that arrived meanwhile.
+// markers confirms the queries that cannot be answered under a lease. It proposes a read marker: a command that names
+// the incarnation on which the queries ran, and that the leader refuses if the incarnation has ended
+// (cluster/marker.go). At most one marker is in flight. The next one covers all queries that have finished meanwhile.
 type markers struct {
 	w        *Worker
 	mu       sync.Mutex
@@ -25,8 +23,8 @@ func (m *markers) addQuery(rd *read) {
 	m.proposeMarker()
 }
 
-// proposeMarker proposes a marker for all pending queries, unless a marker is in
-// flight.
+// proposeMarker asks the leader to confirm all pending queries with one ReadMarker command. It does nothing while such
+// a command is in flight.
 func (m *markers) proposeMarker() {
 	m.mu.Lock()
 	if len(m.pending) == 0 || m.inFlight {
@@ -49,7 +47,8 @@ func (m *markers) proposeMarker() {
 	})
 }
 
-// handleResult answers the queries that a marker covered.
+// handleResult answers the queries that waited for a ReadMarker command: with their results if the leader has confirmed
+// the incarnation, and otherwise with RETRY.
 func (m *markers) handleResult(batch []*read, owner *wire.Owner, res []*wire.Result, err error) {
 	good := err == nil && res[0].GetCode() == wire.Code_OK
 	for _, rd := range batch {
@@ -60,8 +59,8 @@ func (m *markers) handleResult(batch []*read, owner *wire.Owner, res []*wire.Res
 	}
 }
 
-// handleMarkerResult sends the response if the marker confirmed it and the query's
-// activation is still current.
+// handleMarkerResult sends a query's response if the leader has confirmed this worker's incarnation, and the activation
+// on which the query ran still serves. Otherwise it tells the client to retry.
 func (rd *read) handleMarkerResult(confirmed bool, res []*wire.Result) {
 	s := rd.s
 	s.mu.Lock()

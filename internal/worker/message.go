@@ -6,21 +6,23 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The owner reads a session's messages from its local state machine, runs their handlers, and commits
-// each outcome together with the message's removal; see store/message.go. Nobody waits for a
-// message, so sessions cannot deadlock.
+// The owner reads a session's messages from its local replica, runs their handlers, and commits each outcome together
+// with the message's removal; see store/message.go. Nobody waits for a message, so sessions cannot deadlock.
 
-// inbox is the owner's progress in a session's messages.
+// inbox tracks how far the owner has got in delivering the messages that other sessions have sent to this one. The
+// messages themselves are in the local replica.
 type inbox struct {
-	pending bool // the local state machine may have messages after delivered
-	// delivered is the id of the last message whose Write has taken effect. The local state
-	// machine may still hold that message.
+	pending bool // the local replica may hold messages that are not delivered yet
+	// delivered is the id of the last message whose Write has taken effect. The local replica may still hold that
+	// message.
 	delivered uint64
-	// unkept is the id of the last returned message that the session had no room to keep.
+	// unkept is the id of the last undeliverable message whose hook failed, and that the session had no space to store.
+	// It keeps that failure from being logged at each retry.
 	unkept uint64
 }
 
-// messageSource offers the first messages of a session's inbox, which is one lane.
+// messageSource is the workSource for messages from other sessions. It offers the oldest messages in the session's
+// inbox. If one must be retried, those behind it wait.
 type messageSource struct{}
 
 func (messageSource) hasWork(s *session) bool { return s.inbox.pending }
@@ -53,8 +55,9 @@ func (src messageSource) offer(b *batch) {
 	}
 }
 
-// newMessageRequest returns the request that runs a message's handler or hook. expiring reports
-// whether the announcement of an expiry still holds.
+// newMessageRequest returns the request that handles an entry of a session's inbox. An ordinary message runs its
+// handler, an undeliverable message runs the hook for those, and a notice of expiry runs the expiry hook. The boolean
+// says whether the session is still about to expire; if not, such a notice runs nothing.
 func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring bool) *request {
 	r := &request{
 		origin:      handler.FromMessage,
@@ -84,7 +87,8 @@ func (w *Worker) newMessageRequest(session string, m *wire.Message, expiring boo
 	return r
 }
 
-// messageClient returns the Client in the Fence of a message's handler or hook. These differ, because a session may send to itself.
+// messageClient returns Fence.Client, a part of the idempotency key, for a message. The value differs between the
+// receiver's handler and the sender's hook for undeliverable messages, because a session may send to itself.
 func (r *request) messageClient() string {
 	if r.origin == handler.FromUndeliverable {
 		return "message to " + r.event.peer
@@ -95,8 +99,11 @@ func (r *request) messageClient() string {
 // delivery runs the handler or the hook of a message. It implements work.
 type delivery struct{ message *wire.Message }
 
-// run keeps a returned message whose hook has failed. Without room for it, the message and those behind it wait until the
-// hook succeeds or there is room. A message is dropped only if the application has no hook, and the session keeps too many.
+// run runs the handler or hook of a message, and returns the Write that removes the message from the inbox.
+//
+// If the hook for an undeliverable message fails or is missing, the Write stores the message for an operator. If the
+// session already stores too many, the message and those behind it wait until the hook succeeds or there is space. Only
+// if there is no hook either is the message dropped.
 func (d delivery) run(b *batch, r *request) (*wire.Write, error) {
 	w, err := b.invokeHandler(r, r.messageClient(), b.act.opener)
 	if err != nil {
@@ -167,8 +174,9 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Rep
 	}
 }
 
-// reportDroppedMessage logs and counts a dropped message on one node. A node that replays its log has no
-// incarnation yet, and does not report the message again.
+// reportDroppedMessage logs and counts a message that the store has dropped. All nodes see the event, and only the node
+// that the event names reports it. A node that replays its log has no incarnation yet, and so does not report the
+// message again.
 func (w *Worker) reportDroppedMessage(e store.Event) {
 	m := e.Message
 	if e.Worker == w.cfg.ID && w.Incarnation() != 0 {

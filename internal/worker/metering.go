@@ -8,7 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// meterName returns the kind and the name under which a request's runs are counted.
+// meterName returns the kind of handler and the method name under which metrics count a request's runs.
 func (r *request) meterName() (meter.Kind, string) {
 	kind, name := r.ownMeterName()
 	if ofApp := r.caller.appHandler.Load(); ofApp != nil {
@@ -17,7 +17,8 @@ func (r *request) meterName() (meter.Kind, string) {
 	return kind, name
 }
 
-// ownMeterName is meterName for a handler on the node.
+// ownMeterName returns the kind of handler and the method name for metrics, from the request alone. meterName replaces
+// the name if an app has reported its own.
 func (r *request) ownMeterName() (meter.Kind, string) {
 	switch r.origin {
 	case handler.FromClient:
@@ -38,8 +39,8 @@ func (r *request) ownMeterName() (meter.Kind, string) {
 	return meter.Hook, r.method
 }
 
-// isKnownMethod reports whether the name of a request that has run is the application's or the
-// worker's own, and not an invention of the caller.
+// isKnownMethod reports whether a request that has run names a method that exists, in the application or in the worker.
+// Metrics need this, because callers could otherwise create any number of labels.
 func isKnownMethod(r *request) bool {
 	switch r.method {
 	case wire.StreamCommitMethod, wire.PushMethod, wire.ResolveMethod, wire.ReadMethod, wire.RoomCallMethod:
@@ -48,13 +49,13 @@ func isKnownMethod(r *request) bool {
 	return r.origin >= handler.FromAlarm || r.hasHandler()
 }
 
-// hasHandler reports whether the node or an app has turned out to have a request's method.
+// hasHandler reports whether the request's method is known to exist, in the node's application or in an app.
 func (r *request) hasHandler() bool {
 	return r.caller.methodExists || r.caller.appHandler.Load() != nil
 }
 
-// end counts a run whose handler has returned reply and err. abandoned is the reason why its caller
-// had stopped waiting, or nil.
+// end records a finished run of a handler in the metrics. The first error is the handler's own. The second is the
+// reason why the caller had stopped waiting, or nil.
 func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error) {
 	w, r := run.w, run.req
 	stopped := w.ctx.Err() != nil
@@ -86,8 +87,9 @@ func (run *handlerRun) end(now time.Duration, reply []byte, err, abandoned error
 	})
 }
 
-// recordCutOff records the batch's running handler, if any, as cut off. code is the reason why the
-// node stops serving the session. It does not wait for the handler, which may ignore its context.
+// recordCutOff records in the metrics that the batch's running handler, if there is one, was interrupted because the
+// node stopped serving the session. The code says why; the end of the session itself is not recorded. It does not wait
+// for the handler, which may ignore its context.
 func (b *batch) recordCutOff(code wire.Code) {
 	run, why := b.current.Swap(nil), meter.OwnershipLost
 	switch code {
@@ -133,8 +135,8 @@ func (rd *read) recordRun(took time.Duration, reply []byte, code wire.Code) {
 	})
 }
 
-// recordPause records the pause that a client reports in the first request of a stream. The
-// session's mutex is held.
+// recordPause records in the metrics how long a client was without service, as in a move or a failover. The client
+// reports that time, in microseconds, in the first request on a new stream. The session's mutex is held.
 func (a *attachment) recordPause(s *session, waitedUS uint64) {
 	first := !a.hadRequest
 	a.hadRequest = true

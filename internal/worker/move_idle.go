@@ -10,9 +10,10 @@ import (
 // byte stream and no live state. Its row is then all that the next owner needs, so one command can
 // move many such sessions, or put them to sleep (H9).
 
-// MoveIdle moves the idle sessions of a batch, and returns the ids of the other sessions. The log
-// decides whether an idle session moves; MoveIdle does not report that. If ctx ends first, the
-// command may still be committed.
+// MoveIdle moves the idle sessions among those requested to other workers, with one command. A session is idle if this
+// worker has nothing of it in memory. The response lists the sessions that are not idle. The log decides whether an
+// idle session moves, and MoveIdle does not report that. If ctx ends first, the command may still be committed. With
+// CheckOnly, MoveIdle only classifies the sessions.
 func (src *Source) MoveIdle(ctx context.Context, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
 	w, batch := src.w, req.GetBatch()
 	switch from := batch.GetSource(); {
@@ -54,22 +55,24 @@ func (src *Source) isIdle(m *wire.PlannedMove) bool {
 	return src.w.findSession(m.GetSession()) == nil && !src.hasStateToCarry(m)
 }
 
-// reserveIfIdle reports whether a session is idle, and stays so until it is released. The caller must release s unless it
-// is nil, even if the session is not idle.
+// reserveIfIdle reports whether this worker has nothing of a session in memory. If so, the session cannot be activated
+// until the caller passes it to releaseSessions. The caller must release any session that is returned, even if it is
+// not idle.
 func (src *Source) reserveIfIdle(m *wire.PlannedMove) (s *session, idle bool) {
 	s = src.w.reserveSession(m.GetSession())
 	return s, s != nil && !src.hasStateToCarry(m) // in this order, because the session may have been served just now
 }
 
-// hasStateToCarry reports whether a session has byte streams or live state here. Both outlive
-// activations.
+// hasStateToCarry reports whether a session has byte streams or live state on this node, which only a full move can
+// carry. Both can exist without an activation.
 func (src *Source) hasStateToCarry(m *wire.PlannedMove) bool {
 	w := src.w
 	return w.streams.HasSession(m.GetSession()) || w.live.MustMove(m.GetSession(), m.GetEpoch())
 }
 
-// reserveSession adds a committing session to the worker's table, so that all its work is queued until
-// releaseSessions. It returns nil if the table has the session already.
+// reserveSession adds a session to the worker's table with its actor blocked, as if a command were in flight. All work
+// for the session is queued until the caller resumes the actor, as releaseSessions does. It returns nil if the table
+// has the session already.
 func (w *Worker) reserveSession(id string) *session {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -82,8 +85,8 @@ func (w *Worker) reserveSession(id string) *session {
 	return s
 }
 
-// releaseSessions runs the queued work of reserved sessions. None of them has an activation, so
-// their actors can only propose a command, which the log refuses if the session has moved.
+// releaseSessions resumes the actors that reserveSession has blocked. None of these sessions has an activation, so
+// queued work must begin with a command, which the log refuses if the session has moved meanwhile.
 func releaseSessions(reserved []*session) {
 	for _, s := range reserved {
 		s.mu.Lock()
@@ -93,7 +96,8 @@ func releaseSessions(reserved []*session) {
 	}
 }
 
-// commitIdleBatch proposes cmd, and releases the reserved sessions when the log has answered.
+// commitIdleBatch proposes a MoveIdle or Sleep command, and waits for its result. The reserved sessions are released
+// when the log has answered, even if ctx has ended before.
 func (src *Source) commitIdleBatch(ctx context.Context, cmd *wire.Command, reserved []*session) error {
 	w := src.w
 	done := make(chan error, 1)

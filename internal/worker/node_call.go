@@ -8,29 +8,29 @@ import (
 )
 
 const (
-	// callsMax bounds the queued call lists of one session. A node has one list in flight,
-	// and adds another with each retry.
+	// callsMax bounds the requests from nodes (each a callList) that wait for one session. A node has one such request
+	// in flight, and adds another with each retry.
 	callsMax = 1024
-	// listReplyBytes is the size of replies after which a list is answered, even if calls
-	// remain. The node's next list acknowledges these replies, and so frees its reply cache.
+	// listReplyBytes is the total size of replies after which a node's list of calls is answered, even if some calls
+	// have not run. The node's next request acknowledges those replies, which frees space in its deduplication window.
 	listReplyBytes = wire.SharedReplyBytesMax / 4
 )
 
-// callList holds the calls of one request from a node. Each call takes effect once, like a
-// client's request: the node has a dedup window in the session's row.
+// callList holds the calls that a node has sent to a session in one request. Each call takes effect once, like a
+// client's call, because the session has a deduplication window for each calling node.
 //
-// The calls commit in order, and the list ends at the first call that the log refuses. So the
-// replies to later calls never occupy the space in the reply cache that an earlier call needs.
+// The calls commit in order, and the list ends at the first call that the log refuses. So the replies to later calls
+// never take the space in the window that an earlier call needs.
 type callList struct {
-	life   wire.Life // that the calls are meant for
+	life   wire.Life // tells the session that the calls are for from others with the same id
 	caller *wire.Owner
-	client string // of the handlers' Fence
-	window string // name of the caller's dedup window
+	client string // Fence.Client for the handlers, a part of their idempotency keys
+	window string // the key of the calling node's deduplication window
 	reqs   []*request
 
-	resp       wire.CallResp // has the replies to the first calls
+	resp       wire.CallResp // collects the replies, in the order of the calls
 	replyBytes int
-	touched    bool // a batch has had calls of the list
+	touched    bool // at least one call has been put into a batch, so it may have run
 	ended      bool
 	done       chan struct{} // closed when ended is set
 }
@@ -59,8 +59,8 @@ func refusalOf(err error) *wire.Reply {
 	return &wire.Reply{Code: wire.CodeOf(err), Message: errorMessage(err)}
 }
 
-// end answers the list, unless it has ended before. refusal, if not nil, is the reason why
-// the first pending call has no outcome.
+// end completes the response to the node and wakes the goroutine that waits for it. Only the first call of end counts.
+// A non-nil error tells the node why the first unanswered call has no outcome.
 func (l *callList) end(refusal error) {
 	if l.ended {
 		return
@@ -72,7 +72,8 @@ func (l *callList) end(refusal error) {
 	close(l.done)
 }
 
-// replyFromCache answers the first pending calls from the caller's dedup window.
+// replyFromCache answers the leading calls of the list whose replies are already in the calling node's deduplication
+// window. The window may be nil.
 func (l *callList) replyFromCache(win *window) {
 	for win != nil && !l.ended {
 		switch seq := l.pending()[0].seq; {
@@ -97,8 +98,9 @@ func (s *session) refuseNodeCalls() {
 	s.dropEndedCallLists()
 }
 
-// answerListsEarly answers the lists that have a reply, and drops their calls that have not begun. Each node then sends
-// its next list, which queues behind those of the other nodes. running is the request whose handler runs, or nil. s.mu is held.
+// answerListsEarly keeps slow handlers from delaying replies that are ready. It answers each node's list of calls that
+// has at least one reply, and drops the list's calls that have not begun. The node sends those again, behind the lists
+// of other nodes. The argument is the request whose handler is running, or nil. s.mu is held.
 func (s *session) answerListsEarly(running *request) {
 	for _, l := range s.calls {
 		if pending := l.pending(); len(pending) > 0 && len(l.resp.Replies) > 0 {
@@ -119,14 +121,15 @@ func (s *session) dropEndedCallLists() {
 	s.calls = slices.DeleteFunc(s.calls, func(l *callList) bool { return l.ended })
 }
 
-// A node retries a call whose handler is out of reach, perhaps at another owner. The refusal of a call that it has sent
-// before must be recorded: another copy could otherwise take effect after its caller has got the error (P8).
+// These are the retry policies for calls from nodes. If the handler cannot be run, the node gets the error and retries,
+// perhaps at another owner. resentPolicy is for a call that the node has sent before. A refusal of such a call is
+// committed as its reply, because another copy could otherwise take effect after the caller has got the error (P8).
 var (
 	nodePolicy   = policy{hasCaller: true, reportsNotRun: true}
 	resentPolicy = policy{hasCaller: true, reportsNotRun: true, recordsRefusal: true}
 )
 
-// nodeSource offers the calls of nodes. Each list is a lane.
+// nodeSource is the workSource for calls from nodes. It offers the queued lists of calls in order of arrival.
 type nodeSource struct{}
 
 func (nodeSource) hasWork(s *session) bool { return len(s.calls) > 0 }

@@ -13,15 +13,16 @@ import (
 	"github.com/baton-cluster/baton/store/state"
 )
 
-// nodeQuery is a query from the application on a node. On an active session it runs like a
-// client's query (see read.go). Activating a session costs a log entry, so a query of an
-// inactive session runs on a view of the local replica.
+// nodeQuery is a query that a node has sent, for its own application or for an HTTP client. On an active session it
+// runs like a client's query (see read.go). Activating a session costs a log entry, so a query of an inactive session
+// reads the local replica instead.
 type nodeQuery struct {
 	w      *Worker
 	sum    store.Summary
 	client string
 	req    *request
-	// needsUpgrade is set if the query has found that an app must migrate the session.
+	// needsUpgrade is set for the second run of a query whose first run found that an app must convert the session's
+	// state to a newer version.
 	needsUpgrade bool
 }
 
@@ -68,9 +69,10 @@ func (q nodeQuery) isActive() bool {
 	return s != nil && s.isActive()
 }
 
-// bindToReplica binds the query to the session's latest state in the local replica. It returns nil if the
-// session has become active: the replica may then be ahead of the activation, on which the next
-// query runs. It also returns nil if the session needs an upgrade, which only an activation runs.
+// bindToReplica prepares the query to run on the local replica, after the leader has confirmed this owner and the
+// replica has caught up. It returns nil without an error if the query must use the activation instead. That is so if
+// the session has become active, because the replica may then be ahead of the activation, which the next query would
+// read. It is also so if the session's state needs an upgrade.
 func (q nodeQuery) bindToReplica(ctx context.Context) (*read, error) {
 	position, ok := q.proposeMarker(ctx, q.sum.Owner)
 	if !ok || q.w.cfg.WaitApplied(ctx, position>>store.PositionBits) != nil {
@@ -94,15 +96,15 @@ func (q nodeQuery) bindToReplica(ctx context.Context) (*read, error) {
 	return q.bind(act, contents{Ordered: replica.keys(), replica: replica}), nil
 }
 
-// bind binds the query to the current version of an activation's state.
+// bind prepares the query to run on a snapshot of an activation's present state, with the given keys and items.
 func (q nodeQuery) bind(act *activation, c contents) *read {
 	rd := &read{act: act, req: q.req, lastPush: wire.PushCursor{Life: act.life, Seq: act.outbox.next - 1}}
 	rd.bind(q.w, c, handler.Fence{Session: q.sum.ID, Epoch: act.epoch, Client: q.client, Seq: q.req.seq, Identity: act.opener})
 	return rd
 }
 
-// bindToActivation binds the query to the session's activation, and activates the session if
-// necessary.
+// bindToActivation prepares the query to run on a snapshot of the session's activation. It activates the session if
+// necessary, and waits for that. The error errNotOwner tells the calling node to retry.
 func (q nodeQuery) bindToActivation(ctx context.Context) (*read, error) {
 	var rd *read
 	done := make(chan struct{})
@@ -191,12 +193,12 @@ func (q nodeQuery) run(rd *read) (*wire.CallResp, error) {
 	}, nil
 }
 
-// confirm reports whether the query's version was the session's latest when it was bound. At
-// that time the activation was served and not frozen, so no other worker can have written
-// unless this incarnation had been fenced. The lease or a marker proves that it had not.
+// confirm reports whether the state that a query has read was the session's latest, so that its result may be sent. The
+// session was served here and not frozen when the state was taken. So no other worker can have written, unless this
+// incarnation had been fenced. The lease, or else the leader, proves that it had not.
 //
-// The query names only an id. If the session may have ended, another session may have that id at another
-// owner, so the replica must also show that the session still exists.
+// The query names only a session id. If the session may have ended, another session may have that id at another owner.
+// The replica must then also show that this session still exists.
 func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
 	if q.mayHaveEnded(rd.act) {
 		position, ok := q.proposeMarker(ctx, rd.act.owner)
@@ -210,11 +212,13 @@ func (q nodeQuery) confirm(ctx context.Context, rd *read) bool {
 	return ok
 }
 
-// expiryMarginUS is far more than this node's estimate of log time is behind.
+// expiryMarginUS is the safety margin, in microseconds, with which a query checks whether its session may have expired.
+// It is far larger than the lag of this node's estimate of log time.
 const expiryMarginUS = 10_000_000
 
-// mayHaveEnded reports whether entries that the local replica lacks may have ended the session: its Close, its
-// expiry, or an Open for which a disposable session has given way.
+// mayHaveEnded reports whether the session could have ended in a log entry that the local replica has not applied. That
+// is possible if its Close was proposed, if its TTL is nearly over, or if it is disposable, so that a quota may end it
+// at any time.
 func (q nodeQuery) mayHaveEnded(act *activation) (may bool) {
 	nowUS := q.w.cfg.LogTime()
 	q.w.cfg.View(func(st *store.Reader) {
@@ -225,7 +229,7 @@ func (q nodeQuery) mayHaveEnded(act *activation) (may bool) {
 	return may || act.closeProposed.Load()
 }
 
-// proposeMarker reports whether owner is still valid, and returns a position at or after all
+// proposeMarker asks the leader whether an incarnation is still valid. It also returns a log position at or after all
 // commands that were committed before the call.
 func (q nodeQuery) proposeMarker(ctx context.Context, owner *wire.Owner) (position uint64, ok bool) {
 	res, err := q.w.proposeAndWait(ctx, &wire.Command{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: owner}}})
@@ -237,8 +241,9 @@ func (q nodeQuery) proposeMarker(ctx context.Context, owner *wire.Owner) (positi
 
 var labelSeed = maphash.MakeSeed()
 
-// labelOfRow returns a label that is the same for each copy of one version of a row. Otherwise each query
-// of an inactive session would miss the cache.
+// labelOfRow returns the name under which apps cache the state of an inactive session. The name is derived from the
+// session's last change, and is not random as for an activation. Otherwise each query of an inactive session would miss
+// the app's cache.
 func labelOfRow(row *wire.SessionRow) uint64 {
 	type version struct {
 		worker string

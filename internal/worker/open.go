@@ -9,18 +9,19 @@ import (
 
 // Admission is the result of the node's authorization of a client.
 type Admission struct {
-	// Grant is the client's grant. nil stands for a client without an identity.
+	// Grant holds the client's identity and permissions. It is nil for a client without an identity.
 	Grant *wire.Grant
 	// Token is the API token of a back end, which has no grant.
 	Token *wire.APIToken
-	// Renew, if set, authorizes a standby client again before it is attached.
+	// Renew, if set, repeats the authorization. It is called before a client that has waited here for a failover is
+	// attached, because the first result may be old by then.
 	Renew func() (*wire.Grant, error)
-	// Nonce, if set, comes from the client's open token and replaces the client's
-	// own nonce, so that the token opens only one session. DeadlineUS is the
-	// token's expiry on the open clock.
+	// Nonce is set if the client presents a single-use token for opening a session. It replaces the client's own nonce,
+	// so that the token opens only one session. DeadlineUS is the token's expiry in microseconds, on the clock by which
+	// the store judges the deadlines of Open commands.
 	Nonce      []byte
 	DeadlineUS uint64
-	// Issuer names the API token that has made the open token, if any.
+	// Issuer is the name of the API token that has issued the client's token for opening a session, or empty.
 	Issuer string
 }
 
@@ -104,7 +105,8 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 	return
 }
 
-// mayCloseOwn reports whether a client may close its own sessions. If not, none of them makes room for its Open.
+// mayCloseOwn reports whether a client's authorization allows it to close its own sessions. If not, the client's Open
+// must not end one of its disposable sessions to stay within a quota.
 func mayCloseOwn(g *wire.Grant) bool {
 	return g.GetAllowed() == wire.Permission_PERMISSION_UNSPECIFIED || g.GetAllowed() >= wire.Permission_PERMISSION_CLOSE
 }
@@ -132,8 +134,8 @@ func openError(code wire.Code) error {
 	return wire.Errorf(code, "%s", refusalMessage(code))
 }
 
-// openTokenCode translates the result of an Open with an open token into the
-// token's error code.
+// openTokenCode translates the result of an Open for a client that has presented a single-use token. Refusals which
+// show that the token was used before become TOKEN_USED, and a missed deadline becomes TOKEN_EXPIRED.
 func openTokenCode(code wire.Code) wire.Code {
 	switch code {
 	case wire.Code_BAD_SECRET, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
@@ -144,8 +146,9 @@ func openTokenCode(code wire.Code) wire.Code {
 	return code
 }
 
-// offerOtherID ends the stream of an Open with RETRY and with an id in a nearby cell, which a client that accepts
-// any id uses for its next attempt. It reports false, and does nothing, if there is one cell or no such id.
+// offerOtherID answers an Open with RETRY, and suggests a session id that belongs to a nearby cell. A client that
+// accepts any id uses the suggestion for its next attempt. It reports false, and leaves the stream open, if the cluster
+// has one cell or no such id was found.
 func (w *Worker) offerOtherID(link Link, message string) bool {
 	nonce := w.router.NearbyNonce()
 	if nonce != nil {

@@ -2,21 +2,24 @@ package worker
 
 import "github.com/baton-cluster/baton/internal/wire"
 
-// outbox is an activation's copy of the end of its session's log of pushes. The store decides which pushes leave it.
+// outbox is an activation's copy of the session's latest pushes, which the store keeps until the attached clients have
+// acknowledged them. The store decides when pushes leave the outbox, and reports its size in each result.
 type outbox struct {
 	next uint64 // seq of the next push
 	size uint64 // the number of pushes in the outbox
-	// last holds the last of these pushes. It lacks only those that a partial row has left out.
+	// last holds the newest pushes of the outbox. For a large session it lacks those from before the activation, which
+	// are read from the local replica.
 	last []*wire.Push
 }
 
 // firstSeq returns the seq of the first push in the outbox, or next if it is empty.
 func (o *outbox) firstSeq() uint64 { return o.next - o.size }
 
-// firstSeqInMemory is firstSeq for last. All earlier pushes must be read from the replica.
+// firstSeqInMemory returns the seq of the oldest push that the activation has in memory, or o.next if it has none.
+// Earlier pushes must be read from the local replica.
 func (o *outbox) firstSeqInMemory() uint64 { return o.next - uint64(len(o.last)) }
 
-// inMemoryAfter returns the pushes in last whose seqs are above seq.
+// inMemoryAfter returns the pushes that the activation has in memory after the given seq.
 func (o *outbox) inMemoryAfter(seq uint64) []*wire.Push {
 	n := min(o.next-1-min(seq, o.next-1), uint64(len(o.last)))
 	return o.last[uint64(len(o.last))-n:]
@@ -30,7 +33,8 @@ func (o *outbox) add(w *wire.Write) {
 	}
 }
 
-// resize drops the oldest pushes beyond the size that a result has reported.
+// resize sets the number of pushes in the outbox to the number that the store has reported, and drops the oldest pushes
+// beyond it.
 func (o *outbox) resize(size uint32) {
 	o.size = uint64(size)
 	o.last = o.inMemoryAfter(o.firstSeq() - 1)

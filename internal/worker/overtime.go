@@ -12,39 +12,45 @@ import (
 // batchTime a batch is in overtime: it begins no further handler, and the session's other callers get their turn. If a
 // handler is still running then, the Writes before it commit without it.
 
-// batchTime is long compared with a commit, so batches of fast handlers stay whole.
+// batchTime is how long a batch may run handlers before it stops to commit what it has. It is long compared with a
+// commit, so batches of fast handlers are not split.
 const batchTime = 25 * time.Millisecond
 
-// overtime is the state of a batch's clock.
+// overtime tracks whether a batch's handlers have run for longer than batchTime. From then on the batch starts no
+// further handler, and its finished Writes are committed early.
 type overtime struct {
 	hasBegun atomic.Bool
 	// The session's mutex guards the other fields.
-	timer env.Timer // nil for a single request
+	timer env.Timer // fires after batchTime; nil if the batch has only one request
 	early *earlyCommit
 }
 
-// earlyCommit is the commit of a batch's first requests, while the handler of the next one runs.
+// earlyCommit is the commit of a batch's finished requests while a slow handler of the same batch still runs, so that
+// their replies need not wait for it.
 type earlyCommit struct {
-	requests   int
-	done       chan struct{} // closed when they are settled
+	requests   int           // how many requests, from the start of the batch, it covers
+	done       chan struct{} // closed when their results have been handled
 	tookEffect bool
 }
 
-// batchPrefix is the part of a batch that precedes a handler. It is immutable.
+// batchPrefix holds the commands and trace spans of the requests that precede a running handler in its batch. It is
+// immutable, so they can be proposed while that handler runs.
 type batchPrefix struct {
 	cmds  []*wire.Command
 	spans requestSpans
 }
 
-// startClock makes the batch's overtime begin after batchTime. s.mu is held.
+// startClock starts the timer that cuts the batch short after batchTime. A batch of one request needs no timer. s.mu is
+// held.
 func (b *batch) startClock() {
 	if len(b.reqs) > 1 {
 		b.overtime.timer = b.s.w.cfg.Clock.AfterFunc(batchTime, b.beginOvertime)
 	}
 }
 
-// beginOvertime is called by the batch's timer, concurrently with the batch's handlers. It sets hasBegun before it looks
-// for a running handler, so that no further handler of the batch starts after the one that it finds.
+// beginOvertime runs when a batch has taken batchTime, concurrently with the batch's handlers. It keeps further
+// handlers from starting, and commits the Writes that precede the running handler. It sets hasBegun before it looks for
+// that handler, so that no other handler starts after the one that it finds.
 func (b *batch) beginOvertime() {
 	s := b.s
 	s.mu.Lock()
@@ -59,8 +65,9 @@ func (b *batch) beginOvertime() {
 	}
 }
 
-// commitEarly commits the Writes that precede a running handler. The activation may advance, because that handler reads a
-// version of it. The actor waits for the results, so still at most one batch of commands is in flight (H1). s.mu is held.
+// commitEarly proposes the Writes of a batch that precede a slow handler, while that handler still runs. Their results
+// may change the activation, because the handler reads a snapshot. The actor proposes nothing until it has these
+// results, so still at most one batch of commands is in flight (H1). s.mu is held.
 func (b *batch) commitEarly(run *handlerRun) {
 	s, n := b.s, len(run.before.cmds)
 	if r := b.state.replica; r != nil && s.w.appliedIndex() >= r.base {
@@ -76,8 +83,9 @@ func (b *batch) commitEarly(run *handlerRun) {
 	})
 }
 
-// stopClock is called when the handlers have returned. It waits for an early commit, and removes its requests from the batch. s.mu is
-// held, except during that wait.
+// stopClock stops the batch's timer after the handlers have returned. If the first requests were committed early, it
+// waits for their results and removes them from the batch. If one of them had no effect, it also discards the last
+// handler's Write, and that handler runs again. s.mu is held, except during the wait.
 func (b *batch) stopClock() {
 	s, early := b.s, b.overtime.early
 	if t := b.overtime.timer; t != nil {

@@ -6,11 +6,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// PermissionOf returns a client's permission in a session that opener has
-// opened: the lower of the permissions from its secret or login, and from the
-// authorization. By default only the opener may close a session that has an
-// identity. PERMISSION_INTERNAL requires the whole secret and an explicit
-// grant.
+// PermissionOf returns what a client may do in a session. The string is the user who opened the session. The result is
+// the lower of two permissions: the one that the client's secret or login gives, and the one that the node's
+// authorization allows. Unless the authorization says otherwise, only the opening user may close a session that has
+// one. PERMISSION_INTERNAL needs the session's full secret, and an authorization that allows it explicitly.
 func PermissionOf(g *wire.Grant, opener string) wire.Permission {
 	requested, allowed := g.GetRequested(), g.GetAllowed()
 	switch {
@@ -26,7 +25,8 @@ func PermissionOf(g *wire.Grant, opener string) wire.Permission {
 	return requested
 }
 
-// checkMayCall returns PERMISSION_DENIED if a grant lets its client only listen.
+// checkMayCall returns PERMISSION_DENIED if a client's authorization allows it only to listen and query, and not to
+// call.
 func checkMayCall(g *wire.Grant) error {
 	switch {
 	case g.GetRequested() < wire.Permission_PERMISSION_CALL:
@@ -37,9 +37,9 @@ func checkMayCall(g *wire.Grant) error {
 	return nil
 }
 
-// matchesGrant reports whether a grant matches the member's identity, this session
-// and its current secret. The member may also hold a pass for an earlier
-// secret, or for an earlier session of the same id.
+// matchesGrant reports whether a grant is valid for an attached client instance: it must name that client's user, this
+// session and the session's current secret, and must not be revoked by a handler. A client could otherwise follow a
+// move with a grant for an earlier secret, or for an earlier session with the same id.
 func (a *activation) matchesGrant(client string, g *wire.Grant) bool {
 	return g.GetIdentity() == a.clientIdentity(client) && g.Life().IsSameSession(a.life) && g.GetSecretVersion() == a.secretVersion &&
 		a.admitsLogin(g)

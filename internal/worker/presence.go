@@ -26,11 +26,14 @@ const (
 	ReturnGrace = 15 * time.Second
 	// ReconnectGrace is how long a member has to return after it has lost its connection, as a page does when it changes its node.
 	ReconnectGrace = 3 * time.Second
-	// RenewalGrace replaces ReconnectGrace for a member whose credentials have expired, and who must first ask their issuer.
+	// RenewalGrace is how long a member has to reconnect after its credentials have expired, before it counts as having
+	// left. It is longer than ReconnectGrace, because the client must first get new credentials.
 	RenewalGrace = 15 * time.Second
-	// appAwayPoll is how often a session with members checks whether its app is still expected to return.
+	// appAwayPoll is how often a session with members checks again whether to run join and leave hooks, while the app
+	// that has those hooks is disconnected.
 	appAwayPoll = 10 * time.Second
-	// savePoll is how often the leave hooks of an empty room check whether its app has saved the memory.
+	// savePoll is how often a session whose last member has left checks whether its app has committed the state that it
+	// kept in memory. The leave hooks wait for that.
 	savePoll = 10 * time.Millisecond
 )
 
@@ -45,17 +48,20 @@ func (att *attachment) reconnectGrace() time.Duration {
 
 func compareMembers(a, b handler.Member) int { return cmp.Compare(a.ID, b.ID) }
 
-// presence is an activation's progress in running join and leave hooks.
+// presence tracks which join and leave hooks an activation may still have to run. It has nothing to do with the
+// presence values that clients share through package room.
 type presence struct {
-	changed     bool             // the record may differ from the attached clients
-	attached    []handler.Member // caches activation.cachedMembers
-	appsVersion uint64           // as in handler.Hooks, at the last comparison
-	// missing holds the recorded members that may still return, each with the end of its grace by the worker's clock. It is
-	// nil before the first comparison.
+	changed     bool             // join or leave hooks may be due
+	attached    []handler.Member // caches activation.cachedMembers; nil after an attach or a detach
+	appsVersion uint64           // the value of Hooks.AppsVersion when hooks were last looked for
+	// missing holds the members that have joined, are not connected, and may still reconnect without a leave hook. The
+	// value is the deadline for that, on the worker's clock. The map is nil until the activation first looks for due
+	// hooks.
 	missing map[handler.Member]time.Duration
 }
 
-// invalidate notes that a client has attached or detached.
+// invalidate notes that a client has attached or detached, so that the actor checks whether a join or leave hook is
+// due.
 func (p *presence) invalidate() { p.changed, p.attached = true, nil }
 
 // cachedMembers returns the attached members, sorted by id. The result is immutable. The session's mutex is held.
@@ -77,18 +83,21 @@ func (a *activation) listAttachedMembers() []handler.Member {
 	return slices.Compact(members)
 }
 
-// awaitReturn keeps a recorded member from leaving until a time. The number of such members is bounded, so that they leave room
-// for others in the record. The session's mutex is held.
+// awaitReturn delays the leave hook of a member that has lost its connection, until the given time on the worker's
+// clock. Only a bounded number of members is awaited, so that they do not fill the session's list of members. The
+// session's mutex is held.
 func (a *activation) awaitReturn(m handler.Member, until time.Duration) {
 	if _, isRecorded := a.findMember(m.ID); isRecorded && a.presence.missing != nil && len(a.presence.missing) < 2*wire.ClientWindowsMax {
 		a.presence.missing[m] = until
 	}
 }
 
-// presenceSource offers the next pending join or leave hook, or the Write that marks hooks as pending.
+// presenceSource is the workSource for join and leave hooks. It compares the attached clients with the members that the
+// session has recorded. It first offers a Write that marks the due hooks as pending, and then the hooks one by one.
 type presenceSource struct{}
 
-// presenceLane separates the hooks that may wait for room from the others.
+// presenceLane is the key under which join and leave hooks back off after a failure. Leave hooks that may wait for free
+// space have their own key, so that they do not delay joins.
 type presenceLane struct{ mayWait bool }
 
 func (presenceSource) hasWork(s *session) bool {
@@ -149,7 +158,9 @@ func (src presenceSource) offer(b *batch) {
 	}
 }
 
-// updateMissingMembers drops the missing members that have returned, or whose grace has ended. s.mu is held.
+// updateMissingMembers stops waiting for the disconnected members that have reconnected, or whose time to reconnect is
+// over, and sets the actor's timer for the others. Its first call gives all recorded members ReturnGrace to reach this
+// owner. s.mu is held.
 func (s *session) updateMissingMembers(attached []handler.Member) {
 	p, now := &s.act.presence, s.w.cfg.Clock.Now()
 	if p.missing == nil {
@@ -171,8 +182,9 @@ func (s *session) updateMissingMembers(attached []handler.Member) {
 	}
 }
 
-// markPendingHooks returns the changes that give a cause to each leave and join that the recorded members lack. A member whose
-// join has failed is removed without a hook.
+// markPendingHooks compares a session's recorded members with its attached members, and returns the changes that mark a
+// join or leave hook as pending for each difference. Each change has a random number from which the hook's idempotency
+// key derives. A member whose join hook has failed is removed without a leave hook.
 func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
 		changes = append(
@@ -197,7 +209,7 @@ func (p *presence) markPendingHooks(recorded *committed, attached []handler.Memb
 	return changes
 }
 
-// newHookRequest returns the request for the pending hook of a member.
+// newHookRequest returns the request that runs a member's pending join or leave hook.
 func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.AppHooks) *request {
 	r := &request{
 		work: memberChanges{{Member: &wire.Member{Id: m.Id, Identity: m.Identity}, Delete: !m.Joining}}, lane: l, policy: &joinPolicy,
@@ -217,7 +229,8 @@ func (s *session) newHookRequest(m *wire.Member, l presenceLane, apps handler.Ap
 	return r
 }
 
-// memberChanges commit together with the request's hook, if it has one. It implements work.
+// memberChanges holds changes to a session's recorded members. It implements work: the changes are committed in the
+// same Write as the effects of the join or leave hook, if the request has one.
 type memberChanges []*wire.MemberChange
 
 func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {

@@ -6,13 +6,13 @@ import (
 )
 
 const (
-	// stallChecks is the number of checks for a stall in each StallAfter.
+	// stallChecks is how many times within Config.StallAfter the worker checks whether the log still answers.
 	stallChecks = 8
-	// cutOffAfter is how long a stalled worker keeps its idle clients after its last contact with a majority. It is well below
-	// migrate.ReconnectMin, the time for which their next owner waits for them.
+	// cutOffAfter is how long a worker that cannot reach the log keeps its idle clients, after its last contact with a
+	// majority. It is well below migrate.ReconnectMin, the time for which the next owner waits for those clients.
 	cutOffAfter = 10 * time.Second
-	// aftermath is how long after a delay a stream may still end because of it. A node needs that long to notice that a client
-	// has given up its connection.
+	// aftermath is how long after an outage of the log, or a pause of the process, the worker still blames the end of a
+	// stream on that event. A node needs that long to notice that a client has given up its connection.
 	aftermath = 20 * time.Second
 )
 
@@ -26,14 +26,14 @@ type progress struct {
 	limit time.Duration // Config.StallAfter
 
 	mu          sync.Mutex
-	outstanding int
+	outstanding int           // the number of proposals in flight
 	since       time.Duration // time of the last result, or of the first proposal after an idle period
 	stalled     bool
 	hadLease    bool
-	silence     time.Duration // how long the process has run without a result and without a lease
+	silence     time.Duration // how long the process has run without a result from the log and without a lease
 	checkedAt   time.Duration
 	wasDelayed  bool
-	delayedAt   time.Duration // when the worker was last seen to be delayed, if wasDelayed
+	delayedAt   time.Duration // the last time at which results were overdue or the process was paused
 }
 
 func (p *progress) beginProposal(now time.Duration) {
@@ -63,15 +63,16 @@ func (p *progress) endProposal(now time.Duration, answered bool) {
 	}
 }
 
-// isOverdue reports whether proposals have had no result for limit. p.mu is held.
+// isOverdue reports whether proposals are in flight, and none has had a result for Config.StallAfter. p.mu is held.
 func (p *progress) isOverdue(now time.Duration) bool {
 	return p.outstanding > 0 && now-p.since >= p.limit
 }
 
-// checkEvery returns the interval between two calls of check.
+// checkEvery returns the interval at which the worker checks whether the log still answers.
 func (p *progress) checkEvery() time.Duration { return p.limit / stallChecks }
 
-// check records whether the worker holds its lease, and reports whether a stall has begun since the last check.
+// check is called periodically with the state of the worker's lease. It reports true once at the start of each stall,
+// that is, when results from the log are overdue and the worker has no lease.
 func (p *progress) check(now time.Duration, hasLease bool) (stallBegan bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -88,14 +89,16 @@ func (p *progress) check(now time.Duration, hasLease bool) (stallBegan bool) {
 	return stallBegan
 }
 
-// noteDelay records a delay that lasts until now, if there is one. p.mu is held.
+// noteDelay records the present time as that of a delay if results from the log are overdue, or if the periodic check
+// is so late that the process must have been paused. p.mu is held.
 func (p *progress) noteDelay(now time.Duration) {
 	if p.isOverdue(now) || now-p.checkedAt >= p.limit+p.checkEvery() {
 		p.wasDelayed, p.delayedAt = true, now
 	}
 }
 
-// wasDelayedWithin reports whether the worker is delayed, or has been during the last period.
+// wasDelayedWithin reports whether results from the log were overdue, or the process was paused, at any time within the
+// given period before now.
 func (p *progress) wasDelayedWithin(now, period time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -103,7 +106,8 @@ func (p *progress) wasDelayedWithin(now, period time.Duration) bool {
 	return p.wasDelayed && now-p.delayedAt < period
 }
 
-// needsProbe reports whether the worker has lost its lease, and has no proposal that would reveal a stall.
+// needsProbe reports whether the worker should propose something only to see whether the log answers. That is so if it
+// lost its lease a while ago and has no proposal in flight.
 func (p *progress) needsProbe() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -116,7 +120,8 @@ func (p *progress) isStalled() bool {
 	return p.stalled
 }
 
-// cutOffFor returns how long the worker has been cut off. ok is false if it is not.
+// cutOffFor reports whether the worker counts as cut off from the cluster, and for how long it has. It does once its
+// proposals are overdue, and it has had neither a result nor a lease for cutOffAfter.
 func (p *progress) cutOffFor() (d time.Duration, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

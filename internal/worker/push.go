@@ -33,7 +33,8 @@ func (s *session) sendPushes(att *attachment) {
 	}
 }
 
-// sendPush sends a client its next push, or hides it. It reports false if too many frames are in flight. s.mu is held.
+// sendPush sends a client its next push. A push that is addressed to somebody else is skipped, and the client later
+// gets only its seq. sendPush reports false if the client must acknowledge earlier frames first. s.mu is held.
 func (s *session) sendPush(att *attachment, p *wire.Push) bool {
 	if to := p.GetRecipient(); to != "" && !att.authenticatedTab().Receives(to) {
 		if p.GetSeq() != att.sent+1 && !s.sendHiddenRun(att) { // pushes between them are lost
@@ -50,8 +51,9 @@ func (s *session) sendPush(att *attachment, p *wire.Push) bool {
 	return true
 }
 
-// sendHiddenRun sends the frame for a client's last hidden pushes, if it has yet to get that. It reports false if too many
-// frames are in flight. s.mu is held.
+// sendHiddenRun tells a client, in one frame, the seqs of the latest pushes that were skipped because they are
+// addressed to others. The client can thus tell them from lost pushes. It reports false if there are such pushes, but
+// the client must acknowledge earlier frames first. s.mu is held.
 func (s *session) sendHiddenRun(att *attachment) bool {
 	h := &att.hidden
 	run := h.unsent
@@ -71,8 +73,9 @@ func (s *session) sendHiddenRun(att *attachment) bool {
 	return true
 }
 
-// hasRoomFor reports whether the client may get a frame that begins with the push first. Its previous frame ended with the
-// push previous.
+// hasRoomFor reports whether flow control allows another frame of pushes to the client. The arguments are the seq with
+// which the last frame ended, and the seq with which the new frame begins. If the client has acknowledged everything,
+// the pushes between the two are lost, and no longer count as in flight.
 func (att *attachment) hasRoomFor(previous, first uint64) bool {
 	if att.pushAcked >= previous { // no frame is in flight
 		att.pushAcked = first - 1
@@ -89,7 +92,8 @@ func (att *attachment) isWindowFull() bool {
 	return previous >= att.pushAcked+wire.OutboxMax+att.hidden.saved
 }
 
-// hide advances the client past count pushes from first on. They follow its unsent run, if it has one.
+// hide skips a range of pushes that are addressed to others, given by its first seq and its length. The range must
+// directly follow any skipped pushes of which the client has not been told yet.
 func (att *attachment) hide(first, count uint64) {
 	h := &att.hidden
 	if h.unsent.count == 0 {
@@ -99,21 +103,23 @@ func (att *attachment) hide(first, count uint64) {
 	att.sent = h.unsent.last()
 }
 
-// hiddenRun is a run of consecutive pushes that are private to others.
+// hiddenRun is a range of consecutive pushes that one client does not get, because they are addressed to others.
 type hiddenRun struct{ first, count uint64 }
 
 func (r hiddenRun) last() uint64 { return r.first + r.count - 1 }
 
-// hiddenPushes holds the runs that one client has yet to acknowledge.
+// hiddenPushes tracks the pushes that one client does not get, because they are addressed to others. The client gets
+// one frame for each range of such pushes, and flow control counts that frame as one push.
 type hiddenPushes struct {
-	// unsent ends with attachment.sent, unless it is empty. It grows while the client has no room for its frame.
+	// unsent is the range of skipped pushes of which the client has not been told yet. Unless it is empty, it ends at
+	// attachment.sent. It grows while flow control holds back its frame.
 	unsent      hiddenRun
-	unsentAfter uint64      // the last push of the frame before unsent
-	inFlight    []hiddenRun // those of more than one push, in order
-	saved       uint64      // the pushes of inFlight beyond one for each frame
+	unsentAfter uint64      // the seq with which the last frame before that range ended
+	inFlight    []hiddenRun // the sent and unacknowledged ranges of more than one push, in order
+	saved       uint64      // the sum of count-1 over inFlight, by which flow control widens its window
 }
 
-// acknowledge drops the runs that the client has reached with the push seq.
+// acknowledge forgets the ranges of skipped pushes that the client's acknowledgement of the given seq covers.
 func (h *hiddenPushes) acknowledge(seq uint64) {
 	for len(h.inFlight) > 0 && h.inFlight[0].first <= seq {
 		h.inFlight, h.saved = h.inFlight[1:], h.saved-(h.inFlight[0].count-1)

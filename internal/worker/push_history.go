@@ -8,26 +8,32 @@ import (
 // An activation has at most the pushes of its outbox in memory. Clients get earlier pushes from the session's log of pushes
 // in the local replica. Only a listener can have to wait for it: the replica has all pushes that a partial row left out.
 
-// pastPushBatchBytes limits one read of the history to as many pushes as a client may have in flight.
+// pastPushBatchBytes bounds one read of old pushes from the local replica. It allows at most as many pushes as a client
+// may have unacknowledged.
 const pastPushBatchBytes = wire.OutboxMax * wire.PastPushOverheadBytes
 
-// historyWait is an activation's wait for the local state machine, on behalf of all its listeners.
+// historyWait is the state of an activation's wait for the local replica, when listeners need old pushes that the
+// replica has not applied yet. One wait serves all listeners.
 type historyWait struct {
 	running bool
-	// settled is the seq below which a push that the local history lacks counts as lost.
+	// settled is the seq up to which the last wait has covered the pushes. If the replica lacks a push below this seq,
+	// the push counts as lost, and nobody waits for it again.
 	settled uint64
 }
 
-// pastPushes serves a session's clients from the replica's log of pushes. Its methods need the session's mutex.
+// pastPushes sends a session's clients the pushes that the activation no longer has in memory, by reading them from the
+// local replica. Its methods need the session's mutex.
 type pastPushes struct{ s *session }
 
-// isBehindOutbox reports whether a listener's next push is no longer in the outbox.
+// isBehindOutbox reports whether a client is a listener whose next push is so old that it has left the outbox, and must
+// come from the session's push history.
 func (h pastPushes) isBehindOutbox(att *attachment) bool {
 	return att.listens && att.sent < h.s.act.outbox.firstSeq()-1
 }
 
-// resumeAfter returns the seq after which a client continues, and whether that lies before the pushes in memory. Only a
-// listener gets pushes that have left the outbox.
+// resumeAfter returns the seq after which a client's pushes continue, and whether the next push must be read from the
+// local replica. Only listeners get pushes that all attached clients have acknowledged or that the outbox has dropped.
+// Other clients skip those.
 func (h pastPushes) resumeAfter(att *attachment) (seq uint64, isPast bool) {
 	out := &h.s.act.outbox
 	seq = min(att.sent, out.next-1)
@@ -37,8 +43,8 @@ func (h pastPushes) resumeAfter(att *attachment) (seq uint64, isPast bool) {
 	return seq, seq+1 < out.firstSeqInMemory()
 }
 
-// read returns the next pushes after seq that the local history holds. If there are none,
-// lags reports whether they may still appear.
+// read returns the pushes after the given seq from the local replica, up to a number of bytes. If there are none, the
+// second result says whether they may still appear, because the replica is behind the activation.
 func (h pastPushes) read(seq uint64, maxBytes int) (pushes []*wire.Push, lags bool) {
 	s := h.s
 	s.w.cfg.View(func(st *store.Reader) {
@@ -52,8 +58,9 @@ func (h pastPushes) read(seq uint64, maxBytes int) (pushes []*wire.Push, lags bo
 	return pushes, lags
 }
 
-// hideBeforeOutbox lets a member that returns pass the pushes directly before the outbox, as far as they are private to others.
-// It gets no other push that has left the outbox, but these must not count as lost.
+// hideBeforeOutbox avoids a false gap for a client that reconnects. Such a client gets no pushes that have left the
+// outbox. But as far as the newest of those were addressed to others, the client has missed nothing, so they are marked
+// as skipped instead of lost.
 func (h pastPushes) hideBeforeOutbox(att *attachment) {
 	if att.listens || att.guest || att.fresh {
 		return
@@ -90,8 +97,9 @@ func (h pastPushes) firstSeqFor(att *attachment) uint64 {
 	return inMemory
 }
 
-// send sends a client the pushes that precede those in memory. It reports false if the latter must wait, for an
-// acknowledgement or for the replica.
+// send sends a client the pushes that it lacks and that the activation no longer has in memory. It reports false if it
+// has not finished, because it waits for an acknowledgement or for the replica. The caller must then send no newer
+// pushes.
 func (h pastPushes) send(att *attachment) bool {
 	s := h.s
 	for seq, isPast := h.resumeAfter(att); isPast; seq, isPast = h.resumeAfter(att) {
@@ -116,8 +124,8 @@ func (h pastPushes) send(att *attachment) bool {
 	return true
 }
 
-// sendAfterCatchUp sends the clients their pushes once the local state machine has reached the
-// activation, or has failed to in time.
+// sendAfterCatchUp starts a goroutine that waits, for catchUpTime at most, until the local replica has caught up with
+// the activation, and then sends all clients their pushes.
 func (h pastPushes) sendAfterCatchUp() {
 	s := h.s
 	act := s.act

@@ -24,7 +24,8 @@ const readsMax = 1024
 // counts from when it sent the query, so a slow handler needs more.
 const leaseLeftMin = time.Millisecond
 
-// read is a query in progress. Its fields do not change once it has run.
+// read is a query in progress, with the snapshot of the state on which it runs. Its fields do not change once the
+// handler has returned.
 type read struct {
 	s     *session
 	act   *activation
@@ -32,21 +33,21 @@ type read struct {
 	req   *request
 	run   handlerRun
 	state version
-	label uint64 // of state
+	label uint64 // names that state for the caches of apps
 	view  handler.View
-	// lastPush is the last push that state includes. Only a node's query sets it.
+	// lastPush is the session's last push as of the state that the query reads. It is set only for a query from a node.
 	lastPush wire.PushCursor
 	// refusal, if set, is the query's outcome, and its handler does not run.
 	refusal *wire.Error
 	resp    wire.Response
-	// The frame around resp, stored here to save allocations.
+	// kind and frame wrap resp for sending. They are stored here to save allocations.
 	kind  wire.ServerFrame_Response
 	frame wire.ServerFrame
 }
 
-// admitQuery returns the query if it can run now. It queues a query that must
-// wait for its client's earlier writes, a stale activation, an upgrade or a result.
-// s.mu is held.
+// admitQuery accepts a client's query, and returns it if the caller may run it now. It returns nil if the query was
+// refused or must wait: for the client's earlier writes, for a rebuild of the activation, for an upgrade of the state,
+// or for a commit in flight. startReadyQueries starts a waiting query later. s.mu is held.
 func (s *session) admitQuery(q *queue, r *request) *read {
 	if s.freeze != nil {
 		return nil // the client resends the query: to the target, or here if the move aborts
@@ -79,8 +80,8 @@ func (s *session) isBehindWrite(q *queue, r *request) bool {
 	return false
 }
 
-// newRead binds a query to the current version of the state. It returns nil if the query must wait for a result; the caller
-// then keeps the query in q.reads. s.mu is held.
+// newRead prepares a client's query to run on a snapshot of the activation's present state. It returns nil if the query
+// must first wait for the result of a commit in flight. The caller then keeps the query in q.reads. s.mu is held.
 func (s *session) newRead(q *queue, r *request) *read {
 	if s.visible.holdsQueries(q) {
 		return nil
@@ -112,7 +113,8 @@ func (s *session) newRead(q *queue, r *request) *read {
 	return rd
 }
 
-// startQueriesAfterResult starts a client's queries once no command is in flight. s.mu is held.
+// startQueriesAfterResult makes the actor start a client's waiting queries as soon as no command of the session is in
+// flight. It is called when the local replica is ahead of the activation. s.mu is held.
 func (s *session) startQueriesAfterResult(q *queue) {
 	if q.awaitsResult {
 		return
@@ -128,7 +130,8 @@ func (s *session) startQueriesAfterResult(q *queue) {
 	}})
 }
 
-// bind takes the version of the activation on which the query runs. runHandler closes c.
+// bind takes the snapshot of the activation on which the query will run. The query takes over the view of keys and
+// items, which runHandler closes.
 func (rd *read) bind(w *Worker, c contents, fence handler.Fence) {
 	rd.run, rd.state, rd.label = handlerRun{w: w, req: rd.req, fence: fence}, rd.act.versionWith(c), rd.act.label
 }
@@ -143,7 +146,8 @@ func (rd *read) removeFromPending() {
 	}
 }
 
-// startReadyQueries starts the queries whose writes are settled. s.mu is held.
+// startReadyQueries starts a client's waiting queries, each on its own goroutine, except those that must still wait for
+// an earlier write of that client or for a commit in flight. s.mu is held.
 func (s *session) startReadyQueries(q *queue) {
 	if s.service() != serviceServing || s.upgrade.isPending(s) {
 		return
@@ -162,8 +166,8 @@ func (s *session) startReadyQueries(q *queue) {
 	q.reads = kept
 }
 
-// runAndRespond runs the query's handler without the mutex. It responds at once
-// under a lease, and otherwise queues the query for a marker.
+// runAndRespond runs a query's handler and sends the response: at once if the worker's lease proves that the result is
+// current, and otherwise after the leader has confirmed this owner. The session's mutex is not held.
 func (rd *read) runAndRespond() {
 	clock := rd.s.w.cfg.Clock
 	began := clock.Now()
@@ -191,7 +195,8 @@ func (rd *read) runAndRespond() {
 
 var errRetry = wire.Errorf(wire.Code_RETRY, "retry")
 
-// askToRetry ends a query that has no outcome.
+// askToRetry ends a query without a result, and sends its client the given retryable error. The session's mutex is not
+// held.
 func (rd *read) askToRetry(why *wire.Error) {
 	rd.s.mu.Lock()
 	defer rd.s.mu.Unlock()
@@ -201,7 +206,8 @@ func (rd *read) askToRetry(why *wire.Error) {
 	}
 }
 
-// runAfterUpgrade begins the migration by an app. The client sends the query again, which then waits for it.
+// runAfterUpgrade handles a query whose app has found the session's state in an older version. It makes the actor
+// upgrade the state, and tells the client to retry. The retry then waits for the upgrade.
 func (rd *read) runAfterUpgrade() {
 	s := rd.s
 	s.mu.Lock()
@@ -256,9 +262,9 @@ func (rd *read) runHandler() (_ []byte, err error) {
 	return payload, err
 }
 
-// respondUnderLease answers the query if enough of the lease is left; ran is the
-// handler's duration. It also disposes of a query whose version is no longer
-// current. It reports false if the query needs a marker.
+// respondUnderLease sends a query's response if enough of the worker's lease is left. The argument is how long the
+// handler ran. If the session is no longer served here, it ends the query without a result. It reports false if the
+// query is still unanswered, and the leader must confirm it.
 func (rd *read) respondUnderLease(ran time.Duration) bool {
 	s := rd.s
 	if rd.req.confirmed || s.w.cfg.Lease == nil {
@@ -291,10 +297,9 @@ func (w *Worker) leaseLeft(incarnation uint64) (left time.Duration, ok bool) {
 	return w.cfg.Lease(incarnation)
 }
 
-// checkCurrentOrRelease reports whether the query's activation still serves,
-// its client is attached and the session is not frozen. If not, it removes the
-// query from the pending queries, and sends RETRY if the client is still
-// attached. s.mu is held.
+// checkCurrentOrRelease reports whether a query's result may still be sent: the activation on which it ran still
+// serves, the session is not frozen, and the client is connected. If not, it ends the query, and sends RETRY if the
+// client is still connected. s.mu is held.
 func (rd *read) checkCurrentOrRelease() bool {
 	s := rd.s
 	q := s.queues[rd.att.name]

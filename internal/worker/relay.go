@@ -9,10 +9,8 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// relays holds the streams that this node forwards to other workers, by worker.
-// A worker that dies does not end them, and its connection times out only
-// seconds later, so they are ended when the local state machine shows the
-// fence.
+// relays tracks the client streams that this node forwards to other workers. If such a worker dies, its connection
+// times out only seconds later. So this node ends the streams as soon as the local replica shows the worker's fence.
 type relays struct {
 	w *Worker
 
@@ -81,7 +79,7 @@ func (r *relays) relayStream(link Link, first *wire.ClientFrame, to *wire.NodeIn
 
 const ownerLost = "the owner was lost: retry"
 
-// validIncarnation returns the incarnation of a worker of any cell that may act, 0 if there is none.
+// validIncarnation returns the current incarnation of a worker in any cell, or 0 if the worker is unknown or fenced.
 func (r *relays) validIncarnation(id string) (n uint64) {
 	r.w.cfg.View(func(st *store.Reader) {
 		if now := st.Cells().AnyWorker(id).GetIncarnation(); st.Cells().IsValidCaller(&wire.Owner{Worker: id, Incarnation: now}) {
@@ -91,7 +89,8 @@ func (r *relays) validIncarnation(id string) (n uint64) {
 	return n
 }
 
-// endStaleRelays ends the streams to incarnations of a worker that are over.
+// endStaleRelays ends the streams that this node forwards to a worker, if they go to an incarnation of that worker that
+// has ended.
 func (r *relays) endStaleRelays(id string) {
 	// List the streams before reading the incarnation: a stream that is added later
 	// may go to a newer incarnation, and must not be ended.

@@ -19,7 +19,8 @@ import (
 // replica has them. So it never waits for a replica that is behind. A replica that is ahead has applied a command whose
 // result is on its way, and readers wait for that result. If no result is on its way, the activation is stale.
 
-// catchUpTime bounds the waits for the replica that the worker can do without.
+// catchUpTime is how long the worker waits for the local replica where it has a fallback, such as a retry or a reported
+// gap.
 const catchUpTime = time.Second
 
 // appliedIndex returns the last log index that the local replica has applied.
@@ -44,7 +45,8 @@ func (w *Worker) awaitApplied(index uint64) bool {
 	return w.awaitBriefly(func(ctx context.Context) error { return w.awaitReplica(ctx, index) })
 }
 
-// awaitBriefly reports whether wait succeeds within catchUpTime.
+// awaitBriefly calls a blocking function with a context that ends after catchUpTime, and reports whether the function
+// succeeded.
 func (w *Worker) awaitBriefly(wait func(context.Context) error) bool {
 	ctx, cancel := context.WithCancel(w.ctx)
 	defer cancel()
@@ -58,19 +60,22 @@ func (w *Worker) viewReplica() (view state.View) {
 	return view
 }
 
-// baseIndex returns the log index from which the replica has all that the row in res leaves out. A command that returns
-// a row changes only its header, so the previous change is enough. The replica has usually applied that.
+// baseIndex returns the log index that the local replica must have applied to supply the parts of a large session that
+// a result leaves out. A command that returns the session changes only its header. So the index of the session's
+// previous change is enough, and the replica has usually applied that already.
 func baseIndex(res *wire.Result) uint64 {
 	return cmp.Or(res.GetBefore(), res.GetRow().GetChange()) >> store.PositionBits
 }
 
-// needsReplica reports whether rebuildActivation needs more than the row in res. s.mu is held.
+// needsReplica reports whether an activation cannot be built from a result alone. That is so if the result has only the
+// header of a large session, and there is no up-to-date activation that has the rest. s.mu is held.
 func (s *session) needsReplica(res *wire.Result) bool {
 	return res.GetRow().GetPartial() && !s.isFollowedBy(res)
 }
 
-// completeRow waits for the replica, and returns a copy of res whose partial row has its replies, timers and members. It
-// returns a refusal if the row's epoch is over by then.
+// completeRow takes a result that has only the header of a large session, and returns a copy with the session's
+// replies, timers and members. It reads those from the local replica, and waits for the replica if necessary. If the
+// session has ended or has another owner by then, the copy is a refusal. It fails only if the worker stops.
 func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 	if w.awaitReplica(w.ctx, baseIndex(res)) != nil {
 		return nil, wire.Errorf(wire.Code_SHUTTING_DOWN, shutdownMessage)
@@ -93,7 +98,9 @@ func (w *Worker) completeRow(res *wire.Result) (*wire.Result, error) {
 	return res, nil
 }
 
-// markStaleIfReplicaIsAhead must be called only while no command is in flight. s.mu is held.
+// markStaleIfReplicaIsAhead marks the activation for a rebuild if the local replica has a later state of the session.
+// It must be called only while no command is in flight, because the replica may otherwise just be faster than the
+// result. s.mu is held.
 func (s *session) markStaleIfReplicaIsAhead() {
 	if s.act != nil {
 		c, ok := s.readContents(true)

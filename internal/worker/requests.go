@@ -57,12 +57,12 @@ func (s *session) handleFrame(att *attachment, f *wire.ClientFrame) bool {
 	return true
 }
 
-// heldMax bounds the replies that wait for a Claim. Further replies are not
-// lost: they are in the window, and the client retries.
+// heldMax bounds the cached replies that a session holds back while its activation is being rebuilt. Further replies
+// are not sent, but are not lost: they stay in the deduplication window, and the client retries.
 const heldMax = 1024
 
-// dispatchFrame handles one frame. It returns a query that may run at once, for the
-// caller to run without the mutex. s.mu is held.
+// dispatchFrame handles one frame of an attached client. If the frame is a query that can start now, dispatchFrame
+// returns the query, and the caller runs it after unlocking s.mu. Otherwise it returns nil. s.mu is held.
 func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 	switch f := f.GetKind().(type) {
 	case *wire.ClientFrame_Request:
@@ -98,7 +98,8 @@ func (s *session) dispatchFrame(q *queue, f *wire.ClientFrame) *read {
 	return nil
 }
 
-// enqueueLeave queues the operation for a client's first Close or Detach.
+// enqueueLeave handles a client's Close or Detach frame: it cancels the client's running handlers and queues the given
+// operation. It ignores such a frame if the client is leaving already. s.mu is held.
 func (s *session) enqueueLeave(q *queue, o op) {
 	if q.leaving {
 		return
@@ -122,8 +123,8 @@ func (s *session) abandonRequest(q *queue, r *request) {
 	}
 }
 
-// handleRequest handles a Request. It returns a query that may run at once, for
-// the caller to run without the mutex.
+// handleRequest validates a client's call or query, and queues it. If it is a query that can start now, handleRequest
+// returns the query, and the caller runs it after unlocking s.mu. Otherwise it returns nil. s.mu is held.
 func (s *session) handleRequest(q *queue, f *wire.Request) *read {
 	r := &request{
 		client:      q.att.client,
@@ -183,8 +184,8 @@ func (s *session) handleCancel(q *queue, f *wire.CancelReq) {
 	s.admitWrite(q, r)
 }
 
-// admitWrite queues a write or a cancel, merges it with a pending attempt of
-// the same seq, or answers it from the window.
+// admitWrite queues a client's call or cancellation for the actor. A repeat of a pending request is merged with that
+// request, and a repeat of a committed request is answered from the deduplication window. s.mu is held.
 func (s *session) admitWrite(q *queue, r *request) {
 	if old := q.bySeq[r.seq]; old != nil {
 		old.attempt = r.attempt
@@ -213,8 +214,8 @@ func (s *session) admitWrite(q *queue, r *request) {
 	s.wakeActor()
 }
 
-// replyFromCache answers a request whose seq the client's window already
-// covers, and reports whether it did.
+// replyFromCache answers a request from the client's deduplication window, and reports whether it did. The answer is
+// the stored reply, or an error if the client's later writes have made the request obsolete. s.mu is held.
 func (s *session) replyFromCache(q *queue, r *request) bool {
 	win := s.act.windows[string(r.client)]
 	if win == nil {
@@ -242,8 +243,9 @@ func (s *session) replyFromCache(q *queue, r *request) bool {
 	return false
 }
 
-// recheckQueues answers queued requests from the window and starts queries,
-// after the activation was rebuilt.
+// recheckQueues looks at all waiting requests again, for example after the activation was rebuilt. It answers the calls
+// whose replies are now in the deduplication window, and starts the queries that need not wait any longer. s.mu is
+// held.
 func (s *session) recheckQueues() {
 	for _, q := range s.queues {
 		for _, r := range q.waiting {

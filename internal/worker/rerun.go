@@ -25,14 +25,17 @@ import (
 // crashes, or if two owners in a row have left a record of it.
 
 const (
-	// lostTogether is the longest time between two crashes that may have the same cause.
+	// lostTogether is the longest time between the crashes of two owners of a session for which the worker suspects
+	// that one handler has caused both.
 	lostTogether = 30 * time.Second
-	// suspectsMax runs fit wire.SuspectsBytesMax.
+	// suspectsMax bounds the running handlers that a crashGuard records in the log, so that the record fits into
+	// wire.SuspectsBytesMax.
 	suspectsMax = 16
 )
 
-// crashSeries returns the last changes of owner that followed crashes soon after each other. Owners that
-// were only partitioned do not count, because they are no evidence of a crashing handler.
+// crashSeries returns the end of a session's history of owners, as far back as each change of owner followed the end of
+// a process, at most lostTogether before the next. Owners that were only partitioned do not count, because they are no
+// evidence of a handler that crashes its node.
 func crashSeries(history []*wire.OwnerChange) []*wire.OwnerChange {
 	i := len(history)
 	for i > 0 && history[i-1].GetProcessEnded() && (i == len(history) || history[i].GetWallUs()-history[i-1].GetWallUs() < lostTogether.Microseconds()) {
@@ -41,24 +44,27 @@ func crashSeries(history []*wire.OwnerChange) []*wire.OwnerChange {
 	return history[i:]
 }
 
-// crashGuard holds a session's suspected runs during an epoch that follows two crashes. In all
-// other epochs it is nil. It is safe for concurrent use.
+// crashGuard keeps a handler that crashes its process from crashing one node after another. A session has one only if
+// its last two owners crashed in quick succession. The guard records in the log when a retried handler begins and ends,
+// and refuses a handler during which earlier owners have crashed. It is safe for concurrent use.
 type crashGuard struct {
 	session string
 	epoch   uint64
 	owner   *wire.Owner
-	// previous is the change of owner after the earlier crash, and gap the time until the later crash.
+	// previous is the change of owner that followed the first of the last two crashes. gap is the time from there to
+	// the change that followed the second.
 	previous *wire.OwnerChange
 	gap      time.Duration
-	// propose returns when the command has a result, or when ctx ends.
+	// propose proposes commands, and blocks until they have results or ctx ends.
 	propose func(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
 
 	mu     sync.Mutex
-	runs   []*wire.Suspects_Run // the oldest first
-	number uint64               // of the last NoteRun
+	runs   []*wire.Suspects_Run // the handlers that have begun and not ended, here or at crashed owners; oldest first
+	number uint64               // the number of the last NoteRun command, by which the store orders them
 }
 
-// newCrashGuard returns nil unless the row's last two owners have crashed.
+// newCrashGuard returns a guard for a session whose last two owners have crashed in quick succession, and nil for any
+// other session.
 func (w *Worker) newCrashGuard(row *wire.SessionRow) *crashGuard {
 	series := crashSeries(row.GetHistory())
 	if len(series) < 2 {
@@ -76,7 +82,8 @@ func (w *Worker) newCrashGuard(row *wire.SessionRow) *crashGuard {
 	}
 }
 
-// guardFor returns the guard for the epoch of row, which may be nil. s.mu is held.
+// guardFor returns the session's crashGuard for the epoch of the given record, and creates the guard once in each
+// epoch. It returns nil unless the last two owners have crashed. s.mu is held.
 func (s *session) guardFor(row *wire.SessionRow) *crashGuard {
 	if s.guard == nil || s.guard.epoch != row.GetEpoch() {
 		s.guard = s.w.newCrashGuard(row)
@@ -84,8 +91,9 @@ func (s *session) guardFor(row *wire.SessionRow) *crashGuard {
 	return s.guard
 }
 
-// beginRun records that a handler begins, and returns the run for endRun. old is set if the request was pending at both
-// earlier crashes. beginRun returns nil if the handler must not run again.
+// beginRun records in the log that a handler is about to run, waits for that commit, and returns the record to pass to
+// endRun. The boolean says that the request was already pending when both earlier owners crashed. beginRun returns nil
+// if the records of earlier owners show that this handler crashes its node, so that it must not run again.
 func (g *crashGuard) beginRun(ctx context.Context, f handler.Fence, old bool) *wire.Suspects_Run {
 	run := &wire.Suspects_Run{Cause: xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq)), Epoch: g.epoch, Last: old}
 	g.mu.Lock()
@@ -104,15 +112,15 @@ func (g *crashGuard) beginRun(ctx context.Context, f handler.Fence, old bool) *w
 	return run
 }
 
-// endRun records that a handler has returned.
+// endRun records in the log that a handler has returned, and waits for that commit until ctx ends.
 func (g *crashGuard) endRun(ctx context.Context, run *wire.Suspects_Run) {
 	g.mu.Lock()
 	g.runs = slices.DeleteFunc(g.runs, func(r *wire.Suspects_Run) bool { return r == run })
 	g.noteAndUnlock(ctx)
 }
 
-// noteAndUnlock writes the runs to the log, and waits for that until ctx ends. It ignores errors: a handler
-// then runs without a record.
+// noteAndUnlock unlocks g.mu, which the caller holds, and commits the list of running handlers to the log. It waits for
+// the commit until ctx ends. It ignores errors: a handler then runs without a record.
 func (g *crashGuard) noteAndUnlock(ctx context.Context) {
 	g.number++
 	note := &wire.NoteRun{Session: g.session, Epoch: g.epoch, Owner: g.owner, Number: g.number}
@@ -121,14 +129,21 @@ func (g *crashGuard) noteAndUnlock(ctx context.Context) {
 	_, _ = g.propose(ctx, &wire.Command{Kind: &wire.Command_NoteRun{NoteRun: note}})
 }
 
-// precedesEpoch, precedesIndex and precedesTime report whether something that dates from an epoch, a log
-// index or a log time was pending at both crashes. sinceUS is a log time after the later crash. g may be nil.
+// precedesEpoch reports whether work that was created in the given epoch was already pending when the first of the two
+// earlier owners crashed. It reports false for a nil guard.
 func (g *crashGuard) precedesEpoch(epoch uint64) bool {
 	return g != nil && epoch < g.previous.GetEpoch()
 }
+
+// precedesIndex reports whether work that was committed at the given log index was already pending when the first of
+// the two earlier owners crashed. It reports false for a nil guard.
 func (g *crashGuard) precedesIndex(index uint64) bool {
 	return g != nil && index < g.previous.GetIndex()
 }
+
+// precedesTime estimates whether work that was due at the first log time was already pending when the first of the two
+// earlier owners crashed. The second log time lies after the second crash. Both are in microseconds. It reports false
+// for a nil guard.
 func (g *crashGuard) precedesTime(us, sinceUS uint64) bool {
 	return g != nil && us+microseconds(g.gap) <= sinceUS
 }
@@ -145,7 +160,9 @@ func (w *Worker) crashedNodesError(session, method string) *wire.Error {
 	return wire.Errorf(wire.Code_HANDLER_PANIC, "node after node was lost while the handler of %q ran: it does not run again", method)
 }
 
-// runGuardedHandler is runHandler, unless the handler has crashed earlier owners.
+// runGuardedHandler runs a request's handler and returns its Write. If the handler may have crashed the session's
+// earlier owners, its start and end are recorded in the log. If the records show that it has, it does not run, and the
+// Write has an error as its reply.
 func (run *handlerRun) runGuardedHandler() (*wire.Write, error) {
 	w, r, act := run.w, run.req, run.batch.act
 	if !w.isSuspect(act, r) {
@@ -159,8 +176,9 @@ func (run *handlerRun) runGuardedHandler() (*wire.Write, error) {
 	return run.runHandler()
 }
 
-// beginResume records that Application.Resume begins. It returns the function that records the hook's end
-// without waiting, or nil if the hook must not run again. g may be nil.
+// beginResume records in the log that the application's OnResume hook is about to run, in case the hook crashes the
+// node. It returns a function that records the hook's end without waiting. It returns nil if the hook has crashed
+// earlier owners, and must not run again. A nil guard records nothing.
 func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
 	if g == nil {
 		return func() {}
@@ -176,7 +194,8 @@ func (g *crashGuard) beginResume(ctx context.Context) (end func()) {
 	}
 }
 
-// beginEpoch is live.Table.BeginEpoch with the session's guard. s.mu is not held.
+// beginEpoch tells the application that this node now owns the session: it passes the live state, if any, to the
+// OnResume hook, and waits for the hook. It reports whether the session's live state was lost. s.mu is not held.
 func (s *session) beginEpoch(res *wire.Result, state live.State) (lost bool) {
 	s.mu.Lock()
 	guard := s.guardFor(res.GetRow())

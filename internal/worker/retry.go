@@ -9,25 +9,28 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// A lane is a comparable value that names the requests which pause together, such as those of one client. A paused
-// lane does not delay the session's other work, which may free the space that it waits for.
+// A lane is a map key for a group of requests that back off together after a failure, such as the calls of one client.
+// The session's other work goes on while a lane pauses, and may free the space that the lane waits for.
 type lane any
 
-// wholeSession is the lane that pauses all others.
+// wholeSession is the lane (the key of a backoff) that applies to all requests. While it pauses, the actor starts no
+// batch.
 type wholeSession struct{}
 
-// retry is the state of a lane whose first request has had no effect. The next Write of the lane that takes effect deletes it.
+// retry is the backoff state of one lane, that is, of a group of requests whose first request has had no effect and
+// must run again. It is deleted when a Write of the lane takes effect.
 type retry struct {
-	at    time.Duration // when the lane may run again, by the worker's clock
+	at    time.Duration // when the requests may run again, on the worker's clock
 	pause time.Duration // the length of the last pause
-	// roomSince is when the lane began to wait for room, if waits is set.
+	// roomSince is the time at which the log first refused the request for lack of space. It is valid if waits is set.
 	roomSince time.Duration
 	waits     bool
-	// refusal, if not nil, is the reply of the request with its Seq, whose handler does not run again.
+	// refusal, if not nil, is the log's refusal of the request whose seq it names. That request's next run commits the
+	// refusal as its reply, instead of running the handler.
 	refusal *wire.Reply
 }
 
-// retryOf returns the state of a lane, and creates it if necessary. s.mu is held.
+// retryOf returns the backoff state of a group of requests, and creates it if necessary. s.mu is held.
 func (s *session) retryOf(l lane) *retry {
 	if s.retries[l] == nil {
 		now := s.w.cfg.Clock.Now()
@@ -40,12 +43,14 @@ func (s *session) retryOf(l lane) *retry {
 	return s.retries[l]
 }
 
-// forgetRetries drops the lanes that could have run at a time, but have not: their work is gone. s.mu is held.
+// forgetRetries deletes the backoff states whose pause ended at or before the given time. If their requests still
+// existed, they would have run since. s.mu is held.
 func (s *session) forgetRetries(at time.Duration) {
 	maps.DeleteFunc(s.retries, func(_ lane, t *retry) bool { return t.at <= at })
 }
 
-// isReady reports whether a lane is not paused. Otherwise it makes the actor run at the end of the pause. s.mu is held.
+// isReady reports whether a group of requests may run now. If the group is still backing off, isReady sets the actor's
+// timer for the end of the pause. s.mu is held.
 func (s *session) isReady(l lane) bool {
 	t := s.retries[l]
 	if t == nil {
@@ -58,17 +63,19 @@ func (s *session) isReady(l lane) bool {
 	return left <= 0
 }
 
-// pauseFor pauses a lane for d. s.mu is held.
+// pauseFor keeps a group of requests from running for the given time. s.mu is held.
 func (s *session) pauseFor(l lane, d time.Duration) { s.retryOf(l).at = s.w.cfg.Clock.Now() + d }
 
-// backOff pauses a request's lane for twice as long as before, within its policy and limit. s.mu is held.
+// backOff pauses a request, and the others in its lane, for twice as long as last time. The pause stays within the
+// bounds of the request's policy, and is at most the given limit. s.mu is held.
 func (s *session) backOff(r *request, limit time.Duration) {
 	t := s.retryOf(r.lane)
 	t.pause = min(max(2*t.pause, r.policy.pauseMin), r.policy.pauseMax, limit)
 	s.pauseFor(r.lane, t.pause)
 }
 
-// waitsForRoom reports whether a request that the log has refused with code should run again. s.mu is held.
+// waitsForRoom reports whether a refused request should run again later, because the code means a lack of space, and
+// the request's policy allows it to wait for longer. It logs the first such refusal. s.mu is held.
 func (s *session) waitsForRoom(r *request, code wire.Code) bool {
 	if !slices.Contains(r.policy.roomCodes, code) {
 		return false
@@ -89,7 +96,8 @@ func (s *session) waitsForRoom(r *request, code wire.Code) bool {
 	return now-t.roomSince < r.policy.roomWait
 }
 
-// wakeup is the one timer of a session's actor.
+// wakeup is the timer that starts a session's actor for its next alarm or retry. A session has only one, which is set
+// for the earliest of those times.
 type wakeup struct {
 	timer env.Timer     // nil if it is not set
 	at    time.Duration // by the worker's clock
@@ -102,7 +110,8 @@ func (u *wakeup) stop() {
 	*u = wakeup{}
 }
 
-// wakeAfter makes the actor run after d, or earlier. A source that is asked too early calls it again. s.mu is held.
+// wakeAfter makes sure that the actor runs after the given time at the latest. Only the earliest time is remembered, so
+// a caller whose work is not due when the actor runs must call wakeAfter again. s.mu is held.
 func (s *session) wakeAfter(d time.Duration) {
 	at := s.w.cfg.Clock.Now() + d
 	if s.wakeup.timer != nil && s.wakeup.at <= at {

@@ -9,13 +9,15 @@ import (
 // client stays attached, in the log and in the activation, like a client whose lost connection has not been noticed yet.
 // When it returns, its new stream takes over the attachment. If it does not, absentees detaches it. See F4 in DESIGN.md.
 
-// isAfterDelay reports whether the worker is delayed, or has been so recently that streams may still end because of it.
+// isAfterDelay reports whether results from the log are overdue, or were overdue or the process was paused within the
+// time aftermath. A stream that ends now has then probably ended for that reason, and not because its client left.
 func (w *Worker) isAfterDelay() bool {
 	return w.progress.wasDelayedWithin(w.cfg.Clock.Now(), aftermath)
 }
 
-// keepAttachment reports whether the client of a stream that has ended stays attached, and then begins the wait for it.
-// s.mu is held.
+// keepAttachment decides whether a client whose stream has ended stays attached. It does if the stream probably ended
+// because the log did not answer. keepAttachment then starts the wait for the client's return, and reports true. s.mu
+// is held.
 func (s *session) keepAttachment(att *attachment) bool {
 	q := s.queues[att.name]
 	if q == nil || q.att != att || q.leaving || att.listens || !att.awaited && !s.w.isAfterDelay() {
@@ -27,8 +29,9 @@ func (s *session) keepAttachment(att *attachment) bool {
 	return true
 }
 
-// takeOverAttachment gives att the number of its client's former stream, and reports true, if the client may go on without
-// an Attach (F4). It is called in the actor's turn, so no command of the session is in flight. s.mu is held.
+// takeOverAttachment lets a client's new stream continue the attachment of its former stream without an Attach command,
+// after an outage of the log (F4). It reports false if that is not safe, and the client must attach through the log.
+// Only the actor calls it, so no command of the session is in flight. s.mu is held.
 func (s *session) takeOverAttachment(att *attachment, f *wire.AttachReq, loc *wire.Location) bool {
 	q := s.queues[att.name]
 	if q == nil || q.leaving || s.service() != serviceServing || !q.att.awaited && !s.w.isAfterDelay() {
@@ -49,13 +52,15 @@ func (s *session) takeOverAttachment(att *attachment, f *wire.AttachReq, loc *wi
 	return true
 }
 
-// hasRoleOf reports whether the log would judge the Attach of a as it has judged that of former.
+// hasRoleOf reports whether two attachments have the same user and tab, the same guest flag and the same kind of
+// credentials. The log's approval of the former attachment then holds for the new one too.
 func (a *attachment) hasRoleOf(former *attachment) bool {
 	return a.authenticatedTab() == former.authenticatedTab() && a.guest == former.guest &&
 		(a.grant.GetLogin() == nil) == (former.grant.GetLogin() == nil)
 }
 
-// detachAwaitedIfFull detaches the awaited clients of a session that has no place for a new client. s.mu is held.
+// detachAwaitedIfFull frees places for a new client if the session has as many attachments as it may. It detaches the
+// clients whose streams ended in an outage of the log, and that have not reconnected. s.mu is held.
 func (s *session) detachAwaitedIfFull() {
 	if s.act == nil || len(s.act.numbers) < wire.ClientWindowsMax {
 		return

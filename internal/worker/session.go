@@ -11,111 +11,181 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/room"
 )
 
-// session is the actor of one session on this worker.
+// session is the actor of one session on this worker. It holds the session's queued work and its activation.
+//
+// # The problem
+//
+// Work for a session arrives on many goroutines: the streams of clients, calls from other nodes, timers, and events of
+// the replica. The session's handlers must run one after another, each on the changes of the one before. But those
+// changes count only once the log has accepted them, which takes a commit, and the log may refuse them. Meanwhile
+// queries must be answered, and a move must be able to find a moment at which nothing is under way.
+//
+// # The steps
+//
+// The field actor says who may act for the session (state.go). The mutex mu is held only briefly: never while a handler
+// runs, and never during a wait for the log.
+//
+//  1. Queue (any goroutine, under mu). The work joins its queue, and wakeActor starts runActor, but only if the actor
+//     is resting. Without that check, two goroutines would run handlers on the same state.
+//  2. Choose (runActor, under mu). If the session is frozen for a move, the actor rests and tells the move so. If the
+//     activation is stale, step 6 follows. Otherwise control operations such as Attach come first, and then a batch of
+//     up to 32 requests from one source of work. The sources take turns, or busy clients would starve the alarms. Each
+//     request stays in its queue until its outcome is final, so nothing has to be put back if it must run again.
+//  3. Run (runActor, without mu). The handlers run in order, and write to an overlay over the activation. If they
+//     changed the activation itself, a query could return a write that the log then refuses. If mu were held, one slow
+//     handler would block the session's queries, and Worker.Observe with the events of all other sessions.
+//  4. Propose (runActor, under mu). Each Write names the state that its handler saw, and the store refuses it on any
+//     other state. Otherwise a Write could take effect although it had read the changes of a refused Write. The actor
+//     is now committing, and its goroutine ends; new work only queues. So at most one batch is in flight, and a resting
+//     actor has none. A move relies on that (H1): otherwise it could carry live state that reflects a handler whose
+//     Write has no result yet.
+//  5. Settle (under mu, on Worker.replies for a batch; not in the log's callback, which must not block). Each result
+//     is applied to the activation before its reply is sent. Otherwise a client could get the reply, and then query a
+//     state that lacks its write. A request that ran behind a refused request runs again.
+//  6. Rebuild, if necessary. Each result names the session's previous change. If the activation lacks that change, or
+//     the result only says that an earlier copy of the command took effect, the activation is stale. Handlers, queries
+//     and replies to clients then wait until a Claim command has returned the session's state. Otherwise queries would
+//     miss a committed write, and the store would refuse every further Write.
+//  7. Go on with step 2, or rest. A resting session without activation and work leaves the worker's table, and is
+//     marked as removed. Without the mark, a goroutine that had just looked the session up would queue work on the
+//     removed object, and the id could get two actors; see Worker.withSession.
+//
+// The activation can end during steps 3 to 5, for example in a fence. So the actor compares s.act with the batch's
+// activation whenever it has locked mu again. Queries bypass the actor: they take an immutable version of the activation
+// under mu, and run beside it (read.go). If a handler is slow, the Writes before it commit early (overtime.go).
+//
+// # Simpler designs
+//
+// A simpler design would hold a mutex from the start of a handler until its Write is committed. But each call would then
+// cost a commit of its own, and queries and fences would wait behind handlers and elections.
+//
+// A permanent goroutine that reads a channel would need no mutex. But each idle session would cost a stack, and queries
+// would wait in the channel behind slow handlers.
+//
+// Proposing the next batch before the last one has results would hide the time of a commit. But a refusal would then
+// have to undo several batches, and "nothing is in flight" would no longer be one state of the actor. A node would gain
+// little, because the batches of all its sessions share log entries already.
 type session struct {
 	w  *Worker
 	id string
 
+	// mu guards all fields below, and the activation. See "Order of locks" in internal/DESIGN.md.
 	mu    sync.Mutex
 	actor actorState
-	// act, stale and freeze make up the serviceState.
+	// act is the session's activation, or nil if the session is not active here. Together with stale and freeze it
+	// determines the serviceState.
 	act *activation
-	// stale is set when a result did not follow the activation. A Claim then
-	// rebuilds the activation before any reply is sent.
+	// stale is set when the activation may lack a committed change. The actor then rebuilds the activation from the log
+	// with a Claim command, before it runs a handler or replies to a client.
 	stale bool
-	held  []held // replies that are held back until a Claim has rebuilt the activation
-	ops   []op
-	// queues holds the requests of attached client instances.
-	// Invariant: order has the same queues; see clients.
+	held  []held // replies to clients that wait until the stale activation has been rebuilt
+	ops   []op   // queued control operations, oldest first
+	// queues holds the unanswered requests of each connected client, by attachment.name. order lists the same queues,
+	// in the order in which the method clients yields them.
 	queues map[string]*queue
 	order  list.List
-	freeze *freeze
+	freeze *freeze // nil unless the session is stopped for a move
 	// running is the batch whose handlers are running, or nil.
-	running        *batch
-	visible        visibleCommit
-	jointAckQueued bool   // a joint acknowledgement is queued in ops
-	writesAnswered uint64 // counts the clients' writes; see queue.turn
-	// callerTurns has the latest queue.turn of each user or address, if the session has several members.
+	running *batch
+	visible visibleCommit
+	// jointAckQueued is set while ops holds an operation that commits the acknowledgements of all clients together.
+	jointAckQueued bool
+	// writesAnswered counts the clients' answered calls. It is the clock by which clients take turns; see queue.turn.
+	writesAnswered uint64
+	// callerTurns holds, for each user or anonymous address, the value of writesAnswered after its last call. The user
+	// who has waited longest is served first. The map is kept only while several clients are attached.
 	callerTurns map[wire.CallerKey]uint64
-	turn        int // the source that was asked last; see takeNextBatch
+	turn        int // the index in Worker.sources of the source that was asked last
 	upgrade     upgrade
 	retries     map[lane]*retry
 	wakeup      wakeup
-	calls       []*callList // calls of nodes, in order of arrival
+	calls       []*callList // queued calls from other nodes and from this one, oldest first
 	inbox       inbox
-	guard       *crashGuard // see guardFor
-	room        *room.Room  // of the activation's epoch; nil until a client needs it
-	// activeUntil is when a session without clients may be deactivated, by the worker's clock.
+	guard       *crashGuard // nil unless the last two owners have crashed; see guardFor
+	room        *room.Room  // carries signals and presence; nil until a client needs it
+	// activeUntil is the time on the worker's clock until which the session stays active even without clients.
 	activeUntil time.Duration
 }
 
-// held is a response that must not be sent while the activation is stale.
+// held is a response to a client that is held back while the activation is stale, that is, while the activation may
+// lack a committed change.
 type held struct {
 	att   *attachment
 	frame *wire.ServerFrame
 }
 
-// op is a queued control operation, such as an attach. build returns the
-// commands, or none if nothing is left to do; done gets their results. Both run
-// under the session's mutex.
+// op is a control operation that a session's actor runs between batches of handlers, such as an attach or a detach. The
+// callback build returns the commands to propose, or none if nothing is left to do. If there were commands, the
+// callback done gets their results. Both run under the session's mutex.
 type op struct {
 	build func(*session) []*wire.Command
-	// local, if set, may return a result that stands for that of the only command, which is then not proposed.
+	// local, if set, is called with the operation's only command before that is proposed. If local returns a result,
+	// the actor proposes nothing, and continues as if the log had returned that result.
 	local func(*session, *wire.Command) *wire.Result
-	// before, if set, gets the results before done does, without the mutex but
-	// before the actor continues. It does work that must precede serving the
-	// session.
+	// before, if set, is called with the results ahead of done, and without the session's mutex. The actor waits for
+	// it. It runs the application's hooks that must finish before the session is served, such as OnResume.
 	before func(*session, []*wire.Result)
 	done   func(*session, []*wire.Result, error)
-	// park makes the operation wait for the end of a freeze instead of being
-	// refused.
+	// park keeps the operation queued while the session is frozen for a move. Without park, a freeze drops the
+	// operation and calls refuse.
 	park bool
-	// retry proposes the commands again while the log is overloaded.
-	retry  bool
+	// retry makes the actor propose the commands again for as long as the log answers OVERLOADED.
+	retry bool
+	// refuse, if set, is called under the session's mutex if a freeze drops the operation.
 	refuse func()
-	// att is the attachment that the operation opens or prepares, if any.
+	// att is the attachment on whose behalf the operation is queued, or nil. An attach that times out removes its
+	// operations by this field.
 	att *attachment
 }
 
 // attachment is a client instance's stream to this session. Its session's mutex
 // guards the mutable fields.
 type attachment struct {
-	link           Link
-	client         []byte
-	name           string // the key in session.queues: client, or for a listener a string that cannot collide with a client
-	epoch          uint64 // the epoch in which number was assigned
-	number         uint64 // the attachment's number in the log; 0 if the log has no Attach for it
-	sent           uint64 // seq of the last push that was sent to the client
-	pushAcked      uint64 // highest push that the client is known to have, or will not get
-	hidden         hiddenPushes
-	fresh          bool // the client has never been attached
-	lagging        bool // tasks do not wait for this client; see task_pacing.go
-	pendingQueries int  // number of unanswered queries
-	// queries holds the unanswered queries that are not Quick, by seq.
+	link   Link
+	client []byte // the id of the client instance
+	// name is the attachment's key in session.queues. It is the instance id, to which a listener's user name is
+	// appended, so that a listener cannot take the place of another client.
+	name      string
+	epoch     uint64 // the epoch in which the attachment got its number
+	number    uint64 // the attachment's number in the log; 0 if the log has no Attach for it
+	sent      uint64 // seq of the last push that was sent to the client
+	pushAcked uint64 // seq of the highest push that the client has acknowledged, or will never get
+	hidden    hiddenPushes
+	fresh     bool // the client has never been attached
+	// lagging is set for a client that has failed to catch up with a task's output. The task's further output is not
+	// delayed for this client; see task_pacing.go.
+	lagging        bool
+	pendingQueries int // number of unanswered queries
+	// queries holds the client's running queries by seq, so that they can be cancelled. It omits the queries of methods
+	// that never block (handler.Method.Quick).
 	queries map[uint64]*request
 	// listens is set for a listener, which only reads and has no record in the
 	// log; see listen.go.
 	listens bool
-	// guest is set if the stream carries no pushes; see wire.AttachReq.
+	// guest is set for a client, such as a web page, that only sends requests on this stream and gets no pushes on it.
 	guest bool
-	tab   string     // see wire.TabID
-	peer  *room.Peer // nil until the client has joined the room
+	tab   string     // names the browser tab or client handle that has this stream; see wire.TabID
+	peer  *room.Peer // the client's handle for signals and presence; nil until it has joined the room
 	// grant is the result of the client's authorization, and permission is
 	// derived from it for this session. Both are constant once the client is
 	// served.
 	grant      *wire.Grant
 	permission wire.Permission
-	expiry     env.Timer // ends the stream when the grant expires; nil: it does not
-	hasExpired bool      // the timer has fired
-	// streamToken proves that a byte stream belongs to this attachment.
+	expiry     env.Timer // ends the stream when the client's credentials expire; nil if they never do
+	hasExpired bool      // the client's credentials have expired
+	// streamToken is a random secret that the client presents to open a byte stream under this attachment.
 	streamToken []byte
-	// The successor and the reconnect window that were last sent to the client.
+	// successor and spread are the hints for a crash of this node that the client got last: the node to reconnect to,
+	// and the period over which clients spread their reconnects.
 	successor endpoint
 	spread    time.Duration
-	// awaitsAck is set while a listener gets no pushes, because it has yet to report its last push.
+	// awaitsAck is set while a listener gets no pushes from the history, because the worker has asked it for the last
+	// push that it has, and has no answer yet.
 	awaitsAck  bool
 	hadRequest bool // a request has arrived on this stream
-	awaited    bool // the stream has ended because of a stall, and the client is expected back; see return.go
+	// awaited is set if the stream has ended because the log did not answer. The client stays attached, and is expected
+	// to return; see return.go.
+	awaited bool
 }
 
 // queue holds the unanswered requests of one client instance.
@@ -123,23 +193,30 @@ type queue struct {
 	att     *attachment
 	place   *list.Element       // this queue's element in session.order
 	waiting map[uint64]*request // queued and in-flight writes, by the seq of their predecessor
-	bySeq   map[uint64]*request // the same, by seq
-	reads   []*request          // queries that wait for an earlier write of the same client
+	bySeq   map[uint64]*request // the same writes, by their own seq
+	reads   []*request          // queries that cannot start yet, mostly behind a write of this client
 
-	turn     uint64 // the value of session.writesAnswered after this client's last write
+	// turn is the value of session.writesAnswered after this client's last write. The client with the lowest value has
+	// waited longest, and is served first.
+	turn     uint64
 	received uint64 // highest push that the client has acknowledged
-	acked    uint64 // lowest unanswered seq, as reported by the client
-	acking   bool   // an Ack is queued in ops
-	// ackWanted is set while an acknowledgement was requested and is outstanding.
+	acked    uint64 // the client reports that it has all replies below this seq
+	acking   bool   // an Ack command for this client is queued in session.ops
+	// ackWanted is set from the worker's request for an acknowledgement (an AckWanted frame) until the client's answer
+	// has been handled.
 	ackWanted bool
-	// awaitsResult is set while an operation is queued that starts the client's queries.
+	// awaitsResult is set while the client's queries wait for the result of the commands in flight. An operation in
+	// session.ops then starts the queries.
 	awaitsResult bool
-	leaving      bool // the client's Close or Detach is queued in ops
+	leaving      bool // the client has asked to close or detach, or has been expelled
 }
 
-// request is one run, or the next run, of a handler; or a client's CancelReq.
+// request is one piece of work for a handler: a call, a query, an alarm, a message or a hook. A client's cancellation
+// of a call is a request too. A request that has had no effect may run again.
 type request struct {
-	// work, lane and policy are set by the request's source. A query has none.
+	// work builds the request's Write and receives its outcome. lane names the requests that pause together with this
+	// one after a failure, and policy says which failures are retried. The request's source sets all three. They are
+	// nil for a query.
 	work   work
 	lane   lane
 	policy *policy
@@ -147,67 +224,75 @@ type request struct {
 
 	origin  handler.Origin
 	client  []byte
-	seq     uint64
-	prev    uint64
-	ack     uint64
-	pushAck uint64
-	attempt uint32
-	again   bool // the request is a retry, so a previous owner may have run it
-	old     bool // the two previous owners may both have run it
+	seq     uint64 // the request's number at its client or node; for other work, a number that names its cause
+	prev    uint64 // seq of the client's previous write, which must take effect first
+	ack     uint64 // the caller has all replies below this seq
+	pushAck uint64 // the client has all pushes up to this seq
+	attempt uint32 // the client's count of its attempts, which the response repeats
+	again   bool   // the request is a retry, so a previous owner may have run it
+	// old is set if the request was already pending at the session's two previous owners. If both crashed, the
+	// request's handler is a likely cause; see rerun.go.
+	old bool
 	// resent is set if a node has sent this seq before, so that another copy of the call may be on its way.
-	resent   bool
-	cause    uint64 // if not 0, the Seq of the Fence instead of seq
-	cancel   bool
+	resent bool
+	// cause, if not 0, replaces seq in the handler's idempotency key. The key thus stays the same if the request has
+	// got a new seq.
+	cause    uint64
+	cancel   bool // commit a Cancel command for this seq instead of running the handler
 	running  bool // in the batch that is executing or in flight
-	proposed bool // the log has had a command of it
-	giveUp   bool // cancelled while running: if it is refused, commit a Cancel instead
+	proposed bool // a command for this request has been proposed at least once
+	// giveUp is set if the client cancelled the call while it was running. If that run has no effect, the actor commits
+	// a Cancel command instead of running the handler again.
+	giveUp bool
 	// abandoned is set if the cancel arrived before the handler returned, so none
 	// of its writes will be committed.
 	abandoned bool
-	// confirmed is set for a query that needs a marker even under a lease.
+	// confirmed is set if the client wants the leader to confirm this query, even while the worker has a lease.
 	confirmed bool
 	// internal is set if the caller may call internal methods.
 	internal bool
-	tab      wire.Tab // of a client, or of a page that calls over HTTP
+	tab      wire.Tab // the user and browser tab that sent the request, if a client or a page did
 	method   string
 	payload  []byte
 	caller   caller
-	event    *event        // nil for a call
+	event    *event        // details of an alarm, a message or a hook; nil for a call
 	external *externalCall // nil unless a node sent the request for a caller outside the cluster
 	// outcome, if set, is the request's final result: its handler does not run.
 	outcome *wire.Reply
-	// refusal, if set, is the log's refusal of an earlier run, which this run records; see policy.recordsRefusal.
+	// refusal, if set, is the error with which the log refused the Write of an earlier run. The handler does not run
+	// again: this run commits the error as the request's reply. See policy.recordsRefusal.
 	refusal *wire.Reply
 	// permanent is set if the handler failed in a way that a retry would not change.
 	permanent   bool
-	reply       *wire.Reply      // of the last run
-	label       uint64           // of the state after the last run
-	signals     []room.Addressed // of the last run
-	attemptRef  *wire.AttemptRef // the attempt that has made the call, if any
-	report      *wire.AttemptRef // the attempt whose output the last run has applied
-	traceparent string           // of the caller's span; see trace.go
-	att         *attachment      // of a client's request, once it runs
-	heldBytes   int              // see attachment.hold
+	reply       *wire.Reply      // the reply of the last run
+	label       uint64           // names the state after the last run, for the caches of apps
+	signals     []room.Addressed // the signals of the last run, which are sent once its Write has taken effect
+	attemptRef  *wire.AttemptRef // the attempt of a task that has made this call, or nil
+	report      *wire.AttemptRef // the attempt of a task that must still be current when the Write is applied, or nil
+	traceparent string           // the caller's trace context in W3C format, or empty
+	att         *attachment      // the stream on which a client sent the request; set when the request runs
+	heldBytes   int              // the memory for which the client is charged; see attachment.hold
 }
 
-// event holds the fields of a Call that only messages, tasks and hooks have.
+// event holds the inputs of a handler that runs for an alarm, a message, a task's result or a hook, rather than for a
+// call. They are copied into handler.Call.
 type event struct {
-	stateVersion uint32 // before an upgrade
+	stateVersion uint32 // the version from which an upgrade hook converts the state
 	timer        *wire.TimerID
-	peer         string
+	peer         string // the other session of a message, or the key of a task
 	member       handler.Member
-	inApp        bool // see handler.Call
+	inApp        bool // the hook runs in an app, and not on the node
 	err          error
-	result       *wire.Reply // of the task whose result handler has failed
+	result       *wire.Reply // the task's result, for the hook that runs after its result handler has failed
 }
 
 func newAttachment(link Link, client []byte, sent uint64) *attachment {
 	return &attachment{link: link, client: client, name: string(client), sent: sent, pushAcked: sent}
 }
 
-// newAttachmentFromRequest returns the attachment for an AttachReq. The log does not check
-// the instances of listeners, so their names are made to collide neither with
-// members nor with other users.
+// newAttachmentFromRequest returns a new attachment for a client's AttachReq. The log does not check the instance ids
+// of listeners (read-only clients). So a listener's name includes its user, and collides neither with a writing client
+// nor with another user's listener.
 func newAttachmentFromRequest(link Link, f *wire.AttachReq) *attachment {
 	att := newAttachment(link, f.GetInstance(), f.GetPushAck())
 	secret := f.GetTab()
@@ -222,12 +307,12 @@ func newAttachmentFromRequest(link Link, f *wire.AttachReq) *attachment {
 	return att
 }
 
-// authenticatedTab returns who the client is.
+// authenticatedTab returns the client's user name and the id of its tab (one client handle, such as a browser tab).
 func (a *attachment) authenticatedTab() wire.Tab {
 	return wire.Tab{ID: a.tab, Identity: a.grant.GetIdentity()}
 }
 
-// setNumber records the attachment's epoch and number in the log.
+// setNumber records the epoch and the number under which the log knows this attachment, and returns the attachment.
 func (a *attachment) setNumber(epoch, number uint64) *attachment {
 	a.epoch, a.number = epoch, number
 	return a
@@ -237,7 +322,7 @@ func newSession(w *Worker, id string) *session {
 	return &session{w: w, id: id, queues: make(map[string]*queue)}
 }
 
-// wakeActor starts the actor if it has something to do. s.mu is held.
+// wakeActor starts the actor's goroutine if the actor is resting. A busy actor finds new work by itself. s.mu is held.
 func (s *session) wakeActor() {
 	if s.actor == actorResting {
 		s.enter(actorWorking)
@@ -270,7 +355,8 @@ func (s *session) runActor() {
 	}
 }
 
-// runOp proposes an operation's commands, if it has any. s.mu is held.
+// runOp builds a control operation's commands and proposes them, which leaves the actor in the state actorCommitting.
+// If the operation has no commands, the actor keeps working. s.mu is held.
 func (s *session) runOp(o op) {
 	settled := func(res []*wire.Result, err error) { o.done(s, res, err) }
 	cmds := o.build(s)
@@ -293,7 +379,8 @@ func (s *session) runOp(o op) {
 	}
 }
 
-// runNextBatch runs and proposes a batch, or lets the actor rest. s.mu is held, except while the handlers run.
+// runNextBatch takes the next batch of requests, runs their handlers and proposes their Writes. If there is no request,
+// it lets the actor rest. s.mu is held, except while the handlers run.
 func (s *session) runNextBatch() {
 	b := s.takeNextBatch()
 	if b == nil {
@@ -319,12 +406,14 @@ func (s *session) runNextBatch() {
 		s.commitBatch(b)
 		return
 	}
+	// No handler has produced a command, so there is no result to wait for.
 	b.spans.endCommit(nil, nil)
 	b.settle(nil, nil)
 	s.settleRoom()
 }
 
-// commitCommands proposes commands, and calls finishCommit when they have results.
+// commitCommands proposes commands, and suspends the actor until they have results. finishCommit then calls the two
+// callbacks on a new goroutine. s.mu is held.
 func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	s.enter(actorCommitting)
 	s.w.propose(cmds, func(res []*wire.Result, err error) {
@@ -332,9 +421,12 @@ func (s *session) commitCommands(cmds []*wire.Command, before func(*session, []*
 	})
 }
 
-// finishCommit calls before, if set, without the mutex, then settled under the mutex, and then continues the actor.
-// Operations that set before activate the session, so for them it also checks whether the session has ended meanwhile: the
-// event for that end may have arrived when there was no activation to drop. s.mu is not held.
+// finishCommit continues the actor after the log has answered a control operation. It calls the first callback, if that
+// is not nil and the log returned results, without s.mu. It then calls the second callback under s.mu, and runs the
+// actor. s.mu is not held.
+//
+// An operation with a first callback activates the session. So finishCommit also checks whether the session has ended
+// meanwhile: the event for that end may have arrived while there was no activation to drop.
 func (s *session) finishCommit(res []*wire.Result, err error, before func(*session, []*wire.Result), settled func([]*wire.Result, error)) {
 	if before != nil && err == nil {
 		before(s, res)
@@ -346,8 +438,9 @@ func (s *session) finishCommit(res []*wire.Result, err error, before func(*sessi
 	s.runActor()
 }
 
-// handleResults calls settled under the mutex. It first completes a partial row from which settled may build an
-// activation. Only a single command returns a row.
+// handleResults returns the actor to the state actorWorking, and passes the log's results to the callback under s.mu.
+// If a result has only the header of a large session, handleResults first waits for the local replica and reads the
+// rest from there. Only a command that was proposed alone returns a session. s.mu is not held.
 func (s *session) handleResults(res []*wire.Result, err error, settled func([]*wire.Result, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -377,8 +470,8 @@ func (s *session) isIdle() bool {
 // proposed again after OVERLOADED.
 const overloadRetry = 50 * time.Millisecond
 
-// commitWithRetry is commitCommands for commands that must reach the log: while the log
-// is overloaded, the actor stays committing and proposes them again.
+// commitWithRetry proposes commands that must reach the log, such as a Detach, and proposes them again for as long as
+// the log answers OVERLOADED. The actor is suspended until the callback gets the results, under s.mu. s.mu is held.
 func (s *session) commitWithRetry(cmds []*wire.Command, settled func([]*wire.Result, error)) {
 	s.enter(actorCommitting)
 	s.proposeUntilAccepted(cmds, settled)
@@ -405,7 +498,8 @@ func (s *session) removeIfIdle() {
 	}
 }
 
-// enqueueOp adds a control operation. s.mu is held.
+// enqueueOp queues a control operation, such as an attach, and wakes the actor. A frozen session may refuse the
+// operation; see op.park. s.mu is held.
 func (s *session) enqueueOp(o op) {
 	s.ops = append(s.ops, o)
 	if s.freeze != nil && !s.isBusy() {
@@ -415,7 +509,8 @@ func (s *session) enqueueOp(o op) {
 	s.wakeActor()
 }
 
-// refuseOpsDuringFreeze refuses the queued operations that do not have park set.
+// refuseOpsDuringFreeze drops and refuses the queued control operations of a frozen session, except those that may wait
+// for the end of the move (op.park). s.mu is held.
 func (s *session) refuseOpsDuringFreeze() {
 	kept := s.ops[:0]
 	for _, o := range s.ops {
@@ -428,8 +523,8 @@ func (s *session) refuseOpsDuringFreeze() {
 	s.ops = kept
 }
 
-// refreshStaleActivation rebuilds a stale activation from the result of a Claim, then sends the
-// held replies.
+// refreshStaleActivation repairs an activation that may lack a committed change. It proposes a Claim command, rebuilds
+// the activation from the session state in the result, and sends the replies that were held back. s.mu is held.
 func (s *session) refreshStaleActivation() {
 	cmd := &wire.Command{Kind: &wire.Command_Claim{Claim: &wire.Claim{Session: s.id, Epoch: s.act.epoch, Owner: s.act.owner}}}
 	s.commitWithRetry([]*wire.Command{cmd}, func(res []*wire.Result, err error) {
@@ -448,8 +543,8 @@ func (s *session) refreshStaleActivation() {
 	})
 }
 
-// detachClientsWithoutStream detaches the clients that are attached in the row but have no
-// stream here. Otherwise the session would never expire.
+// detachClientsWithoutStream queues a Detach for each client that the log records as attached, but that has no stream
+// to this node. Otherwise the session would never expire. s.mu is held.
 func (s *session) detachClientsWithoutStream() {
 	for client, number := range s.act.numbers {
 		if s.queues[client] == nil {
@@ -458,13 +553,15 @@ func (s *session) detachClientsWithoutStream() {
 	}
 }
 
-// isFollowedBy reports whether the activation is the session just before the command that returned the row in res.
+// isFollowedBy reports whether the activation was up to date just before the command that produced the result. If so,
+// only the session's header can differ between the activation and the result. s.mu is held.
 func (s *session) isFollowedBy(res *wire.Result) bool {
 	return s.act != nil && !s.stale && s.act.epoch == res.GetRow().GetEpoch() && s.act.change == res.GetBefore()
 }
 
-// rebuildActivation brings the activation to the row of a committed command, and ends the streams of clients that are
-// no longer attached. See needsReplica for a partial row.
+// rebuildActivation creates or updates the activation from the session state in a command's result, and ends the
+// streams of clients that are no longer attached. If needsReplica is true for the result, the caller must have passed
+// it through completeRow. s.mu is held.
 func (s *session) rebuildActivation(res *wire.Result) {
 	if s.isFollowedBy(res) {
 		s.act.adoptHeader(res.GetRow(), res.GetPosition())
@@ -507,7 +604,8 @@ func (s *session) disconnectDisplacedClient(client string, q *queue) {
 	s.w.streams.EndClientStreams(s.id, client, wire.Errorf(wire.Code_DISPLACED, "another client attached to the session"))
 }
 
-// sendHeldReplies sends the replies that waited for a Claim.
+// sendHeldReplies sends the replies that were held back while the activation was being rebuilt, and then all unsent
+// pushes. s.mu is held.
 func (s *session) sendHeldReplies() {
 	for _, h := range s.held {
 		s.w.sendAndCountResponse(h.att, h.frame)
@@ -516,14 +614,14 @@ func (s *session) sendHeldReplies() {
 	s.sendAllPushes()
 }
 
-// deactivateAfterRefusal ends the activation because the log refused a command of its owner.
+// deactivateAfterRefusal ends the activation after the log has refused a command because the session has ended or has
+// another owner. The code decides what the clients are told. s.mu is held.
 func (s *session) deactivateAfterRefusal(code wire.Code) {
 	switch code {
 	case wire.Code_STALE_INCARNATION:
 		inc := s.act.owner.GetIncarnation()
 		s.deactivate(wire.Code_MOVED, "the session has another owner now")
-		// The incarnation may be over, or only its ownership of this session: the local
-		// state machine knows.
+		// The incarnation may be over, or only its ownership of this session: the local replica knows.
 		s.w.spawn(func() { s.w.fenceIfIncarnationEnded(inc) })
 	case wire.Code_UNKNOWN_SESSION, wire.Code_SESSION_CLOSED, wire.Code_SESSION_EXPIRED:
 		s.deactivate(code, "the session has ended")
@@ -552,15 +650,16 @@ func (s *session) deactivate(code wire.Code, message string) {
 	s.removeIfIdle()
 }
 
-// recordServedInterval records the activation's interval for OwnershipIntervals.
+// recordServedInterval remembers the range of the log during which the ending activation served the session, so that
+// OwnershipIntervals can report it. s.mu is held.
 func (s *session) recordServedInterval() {
 	if s.act != nil {
 		s.w.served.add(s.act.servedInterval(s.id))
 	}
 }
 
-// disconnectAllClients ends all streams without detaching their clients: the attachments
-// stay in the row until a Detach, an Attach or a change of owner.
+// disconnectAllClients ends the streams of all clients, but proposes no Detach. In the log the clients stay attached
+// until a later Detach, Attach or change of owner. s.mu is held.
 func (s *session) disconnectAllClients(code wire.Code, message string) {
 	for q := range s.clients() {
 		s.removeClient(q.att.name)

@@ -9,8 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// settle is the one path for the results of all requests; work.go has its rules. res holds the results of the batch's
-// commands, unless the log has returned err. A request that does not finish stays with its source. s.mu is held.
+// settle handles the log's answer to a batch: one result for each command, or an error. Both are nil if nothing was
+// proposed. settle applies the results to the activation, and gives each request its outcome, by the rules in work.go.
+// A request without a final outcome stays queued and runs again. settle reports whether all requests took effect. s.mu
+// is held.
 func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 	s := b.s
 	for i, r := range b.reqs {
@@ -27,6 +29,7 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 			result = res[i]
 			b.applyResult(r, b.cmds[i], result)
 		}
+		// The first case that matches decides. A request for which no case finishes it stays queued.
 		switch {
 		case result != nil && result.GetCode() == wire.Code_OK:
 			delete(s.retries, r.lane)
@@ -41,7 +44,7 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 			}
 		case err != nil:
 			b.handleTemporaryFailure(r, err)
-		case !allTookEffect || s.stale: // its handler saw other state than the row's
+		case !allTookEffect || s.stale: // its handler did not see the committed state, so it runs again
 		case result != nil:
 			b.handleRefusal(r, result)
 		case b.err != nil:
@@ -60,8 +63,9 @@ func (b *batch) settle(res []*wire.Result, err error) (allTookEffect bool) {
 	return allTookEffect
 }
 
-// applyResult applies the log's result of a command to the activation. It marks the activation as stale if the row has
-// changed in another way, and ends it if its epoch is over.
+// applyResult applies a command to the activation if the log has accepted the command. If the result shows a change
+// that the activation has missed, applyResult marks the activation for a rebuild. If it shows that this worker no
+// longer owns the session, applyResult ends the activation. s.mu is held.
 func (b *batch) applyResult(r *request, cmd *wire.Command, res *wire.Result) {
 	s := b.s
 	switch code := res.GetCode(); {
@@ -91,7 +95,8 @@ func endsOwnership(code wire.Code) bool {
 	return false
 }
 
-// handleTemporaryFailure handles an error that says nothing about the request, such as an overload.
+// handleTemporaryFailure handles an error that is not the request's fault, such as an overloaded log. A waiting caller
+// gets the error and retries. Other work pauses, and then runs again.
 func (b *batch) handleTemporaryFailure(r *request, err error) {
 	switch {
 	case r.policy.hasCaller:
@@ -103,7 +108,8 @@ func (b *batch) handleTemporaryFailure(r *request, err error) {
 	}
 }
 
-// fail finishes a request with an error. Work without a caller remains in the session's state, so it pauses.
+// fail gives a request an error as its outcome. Work without a caller, such as an alarm, is still in the session's
+// state and will be offered again, so fail also starts a backoff for it.
 func (b *batch) fail(r *request, err error) {
 	if !r.policy.hasCaller {
 		b.s.retryOf(r.lane).refusal = nil
@@ -112,7 +118,8 @@ func (b *batch) fail(r *request, err error) {
 	r.work.finish(b, r, nil, err)
 }
 
-// handleRunError handles a request whose run has returned no Write.
+// handleRunError handles a request that produced an error instead of a Write. If the handler could not be run at all,
+// the request's policy decides between a retry and a failure. Any other error fails the request.
 func (b *batch) handleRunError(r *request, err error) {
 	switch notRun, ok := err.(handler.NotRunError); {
 	case !ok:
@@ -126,7 +133,8 @@ func (b *batch) handleRunError(r *request, err error) {
 	}
 }
 
-// handleRefusal handles a request that the log has refused on the state that its handler saw.
+// handleRefusal handles a request whose Write the log has refused, although its handler saw the current state. By the
+// code and the request's policy, the request runs again later, has the refusal committed as its reply, or fails.
 func (b *batch) handleRefusal(r *request, res *wire.Result) {
 	s, code := b.s, res.GetCode()
 	refusal := wire.Errorf(code, "%s", refusalMessage(code))

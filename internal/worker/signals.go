@@ -8,7 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/room"
 )
 
-// noSignalHandlers is the room.Handlers of an application without any. Its members have only presence.
+// noSignalHandlers implements room.Handlers for an application that handles no signals. It refuses all named signals,
+// so clients can only share their presence.
 type noSignalHandlers struct{}
 
 func (noSignalHandlers) Route(string, string, []byte) (room.Route, error) { return room.Refused, nil }
@@ -18,10 +19,10 @@ func (noSignalHandlers) Release(string, uint64, bool)                     {}
 
 func (noSignalHandlers) Suspend(context.Context, string) (func(), error) { return func() {}, nil }
 
-// SignalCounts returns the counts of all rooms.
+// SignalCounts returns the worker's counters of received, delivered and dropped signals, summed over all sessions.
 func (w *Worker) SignalCounts() *room.Counts { return &w.rooms.Counts }
 
-// OccupiedRooms returns the rooms that have members.
+// OccupiedRooms returns the room (the hub for signals and presence) of each session to which a member is connected.
 func (w *Worker) OccupiedRooms() (rooms []*room.Room) {
 	for _, s := range w.allSessions() {
 		s.mu.Lock()
@@ -33,8 +34,8 @@ func (w *Worker) OccupiedRooms() (rooms []*room.Room) {
 	return rooms
 }
 
-// joinRoom adds a client that is served to the activation's room. A listener joins only with its first frame about signals.
-// s.mu is held.
+// joinRoom adds a client to the session's room, which carries signals and presence, and creates the room if necessary.
+// Clients that may write join when they attach. A listener joins only with its first frame about signals. s.mu is held.
 func (s *session) joinRoom(att *attachment) {
 	if s.room == nil {
 		s.room = room.New(&s.w.rooms, s.id, s.act.epoch, s.act.label)
@@ -42,11 +43,13 @@ func (s *session) joinRoom(att *attachment) {
 	att.peer = s.room.Join(att.link, wire.Tab{ID: att.tab, Identity: att.grant.GetIdentity()}, !att.listens)
 }
 
-// detachGrace is how long the presence of a tab outlasts its detach, so that a tab that returns at once does not blink.
+// detachGrace is how long other clients still see a client's presence after it has detached. So a page that attaches
+// again at once does not disappear and reappear.
 const detachGrace = 500 * time.Millisecond
 
-// leaveRoom ends a client's signals. Its presence ends after grace, unless its tab returns. Only the first call for a client
-// counts. It does not wait for the actor. s.mu is held.
+// leaveRoom stops a client's signals. Other clients see its presence for the given time longer, and without a break if
+// the same tab reconnects by then. Only the first call for a client counts. It does not wait for the actor. s.mu is
+// held.
 func (s *session) leaveRoom(att *attachment, grace time.Duration) {
 	if att.peer == nil {
 		return
@@ -57,14 +60,17 @@ func (s *session) leaveRoom(att *attachment, grace time.Duration) {
 	att.peer.Leave(grace)
 }
 
-// isHosted reports whether an app has the session's room, or one is sought. s.mu is held.
+// isHosted reports whether an app runs the session's ticks and signal handlers and may keep state of it in memory, or
+// whether the node is looking for such an app. s.mu is held.
 func (s *session) isHosted() bool { return s.room != nil && s.room.IsHosted() }
 
-// isSavingMemory reports whether the last member is gone, and the room's app has yet to stop. s.mu is held.
+// isSavingMemory reports whether the session's last member has left, but the app that keeps state of the session in
+// memory has not yet committed that state and stopped. s.mu is held.
 func (s *session) isSavingMemory() bool { return s.isHosted() && !s.room.HasMembers() }
 
-// closeRoom ends the room of an activation that is no longer served, and lets the apps free their memory of it. why is the
-// code that its clients get. s.mu is held.
+// closeRoom stops the signals and presence of an activation that ends, and tells the apps to free what they keep in
+// memory for the session. The code is the one that the clients get, and shows whether the session itself has ended.
+// s.mu is held.
 func (s *session) closeRoom(why wire.Code) {
 	if s.room != nil {
 		s.room.Close()
@@ -76,7 +82,8 @@ func (s *session) closeRoom(why wire.Code) {
 	}
 }
 
-// settleRoom tells the room's app which state is committed. s.mu is held, and no batch is under way.
+// settleRoom passes the label of the committed state to the app that runs the session's ticks, so that the app can tell
+// whether its copy in memory is still valid. s.mu is held, and no batch is under way.
 func (s *session) settleRoom() {
 	if s.room != nil && s.act != nil {
 		s.room.Settle(s.act.label)
@@ -94,7 +101,8 @@ func isAboutSignals(f *wire.ClientFrame) bool {
 	return f.GetSignal() != nil || f.GetSignalsWanted() != nil
 }
 
-// peerOf returns a client's place in the room. s.mu is held.
+// peerOf returns a client's handle for signals and presence, and adds the client to the session's room if necessary.
+// s.mu is held.
 func (s *session) peerOf(att *attachment) *room.Peer {
 	if att.peer == nil {
 		s.joinRoom(att)
@@ -102,7 +110,8 @@ func (s *session) peerOf(att *attachment) *room.Peer {
 	return att.peer
 }
 
-// passToRoom handles a frame about signals. It does not need the session's mutex, so it delays no commit.
+// passToRoom hands a client's signal, or its request for more signals, to the session's room. It does not need the
+// session's mutex, so signals delay no commit.
 func passToRoom(p *room.Peer, f *wire.ClientFrame) {
 	if signal := f.GetSignal(); signal != nil {
 		p.Receive(signal)

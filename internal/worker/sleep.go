@@ -13,27 +13,31 @@ const (
 	// sleepChecks is how often within Config.SleepAfter a worker looks for idle sessions.
 	sleepChecks   = 4
 	sleepCheckMin = 10 * time.Millisecond
-	// sleepEarlyAfter replaces Config.SleepAfter while more than sleepEarlyPercent of the byte budget is used.
+	// sleepEarlyAfter is the idle time after which sessions go to sleep, in place of Config.SleepAfter, while more than
+	// sleepEarlyPercent of the cluster's byte budget is used.
 	sleepEarlyAfter   = time.Second
 	sleepEarlyPercent = 75
-	// sleepHeadersMax bounds the headers that are read under one hold of the state's lock.
+	// sleepHeadersMax is how many sessions the search for idle sessions reads in one call of Config.View. It is small,
+	// because the replica cannot apply entries during that call.
 	sleepHeadersMax = 64
 )
 
-// sleeper puts the worker's idle sessions to sleep (D6). It keeps nothing for any session: a session is idle if it is not
-// in the worker's table, and its change position is older than the position that the log had some time ago.
+// sleeper puts the worker's idle sessions to sleep, so that they have no owner (D6). It keeps no timestamp for each
+// session. Instead it samples the log's position from time to time. A session is idle if the worker does not have it in
+// memory, and its last change precedes the sample from Config.SleepAfter ago.
 type sleeper struct {
 	w     *Worker
 	marks []positionMark // oldest first
 }
 
-// positionMark is the position of the local replica at a time of the worker's clock.
+// positionMark is one sample of how far the local replica had applied the log, with the time of the sample on the
+// worker's clock.
 type positionMark struct {
 	at       time.Duration
 	position uint64
 }
 
-// run runs until the worker is closed.
+// run samples the log's position and puts idle sessions to sleep, periodically, until the worker is closed.
 func (z *sleeper) run() {
 	cfg := &z.w.cfg
 	every := max(cfg.SleepAfter/sleepChecks, sleepCheckMin)
@@ -56,7 +60,8 @@ func (z *sleeper) run() {
 	}
 }
 
-// positionAt returns a position that the log had reached at a time, or 0.
+// positionAt returns the log position of the latest sample that was taken at or before the given time, or 0 if there is
+// no such sample.
 func (z *sleeper) positionAt(at time.Duration) (position uint64) {
 	for _, m := range z.marks {
 		if m.at <= at {
@@ -66,8 +71,8 @@ func (z *sleeper) positionAt(at time.Duration) (position uint64) {
 	return position
 }
 
-// sweep puts the sessions to sleep that are unchanged since a position, and have no timer within the time after. One
-// command is in flight at a time.
+// sweep goes through this worker's sessions, and puts those to sleep that have not changed since the given log
+// position, and have no timer that is due within the given time. It has one Sleep command in flight at a time.
 func (z *sleeper) sweep(idleSince uint64, after time.Duration) {
 	w, self := z.w, z.w.selfAsOwner()
 	var idle []*wire.PlannedMove
@@ -90,7 +95,8 @@ func (z *sleeper) sweep(idleSince uint64, after time.Duration) {
 	}
 }
 
-// appendIdle appends those of the sessions that may sleep, with their epochs.
+// appendIdle appends to the list those of the given sessions that may go to sleep, with their epochs. Such a session is
+// not in memory, has not changed since the given log position, and has no timer before the given log time.
 func (z *sleeper) appendIdle(idle []*wire.PlannedMove, ids []string, idleSince, untilUS uint64) []*wire.PlannedMove {
 	inactive := ids[:0]
 	for _, id := range ids {
@@ -108,7 +114,8 @@ func (z *sleeper) appendIdle(idle []*wire.PlannedMove, ids []string, idleSince, 
 	return idle
 }
 
-// commit proposes cmd for those of the sessions that are still idle, and waits for its result.
+// commit adds to a Sleep command those of the given sessions that are still idle, proposes the command, and waits for
+// its result. Those sessions cannot be activated meanwhile.
 func (z *sleeper) commit(cmd *wire.Sleep, sessions []*wire.PlannedMove) error {
 	src := &z.w.source
 	var reserved []*session

@@ -21,27 +21,26 @@ type Source struct{ w *Worker }
 // Source returns the part of the worker that moves sessions to other nodes.
 func (w *Worker) Source() *Source { return &w.source }
 
-// capturesMax bounds the captures of one move. The state is captured again if
-// the row changed after the snapshot.
+// capturesMax is how many snapshots the source sends in one move. It takes another snapshot if the log refuses the
+// pivot because the session has changed since the last one.
 const capturesMax = 2
 
-// freeze records that this worker has stopped serving a session for a move. It
-// names the migration, so that another migration cannot use its attestation
-// (H1).
+// freeze records that this worker has stopped serving a session for a move. It names the migration, because the
+// source's promise that nothing is in flight holds only for that move (H1).
 type freeze struct {
 	migration uint64
-	warm      [][]byte // the attached clients, all of them warm at the target
+	warm      [][]byte // the attached clients that already have a stream to the target
 	conns     []*wire.Connection
 	live      live.State
-	last      uint64 // position of an Attach committed during the freeze; 0: none
+	last      uint64 // the log position of an Attach that was committed during the freeze, or 0
 	once      sync.Once
 	settled   chan struct{} // closed once no command of the session is in flight
 }
 
 func (f *freeze) markQuiescent() { f.once.Do(func() { close(f.settled) }) }
 
-// Invite sends the attached clients the target and the token (step 4), and returns
-// their instances. The source continues to serve.
+// Invite tells the attached clients of a moving session to connect to the target, and gives them the token for that
+// ("Life of a move", step 4). It returns the ids of those client instances. The source continues to serve.
 func (src *Source) Invite(req *wire.InviteReq) (*wire.InviteResp, error) {
 	if req.GetMigration().IsBatch() {
 		return src.inviteToBatch(req), nil
@@ -60,7 +59,8 @@ func targetOf(req *wire.InviteReq) *wire.NodeInfo {
 	}
 }
 
-// inviteClients is Invite for one session.
+// inviteClients sends the connected clients of one moving session the target's address and the move's token, and
+// returns their instance ids. It returns none if the session is not active here.
 func (src *Source) inviteClients(m *wire.Migration, target *wire.NodeInfo, token []byte) (clients [][]byte, err error) {
 	s := src.w.findSession(m.GetSession())
 	if s == nil {
@@ -83,9 +83,9 @@ func (src *Source) inviteClients(m *wire.Migration, target *wire.NodeInfo, token
 	return clients, nil
 }
 
-// SendSession freezes the session, sends its connection state to the target and
-// returns once the outcome is known here (steps 5 to 7). It continues when ctx
-// ends: only an outcome lifts a freeze.
+// SendSession freezes a session, sends its live state to the target, and returns once this node knows the move's
+// outcome ("Life of a move", steps 5 to 7). If ctx ends first, SendSession returns but the move continues, because only
+// an outcome may end a freeze.
 func (src *Source) SendSession(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	type answer struct {
 		resp *wire.SendSessionResp
@@ -112,6 +112,7 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	if m.IsBatch() {
 		return src.runBatch(ctx, req)
 	}
+	// Stop everything that can change the session: first what runs beside the actor, then the actor.
 	resumeRoom, err := src.stopRoomAndStreams(ctx, m)
 	if err != nil {
 		return nil, err
@@ -124,6 +125,7 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	}
 	began := src.w.cfg.Clock.Now()
 	resp := &wire.SendSessionResp{Connections: f.conns}
+	// Wait for the commands in flight, and send the snapshot. Unless the target reports the pivot, the log must decide.
 	out, err := src.quiesceAndTransfer(s, f, req, func() { resp.FreezeUs = uint64((src.w.cfg.Clock.Now() - began).Microseconds()) })
 	if err == nil && out.GetCode() == wire.Code_OK {
 		s.finishMove()
@@ -142,7 +144,9 @@ func (src *Source) runMove(ctx context.Context, req *wire.SendSessionReq) (*wire
 	return nil, err
 }
 
-// stopRoomAndStreams stops the handlers that run beside a session's actor. After an error they go on.
+// stopRoomAndStreams prepares a session for its freeze by stopping the handlers that run outside its actor: an app's
+// ticks and signal handlers, and the handlers of byte streams. The returned function lets the app continue. After an
+// error, all of them keep running.
 func (src *Source) stopRoomAndStreams(ctx context.Context, m *wire.Migration) (resumeRoom func(), err error) {
 	if resumeRoom, err = src.w.rooms.Handlers.Suspend(ctx, m.GetSession()); err != nil {
 		return nil, err
@@ -166,8 +170,8 @@ func (src *Source) quiesceAndTransfer(s *session, f *freeze, req *wire.SendSessi
 	return src.transferSession(s, f, req)
 }
 
-// awaitMigrationBegun waits until the applied state shows the migration. The source may freeze
-// only then, because only then does its state show how the migration ends (H3).
+// awaitMigrationBegun waits until the local replica shows the migration, and fails if the migration has ended already.
+// The source may freeze only after that, because only then will its replica show how the migration ends (H3).
 func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) error {
 	for {
 		changed := src.w.changed.nextWake()
@@ -190,8 +194,8 @@ func (src *Source) awaitMigrationBegun(ctx context.Context, m *wire.Migration) e
 	}
 }
 
-// freezeSession stops the session for a migration, and has its clients send later requests to
-// the target.
+// freezeSession stops serving a session for a move, and tells its clients to send further requests to the target.
+// Handlers and commands may still be under way when it returns; see awaitQuiescence.
 func (src *Source) freezeSession(req *wire.SendSessionReq) (s *session, f *freeze, err error) {
 	m := req.GetMigration()
 	if err := src.checkIsSource(m); err != nil {
@@ -217,7 +221,9 @@ func (src *Source) checkIsSource(m *wire.Migration) error {
 	return nil
 }
 
-// beginFreeze freezes a session that is not frozen, and disconnects the members that are not warm. s.mu is held.
+// beginFreeze freezes a session for a migration. The list names the clients that already have a stream to the target.
+// These are told to use that stream, and the other attached clients are disconnected. The session must not be frozen
+// yet. s.mu is held.
 func (s *session) beginFreeze(migration uint64, warm [][]byte) *freeze {
 	f := &freeze{migration: migration, settled: make(chan struct{})}
 	s.freeze = f
@@ -285,8 +291,9 @@ func (src *Source) awaitQuiescence(s *session, f *freeze) error {
 	}
 }
 
-// transferSession captures, seals and sends the session, again if the row changed
-// after the snapshot. It returns the outcome of CommitPivot.
+// transferSession takes a snapshot of a frozen session's live state and byte streams, encrypts it and sends it to the
+// target. It returns the outcome of the target's pivot. If the pivot is refused because the session has changed since
+// the snapshot, it tries again, up to capturesMax times in all.
 func (src *Source) transferSession(s *session, f *freeze, req *wire.SendSessionReq) (*wire.TransferResp, error) {
 	m := req.GetMigration()
 	for n := 1; ; n++ {
@@ -307,9 +314,9 @@ func (src *Source) transferSession(s *session, f *freeze, req *wire.SendSessionR
 	}
 }
 
-// captureConnectionState returns the connection state of a frozen session. The row's change
-// position comes from the activation. If that is missing or stale, or anew is
-// set, it comes from a Claim, which builds no activation (H1).
+// captureConnectionState begins the snapshot of a frozen session. The snapshot names the log position of the session's
+// last change, which the pivot must match. That position comes from the activation. If the activation is missing or out
+// of date, or the boolean is true, a Claim command reads it from the log instead, without activating the session (H1).
 func (src *Source) captureConnectionState(s *session, f *freeze, m *wire.Migration, anew bool) (*wire.ConnectionState, error) {
 	cs := &wire.ConnectionState{
 		Version: migrate.SnapshotVersion, ClusterId: src.w.cfg.ClusterID(), Migration: m.GetId(),
@@ -346,7 +353,8 @@ func (src *Source) captureConnectionState(s *session, f *freeze, m *wire.Migrati
 	return cs, nil
 }
 
-// connections returns the members' connections, sorted by client. s.mu is held.
+// connections describes the connection of each attached client (its security and measurements), sorted by client
+// instance. s.mu is held.
 func (s *session) connections() []*wire.Connection {
 	list := make([]*wire.Connection, 0, len(s.queues))
 	for client, q := range s.connectedMembers() {
@@ -370,8 +378,10 @@ func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why strin
 	)
 }
 
-// resumeOrDrop ends a freeze: the session is served again if the log still gives it to this worker. Without an abort
-// first, the caller must know that no pivot can move the session any more. It returns the migration of the abort's result.
+// resumeOrDrop ends a freeze as the log decides. It proposes the optional abort command, followed by a Claim. If the
+// Claim shows that this worker still owns the session, the session is served again; otherwise it is dropped. Without an
+// abort command, the caller must know that no pivot can move the session any more. It returns the migration from the
+// abort's result, or nil if the node is stopping.
 func (src *Source) resumeOrDrop(s *session, f *freeze, m *wire.Migration, abort ...*wire.Command) *wire.Migration {
 	ask := func() ([]*wire.Result, error) {
 		claim := &wire.Claim{Session: m.GetSession(), Epoch: m.GetSourceEpoch(), Owner: m.GetSource()}
@@ -420,7 +430,7 @@ func (s *session) finishMove() {
 	s.resumeWork()
 }
 
-// abandonMove drops the session at a source that stops before it knows the outcome.
+// abandonMove drops a frozen session because the node is shutting down before it knows the outcome of the move.
 func (s *session) abandonMove() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -429,9 +439,9 @@ func (s *session) abandonMove() {
 	s.resumeWork()
 }
 
-// unfreeze resumes serving at the source after an abort. It reports false, and
-// does nothing, if an Attach was committed after the claim: the caller must
-// then claim again.
+// unfreeze serves a session again after its move has failed. The result is that of a Claim command, which has confirmed
+// this owner. unfreeze reports false, and does nothing, if an Attach was committed after that Claim. The caller must
+// then propose another Claim.
 func (s *session) unfreeze(m *wire.Migration, f *freeze, claim *wire.Result) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

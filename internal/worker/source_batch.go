@@ -15,13 +15,16 @@ import (
 // leaves the batch, and is served here until it moves alone (H11).
 
 const (
-	// batchSuspendGrace is how long a batch waits for apps to save the memory of its rooms. No session is frozen yet.
+	// batchSuspendGrace is how long a move of many sessions waits for apps to commit the state that they keep in
+	// memory. Sessions that take longer leave the batch. No session is frozen yet during this wait.
 	batchSuspendGrace = 250 * time.Millisecond
-	// batchFreezeGrace is how long a frozen batch waits for commands in flight, and then again for the Freeze hooks.
+	// batchFreezeGrace is how long a move of many frozen sessions waits for their commands in flight, and then again
+	// for their Freeze hooks. Sessions that take longer leave the batch.
 	batchFreezeGrace = 20 * time.Millisecond
 )
 
-// isBatchable reports whether a session could move in a batch now.
+// isBatchable reports whether a session could now move together with others in one migration: it is active, has few
+// clients and no byte stream, and runs no handler.
 func (src *Source) isBatchable(m *wire.PlannedMove) bool {
 	s := src.w.findSession(m.GetSession())
 	if s == nil || src.w.streams.HasSession(s.id) {
@@ -32,12 +35,14 @@ func (src *Source) isBatchable(m *wire.PlannedMove) bool {
 	return s.mayFreezeInBatch(m.GetEpoch())
 }
 
-// mayFreezeInBatch reports whether the session is served in an epoch, has few clients, and runs no handler. s.mu is held.
+// mayFreezeInBatch reports whether the session can move together with others: it is served in the given epoch, has few
+// clients, and runs no handler. s.mu is held.
 func (s *session) mayFreezeInBatch(epoch uint64) bool {
 	return s.service() == serviceServing && s.act.epoch == epoch && s.running == nil && len(s.act.windows) <= migrate.BatchedClientsMax
 }
 
-// inviteToBatch is Invite for a batch. The clients of each session get a token of their own.
+// inviteToBatch tells the clients of all sessions that move together to connect to the target, and returns those
+// clients. The clients of each session get a token that is valid only for that session.
 func (src *Source) inviteToBatch(req *wire.InviteReq) *wire.InviteResp {
 	resp, target := &wire.InviteResp{}, targetOf(req)
 	for _, planned := range req.GetBatch() {
@@ -55,25 +60,29 @@ func (src *Source) inviteToBatch(req *wire.InviteReq) *wire.InviteResp {
 	return resp
 }
 
-// outgoingBatch is a batch that this node sends. Only its own goroutine uses it.
+// outgoingBatch is the source's state of a migration that moves many sessions together. Only the goroutine that runs
+// the migration uses it.
 type outgoingBatch struct {
 	src      *Source
 	m        *wire.Migration
-	sessions []*leavingSession // those that are still in the batch
+	sessions []*leavingSession // the sessions that have not left the batch
 }
 
-// leavingSession is a session of an outgoingBatch.
+// leavingSession is the source's state of one session in a migration that moves many sessions together.
 type leavingSession struct {
-	m          *wire.Migration // see migrate.PartOf
-	resumeRoom func()          // set once its room and its byte streams are stopped
+	m          *wire.Migration // the batch's migration, narrowed to this session by migrate.PartOf
+	resumeRoom func()          // lets the app's ticks continue; set once they and the byte streams have stopped
 	s          *session
-	f          *freeze // nil until it is frozen
-	// hooked is closed when the Freeze hook has set f.live and hookErr. It is nil if the hook does not run.
+	f          *freeze // nil until the session is frozen
+	// hooked is closed when the application's Freeze hook has returned, and f.live and hookErr hold its results. It is
+	// nil if the hook does not run for this session.
 	hooked  chan struct{}
 	hookErr error
 }
 
-// runBatch is runMove for a batch that has begun.
+// runBatch does the source's part of a migration that moves many sessions together. It freezes the sessions, sends one
+// snapshot for all, and ends the freezes by the outcome. A session that would delay the others leaves the batch and is
+// served again.
 func (src *Source) runBatch(ctx context.Context, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
 	b := &outgoingBatch{src: src, m: req.GetMigration()}
 	if err := src.checkIsSource(b.m); err != nil {
@@ -108,7 +117,8 @@ func (src *Source) runBatch(ctx context.Context, req *wire.SendSessionReq) (*wir
 	return nil, err
 }
 
-// stopRoomsAndStreams fills the batch with the planned sessions whose rooms and byte streams stop in time.
+// stopRoomsAndStreams stops the ticks, signal handlers and byte streams of the planned sessions, concurrently. The
+// sessions that can move together, and for which this succeeds within batchSuspendGrace, become the batch.
 func (b *outgoingBatch) stopRoomsAndStreams(ctx context.Context, planned []*wire.PlannedMove) {
 	w := b.src.w
 	ctx, cancel := context.WithCancel(ctx)
@@ -131,8 +141,9 @@ func (b *outgoingBatch) stopRoomsAndStreams(ctx context.Context, planned []*wire
 	b.sessions = slices.DeleteFunc(b.sessions, func(l *leavingSession) bool { return l.resumeRoom == nil })
 }
 
-// keepIf keeps the sessions for which stays returns true. The others leave the batch, and are served again. No snapshot
-// names them, so no pivot of this batch can move them.
+// keepIf removes from the batch the sessions for which the callback returns false, and serves them again. It must be
+// called before the snapshot is sent. The snapshot then does not name those sessions, so no pivot of this batch can
+// move them.
 func (b *outgoingBatch) keepIf(stays func(*leavingSession) bool) {
 	b.sessions = slices.DeleteFunc(b.sessions, func(l *leavingSession) bool {
 		if stays(l) {
@@ -143,7 +154,8 @@ func (b *outgoingBatch) keepIf(stays func(*leavingSession) bool) {
 	})
 }
 
-// serveAgain undoes what a batch has done to a session that its pivot cannot move any more.
+// serveAgain resumes a session that has dropped out of a move of many sessions: it ends the freeze, and restarts the
+// session's byte streams and ticks. The caller must know that the batch's pivot cannot move the session any more.
 func (l *leavingSession) serveAgain(src *Source) {
 	defer l.resumeRoom()
 	if l.hooked != nil {
@@ -156,7 +168,9 @@ func (l *leavingSession) serveAgain(src *Source) {
 	src.resumeOrDrop(l.s, l.f, l.m)
 }
 
-// keepIfDoneInTime keeps the sessions whose channel is nil, or is closed within batchFreezeGrace.
+// keepIfDoneInTime waits until a step has finished for all sessions of the batch, for batchFreezeGrace at most, and
+// removes the sessions that are late. The callback returns a channel that is closed when the step has finished for a
+// session, or nil if the session has nothing to wait for.
 func (b *outgoingBatch) keepIfDoneInTime(channelOf func(*leavingSession) <-chan struct{}) {
 	late := make(chan struct{})
 	defer b.src.w.cfg.Clock.AfterFunc(batchFreezeGrace, func() { close(late) }).Stop()
@@ -178,7 +192,8 @@ func (b *outgoingBatch) keepIfDoneInTime(channelOf func(*leavingSession) <-chan 
 	})
 }
 
-// freezeSessions freezes the sessions whose members are all warm. So a batch disconnects nobody.
+// freezeSessions freezes each session of the batch whose clients all have a stream to the target, according to the
+// given list. The other sessions leave the batch, so a batch disconnects no client.
 func (b *outgoingBatch) freezeSessions(warmClients [][]byte) {
 	warm := make(map[string][][]byte, len(b.sessions))
 	for _, name := range warmClients {
@@ -193,7 +208,9 @@ func (b *outgoingBatch) freezeSessions(warmClients [][]byte) {
 	})
 }
 
-// freezeInBatch freezes the session, or returns nil if it must move alone.
+// freezeInBatch freezes a session for a move together with others. The list names its clients that have a stream to the
+// target. It returns nil if the session must move alone, for example because a client is missing from the list or a
+// handler is running.
 func (s *session) freezeInBatch(m *wire.Migration, warm [][]byte) *freeze {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -208,7 +225,8 @@ func (s *session) freezeInBatch(m *wire.Migration, warm [][]byte) *freeze {
 	return s.beginFreeze(m.GetId(), warm)
 }
 
-// takeLiveStates runs the Freeze hooks of the sessions, all at once.
+// takeLiveStates collects the live state of the batch's sessions, by running their Freeze hooks concurrently. A session
+// whose hook is slow leaves the batch.
 func (b *outgoingBatch) takeLiveStates() {
 	w := b.src.w
 	for _, l := range b.sessions {
@@ -224,7 +242,8 @@ func (b *outgoingBatch) takeLiveStates() {
 	b.keepIfDoneInTime(func(l *leavingSession) <-chan struct{} { return l.hooked })
 }
 
-// captureStates returns the batch's snapshot. Sessions that it cannot hold leave the batch.
+// captureStates returns one snapshot for all sessions of the batch. A session for which captureState returns nil leaves
+// the batch.
 func (b *outgoingBatch) captureStates() *wire.ConnectionState {
 	w := b.src.w
 	batch := &wire.ConnectionState{
@@ -243,8 +262,8 @@ func (b *outgoingBatch) captureStates() *wire.ConnectionState {
 	return batch
 }
 
-// captureState returns the state of a quiescent session. It returns nil if the session needs a Claim, or has byte streams
-// or much live state.
+// captureState returns a frozen session's part of the batch's snapshot. It returns nil if the session must move alone:
+// its activation is missing or out of date, its Freeze hook has failed, or it has byte streams or too much live state.
 func (l *leavingSession) captureState() *wire.BatchedState {
 	s, epoch := l.s, l.m.GetSourceEpoch()
 	var own wire.ConnectionState
@@ -264,7 +283,7 @@ func (l *leavingSession) captureState() *wire.BatchedState {
 	}
 }
 
-// transfer seals and sends the snapshot, and returns the outcome of the pivot.
+// transfer encrypts the batch's snapshot, sends it to the target's address, and returns the outcome of the pivot.
 func (b *outgoingBatch) transfer(state *wire.ConnectionState, addr string) (*wire.TransferResp, error) {
 	w := b.src.w
 	sealed, _, err := migrate.Seal(w.cfg.Seals.Newest(), migrate.BindingOf(w.cfg.ClusterID(), b.m), state, w.cfg.Rand)
@@ -274,7 +293,9 @@ func (b *outgoingBatch) transfer(state *wire.ConnectionState, addr string) (*wir
 	return b.src.sendSnapshot(b.m, addr, migrate.NewOutgoing(b.m.GetId(), 1, nil, sealed))
 }
 
-// finish ends the freezes after the batch has pivoted. The log decides about each session that is not known to have moved.
+// finish ends the freezes after the batch's pivot was committed. It drops the sessions that the target reports as
+// moved, or that the local replica shows in a later epoch. For each other session it asks the log whether this worker
+// is still the owner.
 func (b *outgoingBatch) finish(moved []string) {
 	slices.Sort(moved)
 	for _, l := range b.sessions {
@@ -287,14 +308,16 @@ func (b *outgoingBatch) finish(moved []string) {
 	}
 }
 
-// hasLaterEpoch reports whether the local state machine shows that a migration's session has left its source epoch.
+// hasLaterEpoch reports whether the local replica shows a moving session in a later epoch than the one in which the
+// move began.
 func (src *Source) hasLaterEpoch(m *wire.Migration) bool {
 	var sum store.Summary
 	src.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(m.GetSession()) })
 	return sum.Epoch > m.GetSourceEpoch()
 }
 
-// abort is abortMove for all sessions of the snapshot.
+// abort proposes to abort the batch's migration, and ends the freeze of each session as the log decides. It returns the
+// migration's record, which may show that the pivot came first, or nil if the node is stopping.
 func (b *outgoingBatch) abort(why string) *wire.Migration {
 	records := make([]*wire.Migration, len(b.sessions))
 	var ended sync.WaitGroup

@@ -53,7 +53,8 @@ func (w *Worker) watchProgress() {
 	}
 }
 
-// hasLease reports whether an incarnation holds its lease, also if queries do not use it.
+// hasLease reports whether the given incarnation is the current one and holds its lease, even on a node that is
+// configured not to answer queries under a lease.
 func (w *Worker) hasLease(incarnation uint64) bool {
 	if w.cfg.HasLease == nil {
 		_, holds := w.leaseLeft(incarnation)
@@ -62,7 +63,8 @@ func (w *Worker) hasLease(incarnation uint64) bool {
 	return incarnation != 0 && incarnation == w.Incarnation() && w.cfg.HasLease(incarnation)
 }
 
-// probeLog proposes a marker, so that a worker with only idle clients notices a stall too.
+// probeLog proposes a ReadMarker command only to see whether the log answers. A worker with only idle clients would
+// otherwise not notice an outage.
 func (w *Worker) probeLog() {
 	self := w.selfAsOwner()
 	if self.GetIncarnation() == 0 {
@@ -71,8 +73,8 @@ func (w *Worker) probeLog() {
 	w.propose([]*wire.Command{{Kind: &wire.Command_ReadMarker{ReadMarker: &wire.ReadMarker{Owner: self}}}}, func([]*wire.Result, error) {})
 }
 
-// sendClientsAway sends away the clients for which isDue returns true, and counts them and the others. It calls isDue
-// with the session's mutex held.
+// sendClientsAway ends the streams of the clients that the callback selects, so that they try another node. It returns
+// how many clients it has sent away, and how many it has kept. The callback runs with the session's mutex held.
 func (w *Worker) sendClientsAway(isDue func(*session, *queue) bool) (sent, kept int) {
 	for _, s := range w.allSessions() {
 		s.mu.Lock()
@@ -97,19 +99,22 @@ func (s *session) owesResponse(q *queue) bool {
 		slices.ContainsFunc(s.held, func(h held) bool { return h.att == q.att })
 }
 
-// sendAway ends a client's stream because of a stall, and keeps its attachment. s.mu is held.
+// sendAway ends a client's stream with UNAVAILABLE, because the log does not answer. The client stays attached, so it
+// can return without a commit. s.mu is held.
 func (s *session) sendAway(att *attachment) {
 	att.awaited = true
 	s.w.counters.add(ClientSentAway)
 	s.disconnectClient(att, errStalled)
 }
 
-// slotInSpread returns the client's own time within its reconnect window.
+// slotInSpread returns a delay between zero and the period over which clients spread their reconnects. The delay is a
+// hash of the client's id, so idle clients are sent away at evenly spread times.
 func (a *attachment) slotInSpread() time.Duration {
 	return time.Duration(xxhash.Sum64(a.client) % uint64(a.spread+1))
 }
 
-// Stalled reports whether the log does not answer this node's proposals.
+// Stalled reports whether this node seems unable to reach the log: its proposals have had no result for
+// Config.StallAfter, and it has no lease.
 func (w *Worker) Stalled() bool { return w.progress.isStalled() }
 
 // KeepsIdleClients reports whether clients that only wait for pushes should stay at this node. It is true during a short

@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	// standbysMax bounds the standby clients at a worker: two for each connection
-	// that a node accepts by default.
+	// standbysMax bounds the idle streams that clients keep to this worker in case their session's owner fails. It
+	// allows two for each connection that a node accepts by default.
 	standbysMax = 200_000
-	// standbysPerSession equals the number of clients that a session's row can
-	// hold. Listeners do not count.
+	// standbysPerSession bounds the clients that wait here for the failover of one session. It equals the number of
+	// clients that can be attached to a session. Listeners do not count.
 	standbysPerSession = wire.ClientWindowsMax
-	// standbysPerIdentity is one user's share of standbysMax.
+	// standbysPerIdentity bounds the streams that one user keeps to this worker in case of a failover.
 	standbysPerIdentity = standbysMax / 16
 )
 
-// standbys holds the clients that wait here in case their session's owner is
-// lost. It only speeds up failover: it reads the local state machine, which may
-// lag, and every Attach still goes through the log.
+// standbys holds the idle streams that clients keep to this node, their session's successor, in case the owner fails.
+// When the local replica shows the failover, the clients are attached here or redirected. This only saves time: the
+// replica may lag, and the attach is checked like any other.
 type standbys struct {
 	w *Worker
 
@@ -35,13 +35,14 @@ type standbys struct {
 	listeners  map[string]map[string]*standby // standbys that are listeners, by session and attachment name
 }
 
-// standby is a client that waits in standbys. Its stream's goroutine already
-// reads frames, as for an attachment that is not open yet.
+// standby is one client's idle stream to this node, on which it waits in case its session's owner fails. The stream's
+// goroutine already reads frames, so that it serves the client as soon as the client is attached.
 type standby struct {
 	att      *attachment
 	req      *wire.AttachReq
 	identity string
-	// renew is Admission.Renew.
+	// renew, if set, repeats the client's authorization before the client is attached, because the first result may be
+	// old by then.
 	renew func() (*wire.Grant, error)
 
 	mu sync.Mutex
@@ -50,12 +51,12 @@ type standby struct {
 	owner    *wire.Owner
 	epoch    uint64
 	over     bool // the client no longer stands by: it is attaching, was redirected, or has left
-	renewing bool // renew is running
+	renewing bool // the client's authorization is being repeated
 }
 
-// addStandby registers a standby. It returns the standby that it evicted, if any: the
-// former stream of the same listener, or a stream of the user who has the most
-// places in the session (P9).
+// addStandby registers a client that waits here for a failover. It fails with TOO_MANY at a limit. It returns the entry
+// that it has evicted, if any, whose stream the caller must end. That is the same listener's former stream or, in a
+// full session, a stream of the user who has the most (P9).
 func (b *standbys) addStandby(sb *standby) (former *standby, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,9 +89,9 @@ func (b *standbys) addStandby(sb *standby) (former *standby, err error) {
 	return former, nil
 }
 
-// chooseStandbyToEvict returns the oldest standby of the user who has the most
-// standbys in list. It returns nil unless that user has at least two more than
-// identity.
+// chooseStandbyToEvict picks the waiting stream that gives up its place in a full session for a new stream of the given
+// user. It is the oldest stream of the user who has the most. It returns nil unless that user has at least two more
+// than the new stream's user.
 func chooseStandbyToEvict(list []*standby, identity string) *standby {
 	count := map[string]int{}
 	for _, sb := range list {
@@ -135,8 +136,8 @@ func (b *standbys) removeLocked(sb *standby) {
 	}
 }
 
-// listMatching returns the standbys of a session and an identity. An empty id or identity
-// stands for all.
+// listMatching returns the clients of one user that wait here for the failover of one session. An empty session id
+// selects all sessions, and an empty identity all users.
 func (b *standbys) listMatching(id, identity string) []*standby {
 	b.mu.Lock()
 	none := identity != "" && b.byIdentity[identity] == 0
@@ -152,14 +153,15 @@ func (b *standbys) listMatching(id, identity string) []*standby {
 	return slices.DeleteFunc(list, func(sb *standby) bool { return identity != "" && sb.identity != identity })
 }
 
-// listBySession returns the standbys of a session; some may have ended.
+// listBySession returns the clients that wait here for a session's failover. The streams of some may have ended
+// already.
 func (b *standbys) listBySession(session string) []*standby {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.AppendSeq(slices.Clip(b.bySession[session]), maps.Values(b.listeners[session]))
 }
 
-// listByClient returns the standbys of att's client.
+// listByClient returns the streams on which the client instance of an attachment waits here for the session's failover.
 func (b *standbys) listByClient(session string, att *attachment) (list []*standby) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -187,8 +189,9 @@ func (b *standbys) listAll() []*standby {
 	return out
 }
 
-// serveStandby keeps a client's stream until its session's owner is lost. Nothing
-// is kept for a client without access to the session.
+// serveStandby serves the stream of a client that waits here in case its session's owner fails. It checks the client's
+// access, registers the stream, and returns when the stream has ended. After a failover to this node, the same stream
+// carries the client's requests.
 func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wire.Grant, error)) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		endWithError(link, err)
@@ -248,10 +251,10 @@ func (b *standbys) serveStandby(link Link, f *wire.AttachReq, renew func() (*wir
 	b.w.detachClient(sb.att, f.GetSession())
 }
 
-// followFailover attaches or redirects a standby if the local state machine shows
-// that its session has failed over. A move away from an incarnation that is
-// still valid was planned, and the client follows it by itself. Any other
-// change of owner counts, also if several changes are seen at once.
+// followFailover checks in the local replica whether a waiting client's session has failed over. If so, it attaches the
+// client here, or redirects it to the new owner. A move away from an incarnation that is still valid was planned, and
+// the client follows it by itself. Any other change of owner counts as a failover, even if several changes are seen at
+// once.
 func (b *standbys) followFailover(sb *standby) {
 	sb.mu.Lock()
 	defer sb.mu.Unlock()
@@ -304,8 +307,8 @@ func (sb *standby) disconnect(code wire.Code, message string) {
 	}
 }
 
-// reauthorizeAndAttach authorizes a standby client again, because its grant may
-// be days old, and then attaches it.
+// reauthorizeAndAttach attaches a client that has waited here for a failover. It first repeats the client's
+// authorization, which may be days old.
 func (b *standbys) reauthorizeAndAttach(sb *standby, loc *wire.Location) {
 	grant, err := sb.renew()
 	sb.mu.Lock()
@@ -324,9 +327,8 @@ func (b *standbys) reauthorizeAndAttach(sb *standby, loc *wire.Location) {
 	}
 }
 
-// attachStandby queues the operation that attaches a standby client here. It
-// does not block. sb.mu is held, so that a detach of the client is queued after
-// the attach.
+// attachStandby queues the operation that attaches a client that has waited here for a failover. It does not block.
+// sb.mu is held, so that a detach of the client is queued after the attach.
 func (b *standbys) attachStandby(sb *standby, loc *wire.Location) {
 	sb.over = true
 	b.removeStandby(sb)
@@ -342,16 +344,16 @@ func (b *standbys) attachStandby(sb *standby, loc *wire.Location) {
 	b.w.withSession(sb.req.GetSession(), func(s *session) { s.enqueueOp(open(sb.att, sb.req, loc, attached)) })
 }
 
-// followSessionFailover calls followFailover for the standbys of a session that has
-// changed.
+// followSessionFailover attaches or redirects the clients that wait here for a session's failover, if that has
+// happened. It is called whenever the session changes in the local replica.
 func (b *standbys) followSessionFailover(session string) {
 	for _, sb := range b.listBySession(session) {
 		b.followFailover(sb)
 	}
 }
 
-// disconnectClient ends the standbys of a client that is attaching here
-// directly: two attachments of one instance would displace each other.
+// disconnectClient ends the streams on which a client waits here for a failover, because the client now attaches here
+// on another stream. Two attachments of one client instance would displace each other.
 func (b *standbys) disconnectClient(session string, att *attachment) {
 	for _, sb := range b.listByClient(session, att) {
 		sb.disconnect(wire.Code_RETRY, "the client attaches here by itself")
@@ -365,7 +367,7 @@ func (b *standbys) disconnectAll(code wire.Code, message string) {
 	}
 }
 
-// Standbys counts the clients that stand by here.
+// Standbys returns the number of idle streams that clients keep to this node in case their session's owner fails.
 func (w *Worker) Standbys() int {
 	w.standbys.mu.Lock()
 	defer w.standbys.mu.Unlock()

@@ -8,14 +8,15 @@ import (
 // A session has two states, which change independently: what its actor is doing, and whether it is served. The
 // session's mutex guards both.
 
-// actorState says who may act for a session.
+// actorState says what a session's actor is doing. Only in the state actorWorking may the session's work be started or
+// its commands be proposed.
 type actorState uint8
 
 const (
-	actorResting    actorState = iota // nobody: new work starts the actor
-	actorWorking                      // one goroutine, which chooses work, runs handlers or handles results
-	actorCommitting                   // nobody until the commands in flight have results
-	actorRemoved                      // nobody: the session has left the worker's table
+	actorResting    actorState = iota // no goroutine runs, and nothing is in flight; new work starts the actor
+	actorWorking                      // one goroutine chooses work, runs handlers or handles results
+	actorCommitting                   // no goroutine runs until the commands in flight have results
+	actorRemoved                      // the session has left the worker's table, and takes no more work
 	actorStateCount
 )
 
@@ -27,7 +28,7 @@ var actorTransitions = [actorStateCount][]actorState{
 	actorCommitting: {actorWorking},
 }
 
-// enter changes the actor's state. It panics if the table lacks the transition.
+// enter changes the actor's state. It panics if actorTransitions does not allow the change. s.mu is held.
 func (s *session) enter(next actorState) {
 	if !slices.Contains(actorTransitions[s.actor], next) {
 		panic(fmt.Sprintf("worker: the actor of session %q goes from state %d to %d", s.id, s.actor, next))
@@ -38,7 +39,8 @@ func (s *session) enter(next actorState) {
 // isBusy reports whether the actor is working or committing.
 func (s *session) isBusy() bool { return s.actor == actorWorking || s.actor == actorCommitting }
 
-// serviceState says which work of a session may begin.
+// serviceState says which work of a session may begin. A session is inactive without an activation, stale while its
+// activation may lack a committed change, and frozen during a move. "Operations" are control operations such as Attach.
 //
 //	state     entered by                            operations          handlers  queries
 //	inactive  newSession, deactivate                run                 refused   activate it
@@ -56,7 +58,8 @@ const (
 	serviceFrozen
 )
 
-// service returns the session's state. It derives from the fields that hold each state's data, so they cannot disagree.
+// service returns whether the session is inactive, serving, stale or frozen. The state is computed from the fields act,
+// stale and freeze instead of being stored, so it cannot disagree with them. s.mu is held.
 func (s *session) service() serviceState {
 	switch {
 	case s.freeze != nil:

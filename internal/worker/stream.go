@@ -8,7 +8,8 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/streams"
 )
 
-// serveStream serves one QUIC stream of a byte stream.
+// serveStream serves a client's QUIC stream that carries a byte stream: a flow of bytes between the client and a
+// handler, beside its calls. It relays the stream to another node if the client asks for that.
 func (w *Worker) serveStream(link Link, f *wire.StreamReq) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		endWithError(link, err)
@@ -67,8 +68,9 @@ func (w *Worker) newStreamToken() []byte {
 	return b
 }
 
-// reportStreamCommit passes the outcome of a client's request to the stream's handler, if it is a commit. It does so
-// even if the activation has ended. Otherwise a handler would not learn that its change was committed, and might repeat it.
+// reportStreamCommit passes the outcome of a request to the handler of a byte stream, if that handler has asked for the
+// request in order to commit a change. It does so even if the activation has ended. Otherwise the handler would not
+// learn that its change was committed, and might repeat it.
 func (s *session) reportStreamCommit(r *request, res *wire.Result, err error) {
 	if r.method != wire.StreamCommitMethod || r.cancel {
 		return

@@ -9,37 +9,38 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// successors holds the hints that clients get in advance for a crash of this
-// node: the worker that will take their session, and the window over which to
-// spread their reconnects. The director decides, by the same rule, among the
-// workers that it knows to be alive.
+// successors computes and sends the hints that clients get in advance for a crash of this node: which worker will take
+// over their session, and over which period to spread their reconnects. They are only hints, because the director
+// applies the same rule to the workers that it then knows to be alive.
 type successors struct {
 	w *Worker
 
 	mu         sync.Mutex
-	known      bool // workers and infos match the local state machine
+	known      bool // the cached fields workers and infos are up to date
 	workers    []migrate.Candidate
 	infos      []*wire.NodeInfo
-	announced  Spread // the spread last announced to all clients
-	reviews    bool   // a timer is set to check whether the spread has shrunk
+	announced  Spread // the periods for reconnects that were last sent to all clients
+	reviews    bool   // a timer is set to check whether those periods have shrunk
 	announcing bool   // a goroutine is sending the hints to all clients
 	again      bool   // the hints changed meanwhile, so the goroutine must send them again
 
 	standbyQuota standbyQuota
 }
 
-// soonStandbysPerSecond is how many clients in a second may open their standby stream without a delay. It is also the most
-// that may do so at once.
+// soonStandbysPerSecond is how many clients a second may connect to their session's successor at once after they are
+// told of it. Further clients connect after a delay. It is also the size of the allowed burst.
 const soonStandbysPerSecond = 128
 
-// standbyQuota tells a few changes of the successor from the many of a large failover or drain. A client needs its standby
-// stream to notice a crash quickly, but thousands of new streams would delay the calls that wait for the same nodes.
+// standbyQuota is a token bucket that limits how many clients are told to connect to a new successor without delay. A
+// client needs that idle stream to notice a crash quickly. But after a large failover or drain, thousands of new
+// streams at once would delay the calls that the same nodes serve.
 type standbyQuota struct {
 	mu       sync.Mutex
 	refilled time.Duration // when the whole quota is available again
 }
 
-// take reports whether one more client may open its standby stream soon.
+// take takes a token, and reports whether there was one. If so, one more client may connect to its successor without
+// delay.
 func (q *standbyQuota) take(now time.Duration) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -51,13 +52,14 @@ func (q *standbyQuota) take(now time.Duration) bool {
 	return true
 }
 
-// mayStandBySoon returns wire.Successor.StandBySoon for a client that gets a new successor.
+// mayStandBySoon reports whether a client that is told of a new successor may connect to it without delay, and counts
+// the client against the rate limit for that. Guests, such as web pages, never may.
 func (u *successors) mayStandBySoon(att *attachment) bool {
 	return !att.guest && att.successor != endpoint{} && u.standbyQuota.take(u.w.cfg.Clock.Now())
 }
 
-// Spread is the window over which a node's clients spread their reconnects if
-// it dies.
+// Spread holds the periods over which a node's clients spread their reconnects if the node dies: one for the clients
+// that may write, and one for read-only listeners.
 type Spread struct{ Members, Listeners time.Duration }
 
 func (s Spread) windowFor(att *attachment) time.Duration {
@@ -67,11 +69,10 @@ func (s Spread) windowFor(att *attachment) time.Duration {
 	return s.Members
 }
 
-// hasDoubled reports whether a spread has grown to at least twice the announced
-// value.
+// hasDoubled reports whether the first duration has grown to at least twice the second.
 func hasDoubled(now, known time.Duration) bool { return now > known && now >= 2*known }
 
-// hasDoubledOrHalved reports whether a spread has at least doubled or halved.
+// hasDoubledOrHalved reports whether two durations differ by a factor of two or more.
 func hasDoubledOrHalved(now, known time.Duration) bool {
 	return hasDoubled(now, known) || hasDoubled(known, now)
 }
@@ -110,14 +111,13 @@ func (u *successors) currentSpread() Spread {
 	return u.w.cfg.Spread()
 }
 
-// reviewEvery is how often a node with a nonzero spread checks whether it has
-// lost many clients.
+// reviewEvery is how often a node that has told its clients to spread their reconnects checks whether that period
+// should change, because the number of clients has.
 const reviewEvery = 2 * time.Second
 
-// announceSpreadIfChanged notifies the clients if differs reports that spread
-// is far enough from the announced spread. While the spread is nonzero it
-// checks again every reviewEvery, so that a few remaining clients do not keep a
-// long window that was meant for many.
+// announceSpreadIfChanged sends all clients new periods for spreading their reconnects, if the callback finds that
+// these differ enough from the periods that were last sent. While those are not zero, it repeats the check every
+// reviewEvery, so that a few remaining clients do not keep a long period that was meant for many.
 func (u *successors) announceSpreadIfChanged(spread Spread, differs func(now, known time.Duration) bool) {
 	u.mu.Lock()
 	changed := differs(spread.Members, u.announced.Members) || differs(spread.Listeners, u.announced.Listeners)
@@ -141,8 +141,9 @@ func (u *successors) announceSpreadIfChanged(spread Spread, differs func(now, kn
 	}
 }
 
-// recordSuccessorHint returns the successor and the spread for an attachment, and
-// records them as sent. s.mu is held.
+// recordSuccessorHint returns the hints that a client gets for a crash of this node: the session's successor, and the
+// period in microseconds over which to spread reconnects. It records in the attachment that they were sent. s.mu is
+// held.
 func (s *session) recordSuccessorHint(att *attachment) (*wire.NodeInfo, uint64) {
 	to, spread := s.w.successors.findSuccessor(s.id), s.w.successors.currentSpread()
 	att.successor, att.spread = endpointOf(to), spread.windowFor(att)
@@ -152,8 +153,8 @@ func (s *session) recordSuccessorHint(att *attachment) (*wire.NodeInfo, uint64) 
 	return to, uint64(att.spread / time.Microsecond)
 }
 
-// announceToClients sends each attached client its successor and spread if
-// they have changed, on a goroutine of its own.
+// announceToClients starts a goroutine that sends each attached client its session's successor and the period for
+// reconnects, if they have changed.
 func (u *successors) announceToClients() {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -21,7 +21,7 @@ type Target struct {
 	w        *Worker
 	arriving arrivalBudget
 
-	mu       sync.RWMutex              // no other mutex is locked while this one is held
+	mu       sync.RWMutex              // guards incoming
 	incoming map[incomingKey]*incoming // migrations to this node
 }
 
@@ -29,37 +29,39 @@ type Target struct {
 func (w *Worker) Target() *Target { return &w.target }
 
 const (
-	// parkedMax and parkedBytesMax bound the frames that a warm client may send
-	// before the pivot: the library's outstanding requests (32 writes, 512
-	// queries), plus a margin.
+	// parkedMax and parkedBytesMax bound the frames that the target buffers for one client until the pivot. They allow
+	// for all requests that the client library can have outstanding (32 writes, 512 queries), plus a margin.
 	parkedMax      = 1024
 	parkedBytesMax = 4 << 20
 )
 
-// incomingKey names a migration. Ids are unique only within a cell, so session is set for a migration from another cell.
+// incomingKey identifies a move to this node. Migration ids are unique only within a cell, so a move from another cell
+// also has its session's id in the key.
 type incomingKey struct {
 	id      uint64
 	session string
 }
 
-// incoming is a migration to this node that has not been decided.
+// incoming is the target's state of a move to this node whose outcome is not known yet. It holds the clients that have
+// already connected, and the arriving snapshot.
 type incoming struct {
 	m          *wire.Migration
 	key        incomingKey
 	sourceCell *uint32 // nil if the source is in this cell
 
 	mu sync.Mutex
-	// Invariant: once closed, nothing is parked any more: session is the session
-	// that the pivot activated, or nil if the move was aborted.
+	// closed is set when the move is over at this node, and no more frames are buffered. The field session is then the
+	// session that the pivot has activated, or nil if the move failed.
 	closed  bool
 	session *session
-	warm    map[string]*warmClient
+	warm    map[string]*warmClient // the clients that have already connected here, by instance
 	changed *broadcast
 	arrival *arrival
-	// pivots counts the pivots in flight here. While it is nonzero,
-	// rejectIfMigrationEnded leaves a pivoted migration to them.
+	// pivots counts the complete snapshots whose pivot this node has not finished handling. While it is not zero, a
+	// committed pivot in the local replica must not end the move here, because the session is about to be activated.
 	pivots int
-	// parts holds the sessions of a batch, by id. They have the warm clients, and are not in the target's table.
+	// parts is set for a migration that moves many sessions together. It has one entry for each session, by id, which
+	// holds that session's connected clients. These entries are not in Target.incoming.
 	parts map[string]*incoming
 }
 
@@ -67,14 +69,16 @@ func newIncoming(m *wire.Migration) *incoming {
 	return &incoming{m: m, warm: make(map[string]*warmClient), changed: newBroadcast()}
 }
 
-// warmClient is a client's stream to the target while the source still serves.
+// warmClient is a client's stream to the target of a move, opened while the source still serves. The frames that the
+// client sends on it are buffered until the pivot.
 type warmClient struct {
 	att    *attachment
 	parked []*wire.ClientFrame
 	bytes  int
 }
 
-// Prepare makes the target expect a migration (step 3).
+// Prepare makes this node expect a session that moves here, so that it accepts the session's clients and snapshot
+// ("Life of a move", step 3).
 func (t *Target) Prepare(req *wire.PrepareReq) error {
 	m := req.GetMigration()
 	if m.GetTarget().GetWorker() != t.w.cfg.ID || m.GetTarget().GetIncarnation() != t.w.Incarnation() {
@@ -118,8 +122,9 @@ func (t *Target) registerIncoming(m *wire.Migration, sourceCell *uint32) *incomi
 	return in
 }
 
-// findOrRegisterIncoming returns an undecided migration to this incarnation, known from the
-// director or from the log, or nil. An empty session matches any session.
+// findOrRegisterIncoming returns the state of a pending move to this incarnation, or nil if there is none. If the
+// director has not announced the move yet, it creates the state from the local replica. An empty session id matches any
+// session.
 func (t *Target) findOrRegisterIncoming(id uint64, session string) *incoming {
 	t.mu.RLock()
 	in := cmp.Or(t.incoming[incomingKey{id, session}], t.incoming[incomingKey{id: id}])
@@ -134,8 +139,8 @@ func (t *Target) findOrRegisterIncoming(id uint64, session string) *incoming {
 	return t.registerIncoming(m, nil)
 }
 
-// localMigration returns a migration from the local state machine, unless it concerns another session: a request
-// may refer to a migration of another cell.
+// localMigration returns the migration with the given id from the local replica, or nil. If a session id is given, the
+// migration must be for that session, because a request may carry the id of another cell's migration.
 func (t *Target) localMigration(id uint64, session string) (m *wire.Migration) {
 	t.w.cfg.View(func(st *store.Reader) { m = st.Migration(id) })
 	if session != "" && session != m.GetSession() {
@@ -144,8 +149,9 @@ func (t *Target) localMigration(id uint64, session string) (m *wire.Migration) {
 	return m
 }
 
-// serveWarmClient serves a client that authenticates with the migration's token, and
-// parks its frames until the pivot. Only the pivot consumes the token.
+// serveWarmClient serves a client that has connected to the target of a move with the move's token, until its stream
+// ends. The client's frames are buffered until the pivot, and then go to the session. The token can be used again until
+// the pivot.
 func (t *Target) serveWarmClient(link Link, f *wire.AttachReq) {
 	if err := checkIDs(f.GetSession(), f.GetInstance()); err != nil {
 		endWithError(link, err)
@@ -201,7 +207,7 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 	if in != nil && in.sourceCell != nil {
 		m, now = in.m, 0 // its deadline refers to another log
 	} else if m == nil && in != nil {
-		m = in.m // the local state machine lags, so use the migration that the director sent
+		m = in.m // the local replica lags, so use the migration that the director sent
 	}
 	if part := in.findPart(f.GetSession()); part != nil {
 		in, m = part, part.withPhaseOf(m)
@@ -226,8 +232,8 @@ func (t *Target) checkMigrationToken(f *wire.AttachReq) (*incoming, error) {
 	return in, nil
 }
 
-// addWarmClient counts the client as warm and sends it the Warm frame. It
-// reports false if the move has ended or has too many warm clients.
+// addWarmClient registers a client that has connected ahead of the pivot, and confirms that with a Warm frame. It
+// reports false if the move has ended or already has too many such clients.
 func (in *incoming) addWarmClient(c *warmClient) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -249,8 +255,8 @@ func (in *incoming) addWarmClient(c *warmClient) bool {
 	return true
 }
 
-// handleFrame parks a frame, or passes it to the session once that is active
-// here.
+// handleFrame buffers a client's frame until the pivot, or passes it to the session once that is active here. It
+// reports whether the stream continues.
 func (in *incoming) handleFrame(c *warmClient, f *wire.ClientFrame) bool {
 	in.mu.Lock()
 	if !in.closed {
@@ -281,8 +287,8 @@ func (in *incoming) removeWarmClient(c *warmClient) bool {
 	return in.session != nil
 }
 
-// listWarmClients returns the warm clients, and reports whether they include
-// all wanted clients.
+// listWarmClients returns the ids of the client instances that have connected to this target, and reports whether they
+// include all of the given ones.
 func (in *incoming) listWarmClients(wanted [][]byte) (clients [][]byte, all bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -309,8 +315,9 @@ func (in *incoming) isClosed() bool {
 	return in.closed
 }
 
-// AwaitWarm returns the warm clients when all invited clients are warm, when the request's
-// partial_after_us has passed and one of them is, or when ctx ends.
+// AwaitWarm waits for the invited clients of a move to connect to this target, and returns those that have. It returns
+// when all have connected, when at least one has and the request's partial_after_us has passed, or when the move or ctx
+// ends.
 func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmResp, error) {
 	in := t.findOrRegisterIncoming(req.GetMigration(), req.GetSession())
 	if in == nil {
@@ -347,13 +354,15 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 	}
 }
 
-// carried describes the state that a pivot carried in addition to the row.
+// carried describes what has arrived with a move besides the replicated state: live state and byte streams.
 type carried struct {
 	gap          bool   // the session's live state was lost in the move
-	streamsSince uint64 // see activation.streamsSince; 0 if the move carried no byte streams
+	streamsSince uint64 // the earliest epoch whose byte streams have arrived, or 0 if none have
 }
 
-// handlePivotResult handles the result of CommitPivot. s.mu is held.
+// handlePivotResult acts on the log's answer to a pivot, and returns the response for the source. If the session has
+// moved here, it activates the session. If the source must send a newer snapshot, the move goes on. Otherwise it gives
+// the move up. s.mu is held.
 func (in *incoming) handlePivotResult(s *session, res []*wire.Result, err error, with carried) *wire.TransferResp {
 	if err != nil {
 		return &wire.TransferResp{Code: wire.CodeOf(err)}
@@ -385,8 +394,8 @@ func (t *Target) removeIncoming(in *incoming) {
 	}
 }
 
-// activateSession builds the session's activation from the pivot's result and handles
-// the parked requests (step 8). s.mu is held, and the session is busy.
+// activateSession builds the session's activation from the pivot's result, attaches the clients that have already
+// connected here, and handles their buffered requests ("Life of a move", step 8). The actor calls it with s.mu held.
 func (in *incoming) activateSession(s *session, res *wire.Result, with carried) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -421,8 +430,9 @@ func (in *incoming) activateSession(s *session, res *wire.Result, with carried) 
 	}
 }
 
-// attachWarmClients starts serving the warm clients that the pivot attached. A client
-// that has attached directly in the meantime keeps that stream.
+// attachWarmClients starts to serve the clients that connected here during a move, and that the pivot has attached. A
+// client that has attached on another stream meanwhile keeps that stream. The boolean tells the clients that live state
+// was lost. s.mu is held.
 func (s *session) attachWarmClients(warm map[string]*warmClient, gap bool) {
 	for client, number := range s.act.numbers {
 		c := warm[client]
@@ -452,8 +462,8 @@ func (s *session) dispatchParkedFrames(q *queue, c *warmClient) (queries []func(
 	return queries
 }
 
-// rejectIncoming ends an incoming migration without activating the session, and sends
-// its warm clients back to the source.
+// rejectIncoming ends a move at this target without activating the session, and sends the clients that have already
+// connected back to the source.
 func (t *Target) rejectIncoming(in *incoming, code wire.Code) {
 	in.mu.Lock()
 	if !in.closed {
@@ -491,10 +501,9 @@ func (t *Target) allIncoming() []*incoming {
 	return all
 }
 
-// rejectIfMigrationEnded sends the warm clients back to the source if the log has
-// ended a migration to this node. That includes a pivoted migration, unless its
-// pivot has yet to activate the session here: a duplicate or late call must not
-// leave this node expecting a finished migration forever.
+// rejectIfMigrationEnded gives up a move to this node if the local replica shows that the move is over, and sends its
+// clients back to the source. A committed pivot counts too, unless this node is still handling that pivot. Otherwise a
+// duplicate or late Prepare would leave this node expecting a finished move for ever.
 func (t *Target) rejectIfMigrationEnded(key incomingKey) {
 	t.mu.RLock()
 	in, id := t.incoming[key], key.id

@@ -12,7 +12,8 @@ import (
 // The target's side of a batch. The batch's incoming receives the snapshot, and has a part for each session. To the
 // session and its clients, a part is a migration of their own.
 
-// addParts makes a batch expect the clients of its sessions, unless it does so already or has ended.
+// addParts creates an entry for each session of a migration that moves many sessions together, so that the sessions'
+// clients can connect. It does nothing if the entries exist or the migration has ended.
 func (in *incoming) addParts(req *wire.PrepareReq, clusterID []byte) {
 	parts := make(map[string]*incoming, len(req.GetBatch()))
 	for _, planned := range req.GetBatch() {
@@ -34,7 +35,8 @@ func (in *incoming) addParts(req *wire.PrepareReq, clusterID []byte) {
 	}
 }
 
-// findPart returns the part of a batch for a session, or nil. in may be nil, or no batch.
+// findPart returns one session's entry in a migration that moves many sessions together. It returns nil if there is no
+// such entry, and also for a nil receiver or a move of a single session.
 func (in *incoming) findPart(session string) *incoming {
 	if in == nil {
 		return nil
@@ -44,15 +46,17 @@ func (in *incoming) findPart(session string) *incoming {
 	return in.parts[session]
 }
 
-// withPhaseOf returns the migration of a part, with the phase and the deadline of a later record of its batch.
+// withPhaseOf is called on one session's entry in a migration that moves many sessions together. It returns a migration
+// record for that session alone, with the phase and the deadline of the given, newer record of the whole migration.
 func (in *incoming) withPhaseOf(batch *wire.Migration) *wire.Migration {
 	m := migrate.PartOf(batch, in.m.GetSession(), in.m.GetSourceEpoch())
 	m.TokenHash = in.m.GetTokenHash()
 	return m
 }
 
-// awaitWarmBatch is AwaitWarm for a batch. After partial_after_us it returns even without a warm client, because each
-// session that stays gets a move of its own.
+// awaitWarmBatch waits for the invited clients of many sessions that move together to connect to this target, and
+// returns those that have. After the request's partial_after_us it returns even if none has, because a session that
+// misses the batch moves alone later.
 func (t *Target) awaitWarmBatch(ctx context.Context, in *incoming, req *wire.WarmReq) (*wire.WarmResp, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -70,7 +74,8 @@ func (t *Target) awaitWarmBatch(ctx context.Context, in *incoming, req *wire.War
 	return resp, nil
 }
 
-// awaitClient reports whether a client is warm, or becomes so before the move or ctx ends.
+// awaitClient waits until a client instance has connected to this target. It reports false if the move or ctx ends
+// first.
 func (in *incoming) awaitClient(ctx context.Context, instance []byte) bool {
 	for {
 		changed := in.changed.nextWake()
@@ -87,14 +92,16 @@ func (in *incoming) awaitClient(ctx context.Context, instance []byte) bool {
 	}
 }
 
-// arrivingSession is a session that the pivot of a batch names. Its actor is committing until the pivot has a result.
+// arrivingSession is the target's state of one session in a pivot that moves many sessions together. The session's
+// actor is blocked until the pivot has a result.
 type arrivingSession struct {
 	s     *session
 	part  *incoming
 	state *wire.BatchedState
 }
 
-// proposeBatchPivot proposes the pivot of a batch, activates the sessions that it moves, and settles the arrival.
+// proposeBatchPivot proposes one pivot for all sessions of a snapshot that this node can take. When the log has
+// answered, it activates the sessions that have moved, and reports the outcome to the source through finishArrival.
 func (t *Target) proposeBatchPivot(in *incoming, a *arrival, state *wire.ConnectionState, digest uint64) {
 	sessions := t.reserveArrivingSessions(in, state.GetBatch())
 	if len(sessions) == 0 {
@@ -120,8 +127,9 @@ func (t *Target) proposeBatchPivot(in *incoming, a *arrival, state *wire.Connect
 	})
 }
 
-// reserveArrivingSessions returns the sessions of a snapshot that this node can take at once. It leaves out a session
-// whose clients have all left, and one that it has in memory, because the batch must not wait for an actor.
+// reserveArrivingSessions returns the sessions of a snapshot that this node can take at once, with their actors blocked
+// until the pivot has a result. It leaves out a session whose clients have all disconnected from this node. It also
+// leaves out a session that this node already has in memory, because the other sessions must not wait for its actor.
 func (t *Target) reserveArrivingSessions(in *incoming, states []*wire.BatchedState) []arrivingSession {
 	sessions := make([]arrivingSession, 0, len(states))
 	for _, state := range states {
@@ -137,8 +145,8 @@ func (t *Target) reserveArrivingSessions(in *incoming, states []*wire.BatchedSta
 	return sessions
 }
 
-// activateBatch gives each session its result of the pivot, and returns when all have handled it. The sessions do not
-// wait for each other.
+// activateBatch hands each session its own result from a pivot that moves many sessions, concurrently, which activates
+// those that have moved. It returns the response for the source once all sessions have handled their results.
 func (t *Target) activateBatch(sessions []arrivingSession, outcome *wire.Result, digest uint64) *wire.TransferResp {
 	resp := &wire.TransferResp{Code: outcome.GetCode(), Migration: outcome.GetMigration()}
 	committed := outcome.GetMigration().GetDigest() == digest
@@ -158,7 +166,9 @@ func (t *Target) activateBatch(sessions []arrivingSession, outcome *wire.Result,
 	return resp
 }
 
-// activate handles the session's result, calls done, and then runs the session's actor.
+// activate handles one session's result of the pivot, and so activates the session if it has moved. It then calls the
+// callback and runs the session's actor. The boolean says whether the log's record of the pivot has the digest of this
+// snapshot; if not, the live state counts as lost.
 func (a arrivingSession) activate(result *wire.Result, committed bool, done func()) {
 	var with carried
 	state := &wire.ConnectionState{Live: a.state.GetLive(), HasLive: a.state.GetHasLive(), StreamsSince: a.state.GetStreamsSince()}

@@ -24,11 +24,12 @@ import (
 // the session when the attempt began, and reports to the current owner by node calls. See
 // store/state/timers.go for the rules that the log enforces.
 
-// reportGrace is how long after its timeout an attempt may still report its end.
+// reportGrace is how long the owner waits beyond the timeout of a task's attempt, for a report of the attempt's end,
+// before it counts the attempt as lost.
 const reportGrace = 5 * time.Second
 
-// hasLostRunner reports whether a is a task whose runner's incarnation has ended, according to the
-// local state machine.
+// hasLostRunner reports whether a timer is a task whose current attempt runs on an incarnation that has ended,
+// according to the local replica. The next attempt is then due at once.
 func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 	if runner := a.GetAttempt().GetRunner(); runner != nil {
 		w.cfg.View(func(st *store.Reader) {
@@ -40,8 +41,10 @@ func (w *Worker) hasLostRunner(a *wire.Timer) (lost bool) {
 
 var errCannotStart = handler.NotRunError{Err: wire.Errorf(wire.Code_RETRY, "this node has no room or no app for the attempt")}
 
-// advanceTask returns the Write that begins a task's next attempt, or that ends a task whose last
-// attempt was lost, or whose next attempt the log has refused. It fails with errCannotStart.
+// advanceTask returns the Write for the next step of a task that is due and has no result yet. Normally the Write
+// begins the next attempt, which starts once the Write is committed. It ends the task instead if the last allowed
+// attempt was lost, or if a failure is given, which is the log's refusal of the previous step. advanceTask fails with
+// errCannotStart if this node cannot run the attempt now.
 func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, error) {
 	w, state := b.s.w, run.state
 	name, key := run.alarm.GetId().GetName(), run.alarm.GetId().GetKey()
@@ -67,6 +70,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			)
 		}
 	}
+	// End the task if it has no attempt left. Its result handler runs next.
 	if lost && state.GetAttempts()-state.GetLosses().GetExcused() >= limits.Attempts {
 		failure = handler.ErrorReply(
 			wire.Errorf(wire.Code_TASK_LOST, "attempt %d, the last, timed out or its node was lost", state.GetAttempts()),
@@ -83,6 +87,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	if !w.cfg.Tasks.HasRoom() {
 		return nil, errCannotStart
 	}
+	// Begin the next attempt. The timer is due again when that attempt times out.
 	state.Attempts++
 	next.State, next.AfterUs = state, microseconds(limits.Timeout+reportGrace)
 	next.Attempt = &wire.Attempt{Runner: b.act.owner, Token: wire.UniquePosition(w.router.OwnCell(), run.alarm.GetSet())}
@@ -122,7 +127,8 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 	return write, nil
 }
 
-// applyTaskReport is the handler of wire.TaskReportMethod.
+// applyTaskReport applies a running task's report of output, a checkpoint or its result to the session. It is the
+// handler of the built-in method wire.TaskReportMethod.
 func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) error {
 	report := &wire.TaskReport{}
 	if err := proto.Unmarshal(payload, report); err != nil || report.GetAttempt() == nil {
@@ -132,7 +138,9 @@ func (r *request) applyTaskReport(tx *handler.Tx, payload []byte) error {
 	return tx.ApplyTaskReport(report)
 }
 
-// keepDiscard returns the change that appends a Write's only push to a task's output, if the task has any.
+// keepDiscard returns the change that appends a Write's only push to the named list, which stores a task's output. That
+// push tells clients to discard the output since the last checkpoint, and clients that read the list later must see it
+// too. It returns nil if the task has no stored output.
 func keepDiscard(collections []*wire.Collection, list string) []*wire.CollectionChange {
 	for _, l := range collections {
 		number := l.GetLast() + 1
@@ -145,7 +153,9 @@ func keepDiscard(collections []*wire.Collection, list string) []*wire.Collection
 	return nil
 }
 
-// unwrapTaskCall turns a request with wire.TaskCallMethod into the call that it carries.
+// unwrapTaskCall handles a call that a running task makes to its own session (wire.TaskCallMethod). It replaces the
+// request's method and payload by those of the wrapped call, and notes the task's attempt. An invalid call gets an
+// error as its outcome.
 func (r *request) unwrapTaskCall() {
 	call := &wire.TaskCall{}
 	if proto.Unmarshal(r.payload, call) != nil || call.GetAttempt() == nil || wire.IsReservedMethod(call.GetMethod()) {
@@ -155,7 +165,8 @@ func (r *request) unwrapTaskCall() {
 	r.method, r.payload, r.attemptRef = call.GetMethod(), call.GetPayload(), call.GetAttempt()
 }
 
-// checkAttempt fails if a request is the call of an attempt that is over. The log checks that too.
+// checkAttempt fails with TASK_SUPERSEDED if a call comes from an attempt of a task that is no longer the current
+// attempt. Otherwise it makes the call's Write name the attempt, so that the store checks the same.
 func (r *request) checkAttempt(tx *handler.Tx) error {
 	if r.attemptRef != nil && !tx.View().IsCurrentAttempt(r.attemptRef) {
 		return wire.Errorf(wire.Code_TASK_SUPERSEDED, "%s", refusalMessage(wire.Code_TASK_SUPERSEDED))

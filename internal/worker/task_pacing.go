@@ -13,14 +13,17 @@ import (
 // only once for a member that does not catch up (P9): that member gets a gap.
 
 const (
-	// backlogMax is the number of unacknowledged pushes up to which a report is not delayed.
+	// backlogMax is the number of pushes that a client may leave unacknowledged before a task's further output is
+	// delayed.
 	backlogMax = wire.OutboxMax / 2
-	// backlogWait is how long a report waits for a member, and backlogPoll how often it checks.
+	// backlogWait is how long a task's output is delayed for a client that is behind with its pushes. backlogPoll is
+	// how often the worker checks whether the client has caught up.
 	backlogWait = time.Second
 	backlogPoll = 2 * time.Millisecond
 )
 
-// paceTaskReport returns when the session's members have room for more pushes, or after backlogWait.
+// paceTaskReport delays a task's output while an attached client of the session is far behind with its pushes, for
+// backlogWait at most.
 func (w *Worker) paceTaskReport(ctx context.Context, session string) {
 	s := w.findSession(session)
 	if s == nil {
@@ -31,8 +34,9 @@ func (w *Worker) paceTaskReport(ctx context.Context, session string) {
 	}
 }
 
-// hasMemberBehind reports whether a report should wait for a member. With giveUp it marks such members
-// instead, and reports false.
+// hasMemberBehind reports whether a task's output should wait, because an attached client has more than backlogMax
+// unacknowledged pushes. If the boolean is true, it reports false instead, and marks such clients, so that no output
+// waits for them until they have caught up.
 func hasMemberBehind(s *session, giveUp bool) (behind bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,8 +8,7 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// slowHandler is the duration from which a handler is logged: the session's other requests wait
-// for that long.
+// slowHandler is the run time from which a handler is logged as slow, because the session's other requests wait for it.
 const slowHandler = time.Second
 
 // timeLimit enforces Config.HandlerTimeout on one run of a handler. The zero value is no limit.
@@ -65,7 +64,8 @@ func (l timeLimit) recordExcess() {
 	)
 }
 
-// stop ends the limit when the handler has returned err, and logs a slow handler.
+// stop cancels the time limit after the handler has returned with the given error. It logs a handler that was slow, or
+// that exceeded its limit in an app.
 func (l timeLimit) stop(err error) {
 	if l.w == nil || l.timer != nil && !l.timer.Stop() {
 		return

@@ -27,11 +27,11 @@ var spanKinds = [...]string{
 	handler.FromUpgrade:       "upgrade",
 }
 
-// requestSpan traces one run of a request. A write has the children "handler" and "commit". The methods
-// for the handler do nothing on a nil requestSpan, which is the only cost without a tracer.
+// requestSpan is the trace span of one run of a request. The span of a call has the child spans "handler" and "commit".
+// startHandler and endHandler accept a nil receiver, so a request that is not traced costs only a nil check.
 type requestSpan struct {
 	tracer trace.Tracer
-	ctx    context.Context // has span
+	ctx    context.Context // carries the span, as the parent of the child spans
 	span   trace.Span
 	child  trace.Span // the running child, or nil
 	cmd    int        // index of the request's command in its batch
@@ -59,7 +59,7 @@ func (w *Worker) startSpan(kind string, r *request, f *handler.Fence) *requestSp
 	return &requestSpan{tracer: w.cfg.Tracer, ctx: ctx, span: span}
 }
 
-// startHandler starts the child for the handler, whose context then has that child.
+// startHandler starts the child span "handler", and makes it the current span in the handler's context.
 func (t *requestSpan) startHandler(r *request) {
 	if t != nil {
 		_, t.child = t.tracer.Start(t.ctx, "handler")
@@ -67,8 +67,8 @@ func (t *requestSpan) startHandler(r *request) {
 	}
 }
 
-// endHandler ends the handler's span. reply is nil if the request has no outcome; otherwise the batch ends
-// the request's span after its next command.
+// endHandler ends the child span "handler". A nil reply means that the request has no outcome and will run again, so
+// the request's own span ends too. Otherwise that span joins the batch, and ends with the commit.
 func (t *requestSpan) endHandler(b *batch, reply *wire.Reply) {
 	if t == nil {
 		return
@@ -96,7 +96,8 @@ func (t *requestSpan) endQuery(err error) {
 // requestSpans are the spans of a batch's requests.
 type requestSpans []*requestSpan
 
-// after returns the spans of the batch that remains without its first n commands.
+// after returns the spans of the requests that remain in a batch once its first commands have been committed early, and
+// renumbers them. The argument is the number of those commands.
 func (spans requestSpans) after(n int) (rest requestSpans) {
 	for _, t := range spans {
 		if t.cmd >= n {
@@ -112,7 +113,8 @@ func (spans requestSpans) startCommit(commands int) {
 	}
 }
 
-// endCommit ends the spans with the log's results or its error. Both are nil if nothing was proposed.
+// endCommit ends the spans of a batch's requests, with the status of the log's results or of its error. Both are nil if
+// nothing was proposed.
 func (spans requestSpans) endCommit(res []*wire.Result, err error) {
 	for _, t := range spans {
 		code := wire.CodeOf(err)
@@ -138,8 +140,8 @@ func markError(span trace.Span, code wire.Code, text string) {
 	}
 }
 
-// Traceparent returns the parent for the messages and tasks of a handler. It is empty unless the handler
-// is sampled, so that other requests do not enlarge the log.
+// Traceparent returns the W3C trace context that the messages and tasks of this handler carry along. It is empty unless
+// the handler's span is sampled, so that other requests do not enlarge the log.
 func (run *handlerRun) Traceparent() string {
 	if span := run.req.caller.span; span != nil && span.SpanContext().IsSampled() {
 		return tracing.FromContext(trace.ContextWithSpan(context.Background(), span))

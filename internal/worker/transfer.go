@@ -18,27 +18,28 @@ const (
 	// commits the pivot, and the time that a transfer may make no progress. After
 	// it the source gets the migration's outcome from the log.
 	transferTimeout = 5 * time.Second
-	// resumePause is the delay between a failed call and the next attempt. The
-	// connection to the peer is redialled within it.
+	// resumePause is the pause before the source of a move repeats a failed call to the target. It is long enough to
+	// dial the target again.
 	resumePause = 50 * time.Millisecond
-	// watchLogAfter is longer than nearly all transfers. After it the source also
-	// watches the log for the outcome.
+	// watchLogAfter is how long the source of a move waits only for the target's response. After that it also looks for
+	// the move's outcome in the local replica. Nearly all transfers finish sooner.
 	watchLogAfter = 100 * time.Millisecond
 )
 
-// outgoingTransfer is a transfer in progress. Only its own goroutine uses it.
+// outgoingTransfer is the source's state while it sends a move's snapshot to the target in chunks. Only the goroutine
+// that runs sendSnapshot uses it.
 type outgoingTransfer struct {
 	w          *Worker
 	ctx        context.Context
 	m          *wire.Migration
 	addr       string
 	out        *migrate.Outgoing
-	answers    chan transferResult // buffers all calls in flight, so that sending never blocks
-	underway   int
-	progressAt time.Duration // when the target last acknowledged new bytes
-	cut        error         // error of a failed call; while it is set, no further chunk is sent
-	// late is closed after watchLogAfter. From then on, changed is closed when
-	// the local state machine advances.
+	answers    chan transferResult // the responses to calls; its buffer holds one for each call in flight
+	underway   int                 // the number of calls in flight
+	progressAt time.Duration       // when the target last acknowledged new bytes
+	cut        error               // error of a failed call; while it is set, no further chunk is sent
+	// late is closed once the transfer has taken watchLogAfter. From then on the source also watches the local replica
+	// for the move's outcome: changed is closed when the replica advances.
 	late, changed <-chan struct{}
 }
 
@@ -47,10 +48,10 @@ type transferResult struct {
 	err  error
 }
 
-// sendSnapshot delivers a sealed snapshot to the target, and returns the outcome of
-// CommitPivot. A chunk that was cut off is sent again until the target has received nothing
-// more for transferTimeout, the migration's deadline has passed, or the log has ended it. A
-// snapshot of one message is not resumed: its outcome is in the log.
+// sendSnapshot sends a move's encrypted snapshot to the target, and returns the outcome of the target's pivot. After a
+// broken call it resumes from the last acknowledged byte. It gives up when the target has received nothing new for
+// transferTimeout, or the migration has ended or missed its deadline. A snapshot that fits into one message is not sent
+// again after a broken call, because the log has the outcome.
 func (src *Source) sendSnapshot(m *wire.Migration, addr string, out *migrate.Outgoing) (*wire.TransferResp, error) {
 	ctx, cancel := context.WithCancel(src.w.ctx)
 	defer cancel()
@@ -116,7 +117,8 @@ func hasPivoted(m *wire.Migration) bool {
 	return m.GetPhase() == wire.Phase_PHASE_PIVOTED || m.GetPhase() == wire.Phase_PHASE_COMPLETED
 }
 
-// fillWindow sends as many chunks as the window allows.
+// fillWindow sends further chunks of the snapshot, each on its own goroutine, until migrate.TransferWindow calls are in
+// flight.
 func (t *outgoingTransfer) fillWindow() {
 	for t.cut == nil && t.underway < migrate.TransferWindow {
 		req := t.out.NextMessage()
@@ -139,8 +141,9 @@ func hasOutcome(r *wire.TransferResp) bool {
 	return r.GetCode() != wire.Code_OK || r.GetMigration() != nil
 }
 
-// isResumable reports whether the transfer can continue after err. OVERLOADED: the target
-// has no room for it at the moment, and has kept nothing.
+// isResumable reports whether the transfer can continue after a call has failed with the given error. It can after
+// OVERLOADED, which means that the target lacks memory at present and has kept nothing. After a broken call it can if
+// the snapshot has several chunks.
 func (t *outgoingTransfer) isResumable(err error) bool {
 	switch wire.CodeOf(err) {
 	case wire.Code_OVERLOADED:
@@ -171,8 +174,8 @@ func (t *outgoingTransfer) prepareRetry() error {
 	return nil
 }
 
-// checkMigrationPending returns the migration from the local state machine. It fails
-// if the migration has been decided or its deadline has passed.
+// checkMigrationPending returns the migration from the local replica. It fails if the migration has been decided or its
+// deadline has passed.
 func (src *Source) checkMigrationPending(id uint64) (m *wire.Migration, err error) {
 	var now uint64
 	src.w.cfg.View(func(st *store.Reader) { m, now = st.Migration(id), st.TimeUS() })

@@ -15,14 +15,17 @@ import (
 //
 // The sessions of apps use the same steps, but begin them when a handler returns handler.ErrNeedsUpgrade.
 
-// upgradePolicy records no refusal, because each Write of the hook raises the version.
+// upgradePolicy is the retry policy for the hook that upgrades a session's state. A refused upgrade is retried with a
+// backoff. The refusal is never committed as a reply, because any Write of this hook raises the session's state
+// version.
 var upgradePolicy = policy{comesFirst: true, pauseMin: workRetry, pauseMax: workRetryMax}
 
-// upgrade is the progress of a session's upgrade. It is the source, the work and the lane of the hook. The session's mutex
-// guards it.
+// upgrade tracks the conversion of a session's state to the application's newer state version. It also offers and runs
+// the upgrade hook for the actor, and is the key of that hook's backoff. The session's mutex guards it.
 type upgrade struct {
-	failure *wire.Error // of the last attempt
-	// forApps is set while the session waits for its migration by an app. That ends if the set of apps changes.
+	failure *wire.Error // why the last attempt to upgrade failed, or nil
+	// forApps is set after an app has reported that it must upgrade the session's state. It counts only while
+	// Hooks.AppsVersion equals appsVersion, that is, until an app connects or leaves.
 	forApps     bool
 	appsVersion uint64
 }
@@ -32,7 +35,8 @@ func (u *upgrade) isNeeded(s *session) bool {
 	return s.act != nil && (s.act.stateVersion < s.w.stateVersion || u.forApps && u.appsVersion == s.w.app.Hooks().AppsVersion)
 }
 
-// requestForApps makes the session's next batch the migration by an app.
+// requestForApps makes the actor run an app's upgrade of the session's state before any other handler. It does nothing
+// if an upgrade is already due. s.mu is held.
 func (u *upgrade) requestForApps(s *session) {
 	if !u.isNeeded(s) {
 		*u = upgrade{forApps: true, appsVersion: s.w.app.Hooks().AppsVersion}
@@ -40,7 +44,8 @@ func (u *upgrade) requestForApps(s *session) {
 	}
 }
 
-// forgetIfAppsChanged releases the queries that have waited for a migration which is no longer due.
+// forgetIfAppsChanged drops an app's request to upgrade the session's state if the set of connected apps has changed
+// since, and starts the queries that waited for the upgrade. s.mu is held.
 func (u *upgrade) forgetIfAppsChanged(s *session) {
 	if u.forApps && !u.isNeeded(s) {
 		*u = upgrade{}
@@ -48,10 +53,12 @@ func (u *upgrade) forgetIfAppsChanged(s *session) {
 	}
 }
 
-// isPending reports whether queries must wait for the first attempt.
+// isPending reports whether the session's state needs an upgrade that has not failed yet. Queries wait while that is
+// so.
 func (u *upgrade) isPending(s *session) bool { return u.isNeeded(s) && u.failure == nil }
 
-// refusal returns the error for calls and queries, or nil if their handlers may run.
+// refusal returns the error that calls and queries get while the session's upgrade has failed and is still needed.
+// Otherwise it returns nil.
 func (u *upgrade) refusal(s *session) *wire.Error {
 	if !u.isNeeded(s) {
 		return nil
@@ -59,7 +66,8 @@ func (u *upgrade) refusal(s *session) *wire.Error {
 	return u.failure
 }
 
-// offer adds the hook's request. After a failure, and until the next attempt, it adds calls that are refused.
+// offer adds the request for the upgrade hook to the batch. While a failed upgrade waits for its retry, offer adds the
+// pending calls instead, which then get the upgrade's error without running their handlers.
 func (u *upgrade) offer(b *batch) {
 	w := b.s.w
 	r := &request{
@@ -95,7 +103,8 @@ func (u *upgrade) run(b *batch, r *request) (*wire.Write, error) {
 	return w, nil
 }
 
-// finish also answers the queries that waited for this attempt.
+// finish records the outcome of an attempt to upgrade the session's state, and starts the queries that have waited for
+// it. After a failure, calls and queries get UPGRADE_FAILED until a retry succeeds.
 func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 	s := b.s
 	defer s.recheckQueues()
@@ -161,7 +170,9 @@ func (w *Worker) FailedUpgrades() (ids []string) {
 	})
 }
 
-// bypassesApplication reports whether the worker serves a request itself, without the session's keys.
+// bypassesApplication reports whether a request is one of the built-in calls of nodes that run no code of the
+// application and read no keys: a push, a task's report or an acknowledgement. These work even if the session's upgrade
+// has failed.
 func (r *request) bypassesApplication() bool {
 	return r.origin == handler.FromNode && (r.method == wire.PushMethod || r.method == wire.TaskReportMethod || r.method == wire.AckMethod)
 }

@@ -11,11 +11,13 @@ import (
 // before the owner has the Write's result. Whoever has seen such an effect must not read the earlier state afterwards (P4).
 // So a query that arrives while such a Write is in flight waits for its result.
 
-// visibleCommit is a session's commit in flight, if it has pushes or messages. The session's mutex guards it.
+// visibleCommit makes queries wait while a Write with pushes or messages is in flight. Other nodes may deliver those
+// before this owner has the Write's result, and whoever has seen one must not read the earlier state afterwards (P4).
+// The session's mutex guards it.
 type visibleCommit struct {
 	isInFlight bool
-	settled    chan struct{}       // for the queries of nodes; nil until one waits
-	queues     map[*queue]struct{} // of the clients whose queries wait
+	settled    chan struct{}       // closed when the commit has its result; nil until a node's query waits
+	queues     map[*queue]struct{} // the clients whose queries wait
 }
 
 func (v *visibleCommit) begin(cmds []*wire.Command) {
@@ -24,7 +26,8 @@ func (v *visibleCommit) begin(cmds []*wire.Command) {
 	})
 }
 
-// holdsQueries reports whether a client's queries must wait. If so, end returns its queue.
+// holdsQueries reports whether a client's queries must wait, because a Write with pushes or messages is in flight. If
+// so, it remembers the client's queue, so that the queries start after the commit.
 func (v *visibleCommit) holdsQueries(q *queue) bool {
 	if !v.isInFlight {
 		return false
@@ -36,7 +39,8 @@ func (v *visibleCommit) holdsQueries(q *queue) bool {
 	return true
 }
 
-// whenSettled returns a channel that end closes, or nil if a query need not wait.
+// whenSettled returns a channel that is closed when the Write with pushes or messages that is in flight has its result.
+// It returns nil if no such Write is in flight.
 func (v *visibleCommit) whenSettled() chan struct{} {
 	if v.isInFlight && v.settled == nil {
 		v.settled = make(chan struct{})
@@ -44,7 +48,8 @@ func (v *visibleCommit) whenSettled() chan struct{} {
 	return v.settled
 }
 
-// end returns the queues whose queries have waited.
+// end records that the commit in flight has its result. It wakes the waiting queries of nodes, and returns the queues
+// of the clients whose queries the caller must start.
 func (v *visibleCommit) end() map[*queue]struct{} {
 	ended := *v
 	*v = visibleCommit{}
@@ -63,7 +68,8 @@ func (s *session) endVisibleCommit() {
 	}
 }
 
-// awaitVisibleCommit returns when the session has the result of the commit that is in flight now, if that one is visible.
+// awaitVisibleCommit waits for the result of the session's commit in flight, if that commit has pushes or messages. The
+// caller may have seen those already, and must not read the earlier state.
 func (q nodeQuery) awaitVisibleCommit(ctx context.Context) error {
 	s := q.w.findSession(q.sum.ID)
 	if s == nil {

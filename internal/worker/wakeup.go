@@ -15,13 +15,14 @@ import (
 // that has lost its runner, a message, or a node's call.
 
 const (
-	// alarmsEvery is how often the local state machine is polled for alarms that are due soon.
+	// alarmsEvery is how often the worker searches the local replica for sessions whose alarms are due soon.
 	alarmsEvery = 100 * time.Millisecond
-	// sweepEvery is how often it is polled for work that an event normally announces.
+	// sweepEvery is how often the worker deactivates idle sessions, and searches the local replica for work whose event
+	// it may have missed, such as waiting messages.
 	sweepEvery = time.Second
 	// alarmAhead is how long before an alarm is due its session is activated.
 	alarmAhead = time.Second
-	// activationsAtOnce bounds the sessions that one poll activates.
+	// activationsAtOnce bounds the sessions that one search for due alarms activates.
 	activationsAtOnce = 4096
 	// activeLinger is how long a session stays active after a message or a node's call, so that the
 	// next call needs no log entry to activate it.
@@ -45,7 +46,8 @@ func (u *wakeups) trackSession(session string) {
 	u.alone[session] = true
 }
 
-// start begins to poll. Only an application with alarms or tasks needs frequent polls.
+// start starts the goroutine that searches the local replica for sessions with due work. It searches often only if the
+// application can have alarms or tasks.
 func (u *wakeups) start() {
 	w, every := u.w, sweepEvery
 	if w.app.Hooks().Alarm || w.app.Hooks().Apps || w.cfg.Tasks != nil && w.cfg.Tasks.HasTasks() {
@@ -54,7 +56,8 @@ func (u *wakeups) start() {
 	w.spawn(func() { u.poll(every) })
 }
 
-// poll runs until the worker is closed.
+// poll periodically wakes the sessions that have due alarms, lost tasks or waiting messages, and deactivates idle
+// sessions. It runs until the worker is closed.
 func (u *wakeups) poll(every time.Duration) {
 	w, appsVersion := u.w, uint64(0)
 	for elapsed := every; env.Sleep(w.ctx, w.cfg.Clock, every) == nil; elapsed += every {
@@ -105,7 +108,8 @@ func (u *wakeups) deactivateIdleSessions() {
 	}
 }
 
-// wakeSessionsWithMembers lets the active sessions notice that their apps have other hooks.
+// wakeSessionsWithMembers wakes the actor of each active session that has members, after an app has connected or left.
+// The join and leave hooks may have changed, so some may be due now.
 func (u *wakeups) wakeSessionsWithMembers() {
 	for _, s := range u.w.allSessions() {
 		s.mu.Lock()
@@ -116,8 +120,9 @@ func (u *wakeups) wakeSessionsWithMembers() {
 	}
 }
 
-// activateSessions activates up to activationsAtOnce of the sessions. Active sessions do not count,
-// so that sessions whose alarms stay overdue hide no others.
+// activateSessions activates the given sessions, whose alarms are due soon, but at most activationsAtOnce of them.
+// Sessions that are active already do not count, so sessions whose alarms stay overdue do not keep others from being
+// activated.
 func (u *wakeups) activateSessions(ids []string) {
 	activated := 0
 	for _, id := range ids {
@@ -144,8 +149,9 @@ func (u *wakeups) wakeForMessages(id string) {
 	}
 }
 
-// wakeSession calls mark under the session's mutex. If mark reports new work, it starts the session's
-// actor, and activates the session if necessary.
+// wakeSession calls the callback under the mutex of a session that this worker owns. If the callback reports new work,
+// wakeSession starts the session's actor, and activates the session if necessary. It does nothing if the local replica
+// shows another owner.
 func (u *wakeups) wakeSession(id string, mark func(*session) bool) {
 	var sum store.Summary
 	u.w.cfg.View(func(st *store.Reader) { sum, _ = st.Session(id) })
@@ -173,8 +179,9 @@ func (s *session) isActive() bool {
 // keepActive keeps the session active for activeLinger. s.mu is held.
 func (s *session) keepActive() { s.activeUntil = s.w.cfg.Clock.Now() + activeLinger }
 
-// deactivateIfIdle drops the activation if no member is attached, unless the session has a listener,
-// has work, or had work recently. After a stall it keeps the activation for the listeners that return. s.mu is held.
+// deactivateIfIdle drops the activation if no client is attached in the log, no listener is connected, and the session
+// has no work now, soon or recently. It also keeps the activation shortly after an outage of the log, for listeners
+// that will reconnect. A kept activation without attached clients is checked again later. s.mu is held.
 func (s *session) deactivateIfIdle() {
 	if s.act == nil || len(s.act.numbers) > 0 {
 		return
@@ -195,9 +202,9 @@ func (s *session) deactivateIfIdle() {
 	s.w.wakeups.trackSession(s.id)
 }
 
-// hasAlarmDueSoon reports whether an alarm is due within alarmAhead, in the
-// activation or in a local state machine that lags behind the activation. s.mu
-// is held.
+// hasAlarmDueSoon reports whether one of the session's timers is due within alarmAhead. A timer that only the lagging
+// local replica still shows counts too, because the worker would otherwise activate the session again at once. s.mu is
+// held.
 func (s *session) hasAlarmDueSoon() bool {
 	soon := s.w.cfg.LogTime() + uint64(alarmAhead.Microseconds())
 	for _, a := range s.act.timers {
@@ -229,8 +236,7 @@ func activateOp(sum store.Summary) op {
 			}
 		},
 		done: func(s *session, res []*wire.Result, err error) {
-			// On a refusal the session has another owner or has ended; the local
-			// state machine will soon show that.
+			// On a refusal the session has another owner or has ended; the local replica will soon show that.
 			if err != nil || res[0].GetCode() != wire.Code_OK || s.freeze != nil || sum.Owner.GetIncarnation() != s.w.Incarnation() {
 				return
 			}

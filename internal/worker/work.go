@@ -7,9 +7,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Everything that runs a handler with a transaction is a request from a source. A source only offers requests and
-// receives their final outcomes. It keeps a request until then, and offers it again whenever it is asked. All else is the
-// actor's task, and the same for all sources; see settle:
+// Every handler that can write runs for a request from a source of work: clients, nodes, timers, the inbox, joins and
+// leaves, or the upgrade. A source only offers requests and receives their final outcomes. It keeps a request until
+// then, and offers the request again whenever it is asked. The actor does the rest, in the same way for all sources
+// (see batch.settle). A handler is "out of reach" if it runs in an app, and no app can take it at present.
 //
 //	event                                       a request with a caller      any other request
 //	its Write takes effect                      finishes with the result     finishes with the result
@@ -20,68 +21,82 @@ import (
 //	the log refuses its Write                   see policy                   see policy
 //	the node stops, or loses the session        finishes with an error       is left to the next owner
 
-// workSource is one kind of work of all sessions. The session is active, and its mutex is held.
+// workSource supplies the actor with one kind of work, such as calls of clients or due alarms. One value serves all
+// sessions. Its methods are called for an active session, with the session's mutex held.
 type workSource interface {
-	// hasWork reports whether offer might add a request, or set the session's wake-up. It must be quick.
+	// hasWork reports whether a call of offer could add a request or set the actor's timer. It must be quick.
 	hasWork(s *session) bool
-	// offer adds the requests that may run now to b, in their order.
+	// offer adds to the batch the requests that may run now, in the order in which they must run.
 	offer(b *batch)
 }
 
-// takingTurns returns the sources that have equal priority.
+// takingTurns returns the sources of work that the actor asks in round-robin order.
 func takingTurns() []workSource {
 	return []workSource{clientSource{}, timerSource{}, messageSource{}, nodeSource{}}
 }
 
-// work is the part of a request that its source implements.
+// work is what differs between kinds of requests: how a request's Write is built, and who gets its outcome. Each source
+// of work implements it.
 type work interface {
-	// run returns the request's Write, usually from invokeHandler, with its origin. Without an origin the Write is a hook's,
-	// whose work must derive from the session's state: the actor may not learn that such a Write took effect.
-	// The session's mutex is not held. An error of its own is the request's outcome.
+	// run runs the request's handler, usually through invokeHandler, and returns the Write to propose. It sets
+	// Write.Origin, by which the store recognizes a repeat. A Write without an origin counts as a hook's. The need for
+	// such a Write must follow from the session's state, because the actor may never learn that the Write took effect.
+	//
+	// A handler.NotRunError means that the handler did not run. Any other error becomes the request's outcome. The
+	// session's mutex is not held.
 	run(b *batch, r *request) (*wire.Write, error)
-	// finish receives the final outcome: the result of a Write that took effect, or an error. The session's mutex is
-	// held, and the batch's activation may have ended.
+	// finish receives a request's final outcome: the result of a Write that took effect, or an error. The session's
+	// mutex is held. The activation on which the batch ran may have ended.
 	finish(b *batch, r *request, res *wire.Result, err error)
 }
 
-// policy holds the choices of a source about its requests that have had no effect.
+// policy says what happens to a request whose run has had no effect: whether it fails or runs again, and after which
+// pause. Each source of work has its own policy.
 type policy struct {
 	// hasCaller is set if somebody waits for the request, and retries it after an error.
 	hasCaller bool
-	// comesFirst is set if the session's other work must wait while the log cannot take the request.
+	// comesFirst makes all other work of the session pause too, if the request must be retried because the log is
+	// overloaded.
 	comesFirst bool
-	// reportsNotRun makes a handler.NotRunError the outcome. Otherwise the request runs again after a pause, unless
-	// it has a caller and no app.
+	// reportsNotRun makes the request fail if its handler could not be run (handler.NotRunError). Otherwise the request
+	// runs again after a pause, except that a waiting caller is always told when no app is connected.
 	reportsNotRun bool
-	// A request that the log refuses with one of roomCodes runs again after a pause, for at most roomWait.
+	// roomCodes lists the refusals for lack of space, such as BUDGET_EXCEEDED, after which the request pauses and runs
+	// again. It stops waiting for space once roomWait has passed.
 	roomCodes []wire.Code
 	roomWait  time.Duration
-	// recordsRefusal makes any other refusal the request's reply, which the next Write commits in place of the handler's
-	// effects. So the work ends, and no other copy of it can take effect (R2). Otherwise, or if that Write is
-	// refused too, the refusal is the outcome.
+	// recordsRefusal applies when the log refuses the request's Write and the request does not wait for space. If it is
+	// set, the actor commits a second Write that has no effects and has the refusal as its reply. That ends the work,
+	// and no other copy of the request can take effect later (R2). If it is not set, or if the second Write is refused
+	// too, the request fails with the refusal.
 	recordsRefusal bool
-	// The pauses of a lane double from pauseMin to pauseMax: each run may cost an entry of the log.
+	// pauseMin and pauseMax bound the exponential backoff between the runs of a request. Each run may cost a log entry.
 	pauseMin, pauseMax time.Duration
 }
 
 const (
-	// workRetry is the first pause of work without a caller, and the longest pause for a handler that is out of reach.
+	// workRetry is the first pause before failed work without a caller, such as an alarm, runs again. It is also the
+	// longest pause for a request whose app cannot be reached.
 	workRetry    = time.Second
 	workRetryMax = time.Minute
-	// hookRoomWait is how long a hook waits for room. It is bounded, because the hooks of two sessions could wait for each other's inbox.
+	// hookRoomWait is how long a hook is retried while its Write is refused for lack of space. The wait is bounded,
+	// because the hooks of two sessions could each wait for space in the other's inbox.
 	hookRoomWait = 30 * time.Second
 )
 
 var (
-	// messagePolicy returns a message that its receiver has no room for. It waits if the cluster has none, because the
-	// sender could not store the returned message either.
+	// messagePolicy is the policy for messages between sessions. If the receiver lacks space for the handler's changes,
+	// the message goes back to its sender. If the whole cluster lacks space, the message waits, because the sender
+	// could not store the returned message either.
 	messagePolicy = policy{
 		roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED}, roomWait: math.MaxInt64,
 		recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
 	}
-	// joinPolicy does not wait for room, because the member's calls wait for it.
+	// joinPolicy is the policy for join hooks, and for other changes to the record of members that a client's calls
+	// wait for. It never waits for free space, because that would block those calls.
 	joinPolicy = policy{comesFirst: true, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetry}
-	// hookPolicy is for a hook that has nowhere to report a refusal.
+	// hookPolicy is the policy for hooks that have nobody to report a refusal to, such as a leave hook. They are
+	// retried for up to hookRoomWait if space is lacking.
 	hookPolicy = policy{
 		roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_INBOX_FULL}, roomWait: hookRoomWait,
 		recordsRefusal: true, pauseMin: workRetry, pauseMax: 5 * workRetry,

@@ -1,17 +1,22 @@
-// Package worker is the owner's side of sessions: it holds an activation of
-// each session that this node serves, runs handlers, turns their effects into
-// log commands, replies once they are committed, and moves sessions.
+// Package worker is the owner's side of sessions. It holds an activation of each session that this node serves, runs
+// handlers, turns their effects into log commands, replies once the commands are committed, and moves sessions.
 //
-// It decides nothing about ownership. Every effect is a command that the state
-// machine checks against (session, epoch, incarnation), and an activation only
-// ever comes from the result of a committed command (rules S2, S3, S7, H1
-// to H4 of ARCHITECTURE.md). It does no IO of its own: streams, log and peers come in through
-// small interfaces.
+// The worker decides nothing about ownership. Every effect is a command that the store checks against the session's
+// epoch and the worker's incarnation (S2), and an activation advances only with the results of committed commands. The
+// package does no IO of its own: streams, log and peers come in through small interfaces.
 //
-// Threading: each session is an actor. Its mutex guards its fields; at most one
-// goroutine runs it, and at most one batch of its commands is in flight at a
-// time. That makes "all own proposals are settled" (H1) the same as "the actor rests".
-// state.go names the states, and work.go has the rules for all sources of work.
+// Start at the type session, which explains the actor. internal/DESIGN.md has the order of locks.
+//
+// Comments in this package use these terms, besides those of ARCHITECTURE.md:
+//
+//   - The row of a session is its record in the replicated state. The results of some commands contain the row. For a
+//     large session they contain a partial row, which has only the header.
+//   - A position identifies a command in the log: the log index of its entry, and its place in the entry. A session's
+//     change position is the position of the last command that changed its row.
+//   - A Claim is the command that confirms the owner and returns the row.
+//   - A member is a client whose attachment is in the log. A listener only reads, and the log has no record of it.
+//   - The outbox holds a session's latest pushes until the members have acknowledged them.
+//   - A grant is the result of a client's authorization.
 package worker
 
 import (
@@ -40,10 +45,10 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Link is one client's stream. Send and Bye never block.
+// Link is one client's stream. Send and Bye never block, so they may be called with a session's mutex held.
 type Link interface {
 	Recv() (*wire.ClientFrame, error)
-	// Send sends a frame. A Bye is the last one.
+	// Send queues a frame for the client. A Bye frame ends the stream, and no frame may follow it.
 	Send(*wire.ServerFrame) error
 	// Bye sends the last frame; the stream ends once it is delivered.
 	Bye(code wire.Code, message string)
@@ -53,43 +58,46 @@ type Link interface {
 	// AwaitHandshake waits until the stream's first frame is known not to be a 0-RTT
 	// replay. It fails if the stream ends first.
 	AwaitHandshake() error
-	// CountMemory adds bytes to what the node holds for the client, or takes them away if they are negative.
+	// CountMemory adds to the number of bytes that the node holds in memory on behalf of this client. A negative
+	// argument lowers the number. The node uses the count to limit each user's memory.
 	CountMemory(bytes int)
 }
 
-// Log commits commands. done is called once, with one result for each command,
-// or with an error: SHUTTING_DOWN if the outcome is unknown, OVERLOADED if
-// nothing was proposed.
+// Log is the worker's access to the Raft log. Propose submits commands and does not block. The callback is called once,
+// on another goroutine, with one result for each command or with an error: SHUTTING_DOWN if the outcome is unknown,
+// OVERLOADED if nothing was proposed.
 type Log interface {
 	Propose(cmds []*wire.Command, done func([]*wire.Result, error))
 }
 
 // Peers are the calls to other nodes that a worker makes.
 type Peers interface {
-	// Assign has the leader assign an owner to a session that has none.
+	// Assign asks the leader to give an owner to a session that has none, and returns the session's new location.
 	Assign(ctx context.Context, session string) (*wire.Location, error)
-	// Transfer sends a sealed snapshot, or a chunk of it, to the target of a
-	// migration.
+	// Transfer sends a moving session's encrypted live state (the sealed snapshot), or a chunk of it, to the target of
+	// the move.
 	Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error)
-	// Relay pipes a stream to another node until either side ends.
+	// Relay forwards a client's stream to another node, beginning with the frame that was already read, until either
+	// side ends the stream.
 	Relay(link Link, first *wire.ClientFrame, to *wire.NodeInfo) error
 }
 
-// Seals are the cluster's seal keys as this node knows them. After a change of
-// them Observe must be called.
+// Seals gives access to the cluster's keys that encrypt (seal) the live state of a moving session. After the keys have
+// changed, Worker.Observe must be called, which wakes the transfers that wait for a new key.
 type Seals interface {
-	// Newest is the key to seal with.
+	// Newest returns the key that encrypts new snapshots.
 	Newest() migrate.SealKey
-	// SealKeyOf returns the key of a generation, for unsealing, if the node has it.
+	// SealKeyOf returns the key with the given generation number, to decrypt a snapshot. It reports false if this node
+	// lacks that key.
 	SealKeyOf(generation uint64) (migrate.SealKey, bool)
 }
 
-// Config of a Worker. All fields are required but Logger, StallAfter, Lease, HasLease, CatchUp,
-// Spread, LogTime, SignPass, Wall and Alive.
+// Config configures a Worker. ID, Self, ClusterID, Log, View, Peers, App, Clock, Rand, Seals and WaitApplied are always
+// required. The comments of the other fields say what their zero values mean. A nil Logger discards all messages.
 type Config struct {
 	ID string // the node's id
-	// Self returns this node's name and address for clients. It is not read from
-	// the local state machine, which may not have applied the registration yet.
+	// Self returns this node's name and address for clients. It is not read from the local replica, which may not have
+	// applied the registration yet.
 	Self      func() *wire.NodeInfo
 	ClusterID func() []byte
 	Log       Log
@@ -100,8 +108,9 @@ type Config struct {
 	Rand      io.Reader
 	Seals     Seals
 	Logger    *slog.Logger
-	// StallAfter is how long proposals may wait without any progress before
-	// the clients that wait get UNAVAILABLE and try another node.
+	// StallAfter is how long proposals may go without any result before the worker assumes that it cannot reach the
+	// log. Unless the worker still has its lease, clients that wait for a response then get UNAVAILABLE and try another
+	// node. Zero means StallAfterDefault.
 	StallAfter time.Duration
 	// HandlerTimeout bounds each run of a handler, except those of byte streams; 0: no limit.
 	HandlerTimeout time.Duration
@@ -109,66 +118,74 @@ type Config struct {
 	SleepAfter time.Duration
 	// Tracer is nil if requests are not traced.
 	Tracer trace.Tracer
-	// Meter, if set, counts the runs of handlers and the pauses of clients.
+	// Meter, if set, records metrics: the runs of handlers, and how long clients were without service in moves and
+	// failovers.
 	Meter *meter.Meter
-	// Cells is required if the cluster may have several cells.
+	// Cells finds and opens sessions in other cells. It is required if the cluster may have several cells.
 	Cells locate.Cells
-	// Logins is required if the cluster may have several cells, or apps.
+	// Logins asks another node to authorize a user who has no session secret. It is required if the cluster may have
+	// several cells, or apps.
 	Logins login.Peers
-	// SourceCells is required if sessions arrive from other cells.
+	// SourceCells commits pivots in the cell from which a session moves here. It is required if sessions arrive from
+	// other cells.
 	SourceCells SourceCells
 	// Tasks, if set, runs the application's tasks.
 	Tasks handler.TaskRunner
-	// Signals, if set, handles the signals of members.
+	// Signals, if set, handles the signals that clients send: short-lived values, such as a cursor position, that skip
+	// the log.
 	Signals room.Handlers
-	// Lease returns how long the worker's lease for incarnation still lasts. While ok,
-	// reads of the incarnation's activations need no confirmation by the log. It reads
-	// the clock when it is called: call it after the request arrived, for each request,
-	// and do not keep the result. It is quick, and is called with sessions locked. nil:
-	// there are no leases, and every read is confirmed.
+	// Lease returns how long the lease of the given incarnation still lasts, and whether queries may be answered under
+	// it, without a confirmation by the leader. Lease reads the clock when it is called, so the worker calls it for
+	// each query after the query has arrived, and never keeps the result. It is called with a session's mutex held, and
+	// must be quick. If Lease is nil, the leader confirms every read.
 	Lease func(incarnation uint64) (left time.Duration, ok bool)
-	// HasLease reports whether the worker holds its lease for incarnation, also if reads
-	// must not use it. It is quick, and is called with sessions locked. nil: Lease decides.
+	// HasLease reports whether the given incarnation holds its lease, even on a node that is configured not to answer
+	// queries under a lease. It is called with a session's mutex held, and must be quick. If HasLease is nil, the
+	// worker calls Lease instead.
 	HasLease func(incarnation uint64) bool
-	// OnFenced is called at once when the incarnation is over: register again. It must
-	// not block.
+	// OnFenced, if set, is called when the worker finds that its incarnation has ended, so that the node registers a
+	// new incarnation. It must not block.
 	OnFenced func()
-	// Spread, if set, returns the window over which this node's clients spread
-	// their reconnects if it dies. It must be quick.
+	// Spread, if set, returns the periods over which this node's clients should spread their reconnects if the node
+	// dies. It is called with a session's mutex held, and must be quick.
 	Spread func() Spread
-	// CatchUp, if set, returns when View shows all that was committed when it was called.
+	// CatchUp, if set, blocks until the local replica has applied everything that was committed before the call.
 	CatchUp func(context.Context) error
-	// Leader and Unused, if set, are those of locate.Config.
+	// Leader and Unused are optional, and are passed on to locate.Config. Leader answers lookups of sessions at the
+	// Raft leader. Unused returns the sessions of a list that no client uses, so that a quota may end them.
 	Leader locate.Leader
 	Unused func(ctx context.Context, sessions []string) ([]string, error)
-	// ChargeWrites, if set, is told of the bytes that a handler has written beyond the payload of an external caller, and of
-	// the id of the caller's node. It must not block.
+	// ChargeWrites, if set, counts bytes against the rate limit of a caller outside the cluster, such as an HTTP
+	// client. Its arguments are the id of the node that forwarded the call, the caller, and the number of bytes by
+	// which the handler's writes exceeded the call's payload. It must not block.
 	ChargeWrites func(node string, caller *wire.ExternalCaller, bytes int)
-	// WaitApplied returns when View shows the entry with the given index.
+	// WaitApplied blocks until the local replica has applied the log entry with the given index.
 	WaitApplied func(ctx context.Context, index uint64) error
-	// LogTime, if set, returns the cluster's log time in microseconds, as well as this
-	// node knows it: never ahead, and at most a moment behind. nil: that of the local
-	// state machine.
+	// LogTime, if set, returns this node's estimate of log time in microseconds. The estimate should never be ahead,
+	// and at most slightly behind. If LogTime is nil, the worker uses the time of the last entry that the local replica
+	// has applied.
 	LogTime func() uint64
-	// SignPass, if set, returns the pass that a client presents when it attaches again.
+	// SignPass, if set, signs the result of a client's authorization for one session and client instance. The client
+	// presents this signed "pass" when it attaches again, so that the next owner knows who the client is.
 	SignPass func(session string, instance []byte, grant *wire.Grant) []byte
-	// Wall, if set, returns the time of day at which grants expire. nil: that of Clock.
+	// Wall, if set, returns the time of day with which the expiry of clients' credentials is compared. If Wall is nil,
+	// the worker uses Clock.Wall.
 	Wall func() time.Time
-	// Alive, if set, reports whether a node seems alive, if that is known. It must be
-	// quick.
+	// Alive, if set, reports whether gossip considers a node alive. Its second result is false if gossip knows nothing
+	// about the node. It must be quick.
 	Alive func(id string) (alive, known bool)
 }
 
-// StallElections is the number of election timeouts that proposals may wait.
-// With fewer, an election would scatter the clients; with more, a cut-off owner
-// would keep them waiting.
+// StallElections is the length of Config.StallAfter in Raft election timeouts. With a smaller value, an ordinary
+// election would send clients to other nodes. With a larger value, an owner that is cut off would keep its clients
+// waiting for too long.
 const StallElections = 3
 
 // StallAfterDefault is StallAfter for the default timing profile.
 const StallAfterDefault = StallElections * 500 * time.Millisecond
 
-// attachmentFirst is the first attachment number that a worker hands out. A
-// pivot gives lower numbers to warm clients, and a failover to the clients that it keeps attached.
+// attachmentFirst is the number above which a worker numbers its attachments. The store uses lower numbers for the
+// attachments that it creates itself: in a pivot, and when a failover keeps clients attached.
 const attachmentFirst = 1 << 10
 
 // Worker serves the sessions that its node owns.
@@ -181,14 +198,17 @@ type Worker struct {
 
 	stateVersion uint32 // caches Hooks.StateVersion
 
-	// incarnation is the current one, 0 while not registered.
+	// incarnation is the worker's current incarnation, or 0 while the worker is not registered.
 	incarnation atomic.Uint64
-	numbers     atomic.Uint64 // the last number that this process has given to an attachment, a MoveIdle or a Sleep
+	// numbers is the counter from which the worker numbers its attachments, and its MoveIdle and Sleep commands. The
+	// store recognizes late copies of those commands by their numbers.
+	numbers atomic.Uint64
 
+	// mu guards sessions. It may be locked while a session's mutex is held, but not the other way round.
 	mu       sync.RWMutex
 	sessions map[string]*session
 
-	sources    []workSource // that take turns in each session
+	sources    []workSource // the kinds of work that take turns in each session's actor
 	source     Source
 	target     Target
 	standbys   standbys
@@ -199,11 +219,11 @@ type Worker struct {
 	absentees  absentees
 	departures departures
 	access     access
-	unupgraded recent.Sessions // whose upgrade has failed
+	unupgraded recent.Sessions // recent sessions whose state upgrade has failed
 
 	lastResults lastResults
 	markers     markers
-	replies     executor // handles the results of batches
+	replies     executor // handles the log's results for the Writes of all sessions
 	outcomes    outcomes
 	progress    progress
 	served      servedRing
@@ -212,8 +232,8 @@ type Worker struct {
 	rooms       room.Config
 	wakeups     wakeups
 	counters    counters
-	changed     *broadcast // wakes goroutines that wait for the local state machine
-	stallBegan  *broadcast // wakes goroutines that wait for an Attach
+	changed     *broadcast // wakes the goroutines that wait for the local replica to advance
+	stallBegan  *broadcast // wakes the goroutines that wait for an Attach when the log stops answering
 	closed      atomic.Bool
 }
 
@@ -292,14 +312,15 @@ func New(cfg Config) *Worker {
 // Router returns the part of the worker that finds and opens sessions.
 func (w *Worker) Router() *locate.Router { return w.router }
 
-// Identity returns the identity that opened a session; see live.Table.Identity.
+// Identity returns the name of the user who opened a session; see live.Table.Identity.
 func (w *Worker) Identity(session string) string { return w.live.Identity(session) }
 
-// isServing reports whether the worker is open and registered, and reaches the log.
+// isServing reports whether the worker can serve sessions: it is not closed, has an incarnation, and the log answers
+// its proposals.
 func (w *Worker) isServing() bool { return !w.closed.Load() && !w.Stalled() && w.Incarnation() != 0 }
 
-// SetIncarnation lets the worker serve as the incarnation that the log gave it.
-// Activations made under another one are dropped first.
+// SetIncarnation makes the worker serve under the incarnation that the log has given it. It first ends all activations
+// of the former incarnation.
 func (w *Worker) SetIncarnation(n uint64) {
 	w.incarnation.Store(0) // late results of the former incarnation must activate nothing
 	w.deactivateAll(wire.Code_RETRY, "the node registered again: attach again")
@@ -309,8 +330,8 @@ func (w *Worker) SetIncarnation(n uint64) {
 // Incarnation returns the worker's current incarnation, or 0.
 func (w *Worker) Incarnation() uint64 { return w.incarnation.Load() }
 
-// Fenced ends the incarnation n: nothing is served until SetIncarnation. It
-// reports whether n was the current one.
+// Fenced tells the worker that an incarnation has ended. If that is the current incarnation, the worker drops all
+// activations, serves nothing until the next SetIncarnation, and Fenced returns true. Otherwise Fenced does nothing.
 func (w *Worker) Fenced(n uint64) bool {
 	if !w.incarnation.CompareAndSwap(n, 0) {
 		return false
@@ -320,7 +341,7 @@ func (w *Worker) Fenced(n uint64) bool {
 	return true
 }
 
-// selfAsOwner returns this worker's name in commands.
+// selfAsOwner returns this node's id and current incarnation, as commands name their owner.
 func (w *Worker) selfAsOwner() *wire.Owner {
 	return &wire.Owner{Worker: w.cfg.ID, Incarnation: w.incarnation.Load()}
 }
@@ -350,8 +371,9 @@ func (w *Worker) Serve(link Link, first *wire.ClientFrame, who Admission) {
 	}
 }
 
-// serveAttach serves a stream that begins with an AttachReq. It returns nil if the stream
-// has ended.
+// serveAttach handles a stream that begins with an AttachReq. It returns the attachment whose frames the caller must
+// serve next, or nil if the stream has already ended. The streams of a client that follows a move, or that waits for a
+// failover, are served to their end here.
 func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attachment {
 	f.Grant = who.Grant // overwrite any grant that the client sent
 	if len(f.GetToken()) > 0 {
@@ -371,8 +393,7 @@ func (w *Worker) serveAttach(link Link, f *wire.AttachReq, who Admission) *attac
 	return w.handleAttach(link, f)
 }
 
-// Observe handles the events that the local state machine has applied. It is
-// called in log order and must not block.
+// Observe handles the events that the local replica has applied. It is called in log order and must not block.
 func (w *Worker) Observe(events []store.Event) {
 	for _, e := range events {
 		switch e.Kind {
@@ -411,7 +432,8 @@ func (w *Worker) Observe(events []store.Event) {
 	w.changed.wakeAll()
 }
 
-// resetTimers wakes the actors of all sessions with alarms, which set their timers by the present log time.
+// resetTimers wakes the actor of each session that has alarms or tasks, so that the actor computes again when they are
+// due. It is called after log time has jumped.
 func (w *Worker) resetTimers() {
 	for _, s := range w.allSessions() {
 		s.mu.Lock()
@@ -422,9 +444,8 @@ func (w *Worker) resetTimers() {
 	}
 }
 
-// handleRestore checks all sessions, clients and migrations against the local
-// state machine after it was restored from a snapshot, which reports no
-// individual events.
+// handleRestore checks all sessions, clients and migrations against the local replica after it was restored from a
+// snapshot, which reports no individual events.
 func (w *Worker) handleRestore() {
 	w.mu.RLock()
 	ids := make([]string, 0, len(w.sessions))
@@ -457,9 +478,8 @@ func (w *Worker) handleRestore() {
 	w.fenceIfIncarnationEnded(w.Incarnation())
 }
 
-// fenceIfIncarnationEnded fences incarnation n if the local state machine shows
-// that it has ended. If the state machine lags, the check runs again when the
-// fence is applied.
+// fenceIfIncarnationEnded stops serving under the given incarnation, and calls Config.OnFenced, if the local replica
+// shows that the incarnation has ended. If the replica lags, Observe repeats the check when the fence is applied.
 func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 	if n == 0 {
 		return
@@ -477,14 +497,14 @@ func (w *Worker) fenceIfIncarnationEnded(n uint64) {
 	}
 }
 
-// Release stops serving a session if the local state machine shows that its epoch is over. Observe does that too, but
+// Release stops serving a session if the local replica shows that its epoch is over. Observe does that too, but
 // possibly later.
 func (w *Worker) Release(session string) { w.deactivateIfEpochOver(session) }
 
-// deactivateIfEpochOver drops an activation whose epoch is over in the local state
-// machine. The local state machine may lag behind the activation (results come
-// from the leader), so only a higher epoch counts, or an absence that is newer
-// than the row.
+// deactivateIfEpochOver drops a session's activation if the local replica shows that the session has another owner or
+// has ended. The replica may lag behind the activation, because results come from the leader. So only a higher epoch
+// counts, and a missing session counts only if the replica has applied the activation's last change. A frozen session
+// is left to its move.
 func (w *Worker) deactivateIfEpochOver(id string) {
 	w.live.EndIfEpochOver(id)
 	w.streams.EndIfEpochOver(id)
@@ -540,7 +560,7 @@ func (w *Worker) deactivateAll(code wire.Code, message string) {
 	}
 }
 
-// shutdownMessage accompanies SHUTTING_DOWN to a client.
+// shutdownMessage is the text that clients get with the code SHUTTING_DOWN.
 const shutdownMessage = "the node is shutting down: try another node"
 
 // Close stops serving. Results of commands that are in flight are dropped.
@@ -553,11 +573,11 @@ func (w *Worker) Close() {
 	w.standbys.disconnectAll(wire.Code_SHUTTING_DOWN, "the node is shutting down")
 }
 
-// Wait returns when all goroutines of a closed worker have ended. The log must
-// be closed before, so that no result is pending, and so must the streams.
+// Wait blocks until all goroutines of a closed worker have ended. Close the log and the clients' streams first:
+// otherwise goroutines may still be waiting for results or frames.
 func (w *Worker) Wait() { w.jobs.Wait() }
 
-// Sessions reports how many activations there are.
+// Sessions returns the number of sessions that the worker has in memory, because they are active or have queued work.
 func (w *Worker) Sessions() int {
 	w.mu.RLock()
 	defer w.mu.RUnlock()
@@ -571,8 +591,8 @@ func (w *Worker) findSession(id string) *session {
 	return w.sessions[id]
 }
 
-// withSession runs fn under the session's mutex, and creates the session if
-// necessary.
+// withSession calls the callback under the mutex of the session with the given id. If the worker's table lacks the
+// session, withSession adds an inactive one.
 func (w *Worker) withSession(id string, fn func(*session)) {
 	for {
 		w.mu.Lock()
@@ -582,6 +602,7 @@ func (w *Worker) withSession(id string, fn func(*session)) {
 			w.sessions[id] = s
 		}
 		w.mu.Unlock()
+		// The session may have left the table before its mutex was free. Work that was queued on it would be lost.
 		s.mu.Lock()
 		if s.actor == actorRemoved {
 			s.mu.Unlock()
@@ -619,5 +640,5 @@ func (w *Worker) proposeAndWait(ctx context.Context, cmds ...*wire.Command) ([]*
 	}
 }
 
-// spawn runs f as one of the worker's own goroutines, unless Wait is over.
+// spawn runs a function on a goroutine that Wait waits for. After Wait has returned, spawn does nothing.
 func (w *Worker) spawn(f func()) { w.jobs.Go(f) }
