@@ -60,8 +60,8 @@ var sessionMutants = []Mutant{
 			},
 			{
 				"internal/worker/session.go",
-				"\tlink           Link\n",
-				"\tlink           Link\n\tleft   time.Duration\n\tholds  bool\n",
+				"type attachment struct {\n",
+				"type attachment struct {\n\tleft   time.Duration\n\tholds  bool\n",
 			},
 		},
 	},
