@@ -55,8 +55,8 @@ func (a archiveWait) oldestUnarchived() uint64 {
 	return math.MaxUint64
 }
 
-// grace returns how long an erasure waits for the archive, or 0 if there is none.
-func (a archiveWait) grace() (d time.Duration) {
+// Grace returns how long an erasure waits for the archive, or 0 if there is none.
+func (a archiveWait) Grace() (d time.Duration) {
 	a.view(func(st *store.Reader) {
 		if st.Archive() != nil {
 			d = min(st.EraseWithin()/archiveGraceDivisor, archiveGraceMax)
@@ -65,9 +65,9 @@ func (a archiveWait) grace() (d time.Duration) {
 	return d
 }
 
-// awaitShipped asks the leader to ship the log up to now. It returns when that is done, or the grace has passed: a dead
+// AwaitShipped asks the leader to ship the log up to now. It returns when that is done, or the grace has passed: a dead
 // target must not keep deleted data on the node (P10).
-func (a archiveWait) awaitShipped(ctx context.Context) error {
+func (a archiveWait) AwaitShipped(ctx context.Context) error {
 	p := a.progress()
 	if p == nil {
 		return nil
@@ -78,7 +78,7 @@ func (a archiveWait) awaitShipped(ctx context.Context) error {
 		return err
 	}
 	wanted := res[0].GetPosition() >> store.PositionBits
-	for end := a.clock.Now() + a.grace(); err == nil && a.oldestUnarchived() <= wanted && a.clock.Now() < end; {
+	for end := a.clock.Now() + a.Grace(); err == nil && a.oldestUnarchived() <= wanted && a.clock.Now() < end; {
 		err = env.Sleep(ctx, a.clock, archivePoll)
 	}
 	return err

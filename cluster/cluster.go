@@ -13,8 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/diskspace"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/cluster/keyread"
+	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
@@ -29,19 +31,21 @@ type Cluster struct {
 	// Levels raises the feature level.
 	Levels *Levels
 	// Scrub checks the database.
-	Scrub *Scrub
+	Scrub *repair.Scrub
 	// Reclaimer frees the disk of deleted data.
-	Reclaimer *Reclaimer
+	Reclaimer *diskspace.Reclaimer
 
-	cfg      Config
-	fsm      *fsm.FSM
-	record   *datadir.Record
-	group    *group.Group
-	keyspace *keyread.Service
-	ctx      context.Context // the group's; ends at Close
-	log      *raftlog.Log
-	lender   lender
-	hadState bool // the log was not empty when this process started
+	cfg       Config
+	fsm       *fsm.FSM
+	record    *datadir.Record
+	group     *group.Group
+	keyspace  *keyread.Service
+	ctx       context.Context // the group's; ends at Close
+	log       *raftlog.Log
+	snapshots raft.SnapshotStore
+	hadState  bool // the log was not empty when this process started
+
+	repairSource *repair.Source
 
 	timeKeeper *timeKeeper
 	jumpedUS   atomic.Uint64 // store.Store.JumpedUS, for readers that must not take the state's lock
@@ -64,7 +68,7 @@ type Cluster struct {
 //
 // Errors: BAD_REQUEST (configuration), SNAPSHOT_BAD, WRONG_CLUSTER, UNAVAILABLE
 // (the log file is locked), INTERNAL (the log is damaged or missing). For damage
-// they wrap raftlog.ErrDamaged; see Damaged. On an
+// they wrap raftlog.ErrDamaged; see repair.Damaged. On an
 // error nothing is left running.
 func Open(ctx context.Context, config Config) (*Cluster, error) {
 	cfg, err := config.withDefaults()
@@ -128,16 +132,18 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 
 // openGroup opens the disk and starts Raft, and then the scrub.
 func (c *Cluster) openGroup() error {
-	repair := &repairer{cfg: &c.cfg, fsm: c.fsm, group: c.group, log: func() *raftlog.Log { return c.log }}
-	c.Scrub = &Scrub{
-		fsm:    c.fsm,
-		repair: repair,
-		clock:  c.cfg.Clock,
-		log:    c.cfg.Log,
-		wake:   make(chan struct{}, 1),
-		tokens: map[string]uint64{},
-	}
-	c.lender.take, c.lender.clock, c.lender.loans = c.group.TakeSnapshot, c.cfg.Clock, map[string]*loan{}
+	c.Scrub = repair.NewScrub(repair.Config{
+		ID:          c.cfg.ID,
+		Dir:         c.cfg.Dir,
+		FSM:         c.fsm,
+		Group:       c.group,
+		RaftLog:     func() repair.Log { return c.log },
+		AwaitRoom:   func(bytes uint64) { c.cfg.Room.AwaitRoomForRepair(bytes) },
+		Peers:       c.cfg.Peers,
+		CallTimeout: c.cfg.Timings.Call,
+		Clock:       c.cfg.Clock,
+		Log:         c.cfg.Log,
+	})
 	if err := c.group.Open(); err != nil {
 		c.fsm.Close()
 		return err
@@ -145,21 +151,19 @@ func (c *Cluster) openGroup() error {
 	if err := c.fsm.RemoveUnusedFiles(); err != nil {
 		c.cfg.Log.Warn("the files of earlier databases could not be deleted", "err", err)
 	}
-	methodOpenSnapshot.Register(c.cfg.Services, c.lender.serveOpen)
-	methodReadSnapshot.Register(c.cfg.Services, c.lender.serveRead)
-	methodReadLog.Register(c.cfg.Services, func(_ context.Context, from uint64) ([]raft.Log, error) { return lendEntries(c.log, from) })
-	methodHash.Register(c.cfg.Services, repair.serveHash)
-	MethodAudit.Register(c.cfg.Services, func(_ context.Context, token string) (Audit, error) { return c.Scrub.Audit(token), nil })
-	c.group.Go(func() { c.Scrub.run(c.ctx) })
-	c.Reclaimer = &Reclaimer{fsm: c.fsm, group: c.group, archive: c.archiveWait(), clock: c.cfg.Clock, log: c.cfg.Log}
-	c.group.Go(func() { c.Reclaimer.run(c.ctx) })
-	c.group.WhileLeader((&erasureDriver{log: c, view: c.fsm.View, clock: c.cfg.Clock, logger: c.cfg.Log}).run)
+	c.repairSource = repair.NewSource(c.snapshots, c.log, c.group.TakeSnapshot, c.cfg.Clock)
+	c.repairSource.RegisterPeerCalls(c.cfg.Services)
+	c.Scrub.RegisterPeerCalls(c.cfg.Services)
+	c.group.Go(func() { c.Scrub.Run(c.ctx) })
+	c.Reclaimer = diskspace.NewReclaimer(c.fsm, c.group, c.archiveWait(), c.cfg.Clock, c.cfg.Log)
+	c.group.Go(func() { c.Reclaimer.Run(c.ctx) })
+	c.group.WhileLeader(diskspace.NewSweeper(c, c.fsm.View, c.cfg.Clock, c.cfg.Log).Run)
 	return nil
 }
 
 // Stop is the part of Close that ends this node's part in the group; see [group.Group.Close]. The state stays readable.
 func (c *Cluster) Stop() error {
-	c.lender.close()
+	c.repairSource.Close()
 	return c.group.Close()
 }
 
@@ -185,7 +189,7 @@ func (c *Cluster) groupConfig() group.Config {
 		Timings:          cfg.Timings,
 		LogLimits:        cfg.log,
 		Room:             cfg.Room,
-		Screen:           newRation(c.fsm.View, cfg.Clock).screen,
+		Screen:           diskspace.NewRation(c.fsm.View, cfg.Clock).Screen,
 		ConfirmedReads:   cfg.ConfirmedReads,
 		TargetVoters:     cfg.TargetVoters,
 		TargetFixed:      cfg.targetGiven,

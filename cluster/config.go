@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/cluster/statedb"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -155,7 +156,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Disk == nil {
 		c.Disk = raftlog.WALDisk{}
 	}
-	if tuned, ok := c.Disk.(TunedDisk); ok {
+	if tuned, ok := c.Disk.(statedb.TunedDisk); ok {
 		c.log = tuned.LogLimits()
 	}
 	if c.log == (group.LogLimits{}) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -13,16 +12,10 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/find"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
-)
-
-// findWarn is how long a node looks for its cluster before it logs a warning, and
-// findRemind how far apart further warnings are.
-const (
-	findWarn   = 2 * time.Second
-	findRemind = 10 * time.Second
 )
 
 // readyPoll is the polling interval of WaitReady.
@@ -53,7 +46,7 @@ func (s *search) lastError() error {
 // configuration at start continues until a leader contacts it: while it was down, the other
 // nodes may have been recovered into a new cluster.
 func (c *Cluster) findCluster(ctx context.Context) {
-	next, warned := c.cfg.Clock.Now()+findWarn, ""
+	next, warned := c.cfg.Clock.Now()+find.WarnAfter, ""
 	for ctx.Err() == nil {
 		if c.inConfiguration() {
 			if err := c.record.SetMember(); err != nil {
@@ -69,7 +62,7 @@ func (c *Cluster) findCluster(ctx context.Context) {
 		switch {
 		case err == nil:
 		case now >= next && err.Error() != warned, changed && !wire.CodeOf(err).Retryable():
-			next, warned = now+findRemind, err.Error() // repeat the warning: the operator may have to act
+			next, warned = now+find.WarnEvery, err.Error() // repeat the warning: the operator may have to act
 			c.cfg.Log.Warn("no cluster yet", "why", err)
 		case changed:
 			c.cfg.Log.Info("no cluster yet", "why", err)
@@ -214,7 +207,7 @@ func (c *Cluster) leaderlessError(found survey) error {
 			wire.Code_UNAVAILABLE,
 			"the files of %s are damaged or gone; %s",
 			strings.Join(lost, " and "),
-			waitForIntactNodes(found.silent),
+			find.DescribeWait(found.silent),
 		)
 	}
 	if silent := found.silent; len(silent) > 0 {
@@ -273,7 +266,7 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 			if isUnusedFamily(i, addrs, names, got) {
 				continue
 			}
-			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], shortCause(errs[i])))
+			silent = append(silent, fmt.Sprintf("%s (%s)", addrs[i], find.ShortCause(errs[i])))
 			if isPermanentRefusal(errs[i]) {
 				refused = fmt.Errorf("%s cannot be joined: %w", addrs[i], errs[i])
 			}
@@ -287,18 +280,6 @@ func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wi
 	return answers, silent, refused
 }
 
-// shortCause returns the cause of a call that failed, without its address.
-func shortCause(err error) string {
-	var sys *os.SyscallError
-	switch {
-	case errors.As(err, &sys):
-		return sys.Err.Error()
-	case errors.Is(err, context.DeadlineExceeded):
-		return "no answer"
-	}
-	return err.Error()
-}
-
 // isPermanentRefusal reports whether err is a refusal that no retry will change: the two nodes do not
 // belong together.
 func isPermanentRefusal(err error) bool {
@@ -310,7 +291,7 @@ func isPermanentRefusal(err error) bool {
 }
 
 func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, error) {
-	resp, err := methodFind.Call(ctx, c.cfg.Peers, addr, &wire.FindReq{
+	resp, err := find.Method.Call(ctx, c.cfg.Peers, addr, &wire.FindReq{
 		Node: c.cfg.ID, Name: c.cfg.Name, Addr: c.cfg.Advertise, Expect: uint32(c.cfg.Expect), Empty: c.knowsNoCluster(), Cell: c.cell.name,
 	})
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/baton-cluster/baton/cluster/statedb"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -308,11 +309,15 @@ func TestNewerSnapshot(t *testing.T) {
 	rig.Must(t, err)
 	_, _, snaps, closer, err := raftlog.WALDisk{}.Open(n.dir)
 	rig.Must(t, err)
-	_, err = openDatabase(later, nil, n.dir, database.Config{}, snaps, nil)
+	_, err = statedb.Open(later, nil, n.dir, database.Config{}, snaps, nil)
 	rig.Must(t, err)
 	defer later.Close()
 	later.Apply(&raft.Log{Index: 1000, Data: data})
-	rig.Must(t, writeRecoverySnapshot(snaps, 1000, 9, raft.Server{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}, later))
+	self := raft.Configuration{Servers: []raft.Server{{ID: raft.ServerID(n.id.ID), Address: raft.ServerAddress(n.addr)}}}
+	meta := &raft.SnapshotMeta{Version: 1, Index: 1000, Term: 9, Configuration: self, ConfigurationIndex: 1000}
+	sink, err := raftlog.CreateSnapshot(snaps, meta)
+	rig.Must(t, err)
+	rig.Must(t, later.WriteSnapshotTo(sink))
 	rig.Must(t, closer.Close())
 	if err := n.open(1); wire.CodeOf(err) != wire.Code_WRONG_VERSION || strings.Contains(err.Error(), "remove this node's") {
 		t.Errorf("%v", err)

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
@@ -44,7 +45,7 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 	_, err := n.c.ProposeWait(testCtx(t), tick())
 	rig.Must(t, err)
 	rig.Eventually(t, "a repair", func() bool {
-		n.c.Scrub.wakeUp()
+		n.c.Scrub.CheckNow()
 		return n.c.Scrub.Status().Repairs > 0
 	})
 	commitEntries(t, nodes, 1)
@@ -60,32 +61,12 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 	lock, err := datadir.LockDir(aside[0])
 	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
-	off, err := OpenOffline(lock, nil)
+	off, err := offline.OpenOffline(lock, nil)
 	rig.Must(t, err)
 	former, err := off.Read()
 	rig.Must(t, err)
 	defer former.Close()
 	if former.Damage != nil || former.State.Worker("stray") == nil {
 		t.Errorf("recover does not find the former state; damage: %v", former.Damage)
-	}
-}
-
-func TestOutvotedDatabasesAreBounded(t *testing.T) {
-	t.Parallel()
-	n := newCluster(t, 1, nil)[0]
-	rig.Must(t, n.c.TakeSnapshot())
-	var made []string
-	for range 4 {
-		aside, err := setAsideOutvoted(n.c.fsm, n.dir, n.c.cfg.Clock.Wall())
-		rig.Must(t, err)
-		made = append(made, aside)
-	}
-	if kept := datadir.SetAsideDirs(n.dir); !slices.Equal(kept, []string{made[0], made[3]}) {
-		t.Errorf("of %v, it has kept %v", made, kept)
-	}
-	_, err := datadir.MakeSetAsideDir(n.dir, n.c.cfg.Clock.Wall())
-	rig.Must(t, err)
-	if kept := datadir.SetAsideDirs(n.dir); len(kept) != 3 {
-		t.Errorf("after other damage it has kept %v", kept)
 	}
 }

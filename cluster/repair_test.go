@@ -11,6 +11,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
+	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -84,7 +86,7 @@ func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) er
 	for _, o := range others {
 		addrs = append(addrs, o.addr)
 	}
-	_, err = replaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, room, n.dir, peers, addrs)
+	_, err = repair.ReplaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, room, n.dir, peers, addrs)
 	return err
 }
 
@@ -113,7 +115,7 @@ func readOffline(t *testing.T, dir string) (index, hash uint64) {
 	lock, err := datadir.LockDir(dir)
 	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
-	off, err := OpenOffline(lock, nil)
+	off, err := offline.OpenOffline(lock, nil)
 	rig.Must(t, err)
 	s, err := off.Read()
 	rig.Must(t, err)

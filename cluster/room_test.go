@@ -10,10 +10,9 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
-	"time"
 
+	"github.com/baton-cluster/baton/cluster/diskspace"
 	"github.com/baton-cluster/baton/cluster/group"
-	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
@@ -180,37 +179,6 @@ func TestShortCellLogsNoLargeWrites(t *testing.T) {
 	}
 }
 
-// TestRationBoundsSmallWrites: many small writes together get no more than the ration of a second.
-func TestRationBoundsSmallWrites(t *testing.T) {
-	s := store.New()
-	s.SetVoters(1, []string{"w"})
-	res, _ := s.Apply(2, &wire.Entry{Commands: []*wire.Command{
-		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: 2}}},
-		{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "w", Nonce: []byte("n")}}},
-	}})
-	low := &wire.ReportDisk{Owner: &wire.Owner{Worker: "w", Incarnation: res[1].GetEpoch()}, Low: true}
-	s.Apply(3, &wire.Entry{Commands: []*wire.Command{{Kind: &wire.Command_ReportDisk{ReportDisk: low}}}})
-	write := &wire.Command{Kind: &wire.Command_Write{Write: &wire.Write{Changes: []*wire.Change{{Key: "k", Value: make([]byte, 2000)}}}}}
-	cmds := make([]*wire.Command, 2000)
-	for i := range cmds {
-		cmds[i] = write
-	}
-	newRation(func(fn func(*store.Reader)) { fn(s.Reader) }, frozenClock{}).screen(cmds)
-	passed := 0
-	for _, c := range cmds {
-		if c == write {
-			passed++
-		}
-	}
-	if want := rationBytesPerSecond / store.StoredBytes(write); passed != want {
-		t.Errorf("%d writes have passed, want %d", passed, want)
-	}
-}
-
-type frozenClock struct{ env.OSClock }
-
-func (frozenClock) Now() time.Duration { return time.Hour }
-
 // TestDeletionFreesTheDisk: log and database shrink without further writes.
 func TestDeletionFreesTheDisk(t *testing.T) {
 	t.Parallel()
@@ -279,7 +247,11 @@ func TestErasureNamesOlderReaders(t *testing.T) {
 	backup := leader.c.FSM().OpenBackup()
 	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
 	rig.Must(t, err)
-	rig.Eventually(t, "the status names the readers", func() bool { return leader.c.Reclaimer.Status().Problem == errOlderReaders.Error() })
+	rig.Eventually(
+		t,
+		"the status names the readers",
+		func() bool { return leader.c.Reclaimer.Status().Problem == diskspace.ErrOlderReaders.Error() },
+	)
 	if s := leader.c.Reclaimer.Status(); s.Erased != 0 {
 		t.Errorf("while a backup is open: %+v", s)
 	}

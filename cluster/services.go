@@ -7,6 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/diskspace"
+	"github.com/baton-cluster/baton/cluster/find"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/raft/transport"
@@ -16,7 +18,6 @@ import (
 
 // The calls that nodes make to find, form and join a cluster.
 var (
-	methodFind          = peer.Method[*wire.FindReq, *wire.FindResp]{Name: "find", ServedBy: peer.AnyNode}
 	methodBootstrapVote = peer.Method[*wire.PledgeReq, *wire.PledgeResp]{Name: "pledge", ServedBy: peer.NodeOfOwnCell}
 	methodJoin          = peer.Method[*wire.JoinReq, *wire.JoinResp]{Name: "join", ServedBy: peer.NodeOfOwnCell}
 )
@@ -26,7 +27,7 @@ const serversMax = 64
 
 // registerPeerCalls registers the handlers of this package's peer calls.
 func (c *Cluster) registerPeerCalls(s *peer.Services) {
-	methodFind.Register(s, c.serveFind)
+	find.Method.Register(s, c.serveFind)
 	methodAddCell.Register(s, c.cell.serveAddCell)
 	methodBootstrapVote.Register(s, c.serveBootstrapVote)
 	methodRenew.Register(s, c.serveRenew)
@@ -36,7 +37,7 @@ func (c *Cluster) registerPeerCalls(s *peer.Services) {
 	methodVotes.Register(s, c.serveVotes)
 	methodJoin.Register(s, c.serveJoin)
 	methodSpareBytes.Register(s, c.serveSpareBytes)
-	methodDataBytes.Register(s, func(context.Context, struct{}) (uint64, error) { return dataBytes(c.fsm), nil })
+	methodDataBytes.Register(s, func(context.Context, struct{}) (uint64, error) { return diskspace.DataBytes(c.fsm), nil })
 }
 
 // serveFind returns this node's identity and its view of the cluster.

@@ -104,7 +104,7 @@ func TestOwnSnapshotDoesNotEndAfterANewerOne(t *testing.T) {
 // sendSnapshot sends the leader's newest snapshot, as raft does.
 func sendSnapshot(t *testing.T, leader, to *testNode) error {
 	newest, _ := leader.c.FSM().NewestSnapshot()
-	meta, data, err := leader.c.lender.snaps.Open(newest.ID)
+	meta, data, err := leader.c.snapshots.Open(newest.ID)
 	rig.Must(t, err)
 	defer data.Close()
 	req := snapshotRequest(leader, raftlog.Position{Index: meta.Index, Term: meta.Term}, meta.Size)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/diskspace"
 	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/internal/net/peer"
 )
@@ -44,4 +45,20 @@ func (c *Cluster) SpareBytes(ctx context.Context) uint64 {
 	wg.Wait()
 	slices.Sort(spare)
 	return spare[(len(spare)-1)/2]
+}
+
+var methodDataBytes = peer.Method[struct{}, uint64]{Name: "cluster.data-bytes", ServedBy: peer.NodeOfOwnCell}
+
+// FreedAtLeader returns by how many bytes the leader's data is smaller than this node's, or 0 if the leader does not respond.
+func (c *Cluster) FreedAtLeader(ctx context.Context) uint64 {
+	_, addr := c.Leader()
+	if addr == "" {
+		return 0
+	}
+	leaders, err := methodDataBytes.Call(ctx, c.cfg.Peers, addr, struct{}{})
+	if err != nil {
+		return 0
+	}
+	own := diskspace.DataBytes(c.fsm)
+	return own - min(leaders, own)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/observe/monitor"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -13,7 +14,7 @@ import (
 
 // repairDamagedNode runs a node whose files are damaged until it has replaced them. cfg has its defaults.
 func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bool, err error) {
-	repair := recovery.RepairConfig{
+	repairConfig := recovery.RepairConfig{
 		Name:      cfg.Name,
 		Data:      cfg.Data,
 		PKI:       cfg.PKI,
@@ -29,7 +30,7 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bo
 		Log:       cfg.Log,
 	}
 	if cfg.HTTPAddr != "" {
-		repair.ServeHealth = func(identity *pki.Identity, node *cluster.Damaged) (func(), error) {
+		repairConfig.ServeHealth = func(identity *pki.Identity, node *repair.Damaged) (func(), error) {
 			_, closePort, err := monitor.New(monitor.Config{
 				ID: node.ID, Name: cfg.Name, Version: cfg.Version, Data: cfg.Data, Addr: cfg.HTTPAddr, CertificateEnds: identity.NotAfter,
 				Lifecycle: func() *admin.Fault { return &admin.Fault{Code: "damaged", Message: node.Describe()} },
@@ -38,5 +39,5 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bo
 			return closePort, err
 		}
 	}
-	return recovery.RepairDamagedNode(ctx, repair, cause)
+	return recovery.RepairDamagedNode(ctx, repairConfig, cause)
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
+	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/env/gctune"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
@@ -156,7 +158,7 @@ func Open(ctx context.Context, cfg Config) (_ *Node, err error) {
 	case !errors.Is(err, raftlog.ErrDamaged):
 		return n, err
 	case embedded != nil:
-		return nil, cluster.AloneError(err, cfg.Data)
+		return nil, repair.AloneError(err, cfg.Data)
 	}
 	for keptLog := true; keptLog && errors.Is(err, raftlog.ErrDamaged); { // the log may turn out to be damaged too
 		if keptLog, err = repairDamagedNode(ctx, cfg, err); err != nil {
@@ -250,7 +252,7 @@ func (n *Node) openIdentity(context.Context) (err error) {
 		}
 		_ = n.lock.Close() // last: no other process may open the data until all goroutines have ended
 	})
-	if err := cluster.CheckRestoreFinished(n.cfg.Data); err != nil {
+	if err := offline.CheckRestoreFinished(n.cfg.Data); err != nil {
 		return err
 	}
 	if n.embedding != nil {

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/node/recovery"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
@@ -181,7 +181,7 @@ type Recovery struct {
 // if it was interrupted.
 func Recover(c NewCluster, dry bool) (Recovery, error) {
 	var out Recovery
-	err := recovery.Recover(recovery.NewCluster(c), dry, func(s *cluster.Survivor, recovered bool) {
+	err := recovery.Recover(recovery.NewCluster(c), dry, func(s *offline.Survivor, recovered bool) {
 		if recovered {
 			out.After = snapshotInfo(s.State)
 			return

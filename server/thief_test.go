@@ -22,8 +22,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -113,9 +113,9 @@ func stealDisk(m *machines, i int, victim *baton.Session) *thief {
 	lock, err := datadir.LockDir(filepath.Join(disk, "data"))
 	rig.Must(m.t, err)
 	defer lock.Close()
-	offline, err := cluster.OpenOffline(lock, nil)
+	dir, err := offline.OpenOffline(lock, nil)
 	rig.Must(m.t, err)
-	data, err := offline.Read()
+	data, err := dir.Read()
 	rig.Must(m.t, err)
 	defer data.Close()
 	th.ring, err = th.node.OpenRing(data.State.Cluster().GetClusterId(), data.State.Keyring())

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/internal/node/roster"
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -19,7 +19,7 @@ func (o *Operator) audit(ctx context.Context, req admin.AuditRequest) (out []adm
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "an audit needs a random token of 1 to %d bytes", auditTokenBytesMax)
 	}
 	workers := o.cfg.Roster.Workers()
-	audits, _ := roster.CallWorkers(ctx, o.cfg.Roster, workers, cluster.MethodAudit, req.Token)
+	audits, _ := roster.CallWorkers(ctx, o.cfg.Roster, workers, repair.MethodAudit, req.Token)
 	for _, w := range workers {
 		a, ok := audits[w.GetId()]
 		out = append(out, admin.NodeAudit{Node: w.GetName(), Done: a.Done, Bytes: a.Bytes, Problem: a.Problem, Unreachable: !ok})

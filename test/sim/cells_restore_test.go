@@ -17,8 +17,8 @@ import (
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/server"
@@ -51,11 +51,11 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	first := added[0]
 	lock, err := datadir.LockDir(filepath.Join(s.dir, first.name))
 	rig.Must(s.t, err)
-	offline, err := cluster.OpenOffline(lock, first.disk)
+	dir, err := offline.OpenOffline(lock, first.disk)
 	rig.Must(s.t, err)
 	identity, err := pki.Load(s.pki(), first.name)
 	rig.Must(s.t, err)
-	draft, err := offline.NewDraft()
+	draft, err := dir.NewDraft()
 	rig.Must(s.t, err)
 	defer draft.Close()
 	rig.Must(
@@ -64,7 +64,7 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	)
 	now := first.clock.Wall().UnixMicro()
 	recovery := store.Recovery{ClusterID: draft.Store().Cluster().GetClusterId(), Floor: uint64(now), WallUS: now}
-	rig.Must(s.t, offline.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
+	rig.Must(s.t, dir.Restore(draft, first.name, first.mgmt(), recovery, func(clusterID []byte, generation uint64) ([]byte, error) {
 		return identity.NewRoot(clusterID, generation, rand.Reader)
 	}))
 	rig.Must(s.t, lock.Close())

@@ -12,8 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/cluster/statedb"
 	"github.com/baton-cluster/baton/internal/database"
 )
 
@@ -72,7 +72,7 @@ func (d *platter) damageCheckpoints(dir string) (damaged string) {
 	return damaged
 }
 
-var _ cluster.TunedDisk = (*platter)(nil)
+var _ statedb.TunedDisk = (*platter)(nil)
 
 // TuneDatabase gives each start a tiny cache, and write-backs of another size. A disk that fails takes no new rows.
 func (d *platter) TuneDatabase(cfg *database.Config) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/repair"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/peer"
@@ -27,7 +28,7 @@ type RepairConfig struct {
 	Join      []string
 	Profile   cluster.Profile
 	// ServeHealth opens a port that reports the damage to health checks.
-	ServeHealth func(*pki.Identity, *cluster.Damaged) (closePort func(), err error)
+	ServeHealth func(*pki.Identity, *repair.Damaged) (closePort func(), err error)
 	Disk        raftlog.Disk
 	Room        database.Room
 	Network     env.Network
@@ -36,7 +37,7 @@ type RepairConfig struct {
 }
 
 // RepairDamagedNode runs a node whose files are damaged until it has replaced them; see
-// cluster.Damaged. Meanwhile its ports only report the damage.
+// repair.Damaged. Meanwhile its ports only report the damage.
 func RepairDamagedNode(ctx context.Context, cfg RepairConfig, cause error) (keptLog bool, err error) {
 	identity, err := pki.Load(cfg.PKI, cfg.Name)
 	if err != nil {
@@ -61,7 +62,7 @@ func RepairDamagedNode(ctx context.Context, cfg RepairConfig, cause error) (kept
 	if err != nil {
 		return false, err
 	}
-	node, err := cluster.NewDamaged(cluster.DamagedConfig{
+	node, err := repair.NewDamaged(repair.DamagedConfig{
 		Lock:      lock,
 		Cause:     cause,
 		Name:      cfg.Name,
@@ -92,7 +93,7 @@ func RepairDamagedNode(ctx context.Context, cfg RepairConfig, cause error) (kept
 }
 
 // serveDamagedNode serves the management port until stop is called.
-func serveDamagedNode(cfg RepairConfig, identity *pki.Identity, node *cluster.Damaged, mgmt *peer.Mgmt) (_ *peer.Peers, stop func()) {
+func serveDamagedNode(cfg RepairConfig, identity *pki.Identity, node *repair.Damaged, mgmt *peer.Mgmt) (_ *peer.Peers, stop func()) {
 	services := peer.NewServices()
 	node.RegisterPeerCalls(services)
 	cell, logID := node.Group()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -26,5 +27,5 @@ func TestLoneDamagedNodeKeepsItsFiles(t *testing.T) {
 	if aside := datadir.SetAsideDirs(c.Data); len(aside) > 0 {
 		t.Errorf("files were set aside in %v", aside)
 	}
-	wantCode(t, Recover(c, true, func(*cluster.Survivor, bool) {}), wire.Code_OK)
+	wantCode(t, Recover(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
 }

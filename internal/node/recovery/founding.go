@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -39,7 +39,7 @@ type FoundingConfig struct {
 // CheckFounding returns WRONG_CLUSTER if the node would found a cluster alone, although its machine seems to belong to a
 // cluster already; see server.CheckFounding.
 func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.Duration)) error {
-	if err := cluster.CheckRestoreFinished(cfg.Data); err != nil {
+	if err := offline.CheckRestoreFinished(cfg.Data); err != nil {
 		return err
 	}
 	if len(cfg.Join) > 0 || !datadir.IsNewDir(cfg.Data) {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
@@ -35,7 +35,7 @@ func RestoreAt(ctx context.Context, c NewCluster, from ArchiveSource, last LastS
 	if err != nil {
 		return out, err
 	}
-	err = c.restore(ctx, last, func(draft *cluster.Draft) (err error) {
+	err = c.restore(ctx, last, func(draft *offline.Draft) (err error) {
 		done, total := int64(0), cut.Bytes()
 		r := archive.Reader{Target: from.Target, Keys: c.BackupKeys, OnRead: func(bytes int64) error {
 			done += bytes

@@ -15,8 +15,8 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pki"
@@ -69,13 +69,13 @@ func InspectSnapshot(r io.Reader, keys []backup.PrivateKey, visit func(backup.In
 
 // Recover turns the data directory of one server into a single-node cluster; see server.Recover. It calls visit with the
 // survivor before the change, and again after it. With dry it changes nothing, and calls visit once.
-func Recover(c NewCluster, dry bool, visit func(s *cluster.Survivor, recovered bool)) error {
+func Recover(c NewCluster, dry bool, visit func(s *offline.Survivor, recovered bool)) error {
 	lock, err := datadir.LockDir(c.Data)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = lock.Close() }()
-	off, err := cluster.OpenOffline(lock, nil)
+	off, err := offline.OpenOffline(lock, nil)
 	if err != nil {
 		return err
 	}
@@ -106,11 +106,11 @@ type LastStep struct {
 
 // Restore creates a single-node cluster from a backup, in an empty data directory; see server.RestoreContext.
 func Restore(ctx context.Context, c NewCluster, r io.Reader, last LastStep) error {
-	return c.restore(ctx, last, func(draft *cluster.Draft) error { return c.readCell(draft.UntilFailure(r), draft.Store()) })
+	return c.restore(ctx, last, func(draft *offline.Draft) error { return c.readCell(draft.UntilFailure(r), draft.Store()) })
 }
 
 // restore is Restore for the state that fill gives an empty draft.
-func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*cluster.Draft) error) error {
+func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*offline.Draft) error) error {
 	host, port, err := net.SplitHostPort(c.MgmtAddr)
 	if err != nil || host == "" || port == "" || port == "0" {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the management address %q must be HOST:PORT as others reach it", c.MgmtAddr)
@@ -130,7 +130,7 @@ func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*clust
 		}
 		_ = lock.Close()
 	}()
-	off, err := cluster.OpenOffline(lock, nil)
+	off, err := offline.OpenOffline(lock, nil)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*clust
 }
 
 // newDraft returns the draft of a restore, which has claimed the new certificates, and the named files of the data directory.
-func (c NewCluster) newDraft(off *cluster.Offline, files []string) (*cluster.Draft, error) {
+func (c NewCluster) newDraft(off *offline.Offline, files []string) (*offline.Draft, error) {
 	var existing, created []string
 	for _, name := range files {
 		created = append(created, filepath.Join(c.Data, name))
@@ -241,7 +241,7 @@ func (c NewCluster) checkClusterID(st *store.Store) ([]byte, error) {
 
 // prepareKeys checks the certificates for Restore. With InitPKI the returned function creates
 // them, so that nothing is written unless the backup is valid and the data directory is empty.
-func (c NewCluster) prepareKeys(host string) (cluster.Keys, error) {
+func (c NewCluster) prepareKeys(host string) (offline.Keys, error) {
 	if !c.InitPKI {
 		id, err := pki.Load(c.PKI, c.Name)
 		return newRoot(id), err
@@ -260,7 +260,7 @@ func (c NewCluster) prepareKeys(host string) (cluster.Keys, error) {
 
 // installLockOut updates certificates that were copied before the backup's last lock-out, so that the new cluster's
 // keys are not wrapped with a stolen secret.
-func (c NewCluster) installLockOut(lockOut *wire.Succession) (cluster.Keys, error) {
+func (c NewCluster) installLockOut(lockOut *wire.Succession) (offline.Keys, error) {
 	id, err := pki.Load(c.PKI, c.Name)
 	if err != nil {
 		return nil, err
@@ -298,7 +298,7 @@ func (c NewCluster) recovery() store.Recovery {
 }
 
 // newRoot returns the function that generates the root key of a new cluster;
-// see cluster.Keys.
+// see offline.Keys.
 func newRoot(id interface {
 	NewRoot(clusterID []byte, generation uint64, rand io.Reader) ([]byte, error)
 }) func([]byte, uint64) ([]byte, error) {

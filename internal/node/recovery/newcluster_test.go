@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/baton-cluster/baton/cluster"
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
@@ -80,11 +80,11 @@ func TestFailedRestoreLeavesNothing(t *testing.T) {
 func TestRestoreKeepsTheDataOfANode(t *testing.T) {
 	c := restored(t)
 	wantCode(t, Restore(t.Context(), c, bytes.NewReader(emptyBackup(t)), noLastStep), wire.Code_BAD_REQUEST)
-	wantCode(t, Recover(c, true, func(*cluster.Survivor, bool) {}), wire.Code_OK)
+	wantCode(t, Recover(c, true, func(*offline.Survivor, bool) {}), wire.Code_OK)
 }
 
 func TestRecoverFails(t *testing.T) {
-	visit := func(_ *cluster.Survivor, recovered bool) {
+	visit := func(_ *offline.Survivor, recovered bool) {
 		if recovered {
 			t.Error("a recovery that must fail has succeeded")
 		}

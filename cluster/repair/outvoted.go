@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -20,12 +21,12 @@ import (
 
 // replaceOutvoted replaces a database whose hash differs from that of sources, which are most of the voters. They may
 // share a fault, so the database is set aside first. Its entries may be the cause, so they leave the log.
-func (r *repairer) replaceOutvoted(ctx context.Context, sources []Server) (from string, err error) {
+func (r *repairer) replaceOutvoted(ctx context.Context, sources []group.Server) (from string, err error) {
 	// The replacement begins at this snapshot or later, and so after the entry at which the states have parted.
-	if err := r.group.TakeSnapshot(); err != nil {
+	if err := r.cfg.Group.TakeSnapshot(); err != nil {
 		return "", err
 	}
-	aside, err := setAsideOutvoted(r.fsm, r.cfg.Dir, r.cfg.Clock.Wall())
+	aside, err := setAsideOutvoted(r.cfg.FSM, r.cfg.Dir, r.cfg.Clock.Wall())
 	if err != nil {
 		return "", wire.Errorf(wire.Code_UNAVAILABLE, "the database cannot be set aside: %w", err)
 	}
@@ -40,7 +41,7 @@ func (r *repairer) replaceOutvoted(ctx context.Context, sources []Server) (from 
 	if from, err = r.replaceDatabase(ctx, sources); err != nil {
 		return "", err
 	}
-	return from, r.log().TrimBeforeSnapshot()
+	return from, r.cfg.RaftLog().TrimBeforeSnapshot()
 }
 
 // setAsideOutvoted keeps the newest snapshot of f in a new directory within dir, from which `baton recover` can make a

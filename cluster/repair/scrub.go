@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -64,6 +65,24 @@ type Audit struct {
 	Problem string `json:"problem,omitempty"` // what it has found
 }
 
+// NewScrub returns a Scrub that checks nothing until Run is called.
+func NewScrub(cfg Config) *Scrub {
+	return &Scrub{
+		fsm:    cfg.FSM,
+		repair: &repairer{cfg},
+		clock:  cfg.Clock,
+		log:    cfg.Log,
+		wake:   make(chan struct{}, 1),
+		tokens: map[string]uint64{},
+	}
+}
+
+// RegisterPeerCalls lets other nodes ask for this node's state hash, and for an audit.
+func (s *Scrub) RegisterPeerCalls(services *peer.Services) {
+	methodHash.Register(services, s.repair.serveHash)
+	MethodAudit.Register(services, func(_ context.Context, token string) (Audit, error) { return s.Audit(token), nil })
+}
+
 // Status returns the present status.
 func (s *Scrub) Status() ScrubStatus {
 	s.mu.Lock()
@@ -85,7 +104,7 @@ func (s *Scrub) Audit(token string) Audit {
 		}
 		s.wanted = s.begun + 1
 		s.tokens[token] = s.wanted
-		s.wakeUp()
+		s.CheckNow()
 	}
 	if s.tokens[token] > s.begun {
 		return Audit{}
@@ -93,8 +112,8 @@ func (s *Scrub) Audit(token string) Audit {
 	return Audit{s.audited.Done, s.auditedBytes.Load(), s.audited.Problem}
 }
 
-// wakeUp begins a pass at full speed, also in place of a slow one.
-func (s *Scrub) wakeUp() {
+// CheckNow begins a pass at full speed, also in place of a slow one.
+func (s *Scrub) CheckNow() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -113,8 +132,8 @@ func (s *Scrub) NoteRepair(from string) {
 	s.update(func() { s.status.Repairs, s.status.Problem = s.status.Repairs+1, "" })
 }
 
-// run makes passes until ctx ends.
-func (s *Scrub) run(ctx context.Context) {
+// Run makes passes until ctx ends.
+func (s *Scrub) Run(ctx context.Context) {
 	rest, lastAudit := scrubRestMin, s.clock.Now()
 	for {
 		rested := make(chan struct{})
@@ -161,7 +180,7 @@ func (s *Scrub) pass(ctx context.Context, hurry, audit bool) bool {
 	if ctx.Err() != nil || errors.Is(problem, errInterrupted) {
 		return false
 	}
-	var sources []Server
+	var sources []group.Server
 	if problem == nil {
 		sources, problem = s.repair.compareHashes(ctx)
 		inUse = true
@@ -212,13 +231,13 @@ func (s *Scrub) publish(problem error, audit, asked bool) {
 
 // handle repairs what a pass has found. inUse is false if only a snapshot is damaged. sources are the voters that
 // have outvoted this node, if any.
-func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources []Server) {
+func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources []group.Server) {
 	defer s.update(func() { s.repairing = false })
 	s.log.Error("the scrub has found damage", "err", problem)
 	from, err := "this node's database", error(nil)
 	switch {
 	case !inUse:
-		err = s.repair.group.TakeSnapshot()
+		err = s.repair.cfg.Group.TakeSnapshot()
 	case errors.As(problem, new(table.Mismatch)):
 		if sources = s.repair.findIntactServer(ctx); len(sources) == 0 {
 			s.log.Error("no other node is known to be free of this mismatch, so nothing is replaced: keep your backups, and report it")

@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/internal/net/peer"
-	"github.com/baton-cluster/baton/internal/raft/raftlog"
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
@@ -18,7 +17,7 @@ var methodReadLog = peer.Method[uint64, []raft.Log]{Name: "log.read", ServedBy: 
 const lentEntriesMax = 1024
 
 // lendEntries serves methodReadLog.
-func lendEntries(log *raftlog.Log, from uint64) (entries []raft.Log, err error) {
+func lendEntries(log Log, from uint64) (entries []raft.Log, err error) {
 	for bytes := 0; bytes < loanChunkBytes && len(entries) < lentEntriesMax; {
 		var entry raft.Log
 		err := log.GetStoredLog(from+uint64(len(entries)), &entry)

@@ -1,4 +1,4 @@
-package cluster
+package diskspace
 
 import (
 	"context"
@@ -26,18 +26,29 @@ const (
 	sweepPause = 10 * time.Millisecond
 )
 
-// erasureDriver runs on the leader. It begins the scheduled erasures, and proposes the steps of each sweep.
-type erasureDriver struct {
-	log interface {
-		ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
-		LogTimeUS() uint64
-	}
+// Proposer is what a Sweeper needs of the log.
+type Proposer interface {
+	// ProposeWait commits commands, and returns one result for each.
+	ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
+	// LogTimeUS returns the present log time, in microseconds.
+	LogTimeUS() uint64
+}
+
+// Sweeper runs on the leader. It begins the scheduled erasures, and proposes the steps of each sweep.
+type Sweeper struct {
+	log    Proposer
 	view   func(func(*store.Reader))
 	clock  env.Clock
 	logger *slog.Logger
 }
 
-func (d *erasureDriver) run(ctx context.Context) {
+// NewSweeper returns a Sweeper. The function view gives it access to this node's replica.
+func NewSweeper(log Proposer, view func(func(*store.Reader)), clock env.Clock, logger *slog.Logger) *Sweeper {
+	return &Sweeper{log, view, clock, logger}
+}
+
+// Run drives the erasures until ctx ends, which must happen when this node stops leading.
+func (d *Sweeper) Run(ctx context.Context) {
 	for env.Sleep(ctx, d.clock, erasureCheckEvery) == nil {
 		if err := d.advance(ctx); err != nil && ctx.Err() == nil {
 			d.logger.Warn("the erasure of deleted data is delayed", "err", err)
@@ -46,7 +57,7 @@ func (d *erasureDriver) run(ctx context.Context) {
 }
 
 // advance begins an erasure if one is due, and completes its sweep.
-func (d *erasureDriver) advance(ctx context.Context) error {
+func (d *Sweeper) advance(ctx context.Context) error {
 	var e *wire.Erasure
 	var deadline time.Duration
 	var level uint32
@@ -68,7 +79,7 @@ func (d *erasureDriver) advance(ctx context.Context) error {
 }
 
 // sweep returns when the sweep of an erasure has ended, or a newer erasure has taken its place.
-func (d *erasureDriver) sweep(ctx context.Context, begun uint64) error {
+func (d *Sweeper) sweep(ctx context.Context, begun uint64) error {
 	for pause := sweepDelay; ; pause = sweepPause {
 		if err := env.Sleep(ctx, d.clock, pause); err != nil {
 			return err

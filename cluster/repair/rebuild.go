@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package cluster
+package offline
 
 import (
 	"cmp"
@@ -16,6 +16,7 @@ import (
 
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/group"
+	"github.com/baton-cluster/baton/cluster/statedb"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
@@ -56,7 +57,7 @@ type Survivor struct {
 	// not.
 	Index, Term uint64
 	// Servers are the other servers in its Raft configuration.
-	Servers []Server
+	Servers []group.Server
 	// Damage is set if the log or the snapshots are damaged. State then has only the entries before the damage.
 	Damage   error
 	snapshot string // the id of the snapshot from which State was read
@@ -116,7 +117,7 @@ func (o *Offline) Read() (_ *Survivor, err error) {
 			s.addr = string(srv.Address)
 			continue
 		}
-		s.Servers = append(s.Servers, Server{ID: string(srv.ID), Addr: string(srv.Address), Voter: srv.Suffrage == raft.Voter})
+		s.Servers = append(s.Servers, group.Server{ID: string(srv.ID), Addr: string(srv.Address), Voter: srv.Suffrage == raft.Voter})
 	}
 	if s.addr == "" || len(s.State.Cluster().GetClusterId()) == 0 {
 		if s.Damage != nil {
@@ -173,7 +174,7 @@ func (s *Survivor) lostError() error {
 // restoreNewest gives s a database with the state of the newest snapshot, if there is one. It checks all files first.
 func (s *Survivor) restoreNewest(disk raftlog.Disk, dir string, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
 	s.fsm = fsm.New(nil)
-	if snaps, err = openDatabase(s.fsm, disk, dir, database.Config{}, snaps, func() {}); err != nil {
+	if snaps, err = statedb.Open(s.fsm, disk, dir, database.Config{}, snaps, func() {}); err != nil {
 		return conf, err
 	}
 	listed, err := snaps.List()

@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"cmp"
@@ -8,11 +8,12 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/find"
+	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -34,7 +35,7 @@ type DamagedConfig struct {
 	Name, Advertise string
 	Cell            string // as configured
 	Join            []string
-	Timings         Timings
+	Timings         group.Timings
 	Disk            raftlog.Disk
 	Room            database.Room
 	Network         env.Network
@@ -107,7 +108,7 @@ func (d *Damaged) Describe() string {
 
 // RegisterPeerCalls lets other nodes learn of the damage.
 func (d *Damaged) RegisterPeerCalls(services *peer.Services) {
-	methodFind.Register(services, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
+	find.Method.Register(services, func(_ context.Context, req *wire.FindReq) (*wire.FindResp, error) {
 		d.addAddrs(req.GetAddr())
 		return &wire.FindResp{Node: d.ID, Name: d.cfg.Name, Addr: d.cfg.Advertise, Cell: d.cell(), Damaged: true}, nil
 	})
@@ -143,7 +144,7 @@ func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog b
 	} else {
 		d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)
 	}
-	for remind := d.cfg.Clock.Now() + findWarn; ; {
+	for remind := d.cfg.Clock.Now() + find.WarnAfter; ; {
 		leader := d.findLeader(ctx, peers)
 		if d.keepsLog && d.replaceDatabase(ctx, peers, leader != nil) {
 			return true, nil
@@ -152,7 +153,7 @@ func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog b
 			return false, d.setAside(leader)
 		}
 		if now := d.cfg.Clock.Now(); now >= remind && ctx.Err() == nil {
-			remind = now + findRemind
+			remind = now + find.WarnEvery
 			d.cfg.Log.Warn("no cluster yet", "why", d.Describe())
 		}
 		if env.Sleep(ctx, d.cfg.Clock, d.cfg.Timings.Find) != nil {
@@ -170,7 +171,7 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 		return false
 	}
 	d.hasTried = true
-	from, err := replaceSnapshot(ctx, d.cfg.Disk, d.cfg.Room, d.cfg.Lock.Dir(), peers, addrs)
+	from, err := ReplaceSnapshot(ctx, d.cfg.Disk, d.cfg.Room, d.cfg.Lock.Dir(), peers, addrs)
 	switch {
 	case err == nil:
 		d.cfg.Log.Info("fetched the snapshot", "from", from)
@@ -207,10 +208,10 @@ func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindR
 		wg.Go(func() {
 			for _, addr := range env.ResolveAll(ctx, d.cfg.Network, name) {
 				req := &wire.FindReq{Node: d.formerID, Name: d.cfg.Name, Cell: d.cell()}
-				resp, err := methodFind.Call(ctx, peers, addr, req)
+				resp, err := find.Method.Call(ctx, peers, addr, req)
 				switch {
 				case err != nil:
-					problems[i] = fmt.Sprintf("%s (%s)", addr, shortCause(err))
+					problems[i] = fmt.Sprintf("%s (%s)", addr, find.ShortCause(err))
 				case resp.GetDamaged() && resp.GetNode() != d.ID:
 					problems[i] = addr + " (damaged too)"
 				case d.isOwnLeader(resp):
@@ -229,7 +230,7 @@ func (d *Damaged) findLeader(ctx context.Context, peers *peer.Peers) *wire.FindR
 	wg.Wait()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.waiting = waitForIntactNodes(slices.DeleteFunc(problems, func(p string) bool { return p == "" }))
+	d.waiting = find.DescribeWait(slices.DeleteFunc(problems, func(p string) bool { return p == "" }))
 	return cmp.Or(leaders...)
 }
 
@@ -244,15 +245,6 @@ func (d *Damaged) isOwnLeader(a *wire.FindResp) bool {
 		return !a.GetRemoved() // only the record had the cell's name
 	}
 	return a.GetCell() == d.cell() && (d.cfg.Cell != "" || d.formerID == "" || !a.GetRemoved() || !a.GetHasCells())
-}
-
-// waitForIntactNodes tells the operator of a cluster with a damaged node what it waits for.
-func waitForIntactNodes(silent []string) string {
-	const advice = "the cluster waits for a majority of intact voters, so that no acknowledged write is lost"
-	if len(silent) == 0 {
-		return advice + ": if it has none, see `baton recover`"
-	}
-	return advice + ": start " + strings.Join(silent, ", ") + ", or see `baton recover` if that is impossible"
 }
 
 // setAside replaces the node's identity, record and Raft files. The identity goes first and returns last, so a node that

@@ -1,4 +1,4 @@
-package cluster
+package offline
 
 import (
 	"errors"
@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/baton-cluster/baton/cluster/datadir"
+	"github.com/baton-cluster/baton/cluster/statedb"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -64,7 +65,7 @@ func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
 		return nil, err
 	}
 	cfg := database.Config{OnFailure: func(err error) { d.failure.CompareAndSwap(nil, &err) }}
-	if _, err := openDatabase(d.fsm, o.disk, d.dir, cfg, raft.NewInmemSnapshotStore(), func() {}); err != nil {
+	if _, err := statedb.Open(d.fsm, o.disk, d.dir, cfg, raft.NewInmemSnapshotStore(), func() {}); err != nil {
 		d.Close()
 		return nil, err
 	}

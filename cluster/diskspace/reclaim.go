@@ -1,4 +1,4 @@
-package cluster
+package diskspace
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/baton-cluster/baton/cluster/group"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/database"
 	"github.com/baton-cluster/baton/internal/env"
@@ -33,20 +32,20 @@ const (
 	staleDivisor  = 16
 )
 
-// errOlderReaders is the problem of an erasure that waits. Package operator ends a backup that makes it wait for too long.
-var errOlderReaders = errors.New("a backup, an audit, another node or a running handler still reads an older state")
+// ErrOlderReaders is the problem of an erasure that waits. Package operator ends a backup that makes it wait for too long.
+var ErrOlderReaders = errors.New("a backup, an audit, another node or a running handler still reads an older state")
 
 // Reclaimer gives the disk of deleted data back, and does this node's part of each erasure (P10). Both take a snapshot,
 // trim the log and compact the database, at a bounded pace. It keeps no state of its own: how far the files are erased
 // follows from the names of the log's files, and from the snapshot.
 type Reclaimer struct {
 	fsm     *fsm.FSM
-	group   *group.Group
-	archive archiveWait
+	group   Group
+	archive Archive
 	clock   env.Clock
 	log     *slog.Logger
 
-	// These belong to the goroutine of run.
+	// These belong to the goroutine of Run.
 	garbage  garbageGauge
 	wasLow   bool
 	erasedAt time.Duration // when the database was last erased
@@ -71,6 +70,11 @@ type ReclaimStatus struct {
 	Overdue bool
 	// Problem is the reason why the last attempt has failed or the present one waits, or is empty.
 	Problem string
+}
+
+// NewReclaimer returns a Reclaimer that does nothing until Run is called.
+func NewReclaimer(f *fsm.FSM, group Group, archive Archive, clock env.Clock, log *slog.Logger) *Reclaimer {
+	return &Reclaimer{fsm: f, group: group, archive: archive, clock: clock, log: log}
 }
 
 // Status returns the present status.
@@ -101,7 +105,8 @@ func (r *Reclaimer) update(change func(*ReclaimStatus)) {
 	change(&r.status)
 }
 
-func (r *Reclaimer) run(ctx context.Context) {
+// Run frees the disk, and erases, until ctx ends.
+func (r *Reclaimer) Run(ctx context.Context) {
 	measured := r.clock.Now()
 	for env.Sleep(ctx, r.clock, erasureCheckEvery) == nil {
 		var err error
@@ -138,7 +143,7 @@ func (r *Reclaimer) report(err error) {
 func (r *Reclaimer) reclaimIfDue(ctx context.Context, low bool) error {
 	becameLow := low && !r.wasLow
 	r.wasLow = low
-	data := dataBytes(r.fsm)
+	data := DataBytes(r.fsm)
 	due := r.garbage.isDue(data, r.fsm.DatabaseStats().DiskBytes, low) || becameLow
 	// A follower with a full disk may wait for a smaller snapshot.
 	if !due && (r.garbage.goneBytes(data) < goneBytesMin || !r.group.HasFullFollower(ctx)) {
@@ -166,7 +171,7 @@ func (r *Reclaimer) dropStaleFiles() error {
 // compact runs a compaction between two snapshots. The first writes the deletions to the database's files, and trims the
 // log. The second deletes the files that the compaction has replaced.
 func (r *Reclaimer) compact(ctx context.Context, run func(*database.Compaction, context.Context, database.Progress) error) error {
-	data := dataBytes(r.fsm)
+	data := DataBytes(r.fsm)
 	if err := r.group.ShortenLog(); err != nil {
 		return err
 	}
@@ -227,10 +232,10 @@ func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, logTimeout+r.archive.grace())
+	ctx, cancel := context.WithTimeout(ctx, logTimeout+r.archive.Grace())
 	defer cancel()
 	if r.logDone < index {
-		if err := r.group.EraseLog(ctx, index, r.archive.awaitShipped); err != nil {
+		if err := r.group.EraseLog(ctx, index, r.archive.AwaitShipped); err != nil {
 			return fmt.Errorf("the log cannot be trimmed: %w", err)
 		}
 		r.logDone = index
@@ -242,7 +247,7 @@ func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 // compaction.
 func (r *Reclaimer) checkFormerFiles(ctx context.Context, index uint64) error {
 	if _, files := r.fsm.Erased(); files < index && r.clock.Now()-r.erasedAt >= readerPatience {
-		return errors.Join(errOlderReaders, r.awaitEntry(ctx)) // the database itself may have missed the change that drops them
+		return errors.Join(ErrOlderReaders, r.awaitEntry(ctx)) // the database itself may have missed the change that drops them
 	}
 	return nil
 }
@@ -253,9 +258,9 @@ func (r *Reclaimer) waitForReaders(since time.Duration) error {
 		return nil
 	}
 	if r.group.DiskState() != wire.DiskOK {
-		return errOlderReaders
+		return ErrOlderReaders
 	}
-	r.report(errOlderReaders)
+	r.report(ErrOlderReaders)
 	return nil
 }
 

@@ -1,4 +1,4 @@
-package cluster
+package diskspace
 
 import (
 	"time"
@@ -17,20 +17,21 @@ const (
 	rationBytesPerSecond = 1 << 20
 )
 
-// ration bounds what a leader lets into the log while its cell is short of disk. Apply refuses only growth, but each
+// Ration bounds what a leader lets into the log while its cell is short of disk. Apply refuses only growth, but each
 // write takes disk until it is compacted, and so does a write that Apply refuses.
-type ration struct {
+type Ration struct {
 	view  func(func(*store.Reader))
 	clock env.Clock
 	bytes *rate.Limiter
 }
 
-func newRation(view func(func(*store.Reader)), clock env.Clock) *ration {
-	return &ration{view, clock, rate.NewLimiter(rationBytesPerSecond, rationBytesPerSecond)}
+// NewRation returns a Ration. The function view gives it access to this node's replica.
+func NewRation(view func(func(*store.Reader)), clock env.Clock) *Ration {
+	return &Ration{view, clock, rate.NewLimiter(rationBytesPerSecond, rationBytesPerSecond)}
 }
 
-// screen implements group.Config.Screen.
-func (r *ration) screen(cmds []*wire.Command) {
+// Screen implements group.Config.Screen.
+func (r *Ration) Screen(cmds []*wire.Command) {
 	var short bool
 	r.view(func(st *store.Reader) { short = st.IsShortOfDisk() && st.FeatureLevel() >= 2 })
 	if !short {

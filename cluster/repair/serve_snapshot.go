@@ -1,4 +1,4 @@
-package cluster
+package repair
 
 import (
 	"context"
@@ -35,9 +35,10 @@ const (
 	loanTimeout = 30 * time.Second
 )
 
-// lender lends this node's newest snapshot to other nodes. Each has at most one loan.
-type lender struct {
+// Source lends this node's newest snapshot, and its log, to other nodes. Each has at most one loan.
+type Source struct {
 	snaps raft.SnapshotStore
+	log   Log
 	take  func() error // takes a new snapshot
 	clock env.Clock
 
@@ -53,7 +54,19 @@ type loan struct {
 	expiry env.Timer
 }
 
-func (l *lender) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.SnapshotMeta, error) {
+// NewSource returns a Source, which the caller closes. It calls takeSnapshot if the newest of snaps is too old for a node.
+func NewSource(snaps raft.SnapshotStore, log Log, takeSnapshot func() error, clock env.Clock) *Source {
+	return &Source{snaps: snaps, log: log, take: takeSnapshot, clock: clock, loans: map[string]*loan{}}
+}
+
+// RegisterPeerCalls lets other nodes read this node's snapshot and log.
+func (l *Source) RegisterPeerCalls(services *peer.Services) {
+	methodOpenSnapshot.Register(services, l.serveOpen)
+	methodReadSnapshot.Register(services, l.serveRead)
+	methodReadLog.Register(services, func(_ context.Context, from uint64) ([]raft.Log, error) { return lendEntries(l.log, from) })
+}
+
+func (l *Source) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.SnapshotMeta, error) {
 	node := peer.CallerOf(ctx).Node
 	l.end(node)
 	listed, err := l.snaps.List()
@@ -75,7 +88,7 @@ func (l *lender) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.Snap
 	return meta, err
 }
 
-func (l *lender) serveRead(ctx context.Context, req readSnapshotReq) (*wrapperspb.BytesValue, error) {
+func (l *Source) serveRead(ctx context.Context, req readSnapshotReq) (*wrapperspb.BytesValue, error) {
 	node := peer.CallerOf(ctx).Node
 	o := l.withdraw(node)
 	if o == nil {
@@ -96,7 +109,7 @@ func (l *lender) serveRead(ctx context.Context, req readSnapshotReq) (*wrappersp
 }
 
 // keep lists a loan until it is read again, or has timed out.
-func (l *lender) keep(node string, o *loan) {
+func (l *Source) keep(node string, o *loan) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed || l.loans[node] != nil {
@@ -107,7 +120,7 @@ func (l *lender) keep(node string, o *loan) {
 }
 
 // withdraw returns a node's loan, or nil. The caller keeps it again, or closes its stream.
-func (l *lender) withdraw(node string) *loan {
+func (l *Source) withdraw(node string) *loan {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	o := l.loans[node]
@@ -118,13 +131,14 @@ func (l *lender) withdraw(node string) *loan {
 	return o
 }
 
-func (l *lender) end(node string) {
+func (l *Source) end(node string) {
 	if o := l.withdraw(node); o != nil {
 		_ = o.stream.Close()
 	}
 }
 
-func (l *lender) close() {
+// Close ends all loans, and refuses further ones.
+func (l *Source) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, o := range l.loans {

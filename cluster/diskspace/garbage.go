@@ -1,10 +1,7 @@
-package cluster
+package diskspace
 
 import (
-	"context"
-
 	"github.com/baton-cluster/baton/fsm"
-	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/store"
 )
 
@@ -44,27 +41,11 @@ func (g *garbageGauge) goneBytes(data uint64) uint64 { return g.peak - data }
 // recordCompaction records a compaction that began with the given data, and has left the given files.
 func (g *garbageGauge) recordCompaction(data, files uint64) { g.peak, g.settled = data, files }
 
-// dataBytes returns the size of all that the state keeps.
-func dataBytes(f *fsm.FSM) (n uint64) {
+// DataBytes returns the size of all that the state keeps.
+func DataBytes(f *fsm.FSM) (n uint64) {
 	f.View(func(st *store.Reader) {
 		n, _ = st.DiskBudget()
 		n += st.PushHistoryBytes()
 	})
 	return n
-}
-
-var methodDataBytes = peer.Method[struct{}, uint64]{Name: "cluster.data-bytes", ServedBy: peer.NodeOfOwnCell}
-
-// FreedAtLeader returns by how many bytes the leader's data is smaller than this node's, or 0 if the leader does not respond.
-func (c *Cluster) FreedAtLeader(ctx context.Context) uint64 {
-	_, addr := c.Leader()
-	if addr == "" {
-		return 0
-	}
-	leaders, err := methodDataBytes.Call(ctx, c.cfg.Peers, addr, struct{}{})
-	if err != nil {
-		return 0
-	}
-	own := dataBytes(c.fsm)
-	return own - min(leaders, own)
 }
