@@ -61,7 +61,7 @@ func TestOutvotedNodeKeepsItsDatabaseAside(t *testing.T) {
 	lock, err := datadir.LockDir(aside[0])
 	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
-	off, err := offline.OpenOffline(lock, nil)
+	off, err := offline.Open(lock, nil)
 	rig.Must(t, err)
 	former, err := off.Read()
 	rig.Must(t, err)

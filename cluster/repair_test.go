@@ -115,7 +115,7 @@ func readOffline(t *testing.T, dir string) (index, hash uint64) {
 	lock, err := datadir.LockDir(dir)
 	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
-	off, err := offline.OpenOffline(lock, nil)
+	off, err := offline.Open(lock, nil)
 	rig.Must(t, err)
 	s, err := off.Read()
 	rig.Must(t, err)

@@ -113,7 +113,7 @@ func stealDisk(m *machines, i int, victim *baton.Session) *thief {
 	lock, err := datadir.LockDir(filepath.Join(disk, "data"))
 	rig.Must(m.t, err)
 	defer lock.Close()
-	dir, err := offline.OpenOffline(lock, nil)
+	dir, err := offline.Open(lock, nil)
 	rig.Must(m.t, err)
 	data, err := dir.Read()
 	rig.Must(m.t, err)

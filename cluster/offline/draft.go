@@ -23,7 +23,7 @@ import (
 // volume.
 const newDiskDir = "lost+found"
 
-// Draft is a state in a new data directory, into which a backup is read for Offline.Restore. No node starts on the
+// Draft is a state in a new data directory, into which a backup is read for Dir.Restore. No node starts on the
 // directory until Restore has succeeded.
 type Draft struct {
 	// BeforeFinish, if set, is the last step of Restore. Its error leaves the restore unfinished.
@@ -40,7 +40,7 @@ type Draft struct {
 
 // NewDraft returns an empty state, which the caller closes. It deletes the remains of an unfinished restore, and returns
 // BAD_REQUEST if the directory is not empty then. The directory may hold the files or directories at the paths besides.
-func (o *Offline) NewDraft(besides ...string) (*Draft, error) {
+func (o *Dir) NewDraft(besides ...string) (*Draft, error) {
 	d := &Draft{fsm: fsm.New(nil), dir: o.lock.Dir(), besides: besides}
 	if err := d.mark().removeFiles(besides); err != nil {
 		return nil, err

@@ -24,18 +24,18 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Offline is a data directory without a running node, from which a new cluster
+// Dir is a data directory without a running node, from which a new cluster
 // is created. Recover and Restore have the same result: the snapshot of a
 // single-node cluster, followed by an empty log, with a state that no former
 // node can act on (store.Recover).
-type Offline struct {
+type Dir struct {
 	lock   *datadir.DirLock
 	disk   raftlog.Disk
 	record *datadir.Record
 }
 
-// OpenOffline prepares a locked directory. It returns the same errors as Open.
-func OpenOffline(lock *datadir.DirLock, disk raftlog.Disk) (*Offline, error) {
+// Open prepares a locked directory. It returns the same errors as cluster.Open.
+func Open(lock *datadir.DirLock, disk raftlog.Disk) (*Dir, error) {
 	if disk == nil {
 		disk = raftlog.WALDisk{}
 	}
@@ -46,7 +46,7 @@ func OpenOffline(lock *datadir.DirLock, disk raftlog.Disk) (*Offline, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Offline{lock, disk, rec}, nil
+	return &Dir{lock, disk, rec}, nil
 }
 
 // Survivor is a server's state as read from its data directory.
@@ -76,8 +76,8 @@ func (s *Survivor) Close() {
 // Read returns the state after all entries of the directory's log. That
 // includes every entry that this server acknowledged, and may include entries
 // that never committed. If the files are damaged, it returns what can be read. It returns BAD_REQUEST if the directory is not a
-// server's, and otherwise the errors of Open. The caller closes the survivor.
-func (o *Offline) Read() (_ *Survivor, err error) {
+// server's, and otherwise the errors of cluster.Open. The caller closes the survivor.
+func (o *Dir) Read() (_ *Survivor, err error) {
 	s := &Survivor{}
 	defer func() {
 		if err != nil {
@@ -249,7 +249,7 @@ const indexLeap = 1 << 32
 
 // planRecovery fills in the fields of b for the new cluster. The caller has set its
 // epoch floor, and for a cell perhaps the cluster id.
-func (o *Offline) planRecovery(st *store.Store, index uint64, voter string, b *store.Recovery) error {
+func (o *Dir) planRecovery(st *store.Store, index uint64, voter string, b *store.Recovery) error {
 	id, former := make([]byte, wire.IDBytes), st.Cluster().GetClusterId()
 	if _, err := rand.Read(id); err != nil {
 		return err
@@ -275,7 +275,7 @@ type Keys func(clusterID []byte, generation uint64) (root []byte, err error)
 
 // Recover turns a survivor into a single-node cluster, or into the only node of its cell. If it is
 // interrupted, run it again: a node refuses to start until it has completed.
-func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
+func (o *Dir) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 	if s.Damage != nil {
 		if err := o.replaceDamagedFiles(s, time.UnixMicro(b.WallUS)); err != nil {
 			return err
@@ -298,7 +298,7 @@ func (o *Offline) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 
 // replaceDamagedFiles sets the log and the snapshots aside, and leaves one snapshot of the survivor's state. Each step
 // leaves files from which Read gets the same state.
-func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
+func (o *Dir) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	dir := o.lock.Dir()
 	if o.record.Recovering() == "" { // no node may start on the directory from now on
 		if err := o.record.SetRecovering("damaged"); err != nil {
@@ -341,7 +341,7 @@ func (o *Offline) replaceDamagedFiles(s *Survivor, now time.Time) error {
 const restoredTerm = 1
 
 // Restore creates a single-node cluster at addr from a draft.
-func (o *Offline) Restore(d *Draft, name, addr string, b store.Recovery, keys Keys) error {
+func (o *Dir) Restore(d *Draft, name, addr string, b store.Recovery, keys Keys) error {
 	st := d.Store()
 	id, err := o.lock.LoadOrCreateIdentity(name)
 	if err != nil {
@@ -360,7 +360,7 @@ func (o *Offline) Restore(d *Draft, name, addr string, b store.Recovery, keys Ke
 }
 
 // recoverState changes the state, which no snapshot has yet, and records that a recovery is in progress.
-func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err error) {
+func (o *Dir) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err error) {
 	b.Nonce = b.ClusterID
 	if b.Root, err = keys(b.ClusterID, st.NextKeyringGeneration()); err != nil {
 		return err
@@ -373,7 +373,7 @@ func (o *Offline) recoverState(st *store.Store, b *store.Recovery, keys Keys) (e
 
 // writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
 // last the record that lets a node start.
-func (o *Offline) writeRecovered(f *fsm.FSM, index, term uint64, id datadir.Identity, addr string, write bool) error {
+func (o *Dir) writeRecovered(f *fsm.FSM, index, term uint64, id datadir.Identity, addr string, write bool) error {
 	st := f.Store()
 	logs, stable, snaps, closer, err := o.disk.Open(o.lock.Dir())
 	if err != nil {

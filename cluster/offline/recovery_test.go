@@ -21,7 +21,7 @@ func TestRestoreOnNewDisk(t *testing.T) {
 	lock, err := datadir.LockDir(dir)
 	rig.Must(t, err)
 	defer func() { _ = lock.Close() }()
-	off, err := OpenOffline(lock, nil)
+	off, err := Open(lock, nil)
 	rig.Must(t, err)
 	draft, err := off.NewDraft()
 	rig.Must(t, err)

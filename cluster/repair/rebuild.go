@@ -54,7 +54,7 @@ func (r *rebuilder) fromOwnLog() error {
 // fromNode begins with the snapshot of the node at addr, or with the empty state if that node has none.
 func (r *rebuilder) fromNode(ctx context.Context, addr string) error {
 	next := uint64(1)
-	base, err := borrowSnapshot(ctx, r.peers, addr, 1)
+	base, err := openRemoteSnapshot(ctx, r.peers, addr, 1)
 	switch {
 	case err == nil && base.meta.Index >= r.damaged.Index:
 		return errors.New("its snapshot is not an older one")
@@ -63,11 +63,11 @@ func (r *rebuilder) fromNode(ctx context.Context, addr string) error {
 	case wire.CodeOf(err) != wire.Code_RETRY:
 		return err
 	}
-	borrowed := &borrowedLog{ctx: ctx, peers: r.peers, addr: addr}
+	remote := &remoteLog{ctx: ctx, peers: r.peers, addr: addr}
 	// The snapshot may be large, so it is fetched only if the node has both ends of what this log lacks.
 	if last := min(r.first-1, r.last); next <= last {
 		for _, index := range []uint64{last, next} {
-			if err := borrowed.read(index, new(raft.Log)); err != nil {
+			if err := remote.read(index, new(raft.Log)); err != nil {
 				return fmt.Errorf("entry %d: %w", index, err)
 			}
 		}
@@ -76,12 +76,12 @@ func (r *rebuilder) fromNode(ctx context.Context, addr string) error {
 		if index >= r.first && r.log.GetLog(index, out) == nil {
 			return nil
 		}
-		return borrowed.read(index, out)
+		return remote.read(index, out)
 	})
 }
 
 // rebuild applies entries to base, or to the empty state if base is nil, and writes the snapshot.
-func (r *rebuilder) rebuild(base *borrowedSnapshot, entries fsm.EntryReader) (err error) {
+func (r *rebuilder) rebuild(base *remoteSnapshot, entries fsm.EntryReader) (err error) {
 	var next *fsm.Replacement
 	if base == nil {
 		next, err = r.fsm.EmptyReplacement()

@@ -121,7 +121,7 @@ func (r *repairer) stepAsideIfNoRoom(err error) {
 }
 
 func (r *repairer) replaceFrom(ctx context.Context, addr string) error {
-	in, err := borrowSnapshot(ctx, r.cfg.Peers, addr, max(r.cfg.Group.SnapshotEnd().Index, 1))
+	in, err := openRemoteSnapshot(ctx, r.cfg.Peers, addr, max(r.cfg.Group.SnapshotEnd().Index, 1))
 	if err != nil {
 		return err
 	}

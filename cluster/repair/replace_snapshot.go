@@ -48,7 +48,7 @@ func ReplaceSnapshot(
 	}
 	var errs []error
 	for _, addr := range addrs {
-		in, err := borrowSnapshot(ctx, peers, addr, listed[0].Index)
+		in, err := openRemoteSnapshot(ctx, peers, addr, listed[0].Index)
 		if err == nil {
 			err = stable.SetUint64([]byte(raftlog.TermKey), max(term, in.meta.Term)) // as Raft does
 		}

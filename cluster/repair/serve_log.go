@@ -13,12 +13,12 @@ import (
 // methodReadLog returns some entries of a node's log, from an index on, for a rebuilder. They may be uncommitted.
 var methodReadLog = peer.Method[uint64, []raft.Log]{Name: "log.read", ServedBy: peer.NodeOfOwnCell}
 
-// lentEntriesMax bounds the entries in one response. Their size is bounded by loanChunkBytes and one entry.
-const lentEntriesMax = 1024
+// responseEntriesMax bounds the entries in one response. Their size is bounded by chunkBytes and one entry.
+const responseEntriesMax = 1024
 
-// lendEntries serves methodReadLog.
-func lendEntries(log Log, from uint64) (entries []raft.Log, err error) {
-	for bytes := 0; bytes < loanChunkBytes && len(entries) < lentEntriesMax; {
+// readEntries serves methodReadLog.
+func readEntries(log Log, from uint64) (entries []raft.Log, err error) {
+	for bytes := 0; bytes < chunkBytes && len(entries) < responseEntriesMax; {
 		var entry raft.Log
 		err := log.GetStoredLog(from+uint64(len(entries)), &entry)
 		if errors.Is(err, raft.ErrLogNotFound) {
@@ -33,17 +33,17 @@ func lendEntries(log Log, from uint64) (entries []raft.Log, err error) {
 	return entries, nil
 }
 
-// borrowedLog reads the log of the node at addr.
-type borrowedLog struct {
+// remoteLog reads the log of the node at addr.
+type remoteLog struct {
 	ctx     context.Context
 	peers   *peer.Peers
 	addr    string
 	entries []raft.Log // of the last response
 }
 
-func (b *borrowedLog) read(index uint64, out *raft.Log) (err error) {
+func (b *remoteLog) read(index uint64, out *raft.Log) (err error) {
 	if len(b.entries) == 0 || index < b.entries[0].Index || index-b.entries[0].Index >= uint64(len(b.entries)) {
-		call, cancel := context.WithTimeout(b.ctx, loanTimeout)
+		call, cancel := context.WithTimeout(b.ctx, transferTimeout)
 		defer cancel()
 		if b.entries, err = methodReadLog.Call(call, b.peers, b.addr, index); err != nil {
 			return err

@@ -30,24 +30,24 @@ type readSnapshotReq struct {
 }
 
 const (
-	loanChunkBytes = 256 << 10
-	// loanTimeout bounds each call, and the time between two.
-	loanTimeout = 30 * time.Second
+	chunkBytes = 256 << 10
+	// transferTimeout bounds each call, and the time between two.
+	transferTimeout = 30 * time.Second
 )
 
-// Source lends this node's newest snapshot, and its log, to other nodes. Each has at most one loan.
+// Source sends this node's newest snapshot, and its log, to other nodes. Each has at most one transfer.
 type Source struct {
-	snaps raft.SnapshotStore
-	log   Log
-	take  func() error // takes a new snapshot
-	clock env.Clock
+	snaps        raft.SnapshotStore
+	log          Log
+	takeSnapshot func() error // takes a new snapshot
+	clock        env.Clock
 
-	mu     sync.Mutex
-	loans  map[string]*loan // by node id; a loan is not listed while it is read
-	closed bool
+	mu        sync.Mutex
+	transfers map[string]*transfer // by node id; a transfer is not listed while it is read
+	closed    bool
 }
 
-type loan struct {
+type transfer struct {
 	stream io.ReadCloser
 	next   readSnapshotReq
 	left   int64
@@ -56,23 +56,23 @@ type loan struct {
 
 // NewSource returns a Source, which the caller closes. It calls takeSnapshot if the newest of snaps is too old for a node.
 func NewSource(snaps raft.SnapshotStore, log Log, takeSnapshot func() error, clock env.Clock) *Source {
-	return &Source{snaps: snaps, log: log, take: takeSnapshot, clock: clock, loans: map[string]*loan{}}
+	return &Source{snaps: snaps, log: log, takeSnapshot: takeSnapshot, clock: clock, transfers: map[string]*transfer{}}
 }
 
 // RegisterPeerCalls lets other nodes read this node's snapshot and log.
-func (l *Source) RegisterPeerCalls(services *peer.Services) {
-	methodOpenSnapshot.Register(services, l.serveOpen)
-	methodReadSnapshot.Register(services, l.serveRead)
-	methodReadLog.Register(services, func(_ context.Context, from uint64) ([]raft.Log, error) { return lendEntries(l.log, from) })
+func (s *Source) RegisterPeerCalls(services *peer.Services) {
+	methodOpenSnapshot.Register(services, s.serveOpen)
+	methodReadSnapshot.Register(services, s.serveRead)
+	methodReadLog.Register(services, func(_ context.Context, from uint64) ([]raft.Log, error) { return readEntries(s.log, from) })
 }
 
-func (l *Source) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.SnapshotMeta, error) {
+func (s *Source) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.SnapshotMeta, error) {
 	node := peer.CallerOf(ctx).Node
-	l.end(node)
-	listed, err := l.snaps.List()
+	s.end(node)
+	listed, err := s.snaps.List()
 	if err == nil && (len(listed) == 0 || listed[0].Index < req.AtLeast) {
-		if err = l.take(); err == nil {
-			listed, err = l.snaps.List()
+		if err = s.takeSnapshot(); err == nil {
+			listed, err = s.snaps.List()
 		}
 	}
 	if err != nil {
@@ -81,20 +81,20 @@ func (l *Source) serveOpen(ctx context.Context, req openSnapshotReq) (*raft.Snap
 	if len(listed) == 0 || listed[0].Index < req.AtLeast {
 		return nil, wire.Errorf(wire.Code_RETRY, "it has not applied entry %d yet", req.AtLeast)
 	}
-	meta, stream, err := l.snaps.Open(listed[0].ID)
+	meta, stream, err := s.snaps.Open(listed[0].ID)
 	if err == nil {
-		l.keep(node, &loan{stream: stream, next: readSnapshotReq{ID: meta.ID}, left: meta.Size})
+		s.keep(node, &transfer{stream: stream, next: readSnapshotReq{ID: meta.ID}, left: meta.Size})
 	}
 	return meta, err
 }
 
-func (l *Source) serveRead(ctx context.Context, req readSnapshotReq) (*wrapperspb.BytesValue, error) {
+func (s *Source) serveRead(ctx context.Context, req readSnapshotReq) (*wrapperspb.BytesValue, error) {
 	node := peer.CallerOf(ctx).Node
-	o := l.withdraw(node)
+	o := s.withdraw(node)
 	if o == nil {
 		return nil, wire.Errorf(wire.Code_RETRY, "the snapshot is no longer open")
 	}
-	chunk := make([]byte, min(o.left, loanChunkBytes))
+	chunk := make([]byte, min(o.left, chunkBytes))
 	_, err := io.ReadFull(o.stream, chunk)
 	if req != o.next {
 		err = wire.Errorf(wire.Code_RETRY, "the snapshot is open at another place")
@@ -103,76 +103,76 @@ func (l *Source) serveRead(ctx context.Context, req readSnapshotReq) (*wrappersp
 	if err != nil || o.left == 0 {
 		_ = o.stream.Close()
 	} else {
-		l.keep(node, o)
+		s.keep(node, o)
 	}
 	return wrapperspb.Bytes(chunk), err
 }
 
-// keep lists a loan until it is read again, or has timed out.
-func (l *Source) keep(node string, o *loan) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed || l.loans[node] != nil {
+// keep lists a transfer until it is read again, or has timed out.
+func (s *Source) keep(node string, o *transfer) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed || s.transfers[node] != nil {
 		_ = o.stream.Close()
 		return
 	}
-	l.loans[node], o.expiry = o, l.clock.AfterFunc(loanTimeout, func() { l.end(node) })
+	s.transfers[node], o.expiry = o, s.clock.AfterFunc(transferTimeout, func() { s.end(node) })
 }
 
-// withdraw returns a node's loan, or nil. The caller keeps it again, or closes its stream.
-func (l *Source) withdraw(node string) *loan {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	o := l.loans[node]
-	delete(l.loans, node)
+// withdraw returns a node's transfer, or nil. The caller keeps it again, or closes its stream.
+func (s *Source) withdraw(node string) *transfer {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.transfers[node]
+	delete(s.transfers, node)
 	if o != nil {
 		o.expiry.Stop()
 	}
 	return o
 }
 
-func (l *Source) end(node string) {
-	if o := l.withdraw(node); o != nil {
+func (s *Source) end(node string) {
+	if o := s.withdraw(node); o != nil {
 		_ = o.stream.Close()
 	}
 }
 
-// Close ends all loans, and refuses further ones.
-func (l *Source) Close() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, o := range l.loans {
+// Close ends all transfers, and refuses further ones.
+func (s *Source) Close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, o := range s.transfers {
 		o.expiry.Stop()
 		_ = o.stream.Close()
 	}
-	clear(l.loans)
-	l.closed = true
+	clear(s.transfers)
+	s.closed = true
 }
 
-// borrowedSnapshot reads the stream of another node's snapshot.
-type borrowedSnapshot struct {
+// remoteSnapshot reads the stream of another node's snapshot.
+type remoteSnapshot struct {
 	meta   *raft.SnapshotMeta
 	fetch  func(readSnapshotReq) (*wrapperspb.BytesValue, error)
 	offset int64  // of the end of chunk
 	chunk  []byte // what Read has not returned yet
 }
 
-// borrowSnapshot opens a snapshot of the node at addr that has at least the Raft index atLeast.
-func borrowSnapshot(ctx context.Context, peers *peer.Peers, addr string, atLeast uint64) (*borrowedSnapshot, error) {
-	call, cancel := context.WithTimeout(ctx, loanTimeout)
+// openRemoteSnapshot opens a snapshot of the node at addr that has at least the Raft index atLeast.
+func openRemoteSnapshot(ctx context.Context, peers *peer.Peers, addr string, atLeast uint64) (*remoteSnapshot, error) {
+	call, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	meta, err := methodOpenSnapshot.Call(call, peers, addr, openSnapshotReq{atLeast})
 	if err != nil {
 		return nil, err
 	}
-	return &borrowedSnapshot{meta: meta, fetch: func(req readSnapshotReq) (*wrapperspb.BytesValue, error) {
-		call, cancel := context.WithTimeout(ctx, loanTimeout)
+	return &remoteSnapshot{meta: meta, fetch: func(req readSnapshotReq) (*wrapperspb.BytesValue, error) {
+		call, cancel := context.WithTimeout(ctx, transferTimeout)
 		defer cancel()
 		return methodReadSnapshot.Call(call, peers, addr, req)
 	}}, nil
 }
 
-func (b *borrowedSnapshot) Read(p []byte) (int, error) {
+func (b *remoteSnapshot) Read(p []byte) (int, error) {
 	if len(b.chunk) == 0 {
 		if b.offset >= b.meta.Size {
 			return 0, io.EOF

@@ -51,7 +51,7 @@ func (s *stage) restoreCell(name string, saved []byte) []*machine {
 	first := added[0]
 	lock, err := datadir.LockDir(filepath.Join(s.dir, first.name))
 	rig.Must(s.t, err)
-	dir, err := offline.OpenOffline(lock, first.disk)
+	dir, err := offline.Open(lock, first.disk)
 	rig.Must(s.t, err)
 	identity, err := pki.Load(s.pki(), first.name)
 	rig.Must(s.t, err)

@@ -75,7 +75,7 @@ func Recover(c NewCluster, dry bool, visit func(s *offline.Survivor, recovered b
 		return err
 	}
 	defer func() { _ = lock.Close() }()
-	off, err := offline.OpenOffline(lock, nil)
+	off, err := offline.Open(lock, nil)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*offli
 		}
 		_ = lock.Close()
 	}()
-	off, err := offline.OpenOffline(lock, nil)
+	off, err := offline.Open(lock, nil)
 	if err != nil {
 		return err
 	}
@@ -157,7 +157,7 @@ func (c NewCluster) restore(ctx context.Context, last LastStep, fill func(*offli
 }
 
 // newDraft returns the draft of a restore, which has claimed the new certificates, and the named files of the data directory.
-func (c NewCluster) newDraft(off *offline.Offline, files []string) (*offline.Draft, error) {
+func (c NewCluster) newDraft(off *offline.Dir, files []string) (*offline.Draft, error) {
 	var existing, created []string
 	for _, name := range files {
 		created = append(created, filepath.Join(c.Data, name))
