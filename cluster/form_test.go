@@ -117,12 +117,11 @@ func TestBootstrapVote(t *testing.T) {
 	if to, _ := c.c.record.BootstrapVote(); to != "" {
 		t.Errorf("still voting for %s", to)
 	}
-	if _, err := c.c.serveBootstrapVote(
+	_, err := c.c.serveBootstrapVote(
 		ctx,
 		&wire.PledgeReq{Node: b.id.ID, Servers: []string{b.id.ID}},
-	); wire.CodeOf(
-		err,
-	) != wire.Code_BAD_REQUEST {
+	)
+	if wire.CodeOf(err) != wire.Code_BAD_REQUEST {
 		t.Errorf("a vote for servers without us: %v", err)
 	}
 }

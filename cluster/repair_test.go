@@ -147,10 +147,10 @@ func TestRepairedNodeDropsUncommittedEntries(t *testing.T) {
 	rig.Must(t, damaged.replaceSnapshotFrom(others[0]))
 
 	// After an election, the snapshot may end with the new leader's barrier, which the state machine never sees.
-	lender := others[0].c
-	_, applied, _ := lender.FSM().HashAt(0)
-	end := min(lender.group.SnapshotEnd().Index, applied)
-	wantHash, wantIndex, ok := lender.FSM().HashAt(end)
+	source := others[0].c
+	_, applied, _ := source.FSM().HashAt(0)
+	end := min(source.group.SnapshotEnd().Index, applied)
+	wantHash, wantIndex, ok := source.FSM().HashAt(end)
 	if !ok {
 		t.Fatalf("%s knows no hash at %d", others[0].name, end)
 	}

@@ -118,22 +118,20 @@ func TestUnsealOtherUse(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	if _, _, err := Unseal(
+	_, _, err := Unseal(
 		SealKey{Generation: 4, Key: bytes.Repeat([]byte{8}, SealKeyBytes)},
 		b,
 		sealed,
-	); wire.CodeOf(
-		err,
-	) != wire.Code_SNAPSHOT_BAD {
+	)
+	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
 		t.Errorf("the next key: %v", err)
 	}
-	if _, _, err := Unseal(
+	_, _, err = Unseal(
 		SealKey{Generation: 3, Key: bytes.Repeat([]byte{8}, SealKeyBytes)},
 		b,
 		sealed,
-	); wire.CodeOf(
-		err,
-	) != wire.Code_SNAPSHOT_BAD {
+	)
+	if wire.CodeOf(err) != wire.Code_SNAPSHOT_BAD {
 		t.Errorf("another key: %v", err)
 	}
 }

@@ -277,14 +277,12 @@ func TestPermissionsOfClients(t *testing.T) {
 	if r, err := listener.Query(ctx, "who asks", nil); err != nil || string(r.Payload) != "pupil" {
 		t.Errorf("the listener is %q: %v", r.Payload, err)
 	}
-	if _, err := pupil.Resume(
+	_, err = pupil.Resume(
 		ctx,
 		room.ID(),
 		baton.NarrowSecret(room.Secret(), baton.PermitListen),
-	); !errors.Is(
-		err,
-		baton.ErrPermissionDenied,
-	) {
+	)
+	if !errors.Is(err, baton.ErrPermissionDenied) {
 		t.Errorf("a resume with a listener's secret: %v", err)
 	}
 	member, err := pupil.Resume(ctx, room.ID(), baton.NarrowSecret(room.Secret(), baton.PermitCall))

@@ -35,12 +35,11 @@ func TestOperatorWithoutASecret(t *testing.T) {
 			t.Fatalf("read %+v", got)
 		}
 	}
-	if _, err := op.ReadSession(
+	_, err = op.ReadSession(
 		ctx,
 		admin.ReadRequest{ID: "a", SecretHash: admin.HashSecret(nil)},
-	); wire.CodeOf(
-		err,
-	) != wire.Code_BAD_SECRET {
+	)
+	if wire.CodeOf(err) != wire.Code_BAD_SECRET {
 		t.Fatalf("with another secret: %v", err)
 	}
 	if _, err = s.Put(ctx, "colour", []byte("blue")); err != nil {

@@ -77,12 +77,11 @@ func TestStartDrainRefusals(t *testing.T) {
 	h.refuse(wire.Code_BAD_REQUEST, set(func(c *wire.StartJob) { c.Placement = 99 }))
 	h.refuse(wire.Code_BAD_REQUEST, set(func(c *wire.StartJob) { c.Targets = []*wire.Owner{h.owner("w2")} }))
 	h.refuse(wire.Code_DEADLINE_PASSED, set(func(c *wire.StartJob) { c.DeadlineUs = second }))
-	if res := h.refuse(
+	res := h.refuse(
 		wire.Code_STALE_INCARNATION,
 		set(func(c *wire.StartJob) { c.Incarnation = 77 }),
-	); res.Current != h.owner(
-		"w1",
-	).Incarnation {
+	)
+	if res.Current != h.owner("w1").Incarnation {
 		t.Errorf("result %v", res)
 	}
 	h.ok(fenceCmd(h.owner("w1")))

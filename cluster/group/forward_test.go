@@ -31,12 +31,11 @@ func TestLateCopiesStayOutOfTheLog(t *testing.T) {
 		}
 	}
 	// A goroutine of the former term was paused on its way to Raft.
-	if _, err := leader.commitEntry(
+	_, err := leader.commitEntry(
 		&Term{term: term - 1},
 		[]*wire.Command{toyCommand("paused")},
-	); wire.CodeOf(
-		err,
-	) != wire.Code_NOT_LEADER {
+	)
+	if wire.CodeOf(err) != wire.Code_NOT_LEADER {
 		t.Errorf("an entry of the former term: %v", err)
 	}
 	if got := leader.toy.list(); !slices.Equal(got, []string{"second copy", "another sender"}) {

@@ -193,11 +193,10 @@ func TestFormer(t *testing.T) {
 }
 
 func TestRunningClusterIsNotFormer(t *testing.T) {
-	if former := Former(
+	former := Former(
 		groupFiles(slices.Concat(filesOf(original, "first", "10 11-30"), filesOf(restored, "first", "20 21-60"))),
-	); len(
-		former,
-	) > 0 {
+	)
+	if len(former) > 0 {
 		t.Errorf("beside a copy, the chain %v is offered for deletion", former[0].ID)
 	}
 }

@@ -436,14 +436,9 @@ func TestLayeredKeys(t *testing.T) {
 			}
 			return list
 		}
-		if got, want := read(
-			handler.Layered[recentChange]{Changes: &recent.latest, Older: &replica},
-		), read(
-			&all,
-		); !slices.Equal(
-			got,
-			want,
-		) {
+		got := read(handler.Layered[recentChange]{Changes: &recent.latest, Older: &replica})
+		want := read(&all)
+		if !slices.Equal(got, want) {
 			t.Fatalf("%q, want %q", got, want)
 		}
 		recent.dropUpTo(uint64(len(changes)))

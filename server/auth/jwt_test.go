@@ -94,12 +94,11 @@ func TestTokensByKeyFile(t *testing.T) {
 	rig.Must(t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
 	for range 2 {
 		for signer, want := range map[*ecdsa.PrivateKey]wire.Code{key: wire.Code_NOT_AUTHORISED, next: wire.Code_OK} {
-			if _, err := authorize(
+			_, err := authorize(
 				t.Context(),
 				server.AuthRequest{Resume: true, Credentials: []byte(token(t, signer, es, nil))},
-			); wire.CodeOf(
-				err,
-			) != want {
+			)
+			if wire.CodeOf(err) != want {
 				t.Errorf("after the rotation: %v, want %v", err, want)
 			}
 		}

@@ -79,14 +79,8 @@ func testCalls(t *testing.T, b client) {
 	b.expect("404 unknown_method", "POST calls/calls/missing", "")
 	b.expect("400 not_read_only", "GET calls/queries/add", "")
 	b.expect("200 [1, 2]", "POST calls/queries/echo", "[1, 2]")
-	if got := b.at(1).
-		expect(`200 "a&b"`, "GET calls/queries/echo?input="+url.QueryEscape(`"a&b"`), "").
-		header.Get(
-		"Baton-Last-Push",
-	); !strings.HasPrefix(
-		got,
-		"2-",
-	) {
+	echo := b.at(1).expect(`200 "a&b"`, "GET calls/queries/echo?input="+url.QueryEscape(`"a&b"`), "")
+	if got := echo.header.Get("Baton-Last-Push"); !strings.HasPrefix(got, "2-") {
 		t.Errorf("Baton-Last-Push is %q", got)
 	}
 	if r := b.with("Baton-Timeout-Ms", "20").

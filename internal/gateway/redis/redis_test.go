@@ -644,15 +644,13 @@ DISCARD => +OK`)
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
-	if got := c.do(
+	got := c.do(
 		"EVAL",
 		"return redis.call('WATCH', KEYS[1])",
 		"1",
 		"a",
-	); !strings.HasPrefix(
-		got,
-		"-ERR This Redis command is not allowed",
-	) {
+	)
+	if !strings.HasPrefix(got, "-ERR This Redis command is not allowed") {
 		t.Error(got)
 	}
 }
