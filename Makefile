@@ -104,6 +104,10 @@ check: build fmt-check vet $(LINT) generate-check $$(CHECK) test ## before a cha
 soak: ## before a release: every other suite, or those in SOAK="mutants explore", with a table of the results; hours
 	@MAKE='$(MAKE)' test/soak.sh $(foreach suite,$(SOAK),'$(suite) $($(suite).needs)')
 
+.PHONY: list-soak
+list-soak:
+	@echo $(SOAK)
+
 .PHONY: test-long
 test-long: ## make test-all, with the tests that it skips because they take long
 	$(GOTEST) -timeout 1h $(LONGEST) ./...

@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: '17 3 * * 0' # weekly, for the soak job
+    - cron: '17 3 * * 0' # weekly, for the soak jobs
   workflow_dispatch:
 
 permissions:
@@ -40,14 +40,36 @@ jobs:
           cache-dependency-path: '**/go.sum'
       - run: make lint
 
-  soak:
+  # Each suite of make soak is a job of its own, because together they take longer than one job may. All jobs of a run
+  # check out the same commit.
+  soak-suites:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 5
+    outputs:
+      suites: ${{ steps.list.outputs.suites }}
     steps:
       - uses: actions/checkout@v5
+      - id: list
+        run: echo "suites=$(make -s list-soak | jq -Rc 'split(" ")')" >>"$GITHUB_OUTPUT"
+
+  soak:
+    needs: soak-suites
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: ${{ fromJSON(needs.soak-suites.outputs.suites) }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # test-upgrade builds the former release
       - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
           cache-dependency-path: '**/go.sum'
-      - run: make soak
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: make soak SOAK=${{ matrix.suite }}
