@@ -328,10 +328,8 @@ func TestPrepareAfterTheEnd(t *testing.T) {
 		t.Fatalf("%v", err)
 	}
 	w.forgotten("b")
-	if _, err := mv.from.Source().
-		SendSession(context.Background(), &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}); wire.CodeOf(
-		err,
-	) != wire.Code_MIGRATION_ENDED {
+	send := &wire.SendSessionReq{Migration: mv.m, TargetAddr: "b"}
+	if _, err := mv.from.Source().SendSession(context.Background(), send); wire.CodeOf(err) != wire.Code_MIGRATION_ENDED {
 		t.Fatalf("%v", err)
 	}
 }

@@ -132,11 +132,8 @@ func (b *batch) storeItems() {
 
 func (b *batch) storeReplies() {
 	b.call(b.openToClose(), "reply", input{Value: b.long("reply to a Go client")})
-	if _, err := method(
-		"fail",
-	).Call(b.ctx, b.openToClose(), input{Value: b.short("error for a Go client")}); baton.AppCode(
-		err,
-	) != "refused" {
+	failing := input{Value: b.short("error for a Go client")}
+	if _, err := method("fail").Call(b.ctx, b.openToClose(), failing); baton.AppCode(err) != "refused" {
 		b.t.Fatalf("a handler's error: %v", err)
 	}
 	for _, keyed := range []bool{false, true} {

@@ -234,11 +234,8 @@ func restoreWithMail(s *stage, rng *mathrand.Rand) {
 	m.checkServesNothing(restored[0])
 	s.cutOff("c", false)
 	s.await(settleWithin, "end of the recovery", func() error {
-		if faults := restored[0].running().
-			Faults(); slices.ContainsFunc(
-			faults,
-			func(f admin.Fault) bool { return f.Code == "recovering" },
-		) {
+		faults := restored[0].running().Faults()
+		if slices.ContainsFunc(faults, func(f admin.Fault) bool { return f.Code == "recovering" }) {
 			return fmt.Errorf("%v", faults)
 		}
 		return nil
