@@ -21,7 +21,8 @@ type addressBook struct {
 	stated map[string]string // by id
 }
 
-// recordAddress records the address that a server reported. It ignores nodes that are not servers.
+// recordAddress remembers the address that the server with the given id has reported for itself during discovery. It
+// ignores nodes that are not in the Raft configuration.
 func (c *Cluster) recordAddress(id, addr string) {
 	if addr == "" || !slices.ContainsFunc(c.Servers(), func(s Server) bool { return s.ID == id }) {
 		return
@@ -34,7 +35,8 @@ func (c *Cluster) recordAddress(id, addr string) {
 	c.book.stated[id] = addr
 }
 
-// knownAddresses returns the addresses at which a server may be besides the configured one.
+// knownAddresses returns the addresses that discovery and gossip have reported for a server. They differ from its
+// address in the Raft configuration if the server has restarted elsewhere.
 func (c *Cluster) knownAddresses(id string) (addrs []string) {
 	c.book.mu.Lock()
 	if a := c.book.stated[id]; a != "" {
@@ -58,7 +60,8 @@ func (c *Cluster) addressesOf(s Server) []string {
 	return addrs
 }
 
-// isAliveElsewhere reports whether a server that is on record at addr is alive at another address.
+// isAliveElsewhere reports whether the server s seems alive, and discovery or gossip has reported another address for
+// it than addr. The server has then moved, and is not gone, even if another node now responds at addr.
 func (c *Cluster) isAliveElsewhere(s Server, addr string) bool {
 	return c.group.SeemsAlive(s.ID) && slices.ContainsFunc(c.knownAddresses(s.ID), func(a string) bool { return a != addr })
 }

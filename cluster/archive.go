@@ -14,24 +14,27 @@ import (
 )
 
 const (
-	// An erasure waits for the archive for the part archiveGraceDivisor of the cluster's deadline, but at most for archiveGraceMax.
+	// archiveGraceDivisor limits how long an erasure waits for the continuous backup to upload log entries before it
+	// deletes them: for the limit erase-within divided by this number, and at most for archiveGraceMax.
 	archiveGraceDivisor = 8
 	archiveGraceMax     = time.Minute
-	// archivePoll is how often it looks meanwhile.
+	// archivePoll is how often an erasure checks the progress of the continuous backup while it waits for the upload.
 	archivePoll = 100 * time.Millisecond
 )
 
-// ReadApplied reads an entry that this node has applied, as its state machine got it. It fails with raft.ErrLogNotFound if the
-// entry was trimmed.
+// ReadApplied reads the log entry at index, which this node must have applied, into out. An entry that the state
+// machine has skipped reads as a no-op (see group.AsApplied), so that a replay reaches the same state. ReadApplied
+// fails with raft.ErrLogNotFound if the entry was trimmed.
 func (c *Cluster) ReadApplied(index uint64, out *raft.Log) error {
 	return group.AsApplied(c.log.GetStoredLog)(index, out)
 }
 
-// LogBytes returns the size of the entries that were appended since the start.
+// LogBytes returns the total size of the entries that this node has appended to its Raft log since it started.
 func (c *Cluster) LogBytes() uint64 { return c.log.BytesWritten() }
 
-// archiveWait is the log's side of the continuous backup: each node keeps the entries that the archive lacks, because any
-// node may have to ship them.
+// archiveWait keeps log entries from being deleted before the continuous backup (the archive) has uploaded them. It
+// reads the backup's progress from the replica. Every node keeps those entries, because any node may become the leader
+// and have to upload them.
 type archiveWait struct {
 	view  func(func(*store.Reader))
 	group interface {
@@ -47,7 +50,8 @@ func (a archiveWait) progress() (p *wire.ArchiveProgress) {
 	return p
 }
 
-// oldestUnarchived implements group.Config.OldestUnarchived.
+// oldestUnarchived returns the index of the oldest log entry that the continuous backup has not uploaded yet, or
+// math.MaxUint64 if there is no continuous backup.
 func (a archiveWait) oldestUnarchived() uint64 {
 	if p := a.progress(); p != nil {
 		return p.GetIndex() + 1
@@ -55,7 +59,8 @@ func (a archiveWait) oldestUnarchived() uint64 {
 	return math.MaxUint64
 }
 
-// Grace returns how long an erasure waits for the archive, or 0 if there is none.
+// Grace returns the longest time that an erasure waits for the continuous backup to upload the log, or 0 if there is no
+// continuous backup.
 func (a archiveWait) Grace() (d time.Duration) {
 	a.view(func(st *store.Reader) {
 		if st.Archive() != nil {
@@ -65,8 +70,9 @@ func (a archiveWait) Grace() (d time.Duration) {
 	return d
 }
 
-// AwaitShipped asks the leader to ship the log up to now. It returns when that is done, or the grace has passed: a dead
-// target must not keep deleted data on the node (P10).
+// AwaitShipped asks the leader to upload all entries committed so far to the continuous backup, and waits for the
+// upload. After the duration that Grace returns, it gives up and returns nil, because unreachable backup storage must
+// not keep deleted data on the node (P10).
 func (a archiveWait) AwaitShipped(ctx context.Context) error {
 	p := a.progress()
 	if p == nil {

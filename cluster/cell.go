@@ -13,27 +13,34 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// methodAddCell enters a new cell into the first cell's list.
+// methodAddCell asks the leader of the cluster's first cell, which keeps the list of all cells, to add a new cell. The
+// response holds the commands with which the new cell's log begins.
 var methodAddCell = peer.Method[*wire.AddCell, *wire.AddCellResp]{Name: "cell.add", ServedBy: peer.AnyNode}
 
 // cellFinder is the part of discovery that concerns cells. Only nodes with the same cell name form or join a
 // Raft group together. Nodes of other cells provide addresses, and show that the cluster exists.
 type cellFinder struct {
-	c       *Cluster
-	name    string // of this node's cell; empty for the first
-	addWait search // the outcome of the last attempt to add this cell
+	c *Cluster
+	// name is the name of this node's cell. It is empty for the cluster's first cell.
+	name string
+	// addWait holds the error of the last attempt to add this new cell to the cluster's list of cells.
+	addWait search
 }
 
 // survey holds the responses of one round of discovery.
 type survey struct {
-	own, others []*wire.FindResp // from nodes of this cell, and of other cells
-	damaged     []*wire.FindResp // from nodes of this cell that run no Raft
-	silent      []string         // as of queryPeers
-	refused     error
+	// own holds the responses of this cell's intact nodes, and others the responses of the nodes of other cells.
+	own, others []*wire.FindResp
+	// damaged holds the responses of this cell's nodes that run no Raft, because their files are damaged.
+	damaged []*wire.FindResp
+	// silent lists the addresses that have not responded, each with the reason, as text for error messages.
+	silent []string
+	// refused is set if no node has responded, and at least one has refused this node permanently.
+	refused error
 }
 
-// survey queries the peers. Unless it finds a running member of this cell, it also queries the nodes that the
-// other cells refer to.
+// survey sends a discovery request to all known addresses, and sorts the responses by cell. If no node of this cell
+// responds that belongs to a cluster already, survey also queries the addresses that the nodes of other cells suggest.
 func (f *cellFinder) survey(ctx context.Context) (s survey) {
 	answers, silent, refused := f.c.queryPeers(ctx, f.c.peerAddrs())
 	s.silent = silent
@@ -59,7 +66,7 @@ func (f *cellFinder) survey(ctx context.Context) (s survey) {
 func (s *survey) add(cell string, answers []*wire.FindResp) {
 	for _, a := range answers {
 		switch {
-		case a.GetCellRemoved(): // a new cell may have its name
+		case a.GetCellRemoved(): // ignore the nodes of a removed cell: a new cell may have the same name
 		case a.GetDamaged() && a.GetCell() == cell:
 			s.damaged = append(s.damaged, a)
 		case a.GetCell() != cell:
@@ -70,7 +77,9 @@ func (s *survey) add(cell string, answers []*wire.FindResp) {
 	}
 }
 
-// explainForCell adds the likely mistakes to err, the reason why a further cell has too few founders.
+// explainForCell takes the error that too few nodes were found to form the named cell, and points the operator to the
+// likely mistakes: a misspelled --cell, a missing --bootstrap-expect, or nodes that were started in another cell. The
+// argument expect is Config.Expect. Other errors, and all errors of the first cell, are returned unchanged.
 func (s survey) explainForCell(cell string, expect int, err error) error {
 	if cell == "" || wire.CodeOf(err) != wire.Code_UNAVAILABLE {
 		return err
@@ -101,7 +110,9 @@ func (s survey) firstLeader() *wire.FindResp {
 	return nil
 }
 
-// describe adds this node's knowledge of cells to its response to req.
+// describe fills in the fields about cells in resp, this node's response to the discovery request req. If the caller
+// belongs to another cell, the response also says whether the cluster lists that cell, and suggests addresses: of that
+// cell's nodes if any are known, and otherwise of the first cell's nodes.
 func (f *cellFinder) describe(req *wire.FindReq, resp *wire.FindResp) {
 	resp.Cell, resp.LogId, resp.CellRemoved = f.name, f.c.record.LogID(), f.c.record.IsCellRemoved()
 	if resp.Leads = f.c.group.LeaderTerm() != nil; resp.Leads {
@@ -170,7 +181,8 @@ func cellNameError(cell string) error {
 	)
 }
 
-// checkLogs fails if this node's cell has been removed, or if two different logs have its name.
+// checkLogs fails if the responses in s show that this node's cell has been removed from the cluster. It also fails if
+// nodes with this cell's name belong to two different Raft groups, as after a recovery that left old nodes running.
 func (f *cellFinder) checkLogs(s survey) error {
 	mine, holder := f.c.record.GroupID(), "this node"
 	if first := s.firstLeader(); mine != nil && first != nil && !first.GetCellListed() {
@@ -194,7 +206,8 @@ func (f *cellFinder) checkLogs(s survey) error {
 	return nil
 }
 
-// checkJoin fails if this node has bootstrapped a log that lost the race for the cell's name to the log of found.
+// checkJoin fails with NAME_IN_USE if two sets of nodes have bootstrapped a new cell of the same name, and this node is
+// in the set that has lost the race. found is the discovery response of a node whose cell the cluster has accepted.
 func (f *cellFinder) checkJoin(found *wire.FindResp) error {
 	if servers := f.c.Servers(); f.name != "" && !f.c.record.HasFinalID() && len(servers) > 0 &&
 		!slices.Equal(logIDOf(servers), found.GetLogId()) {
@@ -203,7 +216,9 @@ func (f *cellFinder) checkJoin(found *wire.FindResp) error {
 	return nil
 }
 
-// checkForm fails unless the empty nodes of this cell may begin a new log.
+// checkForm returns nil if the responses in s allow this cell's nodes, which have no data, to bootstrap a Raft group.
+// It fails if the cluster already has this cell, whose data would then be replaced by an empty log. For any cell but
+// the first, it also fails if the first cell's leader has not responded, or if a node's name is in use in another cell.
 func (f *cellFinder) checkForm(s survey) error {
 	for _, a := range s.others {
 		if !a.GetEmpty() && (f.name == "" || a.GetCellListed()) {
@@ -239,8 +254,9 @@ func (f *cellFinder) checkForm(s survey) error {
 	return f.c.Levels.prepare(first.GetLevel())
 }
 
-// logIDOf derives the id of a new cell's log from its founders. The servers cannot change before InitCluster,
-// so each leader derives the same id.
+// logIDOf derives the id of a new cell's Raft log from the ids of the servers that have bootstrapped the cell. The
+// servers cannot change before the cell's first entry is committed, so each leader derives the same id, and can repeat
+// its predecessor's request to add the cell.
 func logIDOf(founders []Server) []byte {
 	var ids []string
 	for _, s := range founders {
@@ -251,8 +267,9 @@ func logIDOf(founders []Server) []byte {
 	return sum[:wire.IDBytes]
 }
 
-// addCell enters this cell into the first cell's list, and returns the commands with which its log begins.
-// The caller retries after an error; a permanent refusal stops the node.
+// addCell runs on the leader of a newly bootstrapped cell. It asks the first cell's leader to add this cell to the
+// cluster, and returns the commands with which this cell's log begins. The caller retries after an error. If the name
+// is taken, or the cluster has too many cells, addCell stops the node.
 func (f *cellFinder) addCell() (_ []*wire.Command, err error) {
 	c := f.c
 	defer func() {
@@ -277,7 +294,9 @@ func (f *cellFinder) addCell() (_ []*wire.Command, err error) {
 	return resp.GetCommands(), err
 }
 
-// serveAddCell runs on the first cell's leader. It is idempotent.
+// serveAddCell runs on the first cell's leader. It commits the addition of a new cell, and returns the commands with
+// which that cell's log begins; they carry the cluster's id, its settings and its list of cells. Repeating a request
+// adds the cell only once.
 func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire.AddCellResp, error) {
 	c := f.c
 	if f.name != "" || c.group.LeaderTerm() == nil {
@@ -314,8 +333,9 @@ func (f *cellFinder) serveAddCell(ctx context.Context, req *wire.AddCell) (*wire
 	}}, nil
 }
 
-// recordRemoval marks the data directory once the roster shows that this cell has been removed. The node keeps
-// running, because it may still pass its clients on to other cells.
+// recordRemoval checks whether the replicated list of cells shows this node's cell as removed. If so, it marks the data
+// directory, so that the node cannot start again. The running node is not stopped, because it may still pass its
+// clients on to other cells.
 func (f *cellFinder) recordRemoval() error {
 	var removed bool
 	f.c.fsm.View(func(st *store.Reader) { removed = st.Cells().List().HasRemoved(st.Cells().ID()) })

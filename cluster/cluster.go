@@ -28,11 +28,11 @@ import (
 // Cluster is this node's membership in its cluster. All methods are safe for concurrent use.
 // After Close they fail.
 type Cluster struct {
-	// Levels raises the feature level.
+	// Levels checks and raises the cluster's feature level, the version of the replicated formats.
 	Levels *Levels
-	// Scrub checks the database.
+	// Scrub checks this node's database in the background, and repairs damage.
 	Scrub *repair.Scrub
-	// Reclaimer frees the disk of deleted data.
+	// Reclaimer removes deleted data from this node's files.
 	Reclaimer *diskspace.Reclaimer
 
 	cfg       Config
@@ -40,7 +40,7 @@ type Cluster struct {
 	record    *datadir.Record
 	group     *group.Group
 	keyspace  *keyread.Service
-	ctx       context.Context // the group's; ends at Close
+	ctx       context.Context // ends when the Raft group is closed
 	log       *raftlog.Log
 	snapshots raft.SnapshotStore
 	hadState  bool // the log was not empty when this process started
@@ -48,28 +48,34 @@ type Cluster struct {
 	repairSource *repair.Source
 
 	timeKeeper *timeKeeper
-	jumpedUS   atomic.Uint64 // store.Store.JumpedUS, for readers that must not take the state's lock
+	// jumpedUS is the total, in microseconds, by which log time has jumped ahead to make up for outages. It is a copy
+	// of the value in the replica, so that LogTimeUS need not take the replica's lock.
+	jumpedUS atomic.Uint64
 
 	// formerVoters are the earlier sets of voters that may still support a lease.
 	formerVoters formerVoters
 	promises     promises
 
-	complete atomic.Bool // see awaitPendingPromotions
-	declines atomic.Bool // see DeclinePromotion
-	forming  sync.Mutex  // allows one bootstrap vote at a time
-	settled  search
-	book     addressBook
-	cell     cellFinder
+	// complete is set once this node, after its start, has caught up with the log at a moment when no server was
+	// waiting to become a voter. Until then, Faults advises against stopping another node.
+	complete atomic.Bool
+	// declines is set while this node refuses to become a voter, because it is about to stop.
+	declines atomic.Bool
+	// forming is held while this node tries to bootstrap a cluster, and while it handles another node's request for its
+	// bootstrap vote (its consent that the other node bootstraps).
+	forming sync.Mutex
+	// settled holds the error of the last attempt to find the cluster or its leader, for status messages.
+	settled search
+	book    addressBook
+	cell    cellFinder
 }
 
-// Open opens and checks the disk, starts Raft, and then finds, forms or joins
-// the cluster in the background. It returns once the local parts run; WaitReady
-// waits for the cluster. ctx bounds only Open.
+// Open opens and checks the data directory, starts Raft, and then finds, forms or joins the cluster in the background.
+// It returns once the local parts run; WaitReady waits for the cluster. ctx bounds only Open.
 //
-// Errors: BAD_REQUEST (configuration), SNAPSHOT_BAD, WRONG_CLUSTER, UNAVAILABLE
-// (the log file is locked), INTERNAL (the log is damaged or missing). For damage
-// they wrap raftlog.ErrDamaged; see repair.Damaged. On an
-// error nothing is left running.
+// Errors: BAD_REQUEST (configuration), SNAPSHOT_BAD, WRONG_CLUSTER, ID_USED (the node has left, or its cell was
+// removed), UNAVAILABLE (the log file is locked), INTERNAL (the log is damaged or missing). If files are damaged, the
+// error wraps raftlog.ErrDamaged, and repair.Damaged can replace them. After an error nothing is left running.
 func Open(ctx context.Context, config Config) (*Cluster, error) {
 	cfg, err := config.withDefaults()
 	if err != nil {
@@ -130,7 +136,8 @@ func Open(ctx context.Context, config Config) (*Cluster, error) {
 	return c, nil
 }
 
-// openGroup opens the disk and starts Raft, and then the scrub.
+// openGroup opens the log and the database, and starts Raft. It then starts the background work that checks the
+// database and removes deleted data.
 func (c *Cluster) openGroup() error {
 	c.Scrub = repair.NewScrub(repair.Config{
 		ID:          c.cfg.ID,
@@ -161,17 +168,19 @@ func (c *Cluster) openGroup() error {
 	return nil
 }
 
-// Stop is the part of Close that ends this node's part in the group; see [group.Group.Close]. The state stays readable.
+// Stop stops Raft and all background work on this node; see [group.Group.Close]. The database stays open, so the
+// replica can still be read until Close.
 func (c *Cluster) Stop() error {
 	c.repairSource.Close()
 	return c.group.Close()
 }
 
-// Close stops this node, and closes its database. The state is empty afterwards, so close all ports before.
+// Close calls Stop, and then closes the database. The replica reads as empty afterwards, so first close all ports that
+// answer requests from it.
 func (c *Cluster) Close() error {
 	err := c.Stop()
 	if errors.Is(err, group.ErrDiskHangs) {
-		go c.fsm.Close() // it ends when the disk responds, or with the process
+		go c.fsm.Close() // do not wait: this blocks for as long as the disk hangs
 	} else {
 		c.fsm.Close()
 	}
@@ -235,7 +244,9 @@ func (c *Cluster) Keyspace() *keyread.Service { return c.keyspace }
 // FSM returns the replicated state on this node.
 func (c *Cluster) FSM() *fsm.FSM { return c.fsm }
 
-// onApplied runs on raft's FSM goroutine after each entry.
+// onApplied runs on Raft's FSM goroutine after each applied entry and each restored snapshot. It tells the Raft group
+// of the progress, and updates what this node derives from the replica: the jumps of log time, the sets of voters, and
+// the record in the data directory.
 func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	if len(events) > 0 && events[0].Kind == store.EventRestored {
 		c.fsm.View(func(s *store.Reader) { c.group.NotifyRestored(s.EntryTimeUS()) })
@@ -263,7 +274,9 @@ func (c *Cluster) onApplied(index uint64, events []store.Event) {
 	}
 }
 
-// recordVoters records the voters that are in force from now on.
+// recordVoters does nothing unless events show a change of the voters or a restored snapshot. It then passes the new
+// set of voters to the tracking of leases (L4), and has the voters' clocks checked. It also records the number of
+// voters and the addresses of the other servers in the data directory.
 func (c *Cluster) recordVoters(events []store.Event) {
 	for _, e := range events {
 		if e.Kind != store.EventVoters && e.Kind != store.EventRestored {
@@ -288,7 +301,8 @@ func (c *Cluster) recordVoters(events []store.Event) {
 	}
 }
 
-// recordClusterID copies the ids of cluster and log, and the feature level, from the replicated state into the record.
+// recordClusterID copies the cluster's id, the id of the cell's log, and the feature level from the replica into the
+// data directory's record, where a start can read them before Raft runs. It does nothing until the cluster has an id.
 func (c *Cluster) recordClusterID() error {
 	var row *wire.ClusterRow
 	var logID []byte
@@ -299,7 +313,8 @@ func (c *Cluster) recordClusterID() error {
 	return cmp.Or(c.record.SetCluster(row.GetClusterId(), logID), c.Levels.recordApplied())
 }
 
-// initCluster commits InitCluster if the log has none.
+// initCluster commits the first entry of a new cluster or cell, which sets the cluster's id. It runs on each newly
+// elected leader, and does nothing if the state already has an id.
 func (c *Cluster) initCluster(commit func([]*wire.Command) ([]*wire.Result, error)) error {
 	var row *wire.ClusterRow
 	c.fsm.View(func(s *store.Reader) { row = s.Cluster() })

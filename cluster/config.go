@@ -18,37 +18,40 @@ import (
 )
 
 const (
-	// VotersMin is the default number of voters, unless the nodes expect more.
+	// VotersMin is the default number of voters. If Config.Expect is higher, that number is the default instead.
 	VotersMin = 3
 	// ReplaceAfterDefault is how long a voter must be dead before another server gets
 	// its vote: longer than a machine takes to restart.
 	ReplaceAfterDefault = 5 * time.Minute
 )
 
-// Room tells the log and the database how much the disk can still take.
+// Room reports the disk's free space. The log and the database ask it before they write.
 type Room interface {
 	group.Room
 	database.Room
-	// AwaitRoomForRepair makes the disk count as full until a snapshot of the given size fits.
+	// AwaitRoomForRepair makes the disk count as full until it has free space for a snapshot of the given size. That
+	// keeps a node with a wrong state from serving while its repair waits for space. The call returns at once.
 	AwaitRoomForRepair(bytes uint64)
 }
 
 // Config configures Open.
 type Config struct {
-	// ID, Name and Dir come from the locked data directory (LockDir, LoadOrCreateIdentity).
+	// ID and Name identify the node; see datadir.DirLock.LoadOrCreateIdentity. Dir is the path of its data directory,
+	// which the caller has locked with datadir.LockDir.
 	ID, Name, Dir string
-	// Record is the record of Dir. If it is nil, Open reads it. It names the node's cell; see Record.SetCell.
+	// Record is the file in Dir in which the node remembers its cluster and its cell. If Record is nil, Open reads the
+	// file. To choose the node's cell, open the record and call datadir.Record.SetCell first.
 	Record *datadir.Record
 	// Advertise is the management host:port at which other nodes reach this one.
 	Advertise string
-	// Expect is the number of empty nodes that form a new cluster together. With
-	// 0 this node only joins; with 1 and no Join it forms a cluster alone.
+	// Expect is the number of nodes with empty data directories that form a new cluster together. With 0, this node
+	// only joins an existing cluster. With 1 and no Join, it forms a cluster alone.
 	Expect int
 	// Join holds management addresses of other nodes. This node's own address is
 	// ignored.
 	Join []string
-	// Voter allows this node to vote. It stays a non-voter while the cluster has
-	// enough voters.
+	// Voter allows the leader to make this node a Raft voter. The node stays a non-voter while the cluster has enough
+	// voters.
 	Voter bool
 	// TargetVoters is the number of voters that this node maintains while it
 	// leads. Further servers are non-voters, and are promoted when a voter is
@@ -57,7 +60,8 @@ type Config struct {
 	// ReplaceAfter is how long a voter must be dead before another server gets its
 	// vote. 0: ReplaceAfterDefault; negative: never.
 	ReplaceAfter time.Duration
-	// Profile selects the timings; the non-zero fields of Timings override them.
+	// Profile selects a set of timeouts and intervals that suits the network. The non-zero fields of Timings override
+	// single values.
 	Profile Profile
 	Timings Timings
 
@@ -71,29 +75,32 @@ type Config struct {
 	Services *peer.Services
 	// RaftDial makes a TLS connection to a management address, with ALPNRaft.
 	RaftDial func(ctx context.Context, addr string) (net.Conn, error)
-	// Alive is gossip's view of a node id; nil: there is no gossip.
+	// Alive reports whether gossip considers the node with the given id alive; known is false if gossip has no
+	// information about that node. Alive is nil if there is no gossip.
 	Alive func(id string) (alive, known bool)
-	// Probe, if set, probes the management address of a leader whose heartbeats are missing for half a lease. If a
-	// majority finds it lost, the election does not wait for Raft's timeout.
+	// Probe, if set, dials addr to find out whether the machine there still responds. A voter probes the leader when it
+	// has had no message from it for half of Lease. If a majority of the voters finds the leader lost, they elect
+	// another without waiting for Raft's timeout.
 	Probe func(ctx context.Context, addr string) probe.Finding
-	// Where returns the address at which gossip sees a node alive, or "". It is
-	// nil without gossip.
+	// Where returns the address that gossip has for the live node with the given id, or "" if gossip has none. Where is
+	// nil if there is no gossip.
 	Where func(id string) string
 	Disk  raftlog.Disk // nil: raftlog.WALDisk{}
-	Room  Room         // nil: the disk always has room
-	// ByteBudget and DiskBudget are the budgets of a new cluster, which its first leader commits.
-	// The defaults are wire.ByteBudgetDefault and wire.DiskBudgetDefault.
+	Room  Room         // nil: the disk never counts as low or full
+	// ByteBudget and DiskBudget limit how many bytes of data each node holds in memory and on disk. They apply only to
+	// a new cluster, whose first leader commits them. The defaults are wire.ByteBudgetDefault and
+	// wire.DiskBudgetDefault.
 	ByteBudget, DiskBudget uint64
-	// CacheBytes is database.Config.CacheBytes.
+	// CacheBytes is the size of the database's cache in memory; see database.Config.CacheBytes.
 	CacheBytes int
-	// Birth, if set, returns further commands to commit together with a new
-	// cluster's id. A further cell does not call it.
+	// Birth, if set, is called on the first leader of a new cluster, with the cluster's id. It returns further commands
+	// for the cluster's first log entry. It is not called when a cell is added to an existing cluster.
 	Birth func(clusterID []byte) ([]*wire.Command, error)
 	// Lease is the duration of workers' leases. The first leader commits it to
 	// the replicated state. 0 selects the default.
 	Lease time.Duration
-	// ConfirmedReads makes this node, while it leads, confirm each batch of
-	// keyspace reads with a majority, instead of answering under a lease.
+	// ConfirmedReads disables the leader's lease for reads of Redis keys. While this node leads, it then asks a
+	// majority whether it still leads before it answers each batch of such reads.
 	ConfirmedReads bool
 	// OnIsolated, if set, is called when this node cuts its connections because
 	// its disk hangs, and while it is cut off from a working majority. Local
@@ -108,7 +115,8 @@ type Config struct {
 	OnFatal func(error)
 
 	targetGiven bool // TargetVoters was set explicitly
-	log         group.LogLimits
+	// log decides when a snapshot is taken, and how much of the Raft log is kept. withDefaults sets it.
+	log group.LogLimits
 }
 
 // withDefaults returns a copy of c with defaults filled in, or an error that lists all

@@ -14,7 +14,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// diskWithDatabase is a raftlog.Disk that also opens a state machine's database, and checks the newest checkpoint.
+// diskWithDatabase wraps Config.Disk. When the Raft group opens its log and snapshots, the wrapper also opens the
+// database of the replicated state, and checks the files of the newest snapshot.
 type diskWithDatabase struct{ c *Cluster }
 
 func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raft.SnapshotStore, io.Closer, error) {
@@ -40,7 +41,8 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 	return logs, stable, c.snapshots, closer, nil
 }
 
-// DatabaseStats describes a node's database, its newest snapshot, and its checks.
+// DatabaseStats holds the metrics of a node's database: its sizes and counters, the log applied since the newest
+// snapshot, the results of the checks for damage, and the progress in removing deleted data.
 type DatabaseStats struct {
 	database.Stats
 	Backlog fsm.Backlog

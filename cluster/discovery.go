@@ -21,10 +21,11 @@ import (
 // readyPoll is the polling interval of WaitReady.
 const readyPoll = 5 * time.Millisecond
 
-// search holds the outcome of the last round of discovery.
+// search holds the error of the latest attempt in a retry loop, such as the search for the cluster, so that other
+// goroutines can tell the operator what the node is waiting for.
 type search struct {
 	mu  sync.Mutex
-	why error // the error of the last failed round
+	why error // nil if the latest attempt has succeeded
 }
 
 func (s *search) recordOutcome(err error) (changed bool) {
@@ -41,10 +42,9 @@ func (s *search) lastError() error {
 	return s.why
 }
 
-// findCluster retries until this node is in its cluster's Raft configuration at its address:
-// because it already was, by joining, or by forming the cluster. A node that is in the
-// configuration at start continues until a leader contacts it: while it was down, the other
-// nodes may have been recovered into a new cluster.
+// findCluster queries the other nodes, and joins or forms the cluster, until the Raft configuration lists this node at
+// its present address, or ctx ends. A restarted node that is listed already goes on querying until it knows a leader.
+// While it was down, it may have been removed, or the other nodes may have been recovered into a new cluster.
 func (c *Cluster) findCluster(ctx context.Context) {
 	next, warned := c.cfg.Clock.Now()+find.WarnAfter, ""
 	for ctx.Err() == nil {
@@ -73,8 +73,9 @@ func (c *Cluster) findCluster(ctx context.Context) {
 	}
 }
 
-// watchMembership queries the other nodes whenever this node has no leader: it may have been
-// removed while it was cut off, and then joins again. It also closes connections to removed servers.
+// watchMembership runs after findCluster, until ctx ends. Whenever this node has no leader, it queries the other nodes:
+// this node may have been removed while it was cut off, and must then join again. watchMembership also closes the
+// connections to removed servers, and keeps the servers' addresses in the data directory up to date.
 func (c *Cluster) watchMembership(ctx context.Context) {
 	for env.Sleep(ctx, c.cfg.Clock, c.cfg.Timings.RPC) == nil {
 		c.group.Transport().CloseConnsToRemovedServers()
@@ -89,7 +90,8 @@ func (c *Cluster) watchMembership(ctx context.Context) {
 	}
 }
 
-// recordPeers records the addresses of the other servers, at which this node finds its cluster if it loses its log.
+// recordPeers saves the addresses of the other servers in the data directory, outside the Raft log. If this node loses
+// its log, it finds its cluster again at these addresses.
 func (c *Cluster) recordPeers() {
 	var addrs []string
 	for _, s := range c.Servers() {
@@ -126,6 +128,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 		return err
 	}
 	answers := found.own
+	// Find a member of a running cluster, preferably one that knows the leader. Refuse responses of different clusters.
 	var live *wire.FindResp
 	others := false // another node is in a cluster, which may not have an id yet
 	removed := false
@@ -158,7 +161,8 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 			live = a
 		}
 	}
-	// Only the leader reports a removal, and it may have joined while this node was away.
+	// Only the leader reports that this node was removed. Query the leader if it has not responded yet: it may have
+	// joined the cluster while this node was away, so that this node lacks its address.
 	if at := live.GetLeaderAddr(); at != "" && c.inConfiguration() &&
 		!slices.ContainsFunc(answers, func(a *wire.FindResp) bool { return a.GetAddr() == at }) {
 		call, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
@@ -182,7 +186,7 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 		return c.leaderlessError(found)
 	case live != nil:
 		return c.join(ctx, live)
-	case len(found.damaged) > 0: // their cluster has existed, so no other may form
+	case len(found.damaged) > 0: // damaged nodes prove that a cluster exists, so no new cluster may form
 		return c.leaderlessError(found)
 	case others:
 		return wire.Errorf(wire.Code_UNAVAILABLE, "a cluster is being formed; it has no leader yet")
@@ -192,7 +196,9 @@ func (c *Cluster) findClusterOnce(ctx context.Context) error {
 	return c.formCluster(ctx, found)
 }
 
-// leaderlessError returns the error for a node without a leader.
+// leaderlessError returns an UNAVAILABLE error that tells the operator the likely reason why there is no leader,
+// judging by the responses in found: nodes whose files are damaged or gone, nodes that do not respond, or slow
+// machines.
 func (c *Cluster) leaderlessError(found survey) error {
 	var lost []string
 	for _, a := range slices.Concat(found.damaged, found.own) {
@@ -219,7 +225,8 @@ func (c *Cluster) leaderlessError(found survey) error {
 	)
 }
 
-// commitOwnAddress commits this node's new address while it leads.
+// commitOwnAddress changes this node's address in the Raft configuration to Config.Advertise. It is for a leader that
+// has restarted at a new address; a follower gets its address changed by a join request.
 func (c *Cluster) commitOwnAddress(ctx context.Context) error {
 	return c.group.Voters().WithChangeLock(func() error { return c.group.Voters().AddOrRelocateServer(ctx, c.cfg.ID, c.cfg.Advertise) })
 }
@@ -239,8 +246,10 @@ func (c *Cluster) peerAddrs() []string {
 	return slices.DeleteFunc(out, func(a string) bool { return a == c.cfg.Advertise || a == "" })
 }
 
-// queryPeers sends a FindReq to peers in parallel. It returns one response for each node, the
-// unresponsive addresses with their errors, and a permanent refusal if there was any.
+// queryPeers sends a discovery request to the given addresses in parallel, after resolving their host names. It returns
+// one response for each other node that has responded. The result silent describes each address that has failed, as in
+// "10.0.0.2:7401 (no answer)". The result refused is set if a node has refused this node permanently; see
+// isPermanentRefusal.
 func (c *Cluster) queryPeers(ctx context.Context, peers []string) (answers []*wire.FindResp, silent []string, refused error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
 	defer cancel()
@@ -301,14 +310,15 @@ func (c *Cluster) queryPeer(ctx context.Context, addr string) (*wire.FindResp, e
 	return resp, nil
 }
 
-// formCluster bootstraps the cluster if this node has the lowest id among at least the expected
-// number of empty nodes, and gets a bootstrap vote from each.
+// formCluster bootstraps a new cluster or cell, if at least Config.Expect nodes without data have found each other,
+// this node has the lowest id among them, and they all consent. Otherwise its error says what this node is waiting for.
 func (c *Cluster) formCluster(ctx context.Context, found survey) error {
 	if err := c.cell.checkForm(found); err != nil {
 		return err
 	}
 	if c.cell.name != "" && len(found.own) >= c.cfg.Expect-1 {
-		found.silent = nil // the first cell's list shows that none of them has this cell's log
+		// The first cell does not list this cell, so no silent node can be a member of it.
+		found.silent = nil
 	}
 	servers, err := selectFounders(c.cfg, found.own, found.silent)
 	if err != nil {
@@ -320,8 +330,11 @@ func (c *Cluster) formCluster(ctx context.Context, found survey) error {
 	return c.bootstrap(ctx, servers)
 }
 
-// selectFounders returns the empty nodes that form the cluster, lowest id first. The expected
-// number become its servers, and the rest join later. It is pure.
+// selectFounders returns the nodes without data that take part in forming a cluster, including this node, sorted by id.
+// The first cfg.Expect of them become the initial voters, and the rest join later. answers holds the discovery
+// responses of the other nodes, and silent the addresses that have not responded. selectFounders fails if there are too
+// few nodes, if their settings conflict, or if so many addresses are silent that a cluster may be running there. It has
+// no side effects.
 func selectFounders(cfg Config, answers []*wire.FindResp, silent []string) ([]raft.Server, error) {
 	if cfg.Expect == 0 {
 		if len(silent) > 0 {
@@ -376,10 +389,12 @@ func describeMissing(silent []string) string {
 	return strings.Join(silent, ", ") + ": start these nodes, or correct the addresses to join"
 }
 
-// bootstrap collects a bootstrap vote from each of the servers, and bootstraps
-// Raft if all grant it. Otherwise it releases the votes. Nodes beyond the
-// expected number vote too: if they were cut off from the new cluster, they
-// could otherwise form a second cluster.
+// bootstrap asks each of the servers for its bootstrap vote: its consent, which it gives to one node at a time, that
+// this node creates the cluster. If all consent, bootstrap starts Raft with the first Config.Expect servers as voters.
+// If a request fails, it releases the votes.
+//
+// The servers beyond the expected number must consent too. Otherwise they could form a second cluster while they are
+// cut off from the first.
 func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	var ids []string
 	for _, s := range servers {
@@ -422,9 +437,9 @@ func (c *Cluster) bootstrap(ctx context.Context, servers []raft.Server) error {
 	return nil
 }
 
-// releaseBootstrapVotes releases the bootstrap votes after a failed round. This node's vote
-// is released last, because other nodes take it as proof that the round
-// continues.
+// releaseBootstrapVotes tells the given servers that this node's attempt to bootstrap has failed, so that they may
+// consent to another node's attempt. This node releases its vote for itself last, because other nodes take that vote as
+// a sign that the attempt is still running.
 func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server) {
 	for _, s := range asked {
 		// If this request is lost, the voter finds out by querying this node (see
@@ -436,7 +451,8 @@ func (c *Cluster) releaseBootstrapVotes(ctx context.Context, asked []raft.Server
 	}
 }
 
-// join requests that the leader of the found cluster add this node.
+// join asks the leader to add this node to the Raft configuration, or to update its address, and then records the
+// cluster's id in the data directory. found is the discovery response of any member of the cluster.
 func (c *Cluster) join(ctx context.Context, found *wire.FindResp) error {
 	if err := cmp.Or(c.cell.checkJoin(found), c.Levels.prepare(found.GetLevel())); err != nil {
 		return err

@@ -8,8 +8,8 @@ const (
 	faultLoading = "loading_snapshot"
 )
 
-// Faults returns the reasons why this node cannot do its work at present. It sends no
-// request and writes nothing.
+// Faults returns the reasons why this node is not healthy at present, such as a missing leader or a snapshot that is
+// still loading. The result is empty on a healthy node. Faults sends no request and writes nothing.
 func (c *Cluster) Faults() []Fault {
 	out := c.group.LocalFaults()
 	if !c.inConfiguration() {

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// resolvePeers resolves the peers' names. It returns the distinct addresses and, at
-// the same indices, the names that they came from.
+// resolvePeers resolves the host names in peers, a list of host:port. It returns the distinct addresses, without this
+// node's own. names[i] is the element of peers from which addrs[i] was resolved.
 func (c *Cluster) resolvePeers(ctx context.Context, peers []string) (addrs, names []string) {
 	found := make([][]string, len(peers))
 	var wg sync.WaitGroup
@@ -30,9 +30,9 @@ func (c *Cluster) resolvePeers(ctx context.Context, peers []string) (addrs, name
 	return addrs, names
 }
 
-// isUnusedFamily reports whether the unresponsive address i can be ignored,
-// because its name responds only in the other IP family. For example, localhost
-// also resolves to ::1, where nothing may listen.
+// isUnusedFamily reports whether addrs[i], which has not responded, can be ignored because its host name has responded
+// only in the other IP family. For example, localhost also resolves to ::1, where nothing may listen. For each address,
+// names holds the host name that it came from, and got holds the response or nil.
 func isUnusedFamily(i int, addrs, names []string, got []*wire.FindResp) bool {
 	other := false
 	for j := range addrs {

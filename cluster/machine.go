@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// The largest entry of the group must fit the entry format.
+// This fails to compile if the Raft group can build a larger log entry than package fsm accepts.
 const _ = uint(fsm.EntryBytesMax - group.EntryBytesMax)
 
 // machine adapts the store's FSM to group.StateMachine.
@@ -37,7 +37,8 @@ func (m machine) Voters() (voters group.VoterConfig, index uint64) {
 	return voters, index
 }
 
-// UsesLeaderLease reports whether the keyspace is in use.
+// UsesLeaderLease reports whether any Redis gateway has ever registered to write keys. Only reads of Redis keys rely on
+// the leader's lease, so a cluster without them need not maintain that lease.
 func (m machine) UsesLeaderLease() (used bool) {
 	m.View(func(s *store.Reader) { used = s.HasKeyWriters() })
 	return used

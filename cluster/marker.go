@@ -9,12 +9,16 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// methodMarker sends a read marker to the leader.
+// methodMarker asks the leader to evaluate a read marker without a log entry. A read marker is the command with which a
+// worker checks, for a confirmed read, that its incarnation is still valid.
 var methodMarker = peer.Method[*wire.MarkerReq, *wire.MarkerResp]{Name: "marker", ServedBy: peer.NodeOfOwnCell}
 
-// Propose is group.Group.Propose, except that a read marker by itself is answered without
-// a log entry where possible, and that commands above the cluster's feature level fail with
-// UPGRADE_NOT_FINAL.
+// Propose submits commands to the Raft log without blocking, and calls done once, with one result for each command or
+// with an error. See [group.Group.Propose] for the order, the retries and the errors.
+//
+// Propose adds two rules. If a command needs a higher feature level than the cluster has, the proposal fails with
+// UPGRADE_NOT_FINAL. And if the only command is a ReadMarker, which changes nothing, the leader answers it without a
+// log entry where possible.
 func (c *Cluster) Propose(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	if err := c.Levels.checkCommands(cmds); err != nil {
 		go done(nil, err) // the caller may hold a lock that done needs
@@ -27,17 +31,16 @@ func (c *Cluster) Propose(cmds []*wire.Command, done func([]*wire.Result, error)
 	c.group.Propose(cmds, done)
 }
 
-// ProposeWait is Propose for a caller that waits. If ctx ends first, it returns the
-// error of ctx and the outcome is unknown.
+// ProposeWait submits commands to the Raft log as Propose does, waits, and returns one result for each command. If ctx
+// ends first, it returns the error of ctx, and the commands may still take effect.
 func (c *Cluster) ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error) {
 	return group.AwaitResults(ctx, func(done func([]*wire.Result, error)) { c.Propose(cmds, done) })
 }
 
-// proposeMarker answers a read marker, which checks that an incarnation is
-// valid in a state that contains all writes acknowledged before the marker
-// arrived. That needs no log entry if the leader then confirms that it still
-// leads, and has applied all committed entries. Otherwise the marker goes
-// through the log, which is always correct.
+// proposeMarker gets the result of the single ReadMarker in cmds in the background, and passes it to done. A read
+// marker checks that a worker's incarnation is valid in a state that has all writes acknowledged so far. The leader can
+// answer from its replica if it confirms that it still leads, and has applied all committed entries. If that fails,
+// proposeMarker sends the marker through the log, which is slower but always correct.
 func (c *Cluster) proposeMarker(cmds []*wire.Command, done func([]*wire.Result, error)) {
 	runs := c.group.GoUnlessClosing(func() {
 		if res := c.requestMarkerResult(cmds[0].GetReadMarker()); res != nil {
@@ -76,13 +79,14 @@ func (c *Cluster) serveMarker(ctx context.Context, req *wire.MarkerReq) (*wire.M
 	return &wire.MarkerResp{Result: c.answerMarker(ctx, c.group.LeaderTerm(), req.GetMarker(), peer.CallerOf(ctx).Node, req.GetTerm())}, nil
 }
 
-// answerMarker returns the marker's result as the leader of term r, or nil if
-// this node does not lead or cannot answer. The requesting server, asker, was
-// in term theirs after the marker had arrived.
+// answerMarker evaluates the read marker m on the leader, without a log entry. It returns nil if this node does not
+// lead (r is nil), if no majority confirms the term r, or if this node has not applied all committed entries yet. For a
+// follower's request, asker is the follower's id, and theirs is the follower's Raft term after it got the marker; if
+// the terms match, the follower counts towards the majority. For a local request both are zero.
 //
-// All writes acknowledged before the marker arrived are at or below the commit
-// index: this term commits before it responds, it began with the entries of
-// earlier terms applied, and no later term had begun.
+// The result is current, because every write that was acknowledged before the call is at or below the commit index.
+// This leader acknowledges only committed writes, it began with the entries of earlier terms applied, and the majority
+// confirms that no later term had begun.
 func (c *Cluster) answerMarker(ctx context.Context, r *group.Term, m *wire.ReadMarker, asker string, theirs uint64) (res *wire.Result) {
 	if r == nil {
 		return nil

@@ -8,12 +8,13 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// methodPeek reads the leader's state.
+// methodPeek asks the leader for its applied log position and for the owner of a session; see Cluster.Peek.
 var methodPeek = peer.Method[*wire.PeekReq, *wire.MarkerResp]{Name: "peek", ServedBy: peer.NodeOfOwnCell}
 
-// Peek returns the index of a state that has all entries that were committed before the call, and the location of a
-// session in that state. It asks the leader once, and costs no log entry, so that it may run for strangers. Its error is
-// UNAVAILABLE.
+// Peek asks the leader where a session is: who owns it, or why it does not exist. The answer comes from a state that
+// has all entries committed before the call, and index is that state's log index. Peek costs one request and no log
+// entry, so it may run on behalf of clients that are not authenticated yet. It does not retry, and fails with
+// UNAVAILABLE if no leader confirms the read.
 func (c *Cluster) Peek(ctx context.Context, session string) (index uint64, loc *wire.Location, err error) {
 	route, local, addr := c.group.LeaderRoute()
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timings.Call)
@@ -37,7 +38,10 @@ func (c *Cluster) servePeek(ctx context.Context, req *wire.PeekReq) (*wire.Marke
 	return &wire.MarkerResp{Result: c.answerPeek(ctx, req.GetSession(), peer.CallerOf(ctx).Node, req.GetTerm())}, nil
 }
 
-// answerPeek returns nil unless this node leads. The requesting server, asker, was in term theirs.
+// answerPeek confirms with a majority that this node still leads, and returns the replica's log position and the
+// session's location. It returns nil if this node does not lead. For a follower's request, asker is the follower's id,
+// and theirs is the follower's Raft term; if the terms match, the follower counts towards the majority. For a local
+// request both are zero.
 func (c *Cluster) answerPeek(ctx context.Context, session, asker string, theirs uint64) (res *wire.Result) {
 	if term := c.group.LeaderTerm(); term != nil && c.group.ConfirmRead(ctx, term, asker, theirs) {
 		c.fsm.View(func(st *store.Reader) { res = &wire.Result{Position: st.Position(), Location: st.Location(session)} })

@@ -24,20 +24,23 @@ var (
 	methodPromise = peer.Method[*wire.PromiseReq, *wire.PromiseResp]{Name: "lease.promise", ServedBy: peer.NodeOfOwnCell}
 )
 
-// withdrawnKey is the stable store's key for the withdrawn promises. Like
-// Raft's term and vote, they are small, must survive a restart, and are synced
-// before they are reported.
+// withdrawnKey is the key in Raft's stable store for the incarnations to whose fence this voter has agreed, and whose
+// leases it therefore never renews again (L3). Like Raft's term and vote, the list is small, must survive a restart,
+// and is synced before it is reported.
 var withdrawnKey = []byte("lease-withdrawn")
 
-// boundKey is the stable store's key for two values of eight bytes each: the
-// maximum length of this server's promises, in microseconds, and the oldest
-// voter configuration that may still support a lease.
+// boundKey is the key in Raft's stable store for two values of eight bytes each, which a voter needs after a restart.
+// The first is the longest duration for which it grants leases, in microseconds; it agrees to no fence for that long
+// after a restart, because it has forgotten its grants (L3). The second is the log index of the oldest configuration of
+// voters under which a lease may still be running (L4).
 var boundKey = []byte("lease-bound")
 
-// promises is the voter's side of leases: a lease.Server with its lock, and
-// with the withdrawals and bounds that it keeps on disk.
+// promises is the voter's side of the workers' leases. A promise is the voter's word not to agree to an incarnation's
+// fence for a time. A withdrawal is its permanent agreement to the fence, after the promise has run out. lease.Server
+// has these rules; this type adds the lock, and stores on disk what must survive a restart.
 type promises struct {
-	mu     sync.Mutex // orders grants and withdrawals; read the clock while holding it
+	// mu guards server. Read the clock only after taking mu, so that grants and withdrawals see ascending times.
+	mu     sync.Mutex
 	server *lease.Server
 
 	// writing is a semaphore that serializes disk writes; acquire it before mu.
@@ -45,13 +48,18 @@ type promises struct {
 	// give up.
 	writing chan struct{}
 	stable  raft.StableStore
-	synced  []uint64 // the withdrawals on the disk, ascending
+	// synced lists, in ascending order, the incarnations whose withdrawal is on disk. It is guarded by writing.
+	synced []uint64
 
-	over    uint64 // the second value of boundKey, as synced; guarded by mu
-	binding bool   // the bounds are being written; guarded by mu
+	// over is the log index of the oldest configuration of voters under which a lease may still be running, as last
+	// synced under boundKey. It is guarded by mu.
+	over uint64
+	// binding is set while a goroutine writes boundKey. It is guarded by mu.
+	binding bool
 }
 
-// openPromises reads this server's withdrawals and bounds from the disk.
+// openPromises initializes c.promises from Raft's stable store, before Raft starts. It reads the incarnations to whose
+// fence this voter has agreed, and the values under boundKey.
 func (c *Cluster) openPromises(stable raft.StableStore) error {
 	data, err := stable.Get(withdrawnKey)
 	if err != nil && err.Error() != "not found" { // compare the text, because raft exports no error for a missing key
@@ -76,7 +84,8 @@ func (c *Cluster) openPromises(stable raft.StableStore) error {
 	return nil
 }
 
-// readLeaseBounds decodes the value of boundKey.
+// readLeaseBounds reads the two values under boundKey: the longest duration for which this voter has granted leases,
+// and the log index of the oldest configuration of voters under which a lease may still be running.
 func (c *Cluster) readLeaseBounds(stable raft.StableStore) (bound time.Duration, over uint64, err error) {
 	data, err := stable.Get(boundKey)
 	switch {
@@ -92,8 +101,9 @@ func (c *Cluster) readLeaseBounds(stable raft.StableStore) (bound time.Duration,
 	return min(durationOf(binary.BigEndian.Uint64(data)), lease.TMax), binary.BigEndian.Uint64(data[8:]), nil
 }
 
-// updateLeaseBounds updates boundKey, if necessary, after a renewal of length t arrived at now. It
-// does not wait for the disk: longer promises are refused until the longer bound is synced.
+// updateLeaseBounds is called after each request to renew a lease for the duration t. If the longest lease duration or
+// the configuration of voters stored under boundKey is out of date, it writes the new values in the background. It does
+// not wait for the disk; until a longer duration is synced, this voter refuses renewals of that length.
 func (c *Cluster) updateLeaseBounds(now, t time.Duration) {
 	p := &c.promises
 	over := c.formerVoters.settledConfig(now)
@@ -135,8 +145,9 @@ func (c *Cluster) GrantRenewal(worker string, r lease.Renewal) lease.Grant {
 	return lease.Grant{Server: c.cfg.ID, Nonce: r.Nonce, T: r.T, Code: code, Leads: c.hasQuorum()}
 }
 
-// leaseFacts returns the parts of this node's state that decide a renewal. Call it
-// with promises.mu held, after reading the clock.
+// leaseFacts reads from this node's replica and log what decides whether a worker's lease may be renewed: whether the
+// incarnation is still valid, which configuration of voters is in force, and whether the replica has caught up since
+// the start. Call it with promises.mu held, after reading the clock.
 func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) {
 	var applied uint64
 	var in VoterConfig
@@ -153,15 +164,15 @@ func (c *Cluster) leaseFacts(worker string, incarnation uint64) (f lease.Facts) 
 	return f
 }
 
-// hasQuorum reports whether this node leads and has recently reached a
-// majority. Without a majority Raft steps down within its leader lease, which
-// is shorter than any worker's lease.
+// hasQuorum reports whether this node leads and has recently reached a majority. It sends no request: Raft makes a
+// leader step down that has had no contact with a majority for Timings.Lease.
 func (c *Cluster) hasQuorum() bool {
 	return c.group.LeaderTerm() != nil && c.group.Raft().State() == raft.Leader
 }
 
-// forgetEndedIncarnations drops the promises and withdrawals of ended incarnations, once the state is at
-// least as new as that of this server's former process.
+// forgetEndedIncarnations drops what this voter remembers about the leases of incarnations that the replica shows as
+// fenced or replaced. It does nothing until the replica has applied all entries that the log held at the start, because
+// an older replica may show an ended incarnation as valid.
 func (c *Cluster) forgetEndedIncarnations() {
 	var applied, epochs uint64
 	current := map[uint64]bool{}
@@ -181,9 +192,9 @@ func (c *Cluster) forgetEndedIncarnations() {
 	c.promises.server.ForgetEnded(func(n uint64) bool { return n <= epochs && !current[n] })
 }
 
-// ReportOrWithdrawPromise returns how long this server's promise to an incarnation still runs.
-// With withdraw it withdraws the promise permanently if it has run out. The
-// withdrawal is on disk when ReportOrWithdrawPromise returns it.
+// ReportOrWithdrawPromise returns how much longer this voter has promised not to agree to the fence of an incarnation.
+// If the argument withdraw is set and the promise has run out, the voter agrees to the fence, and never renews that
+// incarnation's lease again. A result with Withdrawn set is returned only after the agreement is synced to disk.
 func (c *Cluster) ReportOrWithdrawPromise(incarnation uint64, withdraw bool) (lease.Promise, error) {
 	if withdraw {
 		c.forgetEndedIncarnations() // keeps the list on disk to current incarnations
@@ -204,7 +215,8 @@ func (c *Cluster) ReportOrWithdrawPromise(incarnation uint64, withdraw bool) (le
 	return got, c.group.AwaitRaftCall(c.ctx, func() error { return p.syncWithdrawal(incarnation) })
 }
 
-// syncWithdrawal returns once the disk holds the withdrawal of incarnation.
+// syncWithdrawal returns once this voter's agreement to the fence of the incarnation is synced to disk. The caller has
+// already recorded the agreement in p.server, and does not hold p.mu.
 func (p *promises) syncWithdrawal(incarnation uint64) error {
 	p.writing <- struct{}{}
 	defer func() { <-p.writing }()
@@ -225,15 +237,17 @@ func (p *promises) syncWithdrawal(incarnation uint64) error {
 	return nil
 }
 
-// OwnPromise returns this server's promise to an incarnation, for use in this process only:
-// a withdrawal may not be on the disk yet. It never waits for the disk.
+// OwnPromise returns how much longer this voter has promised not to agree to the fence of an incarnation, and whether
+// it has already agreed. OwnPromise never waits for the disk, so an agreement in the result may not be durable yet, and
+// must not be reported to other nodes.
 func (c *Cluster) OwnPromise(incarnation uint64) lease.Promise {
 	c.promises.mu.Lock()
 	defer c.promises.mu.Unlock()
 	return c.promises.server.PromiseTo(env.BootTime(c.cfg.Clock), incarnation)
 }
 
-// FenceElectorate returns the servers that must agree to a fence (L4).
+// FenceElectorate returns the servers whose agreement a fence needs: the present voters, and the former sets of voters
+// that may have granted a lease that is still running (L4). The result also says whether a fence may be committed now.
 func (c *Cluster) FenceElectorate() lease.Electorate {
 	v := c.group.VoterConfigs()
 	earlier, complete := c.formerVoters.setsBefore(env.BootTime(c.cfg.Clock), v.Applied.Index)
@@ -261,7 +275,8 @@ func (c *Cluster) servePromise(_ context.Context, req *wire.PromiseReq) (*wire.P
 	return &wire.PromiseResp{LeftUs: left, Withdrawn: p.Withdrawn, Quiet: p.Quiet}, nil
 }
 
-// SendRenewal sends a renewal to its server, which may be this node.
+// SendRenewal asks the voter r.Server, which may be this node, to renew the lease of a worker, and returns the
+// response.
 func (c *Cluster) SendRenewal(ctx context.Context, worker string, r lease.Renewal) (lease.Grant, error) {
 	if r.Server == c.cfg.ID {
 		return c.GrantRenewal(worker, r), nil
@@ -278,7 +293,8 @@ func (c *Cluster) SendRenewal(ctx context.Context, worker string, r lease.Renewa
 	}, err
 }
 
-// SendPromiseRequest sends a request for a promise to its server, which may be this node.
+// SendPromiseRequest asks the voter a.Server, which may be this node, how much longer it has promised not to agree to
+// the fence of an incarnation. If a.Withdraw is set, it also asks the voter to agree; see ReportOrWithdrawPromise.
 func (c *Cluster) SendPromiseRequest(ctx context.Context, a lease.Request) (lease.Promise, error) {
 	if a.Server == c.cfg.ID {
 		return c.ReportOrWithdrawPromise(a.Incarnation, a.Withdraw)
@@ -293,7 +309,8 @@ func durationOf(us uint64) time.Duration {
 	return time.Duration(min(us, uint64(most/time.Microsecond))) * time.Microsecond
 }
 
-// formerVoters is lease.Voters behind a lock.
+// formerVoters remembers the sets of voters that were replaced so recently that a lease granted by them may still be
+// running. A fence needs the agreement of those sets too (L4). The type wraps lease.Voters for concurrent use.
 type formerVoters struct {
 	mu  sync.Mutex
 	set lease.Voters
@@ -305,9 +322,9 @@ func (f *formerVoters) applyConfig(now time.Duration, config uint64, voters []st
 	f.set.ApplyConfig(now, config, voters, jump)
 }
 
-// setsBefore returns the sets of voters before config that may still support a
-// lease, and whether the list is complete. It is incomplete while config is
-// still being applied.
+// setsBefore returns the former sets of voters that may have granted a lease that is still running. config is the log
+// index of the present configuration. The result complete is false if a set may be missing: because a snapshot has
+// recently skipped configurations, or because applyConfig has not been called for config yet.
 func (f *formerVoters) setsBefore(now time.Duration, config uint64) (sets [][]string, complete bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -22,7 +22,7 @@ var (
 	methodJoin          = peer.Method[*wire.JoinReq, *wire.JoinResp]{Name: "join", ServedBy: peer.NodeOfOwnCell}
 )
 
-// serversMax bounds the servers that a bootstrap vote may name.
+// serversMax is the most servers that a request for a bootstrap vote may list as the founders of a new cluster.
 const serversMax = 64
 
 // registerPeerCalls registers the handlers of this package's peer calls.
@@ -71,25 +71,25 @@ func (c *Cluster) serveFind(ctx context.Context, req *wire.FindReq) (*wire.FindR
 	return resp, nil
 }
 
-// isRemoved reports whether server id is missing from a Raft configuration that
-// contains this node.
+// isRemoved reports whether the server with the given id is missing from the Raft configuration. It reports false if
+// this node is missing too, because its view of the configuration then proves nothing.
 func (c *Cluster) isRemoved(id string) bool {
 	_, self := c.group.Server(c.cfg.ID)
 	_, other := c.group.Server(id)
 	return self == nil && other != nil
 }
 
-// serveBootstrapVote grants this node's bootstrap vote to at most one node. The
-// vote is synced before it is granted, and goes to another node only when its
-// holder can no longer use it. A request without servers releases the vote.
+// serveBootstrapVote handles another node's request for this node's bootstrap vote: its consent that the other node
+// creates a new cluster. Only one node holds the vote at a time, so that no two clusters form from the same nodes. The
+// vote is synced to disk before it is granted, and goes to another node only when its holder can no longer use it. A
+// request that lists no servers releases the vote.
 func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (*wire.PledgeResp, error) {
 	node, servers := req.GetNode(), req.GetServers()
 	if !datadir.IsNodeID(node) || len(servers) > serversMax {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a bootstrap vote names a node and at most %d servers", serversMax)
 	}
-	// This node's own round holds the lock for its calls. Calls of other nodes
-	// are refused at once in the meantime: two nodes that waited for each other
-	// would deadlock.
+	// This node holds the lock while it collects votes for itself. Refuse other nodes at once in the meantime: two
+	// nodes that waited for each other's lock would deadlock.
 	if !c.forming.TryLock() {
 		return &wire.PledgeResp{Pledged: c.cfg.ID}, nil
 	}
@@ -123,9 +123,9 @@ func (c *Cluster) serveBootstrapVote(ctx context.Context, req *wire.PledgeReq) (
 	return &wire.PledgeResp{Granted: granted, Pledged: holder}, nil
 }
 
-// bootstrapVoteLapsed reports whether the holder of this node's bootstrap vote can no longer use it.
-// A holder needs its own vote throughout its round; an empty holder without that vote would
-// have to start a new round.
+// bootstrapVoteLapsed reports whether the node with the id holder, to which this node has given its consent to
+// bootstrap, has abandoned that attempt. A node votes for itself throughout an attempt. So the attempt is over if the
+// holder responds, has no cluster, and no longer votes for itself. The caller holds c.forming.
 func (c *Cluster) bootstrapVoteLapsed(ctx context.Context, holder string) bool {
 	if holder == c.cfg.ID {
 		return true // this node runs no round, because the caller holds the lock
@@ -183,8 +183,8 @@ func (c *Cluster) serveJoin(ctx context.Context, req *wire.JoinReq) (*wire.JoinR
 	return done, nil
 }
 
-// checkIDReuse refuses a node that has a former member's id but none of its data: it may have
-// voted, and must not vote again.
+// checkIDReuse refuses, with ID_USED, a joining node that has a former member's id but none of its data. Such a node
+// has forgotten its Raft votes, and could vote twice in one term.
 func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 	var row *wire.WorkerRow
 	c.fsm.View(func(st *store.Reader) { row = st.Worker(req.GetNode()) })
@@ -200,8 +200,10 @@ func (c *Cluster) checkIDReuse(req *wire.JoinReq) error {
 	)
 }
 
-// removeReplacedServer removes a server that a new node replaces (a node whose disk was wiped has a new
-// id), and refuses a name that another live node has.
+// removeReplacedServer removes from the Raft configuration each server whose place the joining node takes, as when a
+// machine returns with a wiped disk and thus a new id. That is a server with the same address that has not moved
+// elsewhere, or a dead server with the same name. It fails with NAME_IN_USE if the name belongs to a node that may be
+// alive, or to a node of another cell. The caller holds the lock on changes of the servers.
 func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) error {
 	var foreign []string
 	c.fsm.View(func(st *store.Reader) { foreign = foreignNodeNames(st.Cells()) })
@@ -240,10 +242,9 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 	return nil
 }
 
-// resolveServerName returns a server's name, and whether the server itself responded. It
-// sends a request only if the server may have the wanted name. Raft's
-// configuration has no names; the workers' table has the names of registered
-// nodes.
+// resolveServerName returns the name of the server s, or "" if it is unknown, and whether s itself has responded with
+// that name. Raft's configuration has no names, so resolveServerName first looks in the table of workers. It queries s
+// only if s is missing there, or has the name in the argument wanted and is not known to be dead.
 func (c *Cluster) resolveServerName(ctx context.Context, s Server, wanted string) (name string, answers bool) {
 	if s.ID == c.cfg.ID {
 		return c.cfg.Name, true

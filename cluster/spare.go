@@ -12,7 +12,8 @@ import (
 	"github.com/baton-cluster/baton/internal/net/peer"
 )
 
-// spareBytesTimeout is below the time that another cell waits for the result.
+// spareBytesTimeout limits how long Cluster.SpareBytes waits for the voters. It must be shorter than the timeout of the
+// other cell that asks for the result before it hands sessions to this cell.
 const spareBytesTimeout = time.Second
 
 var methodSpareBytes = peer.Method[struct{}, uint64]{Name: "cluster.spare-bytes", ServedBy: peer.NodeOfOwnCell}
@@ -24,7 +25,9 @@ func (c *Cluster) serveSpareBytes(context.Context, struct{}) (uint64, error) {
 	return c.cfg.Room.SpareBytes(), nil
 }
 
-// SpareBytes returns the free disk above the reserve that a majority of the voters has. A voter that does not respond has none.
+// SpareBytes asks the voters how much free disk space they have beyond the reserve that each node keeps, and returns
+// the amount that a majority has at least. For example, with 1, 5 and 9 GB it returns 5 GB. A voter that does not
+// respond counts as 0.
 func (c *Cluster) SpareBytes(ctx context.Context) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, spareBytesTimeout)
 	defer cancel()
@@ -49,7 +52,9 @@ func (c *Cluster) SpareBytes(ctx context.Context) uint64 {
 
 var methodDataBytes = peer.Method[struct{}, uint64]{Name: "cluster.data-bytes", ServedBy: peer.NodeOfOwnCell}
 
-// FreedAtLeader returns by how many bytes the leader's data is smaller than this node's, or 0 if the leader does not respond.
+// FreedAtLeader returns by how many bytes the live data in the leader's replica is smaller than in this node's replica.
+// A node whose disk is too full to accept entries learns in this way that it is missing deletions. The result is 0 if
+// the leader has no less data, or does not respond.
 func (c *Cluster) FreedAtLeader(ctx context.Context) uint64 {
 	_, addr := c.Leader()
 	if addr == "" {

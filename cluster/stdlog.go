@@ -6,9 +6,8 @@ import (
 	"os"
 )
 
-// stdlogThief is the type of the writer that a dependency of raft-wal installs
-// in the standard logger when it is initialized. Under an init system that
-// writer redirects the whole program's log to the journal.
+// stdlogThief is the type name of the writer that capnslog, a dependency of raft-wal, installs in Go's standard logger
+// when the program starts. Under an init system, that writer redirects the whole program's log to systemd's journal.
 const stdlogThief = "capnslog.packageWriter"
 
 // init restores the standard logger. It runs after the library's init, because

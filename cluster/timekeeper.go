@@ -16,19 +16,25 @@ import (
 )
 
 const (
-	// clocksAgreeWithin is the largest difference between wall clocks that agree.
+	// clocksAgreeWithin is how far the voters' wall clocks may differ and still count as showing the same time.
 	clocksAgreeWithin = 2 * time.Second
-	// wallSlack is how far above the voters' clocks an offset is recorded. It covers what an ordinary election costs log
-	// time, so that a new leader need not record that before it accepts commands. A jump is shorter than its outage by it.
+	// wallSlack is added to the measured offset between the voters' wall clocks and log time before the offset is
+	// recorded. Log time falls behind a little in each election. The slack covers that loss, so that a new leader need
+	// not record a new offset before it accepts commands. The price is that log time makes up for wallSlack less than
+	// an outage has lasted.
 	wallSlack = 50 * time.Millisecond
-	// wallDriftMax is how much further the recorded offset may lie above the voters' clocks before it is lowered.
+	// wallDriftMax is how far the recorded offset between wall clocks and log time may exceed the measured offset, in
+	// addition to wallSlack, before the leader records a lower offset.
 	wallDriftMax = 250 * time.Millisecond
-	// wallCheckEvery is the interval between the leader's checks of the voters' clocks. A check that is
-	// due for another reason waits for at most wallCheckPoll.
+	// wallCheckEvery is the interval at which the leader reads the voters' wall clocks.
 	wallCheckEvery = 5 * time.Second
-	wallCheckPoll  = time.Second
-	// wallReadTimeout bounds a check, and wallReadTimeoutElected the check that delays a new leader.
-	wallReadTimeout        = 2 * time.Second
+	// wallCheckPoll is the first pause before the leader retries a failed reading of the voters' clocks, after an
+	// election or a change of the voters. The pause doubles up to wallCheckEvery.
+	wallCheckPoll = time.Second
+	// wallReadTimeout limits how long the leader waits for the voters to report their wall clocks.
+	wallReadTimeout = 2 * time.Second
+	// wallReadTimeoutElected limits a new leader's first attempt to read the voters' wall clocks. It is short because
+	// the leader accepts no commands meanwhile.
 	wallReadTimeoutElected = 250 * time.Millisecond
 )
 
@@ -41,8 +47,10 @@ var (
 	errClocksDisagree = errors.New("no majority of the voters' clocks agrees")
 )
 
-// timeKeeper runs on the leader, and commits the time on which a majority of the voters' wall clocks
-// agree. The store derives the jumps of log time from it (S12).
+// timeKeeper makes log time catch up after an outage, so that TTLs and alarms count the time for which the cluster was
+// down. It runs on the leader, reads the voters' wall clocks, and commits their offset: wall-clock time minus the time
+// stamped on entries. The time on entries stands still during an outage, so the offset grows. If the offset has grown
+// by a second or more, the store lets log time jump ahead by that amount (S12).
 //
 // A jump must not make up for time that was lost before a deadline was set, or that deadline would end early. So the
 // recorded offset is kept above the fastest clock of a majority, and a jump reaches only the slowest clock of a
@@ -53,27 +61,29 @@ type timeKeeper struct {
 	view  func(func(*store.Reader))
 	clock env.Clock
 	log   *slog.Logger
-	// votersChanged has capacity 1.
+	// votersChanged wakes timeKeeper.run for an early check of the clocks. It has capacity 1.
 	votersChanged chan struct{}
-	// sinceUS is the log time at the term's start or at its last successful check. An outage that no
-	// check has found began after it. The goroutines of two terms never overlap, so it needs no lock.
+	// sinceUS is the log time, in microseconds, of the last successful check of the voters' clocks, or of this node's
+	// election if there was no check since. Any outage that the next check finds began after that time. The goroutines
+	// of two terms never overlap, so the field needs no lock.
 	sinceUS uint64
 }
 
 // commitFunc commits commands as one entry.
 type commitFunc = func([]*wire.Command) ([]*wire.Result, error)
 
-// wallOffset is the range of a wall clock minus the time of entries, in microseconds. It is a range
-// because a remote clock is read at some time between request and response.
+// wallOffset holds a lower and an upper bound on a wall clock's time minus the time stamped on entries, in
+// microseconds. The exact value is unknown, because a remote clock is read at some time between request and response.
 type wallOffset struct{ low, high int64 }
 
 func (k *timeKeeper) serveWallClock(context.Context, *wire.WallClockReq) (*wire.WallClockResp, error) {
 	return &wire.WallClockResp{UnixUs: k.clock.Wall().UnixMicro()}, nil
 }
 
-// checkAtElection runs before a new leader accepts commands, so that the time which was lost without a leader is recorded
-// before them. It delays the leader only if the record does not cover its own clock. After an error the leader must not
-// accept commands.
+// checkAtElection runs on a new leader before it accepts commands. It accounts for the time that has passed without a
+// leader, so that a later jump of log time cannot shorten the deadlines that new commands set. It reads the voters'
+// clocks only if this node's own offset is above the recorded offset, or at least a second below it; an ordinary
+// election is not delayed. After an error the leader must not accept commands yet.
 func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	var recorded *wire.WallClock
 	k.view(func(s *store.Reader) { recorded, k.sinceUS = s.WallClock(), s.TimeUS() })
@@ -83,7 +93,7 @@ func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 		return nil
 	}
 	err := k.check(k.group.Context(), r, wallReadTimeoutElected, commit)
-	if recorded == nil { // there can be no jump
+	if recorded == nil { // without an earlier offset, log time cannot jump
 		return nil
 	}
 	if errors.Is(err, errClocksSilent) {
@@ -96,7 +106,8 @@ func (k *timeKeeper) checkAtElection(r *group.Term, commit commitFunc) error {
 	return err
 }
 
-// run checks the clocks until the term ends.
+// run compares the voters' wall clocks with log time periodically, and after each change of the voters. It runs on the
+// leader until ctx ends with the leadership.
 func (k *timeKeeper) run(ctx context.Context) {
 	r := k.group.LeaderTerm()
 	commit := func(cmds []*wire.Command) ([]*wire.Result, error) { return k.group.ProposeWait(ctx, cmds...) }
@@ -116,7 +127,9 @@ func (k *timeKeeper) run(ctx context.Context) {
 	}
 }
 
-// notifyVotersChanged makes the next check run at once. After a restore the second voter allows the jump.
+// notifyVotersChanged makes the leader check the voters' clocks at once, and does not block. That matters after a
+// restore from a backup: the single node's clock is not trusted to make log time jump, so the jump waits for the second
+// voter.
 func (k *timeKeeper) notifyVotersChanged() {
 	select {
 	case k.votersChanged <- struct{}{}:
@@ -124,8 +137,9 @@ func (k *timeKeeper) notifyVotersChanged() {
 	}
 }
 
-// check reads the voters' clocks, and commits their time if the record differs from it. It returns
-// nil if a majority agreed and the record is up to date.
+// check reads the voters' wall clocks, and commits their offset from log time if the recorded offset needs an update.
+// It fails with errClocksSilent if no majority responds within the timeout, with errClocksDisagree if no majority shows
+// the same time, or with the error of the commit.
 func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Duration, commit commitFunc) error {
 	var recorded *wire.WallClock
 	var voters []string
@@ -158,7 +172,8 @@ func (k *timeKeeper) check(ctx context.Context, r *group.Term, timeout time.Dura
 	return nil
 }
 
-// logOutcome logs a jump or a pending jump that was committed since the record before.
+// logOutcome tells the operator if log time has just jumped, or if a jump is waiting for confirmation. The argument is
+// the replica's record of the wall clock from before the last commit.
 func (k *timeKeeper) logOutcome(before *wire.WallClock) {
 	var now *wire.WallClock
 	k.view(func(s *store.Reader) { now = s.WallClock() })
@@ -173,19 +188,23 @@ func (k *timeKeeper) logOutcome(before *wire.WallClock) {
 	}
 }
 
-// planSyncTime returns the commands that bring the record up to date, for one entry.
+// planSyncTime returns the SyncTime commands that bring the recorded offset between wall clocks and log time up to
+// date, or nil if no update is needed. The commands must be committed in one entry. recorded is nil if no offset was
+// ever committed, agreed is the range of offsets that a majority of the voters has just reported, and several says
+// whether there is more than one voter.
 func planSyncTime(recorded *wire.WallClock, agreed wallOffset, several bool) []*wire.SyncTime {
 	target := agreed.high + wallSlack.Microseconds()
 	if recorded == nil {
 		return []*wire.SyncTime{{OffsetUs: target, Several: several}}
 	}
-	// The report has the agreed point that is nearest to the recorded offset, so that no single clock causes a jump.
+	// The report may make log time jump. Of the agreed range it takes the offset nearest to the recorded offset, so
+	// that no single clock can cause a jump.
 	report := &wire.SyncTime{
 		ReplacesUs: recorded.GetOffsetUs(),
 		OffsetUs:   min(max(recorded.GetOffsetUs(), agreed.low), agreed.high),
 		Several:    several,
 	}
-	// The adjustment never jumps.
+	// An adjustment moves the recorded offset to the target, and never makes log time jump.
 	adjustment := func(replacesUS int64) *wire.SyncTime {
 		return &wire.SyncTime{ReplacesUs: replacesUS, OffsetUs: target, Several: several, Decision: wire.JumpDecision_JUMP_DECISION_DISMISS}
 	}
@@ -195,7 +214,7 @@ func planSyncTime(recorded *wire.WallClock, agreed wallOffset, several bool) []*
 	doubtful := recorded.GetSeveral() && !several
 	excess := recorded.GetOffsetUs() - target
 	switch {
-	case doubtful || gap > wire.TimeJumpMax.Microseconds(): // an operator decides
+	case doubtful || gap > wire.TimeJumpMax.Microseconds(): // only an operator may confirm this jump
 		if hasNewGap && (pending > 0 || gap > 0) {
 			return []*wire.SyncTime{report}
 		}
@@ -207,7 +226,9 @@ func planSyncTime(recorded *wire.WallClock, agreed wallOffset, several bool) []*
 	return nil
 }
 
-// readClocks returns the range of the first majority of voters whose clocks agree.
+// readClocks reads the wall clocks of the voters in parallel. As soon as a majority agrees within clocksAgreeWithin, it
+// returns the range of that majority's offsets from log time. Otherwise it fails with errClocksSilent or
+// errClocksDisagree.
 func (k *timeKeeper) readClocks(ctx context.Context, r *group.Term, voters []string, timeout time.Duration) (wallOffset, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -233,7 +254,8 @@ func (k *timeKeeper) readClocks(ctx context.Context, r *group.Term, voters []str
 	return wallOffset{}, errClocksDisagree
 }
 
-// readClock returns the offset of a voter's clock, or nil if the voter does not respond.
+// readClock returns the offset of a voter's wall clock from the time stamped on entries, or nil if the voter does not
+// respond.
 func (k *timeKeeper) readClock(ctx context.Context, r *group.Term, voter string) *wallOffset {
 	sent := int64(r.LogTimeUS(k.clock))
 	resp := &wire.WallClockResp{UnixUs: k.clock.Wall().UnixMicro()}
@@ -246,7 +268,8 @@ func (k *timeKeeper) readClock(ctx context.Context, r *group.Term, voter string)
 	return &wallOffset{low: resp.GetUnixUs() - int64(r.LogTimeUS(k.clock)), high: resp.GetUnixUs() - sent}
 }
 
-// findAgreement returns the range that covers quorum offsets, if one is at most clocksAgreeWithin wide.
+// findAgreement looks for clocks that show about the same time: at least quorum elements of offsets that fit into a
+// range no wider than clocksAgreeWithin. It returns the range that covers those elements, or false if there are none.
 func findAgreement(offsets []wallOffset, quorum int) (wallOffset, bool) {
 	for _, first := range offsets {
 		within := slices.DeleteFunc(slices.Clone(offsets), func(o wallOffset) bool {

@@ -9,9 +9,10 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// ScanUnapplied calls visit for the commands that were in the log when this process started, and that the state lacks.
-// The former process may have applied them, but Raft applies them again only when a leader reports them as committed.
-// Some may never commit.
+// ScanUnapplied calls visit for each command that was in the log when this process started, and that the replica has
+// not applied yet. The former process may have applied those commands, but Raft applies them again only when a leader
+// reports them as committed. A restarted node without a leader can thus still find, for example, a credential that it
+// knew before. Some of the commands may never be committed.
 func (c *Cluster) ScanUnapplied(visit func(*wire.Command)) error {
 	for index := (machine{c.fsm}).Index() + 1; index <= c.log.LastIndexAtOpen(); index++ {
 		var stored raft.Log

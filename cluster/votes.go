@@ -9,8 +9,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodVotes requests the number of pending and missing voters from the
-// leader.
+// methodVotes asks the leader how many voters the cluster lacks, and how many of those vacancies it is about to fill.
 var methodVotes = peer.Method[*wire.VotesReq, *wire.VotesResp]{Name: "votes", ServedBy: peer.NodeOfOwnCell}
 
 // Votes counts the voters that the cluster lacks.
@@ -18,13 +17,12 @@ type Votes struct {
 	// Pending counts vacancies for which a server is available but not yet
 	// promoted. The cluster may lose its quorum with the next server that stops.
 	Pending int
-	// Missing counts vacancies for which there is no server: the cluster has
-	// fewer voters than it had, and fewer than VotersMin.
+	// Missing counts the vacancies that no server is available to fill. Only voters that the cluster once had count,
+	// and only up to a total of VotersMin.
 	Missing int
 }
 
-// RequestVoteCount requests the count from the leader. It returns NOT_LEADER if there is
-// no leader.
+// RequestVoteCount asks the leader how many voters the cluster lacks. It returns NOT_LEADER if there is no leader.
 func (c *Cluster) RequestVoteCount(ctx context.Context) (Votes, error) {
 	resp, err := c.requestVotes(ctx)
 	return Votes{int(resp.GetPending()), int(resp.GetMissing())}, err
@@ -34,8 +32,8 @@ func (c *Cluster) RequestVoteCount(ctx context.Context) (Votes, error) {
 // node's Raft configuration, including pending promotions. It sends no request.
 func (c *Cluster) VotersMissing() int { return c.missingVotes(c.group.Voters().Count()) }
 
-// missingVotes returns how many voters the cluster has lost, given its current
-// number of voters.
+// missingVotes returns how many voters the cluster has lost, given its present number of voters. Only losses below
+// VotersMin count: a cluster that has shrunk from five voters to two misses one.
 func (c *Cluster) missingVotes(voters int) int {
 	had := max(c.cfg.Expect, c.record.VoterCount())
 	return max(min(had, VotersMin)-voters, 0)
@@ -60,8 +58,9 @@ func (c *Cluster) serveVotes(ctx context.Context, _ *wire.VotesReq) (*wire.Votes
 	return c.group.Voters().CountVotes(ctx, c.missingVotes), nil
 }
 
-// expectsPromotion reports whether this node should be promoted to fill a vacancy
-// that v reports. A new node also replaces an unresponsive voter.
+// expectsPromotion reports whether this node is a non-voter that the leader should soon make a voter, judging by the
+// leader's response v. That is so if the cluster has too few voters, or if this node is new and some voter does not
+// respond.
 func (c *Cluster) expectsPromotion(v *wire.VotesResp) bool {
 	s, err := c.group.Server(c.cfg.ID)
 	if err != nil || s.Voter || !c.cfg.Voter || c.declines.Load() {
@@ -70,9 +69,9 @@ func (c *Cluster) expectsPromotion(v *wire.VotesResp) bool {
 	return v.GetOpen() > 0 || v.GetSilent() > 0 && !c.hadState
 }
 
-// awaitPendingPromotions blocks until no promotion is pending and this node has applied all
-// entries committed until then. From then on another server may be stopped;
-// until then Faults reports votes_pending.
+// awaitPendingPromotions runs once after the start. It waits until no server is about to become a voter, and this node
+// has applied all entries committed until then, and sets c.complete. Until then Faults reports votes_pending, so that a
+// rolling restart does not stop the next node while the cluster is short of voters.
 func (c *Cluster) awaitPendingPromotions(ctx context.Context) {
 	for {
 		v, err := c.requestVotes(ctx)
@@ -90,10 +89,11 @@ func (c *Cluster) awaitPendingPromotions(ctx context.Context) {
 // stop.
 func (c *Cluster) DeclinePromotion(decline bool) { c.declines.Store(decline) }
 
-// AwaitVoterChange blocks while a promotion is pending, so that this node does
-// not stop during a change of the voters, when it might be needed for a quorum.
-// It also returns if there is no leader. After DeclinePromotion it first calls
-// [group.Voters.SecureQuorum].
+// AwaitVoterChange is called before this node stops. If this node is a voter, it blocks while another server is about
+// to become a voter, because that change may need this node for a quorum. It returns an error if no leader responds.
+//
+// After DeclinePromotion(true), it first asks the leader to move votes to running servers, if the cluster would
+// otherwise lose its quorum with this node; see [group.Voters.SecureQuorum].
 func (c *Cluster) AwaitVoterChange(ctx context.Context) error {
 	if c.declines.Load() {
 		if err := c.group.Voters().SecureQuorum(ctx); err != nil {

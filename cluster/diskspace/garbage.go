@@ -6,24 +6,30 @@ import (
 )
 
 const (
-	// A compaction is due when half as much data as is left has been deleted, and at least goneBytesMin.
+	// goneBytesMin is the least amount of deleted data that makes a compaction due. The deleted data must also be at
+	// least half as large as the remaining data.
 	goneBytesMin = 8 << 20
-	// It is also due when the files exceed twice the data by excessBytesMin, as after many overwrites.
+	// excessBytesMin makes a compaction due when the database's files are this much larger than twice the live data, as
+	// happens after many overwrites.
 	excessBytesMin = 48 << 20
-	// On a low disk lowBytesMin of either suffice.
+	// lowBytesMin replaces the usual thresholds while the disk is low on free space. A compaction is then due when this
+	// much data has been deleted, or the files have grown by four times as much.
 	lowBytesMin = 1 << 20
 )
 
-// garbageGauge estimates from a database's size how much a compaction would free. Pebble cannot tell, because it finds a
-// deleted value only when it compacts the deletion. The zero value knows of no compaction.
+// garbageGauge decides when a compaction is worthwhile, from the sizes of the live data and of the database's files.
+// Pebble cannot tell how much a compaction would free, because it finds a deleted value only when it compacts the
+// deletion. The zero value is ready to use.
 type garbageGauge struct {
-	// peak is the most data since the last compaction began.
+	// peak is the largest size of the live data, in bytes, since the last compaction began.
 	peak uint64
-	// settled is the least size of the files since the last compaction ended, or 0.
+	// settled is the smallest size of the database's files, in bytes, since the last compaction ended. It is 0 before
+	// the first compaction.
 	settled uint64
 }
 
-// isDue takes note of the bytes of the data and of its files, and reports whether a compaction is due.
+// isDue records the present sizes of the live data and of the database's files, both in bytes, and reports whether a
+// compaction is due. If lowDisk is set, far less garbage suffices.
 func (g *garbageGauge) isDue(data, files uint64, lowDisk bool) bool {
 	g.peak = max(g.peak, data)
 	g.settled = min(g.settled, files)
@@ -35,13 +41,16 @@ func (g *garbageGauge) isDue(data, files uint64, lowDisk bool) bool {
 	return gone >= max(data/2, goneBytesMin) || files >= max(2*data, g.settled)+excessBytesMin
 }
 
-// goneBytes returns how much data has gone since the last compaction began. data is what isDue has seen last.
+// goneBytes returns by how many bytes the live data has shrunk from its peak since the last compaction began. The
+// argument is the present size of the live data, and must be the value that was last passed to isDue.
 func (g *garbageGauge) goneBytes(data uint64) uint64 { return g.peak - data }
 
-// recordCompaction records a compaction that began with the given data, and has left the given files.
+// recordCompaction resets the gauge after a compaction. The arguments are the size of the live data when the compaction
+// began, and the size of the database's files when it ended, both in bytes.
 func (g *garbageGauge) recordCompaction(data, files uint64) { g.peak, g.settled = data, files }
 
-// DataBytes returns the size of all that the state keeps.
+// DataBytes returns the size of the live data in the replica f: sessions with their items, Redis keys, and the history
+// of pushes. It does not count deleted data that is still in the database's files.
 func DataBytes(f *fsm.FSM) (n uint64) {
 	f.View(func(st *store.Reader) {
 		n, _ = st.DiskBudget()

@@ -10,15 +10,17 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// While a cell is short of disk, it accepts commands that store data only up to rationCommandBytes each, and
-// rationBytesPerSecond in all. Its nodes reclaim log and overwritten values far faster than that.
+// While a cell is short of disk space, a command that stores data may have at most rationCommandBytes, and all such
+// commands together at most rationBytesPerSecond. At that rate the nodes free the space of old log entries and
+// overwritten values far faster than new writes use it.
 const (
 	rationCommandBytes   = 4 << 10
 	rationBytesPerSecond = 1 << 20
 )
 
-// Ration bounds what a leader lets into the log while its cell is short of disk. Apply refuses only growth, but each
-// write takes disk until it is compacted, and so does a write that Apply refuses.
+// Ration limits the size and the rate of the writes that a leader appends to the log while its cell is short of disk
+// space. The store's own check does not suffice. The store refuses only writes that make the state larger, and only
+// after they are in the log. But every write uses disk space until the log is trimmed and the database compacted.
 type Ration struct {
 	view  func(func(*store.Reader))
 	clock env.Clock
@@ -30,7 +32,9 @@ func NewRation(view func(func(*store.Reader)), clock env.Clock) *Ration {
 	return &Ration{view, clock, rate.NewLimiter(rationBytesPerSecond, rationBytesPerSecond)}
 }
 
-// Screen implements group.Config.Screen.
+// Screen is called on the leader before cmds are appended to the log (see group.Config.Screen). While the cell is short
+// of disk space, it replaces each write that exceeds the limits on size or rate with a copy that has no data. The store
+// refuses that copy, unless it repeats a write that was already applied.
 func (r *Ration) Screen(cmds []*wire.Command) {
 	var short bool
 	r.view(func(st *store.Reader) { short = st.IsShortOfDisk() && st.FeatureLevel() >= 2 })

@@ -16,28 +16,84 @@ import (
 )
 
 const (
-	// reclaimBytesPerSecond paces the compactions of a Reclaimer.
+	// reclaimBytesPerSecond limits how fast the compactions of a Reclaimer write, so that the node can go on serving.
 	reclaimBytesPerSecond = 32 << 20
-	// reclaimCheckEvery is how often a node measures its database. A node with a low disk does so each erasureCheckEvery.
+	// reclaimCheckEvery is how often a Reclaimer checks whether a compaction would free enough space to be worthwhile.
+	// While the disk is low on free space, it checks at the shorter interval erasureCheckEvery.
 	reclaimCheckEvery = 5 * time.Second
-	// reclaimRetry is the pause after a failure.
+	// reclaimRetry is how long a Reclaimer pauses after a compaction or an erasure has failed.
 	reclaimRetry = 5 * time.Second
-	// logTimeout bounds the waits for the log, so that a node without a leader still frees its disk.
+	// logTimeout limits how long an erasure waits for a commit or for the trimming of the log. Both need a leader, and
+	// a node without a leader must get back to freeing disk space.
 	logTimeout = 15 * time.Second
-	// readerPatience is how long an erasure waits for readers before its status says so.
+	// readerPatience is how long an erasure waits for readers of an older state, such as a backup, before
+	// ReclaimStatus.Problem reports the wait.
 	readerPatience = 2 * time.Second
-	// staleBytesMin is the size of the replaced files from which a snapshot is taken only to delete them. A larger
-	// database waits for the part staleDivisor of its size, because its snapshots cost more.
+	// staleBytesMin is the size of the stale files at which a Reclaimer takes a snapshot just to delete them. A file is
+	// stale if a compaction has replaced it, but the newest snapshot still links to it.
 	staleBytesMin = 8 << 20
-	staleDivisor  = 16
+	// staleDivisor raises the threshold staleBytesMin for a large database, whose snapshots cost more: the stale files
+	// must also reach the database's size divided by staleDivisor.
+	staleDivisor = 16
 )
 
-// ErrOlderReaders is the problem of an erasure that waits. Package operator ends a backup that makes it wait for too long.
+// ErrOlderReaders reports that an erasure cannot finish yet, because a reader still uses a state from before the
+// erasure, and so keeps deleted data on the disk. Its text appears in ReclaimStatus.Problem. If the reader is a backup,
+// package operator ends that backup once it has delayed the erasure for too long.
 var ErrOlderReaders = errors.New("a backup, an audit, another node or a running handler still reads an older state")
 
-// Reclaimer gives the disk of deleted data back, and does this node's part of each erasure (P10). Both take a snapshot,
-// trim the log and compact the database, at a bounded pace. It keeps no state of its own: how far the files are erased
-// follows from the names of the log's files, and from the snapshot.
+// Reclaimer removes deleted data from this node's files. It compacts the database when that would free enough disk
+// space, and it does this node's part of each erasure.
+//
+// # The problem
+//
+// Deleted data must leave the files of every running node within the limit erase-within (P10). But a deletion only
+// hides a value. Copies stay in the replicated state, as stored replies and pushes; in pebble's files; in the snapshot,
+// which consists of hard links to those files; and in the log entry that wrote the value. An erasure removes all these
+// copies while the cluster serves.
+//
+// # The leader's part
+//
+// The replicas must stay equal, so only commands can remove rows. The [Sweeper] proposes them, on a goroutine that runs
+// while its node leads. The progress is replicated too, so the next leader continues the work.
+//
+//  1. BeginErasure starts an erasure, twice within the limit or when an operator runs `baton erase`.
+//  2. The sweep, a series of SweepErasure commands, removes the stored replies and pushes that may repeat deleted data.
+//     Without the sweep they would be live rows, which every compaction keeps. Each command does a bounded amount of
+//     work, because all other commands wait while it is applied. The last command records its log index.
+//
+// # Each node's part
+//
+// The goroutine of Run finds that index in the node's replica, and erases everything that was deleted up to it. It
+// holds no lock while it compacts or waits; Reclaimer.mu guards only the status and the callback of OnErase.
+//
+//  1. It calls that callback, for the files outside log and database, such as the journal that names sessions.
+//  2. It commits a no-op, and takes a snapshot. The snapshot writes the deletions from memory to pebble's files; a
+//     compaction would otherwise not see them. The no-op is needed because Raft takes no snapshot unless it has applied
+//     an entry since the start.
+//  3. It waits for the readers of older states, such as a backup. Pebble keeps each value that a reader can see, so the
+//     compaction would copy the deleted data into its new files.
+//  4. It compacts the database in place, at a limited rate, until no file holds a deleted key or value.
+//  5. It takes a second snapshot, because the first still links to the former files. This snapshot also reopens the
+//     database, because pebble's manifest names keys of former files. A further no-op makes the node's reads switch to
+//     the reopened database, which releases the former files.
+//  6. It starts a new log file, and deletes all files that hold entries up to the index. Trimming alone would leave the
+//     entries in their file. Before that it waits, for a limited time, until the continuous backup has uploaded the
+//     entries; the backup would otherwise get a gap.
+//
+// A Reclaimer stores no record of its progress. The names of the log's files and a mark in each snapshot say how far
+// the files are erased. So a node that has crashed, was down, or has received an older snapshot from the leader sees by
+// itself what is left to do.
+//
+// To free disk space, Run takes the two snapshots with a cheaper compaction between them, and waits for no reader and
+// no leader. That work comes first in each round, because an erasure itself needs free space.
+//
+// # A simpler design
+//
+// One could leave the work to pebble and Raft. But pebble compacts only as a side effect of writes, and the log is
+// trimmed only as it grows, so a quiet cluster could keep deleted data for months. Copying the live rows into a new
+// database would remove everything, but needs free space for a second database. And if the leader told each node to
+// erase by a request, instead of through the replicated state, a node that was down would miss the erasure.
 type Reclaimer struct {
 	fsm     *fsm.FSM
 	group   Group
@@ -45,30 +101,40 @@ type Reclaimer struct {
 	clock   env.Clock
 	log     *slog.Logger
 
-	// These belong to the goroutine of Run.
-	garbage  garbageGauge
-	wasLow   bool
-	erasedAt time.Duration // when the database was last erased
-	logDone  uint64        // the index up to which the log is known to be erased
-	pinned   uint64        // the stale bytes that the last snapshot has left, as for a follower that fetches them
+	// Only the goroutine of Run uses the following fields, so they need no lock.
+
+	garbage garbageGauge
+	// wasLow is set if the disk was low on free space at the previous check.
+	wasLow bool
+	// erasedAt is the clock's reading when the last erasure of the database ended.
+	erasedAt time.Duration
+	// logDone is the index up to which this Reclaimer has already erased the log's files.
+	logDone uint64
+	// pinned is the size of the stale files (files that compactions have replaced) that the last snapshot could not
+	// delete, for example because a follower is still fetching them. They do not count towards the next snapshot.
+	pinned uint64
 
 	mu      sync.Mutex
 	status  ReclaimStatus
 	onErase func(index uint64) error
-	// othersErased is the index of the last call of onErase that has succeeded.
+	// othersErased is the log index up to which the files outside log and database are erased: the argument of the last
+	// successful call of onErase.
 	othersErased uint64
 }
 
 // ReclaimStatus describes the work of a node's Reclaimer.
 type ReclaimStatus struct {
-	Compactions uint64 // since the start
-	// Erased is the log index up to which deleted data has left this node's log and database.
+	// Compactions counts the compactions that the Reclaimer has completed since the node started.
+	Compactions uint64
+	// Erased is a log index. All data that was deleted up to that entry has left this node's files.
 	Erased uint64
-	// Done is the part of the present compaction that is done, from 0 to 1.
+	// Done is the progress of the running compaction, from 0 to 1.
 	Done float64
-	// Overdue is set while this node may have data that was deleted before the cluster's deadline.
+	// Overdue is set while an erasure is so late that this node may hold deleted data for longer than the limit
+	// erase-within allows.
 	Overdue bool
-	// Problem is the reason why the last attempt has failed or the present one waits, or is empty.
+	// Problem says why the last compaction or erasure has failed, or what the running erasure waits for. It is empty if
+	// nothing is wrong.
 	Problem string
 }
 
@@ -92,7 +158,9 @@ func (r *Reclaimer) Status() ReclaimStatus {
 	return s
 }
 
-// OnErase makes each erasure call fn with its index, for the node's other files. After a start, fn gets the newest index again.
+// OnErase sets the callback that erases the node's files outside log and database, such as its journal. Each erasure
+// calls fn with the log index up to which deleted data must go, and calls it again later if it fails. fn must be
+// idempotent, because the newest erasure calls it again after each restart.
 func (r *Reclaimer) OnErase(fn func(index uint64) error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,12 +173,13 @@ func (r *Reclaimer) update(change func(*ReclaimStatus)) {
 	change(&r.status)
 }
 
-// Run frees the disk, and erases, until ctx ends.
+// Run compacts the database whenever that is worthwhile, and does this node's part of each erasure. It retries after
+// failures, which Status reports, and returns when ctx ends.
 func (r *Reclaimer) Run(ctx context.Context) {
 	measured := r.clock.Now()
 	for env.Sleep(ctx, r.clock, erasureCheckEvery) == nil {
 		var err error
-		// The disk comes first, because an erasure needs room, and a leader.
+		// Free disk space first, because an erasure needs free space and a leader.
 		if low := r.group.DiskState() != wire.DiskOK; low || r.clock.Now()-measured >= reclaimCheckEvery {
 			err = r.reclaimIfDue(ctx, low)
 			measured = r.clock.Now()
@@ -126,7 +195,7 @@ func (r *Reclaimer) Run(ctx context.Context) {
 	}
 }
 
-// report records the outcome of an attempt, and logs the first of several failures.
+// report sets ReclaimStatus.Problem to err, or clears it if err is nil. Of consecutive errors it logs only the first.
 func (r *Reclaimer) report(err error) {
 	r.update(func(s *ReclaimStatus) {
 		if err == nil {
@@ -140,19 +209,22 @@ func (r *Reclaimer) report(err error) {
 	})
 }
 
+// reclaimIfDue compacts the database if that would free enough space, or if the disk has just become low on free space.
+// The argument low says whether the disk is low now.
 func (r *Reclaimer) reclaimIfDue(ctx context.Context, low bool) error {
 	becameLow := low && !r.wasLow
 	r.wasLow = low
 	data := DataBytes(r.fsm)
 	due := r.garbage.isDue(data, r.fsm.DatabaseStats().DiskBytes, low) || becameLow
-	// A follower with a full disk may wait for a smaller snapshot.
+	// A leader also compacts early for a follower whose disk is full, because a smaller snapshot may fit there.
 	if !due && (r.garbage.goneBytes(data) < goneBytesMin || !r.group.HasFullFollower(ctx)) {
 		return r.dropStaleFiles()
 	}
 	return r.compact(ctx, (*database.Compaction).Reclaim)
 }
 
-// dropStaleFiles takes a snapshot if the newest one keeps many files that compactions have replaced.
+// dropStaleFiles frees the space of files that compactions have replaced, but to which the newest snapshot still links.
+// If those files are large enough, it takes a new snapshot, which deletes the former snapshot.
 func (r *Reclaimer) dropStaleFiles() error {
 	db := r.fsm.DatabaseStats()
 	limit := max(staleBytesMin, db.DiskBytes/staleDivisor)
@@ -168,8 +240,9 @@ func (r *Reclaimer) dropStaleFiles() error {
 	return err
 }
 
-// compact runs a compaction between two snapshots. The first writes the deletions to the database's files, and trims the
-// log. The second deletes the files that the compaction has replaced.
+// compact runs a compaction of the database between two snapshots. The callback run does the compaction, and must call
+// its Progress argument, which limits the rate. The first snapshot writes recent deletions to the database's files, and
+// trims the log. The second snapshot deletes the files that the compaction has replaced.
 func (r *Reclaimer) compact(ctx context.Context, run func(*database.Compaction, context.Context, database.Progress) error) error {
 	data := DataBytes(r.fsm)
 	if err := r.group.ShortenLog(); err != nil {
@@ -199,7 +272,8 @@ func (r *Reclaimer) compact(ctx context.Context, run func(*database.Compaction, 
 	return nil
 }
 
-// eraseIfDue removes from the node's files what was deleted before the end of the newest sweep.
+// eraseIfDue does what is left of this node's part of the newest erasure whose sweep is complete. It removes from the
+// node's files all data that was deleted up to the sweep's last log entry.
 func (r *Reclaimer) eraseIfDue(ctx context.Context) error {
 	var index uint64
 	r.fsm.View(func(st *store.Reader) { index = st.Erasure().GetSweptIndex() })
@@ -209,7 +283,9 @@ func (r *Reclaimer) eraseIfDue(ctx context.Context) error {
 	return errors.Join(r.eraseOthers(index), r.eraseState(ctx, index))
 }
 
-// eraseOthers does not depend on the database, which may have come erased from another node.
+// eraseOthers calls the callback of OnErase, which erases the files outside log and database, unless the callback has
+// already succeeded for index. Its progress is tracked apart from the database's, because a database may arrive from
+// another node already erased.
 func (r *Reclaimer) eraseOthers(index uint64) error {
 	r.mu.Lock()
 	onErase, erased := r.onErase, r.othersErased
@@ -226,6 +302,8 @@ func (r *Reclaimer) eraseOthers(index uint64) error {
 	return nil
 }
 
+// eraseState removes the data that was deleted up to the log index from the database, and then from the log. It skips
+// the parts that are done already.
 func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 	if erased, _ := r.fsm.Erased(); erased < index {
 		if err := r.eraseDatabase(ctx, index); err != nil {
@@ -243,16 +321,20 @@ func (r *Reclaimer) eraseState(ctx context.Context, index uint64) error {
 	return r.checkFormerFiles(ctx, index)
 }
 
-// checkFormerFiles reports the readers that keep files from before an erasure, such as a backup that began during its
-// compaction.
+// checkFormerFiles returns ErrOlderReaders if database files from before the erasure at index are still on the disk,
+// although the database was erased at least readerPatience ago. That happens while a reader holds those files open,
+// such as a backup that began during the compaction.
 func (r *Reclaimer) checkFormerFiles(ctx context.Context, index uint64) error {
 	if _, files := r.fsm.Erased(); files < index && r.clock.Now()-r.erasedAt >= readerPatience {
-		return errors.Join(ErrOlderReaders, r.awaitEntry(ctx)) // the database itself may have missed the change that drops them
+		// The database itself may be the holder: it releases its former files only when it applies an entry.
+		return errors.Join(ErrOlderReaders, r.awaitEntry(ctx))
 	}
 	return nil
 }
 
-// waitForReaders is called while an erasure waits for older views. It gives up if the disk is low, so that run frees that first.
+// waitForReaders is called repeatedly while an erasure waits for readers of an older state; the argument is the time at
+// which the wait began. After readerPatience, it reports the wait in the status. If disk space is low by then, it
+// returns ErrOlderReaders instead, which aborts the erasure, so that the Reclaimer frees space first.
 func (r *Reclaimer) waitForReaders(since time.Duration) error {
 	if r.clock.Now()-since < readerPatience {
 		return nil
@@ -264,6 +346,7 @@ func (r *Reclaimer) waitForReaders(since time.Duration) error {
 	return nil
 }
 
+// eraseDatabase rewrites the database's files without the data that was deleted up to the log index.
 func (r *Reclaimer) eraseDatabase(ctx context.Context, index uint64) error {
 	// Raft takes no snapshot unless it has applied an entry since the start.
 	if err := r.awaitEntry(ctx); err != nil {
@@ -280,12 +363,12 @@ func (r *Reclaimer) eraseDatabase(ctx context.Context, index uint64) error {
 		return err
 	}
 	r.log.Info("deleted data has left the database", "up_to_index", index)
-	err = r.awaitEntry(ctx) // the database drops its former files with its next change
+	err = r.awaitEntry(ctx) // the database releases its former files when it applies the next entry
 	r.erasedAt = r.clock.Now()
 	return err
 }
 
-// awaitEntry returns when this node has applied a new entry.
+// awaitEntry commits a no-op, and returns when this node has applied it. It fails with UNAVAILABLE after logTimeout.
 func (r *Reclaimer) awaitEntry(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()

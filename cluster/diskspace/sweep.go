@@ -10,23 +10,25 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// An erasure begins twice within the cluster's deadline (P10). So data that is deleted just after one has begun waits for
-// half the deadline, and the next erasure has the other half to finish.
 const (
+	// erasuresPerDeadline is how many erasures begin within the limit erase-within, the time for which deleted data may
+	// stay on disk (P10). Data that is deleted just after an erasure has begun thus waits half that time for the next
+	// erasure, which has the other half to finish.
 	erasuresPerDeadline = 2
-	// A scheduled erasure spares the replies and pushes of ended sessions for this part of the deadline. With the default
-	// deadline they have expired by then.
+	// erasureSpareDivisor protects the stored replies and pushes of sessions that have ended recently, which clients
+	// may still ask for. A scheduled erasure spares them if they are younger than the limit erase-within divided by
+	// this number: 3 hours with the default of 24. With that default they expire by themselves before then.
 	erasureSpareDivisor = 8
-	// erasureCheckEvery is how often the leader and each Reclaimer look for an erasure.
+	// erasureCheckEvery is how often the Sweeper and each Reclaimer check whether they have work to do for an erasure.
 	erasureCheckEvery = time.Second
-	// sweepDelay is the time between the beginning of an erasure and its sweep. The requests that were in flight get their
-	// replies meanwhile, and listeners their pushes.
+	// sweepDelay is how long the Sweeper waits before it starts to remove stored replies and pushes. Meanwhile,
+	// requests that were in flight still get their replies, and listeners their pushes.
 	sweepDelay = 2 * time.Second
-	// sweepPause is the pause between two steps of a sweep, during which the log serves only others.
+	// sweepPause is the pause between two SweepErasure commands, so that a sweep does not crowd out other writes.
 	sweepPause = 10 * time.Millisecond
 )
 
-// Proposer is what a Sweeper needs of the log.
+// Proposer is what a Sweeper needs of the Raft log.
 type Proposer interface {
 	// ProposeWait commits commands, and returns one result for each.
 	ProposeWait(ctx context.Context, cmds ...*wire.Command) ([]*wire.Result, error)
@@ -34,7 +36,9 @@ type Proposer interface {
 	LogTimeUS() uint64
 }
 
-// Sweeper runs on the leader. It begins the scheduled erasures, and proposes the steps of each sweep.
+// Sweeper does the leader's part of each erasure of deleted data. It begins an erasure when one is due, and then runs
+// its sweep: a series of commands that remove the remaining copies of deleted data, such as stored replies, from the
+// replicated state. [Reclaimer] explains the whole mechanism.
 type Sweeper struct {
 	log    Proposer
 	view   func(func(*store.Reader))
@@ -56,7 +60,8 @@ func (d *Sweeper) Run(ctx context.Context) {
 	}
 }
 
-// advance begins an erasure if one is due, and completes its sweep.
+// advance completes the sweep of an unfinished erasure, which a former leader or an operator may have begun. If there
+// is no such erasure and the next one is due, advance begins that erasure and completes its sweep.
 func (d *Sweeper) advance(ctx context.Context) error {
 	var e *wire.Erasure
 	var deadline time.Duration
@@ -78,7 +83,9 @@ func (d *Sweeper) advance(ctx context.Context) error {
 	return d.sweep(ctx, res[0].GetPosition())
 }
 
-// sweep returns when the sweep of an erasure has ended, or a newer erasure has taken its place.
+// sweep proposes SweepErasure commands, each of which removes a bounded number of rows, until the erasure's sweep is
+// complete or a newer erasure has replaced it. The argument begun identifies the erasure: it is the log position of its
+// BeginErasure command.
 func (d *Sweeper) sweep(ctx context.Context, begun uint64) error {
 	for pause := sweepDelay; ; pause = sweepPause {
 		if err := env.Sleep(ctx, d.clock, pause); err != nil {
@@ -91,7 +98,9 @@ func (d *Sweeper) sweep(ctx context.Context, begun uint64) error {
 	}
 }
 
-// isErasureOverdue reports whether data may have stayed beyond the deadline on a node whose files are erased up to an index.
+// isErasureOverdue reports whether a node may hold deleted data for longer than the limit erase-within allows. That is
+// so if an erasure began more than half the limit ago, and either its sweep or this node's part is unfinished. The
+// argument erased is the log index up to which deleted data has left the node's files.
 func isErasureOverdue(st *store.Reader, erased uint64) bool {
 	e := st.Erasure()
 	isLate := func(begunUS uint64) bool {

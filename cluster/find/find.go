@@ -23,7 +23,8 @@ const (
 	WarnEvery = 10 * time.Second
 )
 
-// ShortCause returns the cause of a call that failed, without its address.
+// ShortCause returns a short text for the error of a failed call to another node, such as "connection refused" or "no
+// answer". It is for messages that already name the node's address.
 func ShortCause(err error) string {
 	var sys *os.SyscallError
 	switch {
@@ -35,7 +36,8 @@ func ShortCause(err error) string {
 	return err.Error()
 }
 
-// DescribeWait tells the operator what a cluster with a damaged node waits for. The addresses in silent have not responded.
+// DescribeWait returns the advice for the operator of a cluster that has a damaged node and no leader. The argument
+// lists the addresses of the nodes that have not responded, which the operator is asked to start.
 func DescribeWait(silent []string) string {
 	const advice = "the cluster waits for a majority of intact voters, so that no acknowledged write is lost"
 	if len(silent) == 0 {

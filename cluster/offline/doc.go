@@ -1,3 +1,3 @@
-// Package offline makes a new cluster in a data directory on which no node runs: from the files of a node that has
-// survived its cluster, or from a backup.
+// Package offline creates a new cluster in a data directory on which no node is running. The cluster's state comes from
+// a backup (a restore), or from the files of a node whose cluster has lost its majority (a recovery).
 package offline

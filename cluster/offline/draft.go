@@ -19,27 +19,32 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// newDiskDir is the directory that a new file system contains, for example a container's
-// volume.
+// newDiskDir is the directory that a freshly formatted file system contains, such as a container's volume. A data
+// directory that has only this entry counts as empty.
 const newDiskDir = "lost+found"
 
-// Draft is a state in a new data directory, into which a backup is read for Dir.Restore. No node starts on the
-// directory until Restore has succeeded.
+// Draft is the state of a restore in progress. The caller loads a backup into the Draft, and passes the Draft to
+// Dir.Restore. Until Restore has succeeded, a marker file keeps nodes from starting on the data directory.
 type Draft struct {
-	// BeforeFinish, if set, is the last step of Restore. Its error leaves the restore unfinished.
+	// BeforeFinish, if set, is called by Dir.Restore after the new cluster is written, and before a node may start on
+	// the directory. If BeforeFinish fails, the restore fails.
 	BeforeFinish func() error
 
-	fsm     *fsm.FSM
-	dir     string
+	fsm *fsm.FSM
+	dir string
+	// besides holds the paths of the caller's own files in the data directory, which are never deleted.
 	besides []string
-	// followsKill is set if an earlier restore has left its mark, which stays until a restore succeeds.
+	// followsKill is set if the directory already had the marker file of an unfinished restore, for example because
+	// that restore was killed. Close then leaves the marker in place, unless this restore has succeeded.
 	followsKill bool
 	finished    bool
-	failure     atomic.Pointer[error] // of a write
+	// failure holds the error of the database's first failed write, or nil.
+	failure atomic.Pointer[error]
 }
 
-// NewDraft returns an empty state, which the caller closes. It deletes the remains of an unfinished restore, and returns
-// BAD_REQUEST if the directory is not empty then. The directory may hold the files or directories at the paths besides.
+// NewDraft begins a restore, and returns its empty state, which the caller must close. It first deletes the files of an
+// earlier, unfinished restore. It then fails with BAD_REQUEST unless the data directory is empty. The arguments are the
+// paths of files or directories that may be there nevertheless, such as the node's certificates.
 func (o *Dir) NewDraft(besides ...string) (*Draft, error) {
 	d := &Draft{fsm: fsm.New(nil), dir: o.lock.Dir(), besides: besides}
 	if err := d.mark().removeFiles(besides); err != nil {
@@ -83,8 +88,9 @@ func isAnyOf(paths []string, e os.DirEntry) bool {
 
 func (d *Draft) mark() restoreMark { return restoreMark{d.dir} }
 
-// Claim announces that the caller will create a file or directory as a part of the restore. If its path is in the data
-// directory, it is deleted with the remains of the restore.
+// Claim registers a file or directory that the caller is about to create as a part of the restore, so that it is
+// deleted if the restore does not finish. Claim ignores a path outside the data directory. For a nested path, it
+// registers the whole entry of the data directory that contains the path.
 func (d *Draft) Claim(path string) error {
 	dir, errDir := filepath.Abs(d.dir)
 	path, errPath := filepath.Abs(path)
@@ -99,7 +105,7 @@ func (d *Draft) Claim(path string) error {
 	return d.mark().write(name)
 }
 
-// finish lets a node start on the directory.
+// finish calls BeforeFinish, and then removes the restore's marker file, so that a node can start on the directory.
 func (d *Draft) finish() error {
 	if d.BeforeFinish != nil {
 		if err := d.BeforeFinish(); err != nil {
@@ -111,13 +117,15 @@ func (d *Draft) finish() error {
 	return err
 }
 
-// Store returns the state.
+// Store returns the draft's state, into which the caller loads the backup.
 func (d *Draft) Store() *store.Store { return d.fsm.Store() }
 
-// FSM returns the state machine of the state, for the replay of a log.
+// FSM returns the draft's state machine, to which the caller can apply the log entries of a continuous backup.
 func (d *Draft) FSM() *fsm.FSM { return d.fsm }
 
-// Explain returns the error of a failed write in place of err, if there is one.
+// Explain returns the error to report for a step of the restore that has returned err, which may be nil. The database
+// is written in the background. If such a write has failed, as on a full disk, Explain returns that failure with advice
+// for the operator. Otherwise it returns err.
 func (d *Draft) Explain(err error) error {
 	if failure := d.failure.Load(); failure != nil {
 		return wire.Errorf(
@@ -130,7 +138,8 @@ func (d *Draft) Explain(err error) error {
 	return err
 }
 
-// UntilFailure returns a reader of r that fails once a write has failed. The state would otherwise grow in memory.
+// UntilFailure wraps the reader of a backup, so that reading fails as soon as a write to the draft's database has
+// failed. Otherwise the rest of the backup would pile up in memory.
 func (d *Draft) UntilFailure(r io.Reader) io.Reader { return draftReader{r, d} }
 
 type draftReader struct {
@@ -145,8 +154,8 @@ func (r draftReader) Read(p []byte) (int, error) {
 	return r.r.Read(p)
 }
 
-// Close leaves the directory as it was, unless Restore has succeeded. If files cannot be deleted, the directory keeps
-// its mark.
+// Close closes the draft's database. Unless Dir.Restore has succeeded, it also deletes the files that the restore has
+// created. If some cannot be deleted, the restore's marker file stays, so that no node starts on the remains.
 func (d *Draft) Close() {
 	d.fsm.Close()
 	if !d.finished && d.mark().removeFiles(d.besides) == nil && !d.followsKill {

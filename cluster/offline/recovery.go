@@ -24,17 +24,17 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// Dir is a data directory without a running node, from which a new cluster
-// is created. Recover and Restore have the same result: the snapshot of a
-// single-node cluster, followed by an empty log, with a state that no former
-// node can act on (store.Recover).
+// Dir is a data directory without a running node, in which a new cluster is created. Recover and Restore both leave a
+// snapshot of a single-node cluster and an empty log. No node of the former cluster can act on the new cluster's state;
+// see store.Store.RecoverAsNewCluster.
 type Dir struct {
 	lock   *datadir.DirLock
 	disk   raftlog.Disk
 	record *datadir.Record
 }
 
-// Open prepares a locked directory. It returns the same errors as cluster.Open.
+// Open returns the Dir for a data directory that the caller has locked. If disk is nil, raftlog.WALDisk is used. Open
+// reads the node's record of its cluster, and fails if that is impossible for another reason than damage.
 func Open(lock *datadir.DirLock, disk raftlog.Disk) (*Dir, error) {
 	if disk == nil {
 		disk = raftlog.WALDisk{}
@@ -49,14 +49,14 @@ func Open(lock *datadir.DirLock, disk raftlog.Disk) (*Dir, error) {
 	return &Dir{lock, disk, rec}, nil
 }
 
-// Survivor is a server's state as read from its data directory.
+// Survivor is the replicated state of one node, as Dir.Read has read it from the node's data directory. Dir.Recover
+// makes a new cluster from it.
 type Survivor struct {
 	Name  string       // the node's name
 	State *store.Store // valid until Close
-	// Index and Term identify the last entry of its log or snapshot, committed or
-	// not.
+	// Index and Term identify the last log entry that State includes. That entry may never have been committed.
 	Index, Term uint64
-	// Servers are the other servers in its Raft configuration.
+	// Servers lists the other servers in the node's Raft configuration.
 	Servers []group.Server
 	// Damage is set if the log or the snapshots are damaged. State then has only the entries before the damage.
 	Damage   error
@@ -73,10 +73,12 @@ func (s *Survivor) Close() {
 	}
 }
 
-// Read returns the state after all entries of the directory's log. That
-// includes every entry that this server acknowledged, and may include entries
-// that never committed. If the files are damaged, it returns what can be read. It returns BAD_REQUEST if the directory is not a
-// server's, and otherwise the errors of cluster.Open. The caller closes the survivor.
+// Read loads the directory's newest snapshot, and applies all later entries of its log. The result includes every entry
+// that the node has acknowledged, and may include entries that were never committed. If files are damaged, Read returns
+// the state up to the damage, and sets Survivor.Damage. The caller must close the Survivor.
+//
+// Read fails with BAD_REQUEST if the directory does not belong to a member of a cluster, and otherwise with the errors
+// of cluster.Open.
 func (o *Dir) Read() (_ *Survivor, err error) {
 	s := &Survivor{}
 	defer func() {
@@ -133,7 +135,8 @@ func (o *Dir) Read() (_ *Survivor, err error) {
 	return s, nil
 }
 
-// loadIntact reads the newest snapshot and all entries after it.
+// loadIntact loads the newest snapshot and all later log entries into s, and returns the last Raft configuration. It
+// opens the files with all checks, and fails with raftlog.ErrDamaged if a file is damaged.
 func (s *Survivor) loadIntact(disk raftlog.Disk, dir string) (conf raft.Configuration, err error) {
 	logs, _, snaps, closer, err := disk.Open(dir)
 	if err != nil {
@@ -143,7 +146,9 @@ func (s *Survivor) loadIntact(disk raftlog.Disk, dir string) (conf raft.Configur
 	return s.load(disk, dir, logs, snaps)
 }
 
-// salvage reads the damaged files from the newest snapshot on or, if that cannot be read, from the log's beginning.
+// salvage loads into s as much as can be read from a damaged data directory, and returns the last Raft configuration.
+// It starts from the newest snapshot or, if that is unreadable, from the empty state, and applies log entries up to the
+// first that is damaged or missing. It fails if nothing can be read.
 func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configuration, err error) {
 	logs, snaps, err := raftlog.Salvage(dir)
 	if err != nil {
@@ -154,7 +159,7 @@ func (s *Survivor) salvage(disk raftlog.Disk, dir string) (conf raft.Configurati
 	for _, snaps := range []raft.SnapshotStore{snaps, raft.NewInmemSnapshotStore()} {
 		from := &Survivor{}
 		conf, _ = from.load(disk, dir, logs, snaps)
-		if from.Index > 0 { // an error ends the state
+		if from.Index > 0 { // despite an error, the state up to that error is usable
 			s.fsm, s.State, s.Index, s.Term, s.snapshot = from.fsm, from.State, from.Index, from.Term, from.snapshot
 			return conf, nil
 		}
@@ -171,7 +176,8 @@ func (s *Survivor) lostError() error {
 	)
 }
 
-// restoreNewest gives s a database with the state of the newest snapshot, if there is one. It checks all files first.
+// restoreNewest opens a database for s, and loads the newest snapshot into it after checking all the snapshot's files.
+// It returns the snapshot's Raft configuration. Without a snapshot, the state is empty.
 func (s *Survivor) restoreNewest(disk raftlog.Disk, dir string, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
 	s.fsm = fsm.New(nil)
 	if snaps, err = statedb.Open(s.fsm, disk, dir, database.Config{}, snaps, func() {}); err != nil {
@@ -196,7 +202,8 @@ func (s *Survivor) restoreNewest(disk raftlog.Disk, dir string, snaps raft.Snaps
 	return conf, nil
 }
 
-// load reads the newest snapshot, and applies the log entries after it. After an error s has the state before the error.
+// load loads the newest snapshot into s, applies the later entries of logs, and returns the last Raft configuration.
+// After an error, s keeps the state that it had reached.
 func (s *Survivor) load(disk raftlog.Disk, dir string, logs raft.LogStore, snaps raft.SnapshotStore) (conf raft.Configuration, err error) {
 	defer func() {
 		if p := recover(); p != nil { // the state machine stops at an entry that it cannot read
@@ -228,7 +235,9 @@ func (s *Survivor) load(disk raftlog.Disk, dir string, logs raft.LogStore, snaps
 		if err := read(i, &l); err != nil {
 			return conf, raftlog.DamagedFileError(dir, err)
 		}
-		if l.Term < s.Term { // a salvaged log may lack the entry by which FitsSnapshot would have noticed
+		// A falling term shows that the log conflicts with the snapshot. FitsSnapshot misses that if a salvaged log
+		// lacks the snapshot's last entry.
+		if l.Term < s.Term {
 			break
 		}
 		switch l.Type {
@@ -243,12 +252,14 @@ func (s *Survivor) load(disk raftlog.Disk, dir string, logs raft.LogStore, snaps
 	return conf, nil
 }
 
-// indexLeap is added to the log index of a cell that stays in its cluster. It exceeds the number of lost entries, so
-// that no position is used again: the tokens of attempts derive from positions.
+// indexLeap is added to the log index when a cell of a cluster with several cells is recovered or restored. It exceeds
+// the number of entries that can have been lost, so that no log position is used twice. That matters because the tokens
+// that identify the attempts of tasks are derived from log positions.
 const indexLeap = 1 << 32
 
-// planRecovery fills in the fields of b for the new cluster. The caller has set its
-// epoch floor, and for a cell perhaps the cluster id.
+// planRecovery completes the parameters b for a new cluster with the state st. It sets the id of the only voter, and a
+// log index above both the argument index and the state's index. It draws a new cluster id unless the caller has set
+// b.ClusterID, and a new log id if the cluster has cells.
 func (o *Dir) planRecovery(st *store.Store, index uint64, voter string, b *store.Recovery) error {
 	id, former := make([]byte, wire.IDBytes), st.Cluster().GetClusterId()
 	if _, err := rand.Read(id); err != nil {
@@ -264,17 +275,20 @@ func (o *Dir) planRecovery(st *store.Store, index uint64, voter string, b *store
 	return nil
 }
 
-// groupIDOf returns the ids of a state's cluster and log, in hexadecimal.
+// groupIDOf returns the id of the Raft group to which a state belongs: the cluster's id followed by the id of the
+// cell's log, in hexadecimal.
 func groupIDOf(st *store.Store) string {
 	return hex.EncodeToString(slices.Concat(st.Cluster().GetClusterId(), st.Cells().Row().GetLogId()))
 }
 
-// Keys generates the wrapped root key of a new cluster's key ring, for the
-// given generation.
+// Keys generates the root key from which a new cluster derives its shared keys. It returns that key encrypted for the
+// given cluster id and key generation, as store.Recovery.Root requires.
 type Keys func(clusterID []byte, generation uint64) (root []byte, err error)
 
-// Recover turns a survivor into a single-node cluster, or into the only node of its cell. If it is
-// interrupted, run it again: a node refuses to start until it has completed.
+// Recover rewrites the directory so that its node starts as a single-node cluster with the state s, which Read has
+// returned. In a cluster of several cells, the node keeps the cluster's id, and becomes the only node of its cell. b
+// holds the operator's settings; Recover fills in the ids, the index and the keys. If Recover is interrupted, run it
+// again: a node refuses to start on the directory until Recover has completed.
 func (o *Dir) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 	if s.Damage != nil {
 		if err := o.replaceDamagedFiles(s, time.UnixMicro(b.WallUS)); err != nil {
@@ -296,8 +310,8 @@ func (o *Dir) Recover(s *Survivor, b store.Recovery, keys Keys) error {
 	return o.writeRecovered(s.fsm, b.Index, s.Term, s.id, s.addr, true)
 }
 
-// replaceDamagedFiles sets the log and the snapshots aside, and leaves one snapshot of the survivor's state. Each step
-// leaves files from which Read gets the same state.
+// replaceDamagedFiles writes the state of s as a new snapshot, and moves the damaged log and the unused snapshots into
+// a subdirectory. The steps are ordered so that Read returns the same state after a crash at any point.
 func (o *Dir) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	dir := o.lock.Dir()
 	if o.record.Recovering() == "" { // no node may start on the directory from now on
@@ -337,10 +351,12 @@ func (o *Dir) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	return datadir.SetAsideError(os.Mkdir(filepath.Join(dir, raftlog.LogDir), 0o700))
 }
 
-// restoredTerm is the term of a state that was restored into a new cluster.
+// restoredTerm is the Raft term with which a cluster starts that was restored from a backup.
 const restoredTerm = 1
 
-// Restore creates a single-node cluster at addr from a draft.
+// Restore creates a single-node cluster from the backup that the caller has loaded into d. The node gets the given name
+// and the management address addr. b holds the operator's settings; Restore fills in the missing ids, the index and the
+// keys. Once Restore has succeeded, a node can start on the directory.
 func (o *Dir) Restore(d *Draft, name, addr string, b store.Recovery, keys Keys) error {
 	st := d.Store()
 	id, err := o.lock.LoadOrCreateIdentity(name)
@@ -359,7 +375,8 @@ func (o *Dir) Restore(d *Draft, name, addr string, b store.Recovery, keys Keys) 
 	return d.finish()
 }
 
-// recoverState changes the state, which no snapshot has yet, and records that a recovery is in progress.
+// recoverState generates the new cluster's keys, and turns st into the new cluster's state, without writing a snapshot.
+// It then marks the data directory as being recovered, so that no node starts on it before writeRecovered has finished.
 func (o *Dir) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err error) {
 	b.Nonce = b.ClusterID
 	if b.Root, err = keys(b.ClusterID, st.NextKeyringGeneration()); err != nil {
@@ -371,8 +388,9 @@ func (o *Dir) recoverState(st *store.Store, b *store.Recovery, keys Keys) (err e
 	return o.record.SetRecovering(groupIDOf(st))
 }
 
-// writeRecovered writes the recovered state to disk: the snapshot, the empty log, and
-// last the record that lets a node start.
+// writeRecovered makes the recovered state of f durable. It writes a snapshot at the given index and term, with this
+// node as the only voter, and then empties the log. Last, it updates the node's record, which allows a node to start on
+// the directory. The argument write is false if an interrupted run has already written the snapshot.
 func (o *Dir) writeRecovered(f *fsm.FSM, index, term uint64, id datadir.Identity, addr string, write bool) error {
 	st := f.Store()
 	logs, stable, snaps, closer, err := o.disk.Open(o.lock.Dir())
@@ -415,7 +433,8 @@ func writeRecoverySnapshot(snaps raft.SnapshotStore, index, term uint64, server 
 	return f.WriteSnapshotTo(sink)
 }
 
-// clearLog removes every entry, and ensures that no term is used again.
+// clearLog removes every entry from the log, and raises Raft's stored term to at least the given term, so that no term
+// is used twice.
 func clearLog(logs raft.LogStore, stable raft.StableStore, term uint64) error {
 	if err := raftlog.Clear(logs); err != nil {
 		return err

@@ -14,8 +14,9 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// restoreMarkFile exists from before a restore's first write until after its last. Its lines name the entries of the
-// directory that the restore creates besides restoredFiles.
+// restoreMarkFile is the name of the file that marks a data directory as partly restored. The file exists from before a
+// restore's first write until after its last. Each line names an entry of the directory that the restore creates in
+// addition to restoredFiles.
 const restoreMarkFile = "restore-unfinished"
 
 // restoredFiles are the entries of a data directory that every restore creates.
@@ -33,7 +34,8 @@ func CheckRestoreFinished(dir string) error {
 	)
 }
 
-// restoreMark makes a restore into a data directory all or nothing.
+// restoreMark manages the marker file of an unfinished restore in the data directory dir. The marker makes a restore
+// all or nothing: no node starts while it exists, and it tells the next restore which files to delete.
 type restoreMark struct{ dir string }
 
 func (m restoreMark) path() string { return filepath.Join(m.dir, restoreMarkFile) }
@@ -43,7 +45,7 @@ func (m restoreMark) exists() bool {
 	return err == nil
 }
 
-// write creates the mark if necessary, and adds names to it.
+// write creates the marker file if necessary, appends the given names of directory entries to it, and syncs it.
 func (m restoreMark) write(names ...string) error {
 	f, err := os.OpenFile(m.path(), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
@@ -53,8 +55,8 @@ func (m restoreMark) write(names ...string) error {
 	return m.explain(errors.Join(err, f.Sync(), f.Close(), raftlog.SyncDir(m.dir)))
 }
 
-// removeFiles deletes what the restore has written, except the files or directories at the paths besides. The mark
-// stays. Without a mark it does nothing.
+// removeFiles deletes the files that an unfinished restore has created, but not the marker file itself, and not the
+// files or directories whose paths are given. If there is no marker file, it deletes nothing.
 func (m restoreMark) removeFiles(besides []string) error {
 	lines, err := os.ReadFile(m.path())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -73,7 +75,8 @@ func (m restoreMark) removeFiles(besides []string) error {
 	return m.explain(err)
 }
 
-// remove deletes the mark, after all earlier changes of the directory are durable.
+// remove deletes the marker file. It syncs the directory first, so that a crash cannot leave a directory that has lost
+// both the marker and some of the restored files.
 func (m restoreMark) remove() error {
 	if err := raftlog.SyncDir(m.dir); err != nil {
 		return m.explain(err)

@@ -20,29 +20,34 @@ type Config struct {
 	Dir   string // its data directory
 	FSM   *fsm.FSM
 	Group Group
-	// RaftLog returns this node's log. It is not called before Scrub.Run, because the log opens after the Scrub is made.
+	// RaftLog returns this node's Raft log. It is a function because the log is opened after the Scrub is created. It
+	// is not called before Scrub.Run.
 	RaftLog func() Log
-	// AwaitRoom makes the disk count as full, so that the node serves nothing, until a snapshot of the given size fits.
-	AwaitRoom   func(bytes uint64)
-	Peers       *peer.Peers
-	CallTimeout time.Duration // bounds each request for a hash or an audit
+	// AwaitRoom makes the disk count as full until it has free space for a snapshot of the given size. A node with a
+	// full disk serves nothing, so the Scrub calls AwaitRoom when the node's state is wrong and the replacement does
+	// not fit. AwaitRoom returns at once.
+	AwaitRoom func(bytes uint64)
+	Peers     *peer.Peers
+	// CallTimeout limits each request to another node for its state hash or for the progress of its audit.
+	CallTimeout time.Duration
 	Clock       env.Clock
 	Log         *slog.Logger
 }
 
 // Group is what a repair needs of this node's Raft group.
 type Group interface {
-	// Servers returns the newest configuration, including this node. The caller may change the slice.
+	// Servers returns the servers of the newest Raft configuration, including this node. The caller may change the
+	// slice.
 	Servers() []group.Server
-	// Leader returns the leader's id and address, or empty strings.
+	// Leader returns the leader's id and address, or empty strings if no leader is known.
 	Leader() (id, addr string)
 	// SeemsDead reports whether gossip considers a server dead. A repair does not call such a server.
 	SeemsDead(id string) bool
 	// TakeSnapshot returns when a snapshot of the present state is durable.
 	TakeSnapshot() error
-	// SnapshotEnd returns the position of the last entry that the newest snapshot covers.
+	// SnapshotEnd returns the index and term of the last entry that the newest snapshot covers.
 	SnapshotEnd() raftlog.Position
-	// KeepLog keeps all entries in the log until release is called.
+	// KeepLog keeps snapshots from trimming the log until the returned function is called.
 	KeepLog() (release func())
 	// WaitApplied returns when this node has applied the entry at index, or ctx has ended.
 	WaitApplied(ctx context.Context, index uint64) error
@@ -52,6 +57,7 @@ type Group interface {
 type Log interface {
 	// GetStoredLog reads an entry, which may be uncommitted. It returns raft.ErrLogNotFound if the log lacks the entry.
 	GetStoredLog(index uint64, out *raft.Log) error
-	// TrimBeforeSnapshot deletes the entries that the newest snapshot covers, so that no other node can get them.
+	// TrimBeforeSnapshot deletes the entries before the last entry of the newest snapshot, even if a follower or the
+	// backup still needs them. A node that lacks those entries then gets the snapshot instead.
 	TrimBeforeSnapshot() error
 }

@@ -1,5 +1,5 @@
-// Package repair finds damage in a node's files, and replaces them with intact data of other nodes.
+// Package repair finds damage in a node's files, and replaces the damaged files with intact data from other nodes.
 //
-// A [Scrub] checks and repairs the database of a running node. [Damaged] stands in for a node that cannot start. A
-// [Source] is the other side of both: it sends an intact node's snapshot and log.
+// A [Scrub] checks and repairs the database of a running node. [Damaged] runs in place of a node that cannot start.
+// Both fetch their data from a [Source], which runs on every started node and serves that node's snapshot and log.
 package repair

@@ -19,10 +19,15 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// replaceOutvoted replaces a database whose hash differs from that of sources, which are most of the voters. They may
-// share a fault, so the database is set aside first. Its entries may be the cause, so they leave the log.
+// replaceOutvoted replaces this node's database after a majority of the voters, listed in sources, has reported another
+// state hash. It returns the address of the voter that has supplied the new database.
+//
+// The majority may share a fault, so replaceOutvoted first saves a snapshot of this node's own state for the operator.
+// Afterwards it trims the log, because this node's copy of an entry may have caused the difference, and must not reach
+// other nodes.
 func (r *repairer) replaceOutvoted(ctx context.Context, sources []group.Server) (from string, err error) {
-	// The replacement begins at this snapshot or later, and so after the entry at which the states have parted.
+	// The fetched snapshot must be at least as new as this one. So the repair does not replay the entry at which the
+	// states diverged.
 	if err := r.cfg.Group.TakeSnapshot(); err != nil {
 		return "", err
 	}
@@ -35,6 +40,7 @@ func (r *repairer) replaceOutvoted(ctx context.Context, sources []group.Server) 
 		"files",
 		aside,
 	)
+	// Give the sources time to apply the entries up to the new snapshot.
 	if err := env.Sleep(ctx, r.cfg.Clock, repairPoll); err != nil {
 		return "", err
 	}
@@ -44,8 +50,9 @@ func (r *repairer) replaceOutvoted(ctx context.Context, sources []group.Server) 
 	return from, r.cfg.RaftLog().TrimBeforeSnapshot()
 }
 
-// setAsideOutvoted keeps the newest snapshot of f in a new directory within dir, from which `baton recover` can make a
-// cluster. Of such directories it leaves only the first, whose state is the node's own, and the new one.
+// setAsideOutvoted saves the newest snapshot of f in a new subdirectory of the data directory dir, and returns the
+// subdirectory's path. `baton recover` can make a cluster from that subdirectory. To bound the disk space, at most two
+// such subdirectories remain: the new one, and the oldest, which holds the node's state from before any replacement.
 func setAsideOutvoted(f *fsm.FSM, dir string, now time.Time) (aside string, err error) {
 	draft := filepath.Join(dir, database.DirName, "outvoted") // after a crash, the next start deletes it
 	defer func() { err = errors.Join(err, os.RemoveAll(draft)) }()
@@ -71,7 +78,8 @@ func setAsideOutvoted(f *fsm.FSM, dir string, now time.Time) (aside string, err 
 	return aside, raftlog.SyncDir(dir)
 }
 
-// writeSnapshotDir creates the data directory to, with the identity in dir, the newest snapshot of f, and an empty log.
+// writeSnapshotDir creates a data directory at the path in the argument to. The new directory gets the newest snapshot
+// of f, an empty log, and a copy of the node's identity from the data directory dir.
 func writeSnapshotDir(f *fsm.FSM, dir, to string) error {
 	if err := os.MkdirAll(filepath.Join(to, raftlog.LogDir), 0o700); err != nil {
 		return err

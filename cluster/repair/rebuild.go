@@ -14,20 +14,26 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// rebuilder computes the state of a node's damaged snapshot anew, from an older state and the entries in between. It is
-// for the case that no other node has a snapshot as new. Those nodes apply no entry without a leader, and the election
-// may need this node.
+// rebuilder recomputes a node's damaged snapshot, by applying log entries to an older snapshot of another node, or to
+// the empty state. It is the last resort when no other node has a snapshot that is new enough. Waiting for such a
+// snapshot might never end: the other nodes apply no entries without a leader, and an election may need this node's
+// vote.
 //
-// The entries come from the node's own log, and those that it has trimmed from the other node's log. That node does not
-// know which of its entries are committed, so the result counts only if it has the hash of the damaged snapshot.
+// The entries come from this node's own log where possible, and otherwise from the other node's log. Without a leader,
+// the other node does not know which of its entries are committed. So the result is accepted only if it has the state
+// hash that is recorded for the damaged snapshot.
 type rebuilder struct {
 	fsm     *fsm.FSM
 	snaps   raft.SnapshotStore
 	damaged raft.SnapshotMeta
-	last    uint64 // the last entry that has changed the state of that snapshot
-	peers   *peer.Peers
-	log     raft.LogStore
-	first   uint64 // the first entry that log can supply; beyond the snapshot if there is none
+	// last is the index of the last entry that was applied to the damaged snapshot's state. It may be lower than
+	// damaged.Index, because some Raft entries never reach the state machine.
+	last  uint64
+	peers *peer.Peers
+	log   raft.LogStore
+	// first is the index of the oldest entry in this node's log. If the log is empty, or conflicts with the damaged
+	// snapshot, first is damaged.Index+1, so that no entry is taken from the log.
+	first uint64
 }
 
 func newRebuilder(f *fsm.FSM, snaps raft.SnapshotStore, log raft.LogStore, peers *peer.Peers) (*rebuilder, error) {
@@ -43,7 +49,8 @@ func newRebuilder(f *fsm.FSM, snaps raft.SnapshotStore, log raft.LogStore, peers
 	return r, err
 }
 
-// fromOwnLog needs no other node, but a log that was never trimmed.
+// fromOwnLog rebuilds the snapshot without any other node, by applying this node's log to the empty state. It fails if
+// the log does not begin with entry 1.
 func (r *rebuilder) fromOwnLog() error {
 	if r.first > 1 {
 		return fmt.Errorf("it begins at entry %d", r.first)
@@ -51,7 +58,8 @@ func (r *rebuilder) fromOwnLog() error {
 	return r.rebuild(nil, r.log.GetLog)
 }
 
-// fromNode begins with the snapshot of the node at addr, or with the empty state if that node has none.
+// fromNode rebuilds the snapshot by applying entries to the older snapshot of the node at addr, or to the empty state
+// if that node has no snapshot. Entries that this node's log lacks are read from the other node's log.
 func (r *rebuilder) fromNode(ctx context.Context, addr string) error {
 	next := uint64(1)
 	base, err := openRemoteSnapshot(ctx, r.peers, addr, 1)
@@ -64,7 +72,8 @@ func (r *rebuilder) fromNode(ctx context.Context, addr string) error {
 		return err
 	}
 	remote := &remoteLog{ctx: ctx, peers: r.peers, addr: addr}
-	// The snapshot may be large, so it is fetched only if the node has both ends of what this log lacks.
+	// The snapshot may be large. Before fetching it, check that the other node has the first and the last of the
+	// entries that this node's log lacks.
 	if last := min(r.first-1, r.last); next <= last {
 		for _, index := range []uint64{last, next} {
 			if err := remote.read(index, new(raft.Log)); err != nil {
@@ -80,7 +89,9 @@ func (r *rebuilder) fromNode(ctx context.Context, addr string) error {
 	})
 }
 
-// rebuild applies entries to base, or to the empty state if base is nil, and writes the snapshot.
+// rebuild applies entries to the snapshot base, or to the empty state if base is nil, up to the index of the damaged
+// snapshot. It stores the result as this node's snapshot. It fails with fsm.ErrOtherState if the result has another
+// state hash than the damaged snapshot had.
 func (r *rebuilder) rebuild(base *remoteSnapshot, entries fsm.EntryReader) (err error) {
 	var next *fsm.Replacement
 	if base == nil {

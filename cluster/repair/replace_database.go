@@ -15,18 +15,22 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodHash returns the state hash at an index, or RETRY.
+// methodHash asks another node for its state hash at a log index. It fails with RETRY if that node has not applied the
+// index yet, or no longer remembers the hash.
 var methodHash = peer.Method[uint64, uint64]{Name: "scrub.hash", ServedBy: peer.NodeOfOwnCell}
 
-// repairPoll is the time between two requests for an audit's progress, and the time that other nodes get to apply an entry.
+// repairPoll is the interval at which a repair polls another node's audit. A repair also waits this long for other
+// nodes to apply this node's newest entry, before it asks them for their hash or snapshot at that entry.
 const repairPoll = time.Second
 
-// repairer compares the state of a running node with that of the other servers, and replaces its database by theirs.
+// repairer does the part of a Scrub's work that involves other servers. It compares this node's state hash with their
+// hashes, and replaces this node's database with a copy from one of them.
 type repairer struct {
 	cfg Config
 }
 
-// otherServers returns the other servers that may be alive, the leader last.
+// otherServers returns the servers of the Raft group, without this node and without those that gossip reports as dead.
+// The leader comes last, so that a repair puts its load on a follower if it can.
 func (r *repairer) otherServers() []group.Server {
 	others := slices.DeleteFunc(r.cfg.Group.Servers(), func(s group.Server) bool { return s.ID == r.cfg.ID || r.cfg.Group.SeemsDead(s.ID) })
 	leader, _ := r.cfg.Group.Leader()
@@ -44,8 +48,9 @@ func (r *repairer) serveHash(_ context.Context, index uint64) (uint64, error) {
 	return hash, nil
 }
 
-// compareHashes returns an error if a majority of the voters, and at least two, agree on another state hash than this
-// node's. It also returns these voters.
+// compareHashes asks the other voters for their state hash at this node's last applied index. If a majority of all
+// voters agree on a hash that differs from this node's, it returns those voters, and an error that describes the
+// difference. In all other cases it returns nil, nil: also if too few voters respond, or if there is only one voter.
 func (r *repairer) compareHashes(ctx context.Context) ([]group.Server, error) {
 	own, index, _ := r.cfg.FSM.HashAt(0)
 	voters := slices.DeleteFunc(r.cfg.Group.Servers(), func(s group.Server) bool { return !s.Voter })
@@ -70,7 +75,8 @@ func (r *repairer) compareHashes(ctx context.Context) ([]group.Server, error) {
 	return nil, nil
 }
 
-// findIntactServer has the other servers audit their rows, one after the other. It returns the first that finds nothing.
+// findIntactServer asks the other servers, one after the other, to audit their databases, and waits for each result. It
+// returns a slice with the first server whose audit finds no damage, or nil if there is no such server.
 func (r *repairer) findIntactServer(ctx context.Context) []group.Server {
 	token := rand.Text()
 	for _, s := range r.otherServers() {
@@ -90,8 +96,9 @@ func (r *repairer) findIntactServer(ctx context.Context) []group.Server {
 	return nil
 }
 
-// replaceDatabase replaces the database by that of the first source which sends one, and returns its address. The node
-// serves meanwhile. Log and vote stay, and so does the former database until the new one has caught up.
+// replaceDatabase replaces this node's database with a copy from another server, and returns that server's address. It
+// tries the sources in order. The node goes on serving, and keeps its log and its vote. The former database stays in
+// use until the copy has caught up with it. See Scrub for the steps.
 func (r *repairer) replaceDatabase(ctx context.Context, sources []group.Server) (from string, err error) {
 	release := r.cfg.Group.KeepLog()
 	err = errors.New("no other node has the data: restore a backup")
@@ -104,22 +111,26 @@ func (r *repairer) replaceDatabase(ctx context.Context, sources []group.Server) 
 	if err != nil {
 		return "", err
 	}
-	return from, r.cfg.Group.TakeSnapshot() // the newest has the damaged files too
+	return from, r.cfg.Group.TakeSnapshot() // the former snapshot still links to the damaged files
 }
 
-// noRoomError says that a snapshot of the given size does not fit the disk.
+// noRoomError reports that the disk has too little free space for another node's snapshot. The field bytes is the
+// snapshot's size.
 type noRoomError struct {
 	error
 	bytes uint64
 }
 
-// stepAsideIfNoRoom keeps a node whose state is wrong from serving, if err says that its repair must wait for room.
+// stepAsideIfNoRoom takes the error of a repair on a node whose state is wrong. If the repair has failed for lack of
+// free space, it makes the node stop serving until the replacement fits the disk. It ignores all other errors.
 func (r *repairer) stepAsideIfNoRoom(err error) {
 	if noRoom, ok := errors.AsType[noRoomError](err); ok {
 		r.cfg.AwaitRoom(noRoom.bytes)
 	}
 }
 
+// replaceFrom fetches the snapshot of the node at addr into a second database, brings that database up to date from
+// this node's log, and switches to it. The caller keeps the log from being trimmed meanwhile.
 func (r *repairer) replaceFrom(ctx context.Context, addr string) error {
 	in, err := openRemoteSnapshot(ctx, r.cfg.Peers, addr, max(r.cfg.Group.SnapshotEnd().Index, 1))
 	if err != nil {

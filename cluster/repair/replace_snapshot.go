@@ -15,11 +15,13 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 )
 
-// ReplaceSnapshot gives a data directory an intact snapshot that is at least as new as its damaged one, and returns its
-// source. That is the first node at addrs that has such a snapshot. If there is none, it rebuilds the snapshot.
+// ReplaceSnapshot repairs the data directory of a stopped node whose newest snapshot is damaged. It fetches a snapshot
+// that is at least as new from the first node in addrs that has one. If no node has, it recomputes the damaged snapshot
+// from an older state and log entries. It returns a description of the data's source, such as a node's address.
 //
-// Log and vote stay, and so do the damaged files until the new ones are verified. The next start discards the log if it
-// does not fit the snapshot. The error wraps raftlog.ErrDamaged if log and vote cannot stay.
+// The node keeps its Raft log and its vote, and the damaged files stay until the new files are verified. If the log
+// ends before the new snapshot or conflicts with it, the next start discards the log. The error wraps
+// raftlog.ErrDamaged if the log or the vote is damaged too, so that the node must join as a new server.
 func ReplaceSnapshot(
 	ctx context.Context,
 	disk raftlog.Disk,
@@ -46,11 +48,13 @@ func ReplaceSnapshot(
 	if err != nil {
 		return "", err
 	}
+	// Fetch a snapshot that is new enough.
 	var errs []error
 	for _, addr := range addrs {
 		in, err := openRemoteSnapshot(ctx, peers, addr, listed[0].Index)
 		if err == nil {
-			err = stable.SetUint64([]byte(raftlog.TermKey), max(term, in.meta.Term)) // as Raft does
+			// Raise the term to the snapshot's, as Raft does when it installs a snapshot.
+			err = stable.SetUint64([]byte(raftlog.TermKey), max(term, in.meta.Term))
 		}
 		if err == nil {
 			err = storeSnapshot(snaps, in.meta, in)
@@ -60,6 +64,7 @@ func ReplaceSnapshot(
 		}
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
+	// No node has sent such a snapshot, so recompute the damaged snapshot.
 	if !room.FitsSnapshot(uint64(listed[0].Size)) {
 		return "", database.ErrNoRoom
 	}

@@ -10,13 +10,16 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodReadLog returns some entries of a node's log, from an index on, for a rebuilder. They may be uncommitted.
+// methodReadLog asks another node for a batch of consecutive entries of its Raft log, starting at the given index. A
+// node uses it to recompute a damaged snapshot (see rebuilder). The entries may be uncommitted.
 var methodReadLog = peer.Method[uint64, []raft.Log]{Name: "log.read", ServedBy: peer.NodeOfOwnCell}
 
-// responseEntriesMax bounds the entries in one response. Their size is bounded by chunkBytes and one entry.
+// responseEntriesMax is the most log entries in one response to methodReadLog. A response also ends with the entry that
+// brings its size to chunkBytes.
 const responseEntriesMax = 1024
 
-// readEntries serves methodReadLog.
+// readEntries returns consecutive entries of log for one response to methodReadLog, starting at the index in the
+// argument from. The result is empty if the log lacks that entry.
 func readEntries(log Log, from uint64) (entries []raft.Log, err error) {
 	for bytes := 0; bytes < chunkBytes && len(entries) < responseEntriesMax; {
 		var entry raft.Log
@@ -35,10 +38,11 @@ func readEntries(log Log, from uint64) (entries []raft.Log, err error) {
 
 // remoteLog reads the log of the node at addr.
 type remoteLog struct {
-	ctx     context.Context
-	peers   *peer.Peers
-	addr    string
-	entries []raft.Log // of the last response
+	ctx   context.Context
+	peers *peer.Peers
+	addr  string
+	// entries caches the last response, so that reading consecutive entries takes one request for each batch.
+	entries []raft.Log
 }
 
 func (b *remoteLog) read(index uint64, out *raft.Log) (err error) {

@@ -14,47 +14,57 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// The peer calls with which a node fetches a snapshot to repair its database. Raft sends one only to a server that lacks entries.
+// The calls with which a damaged node fetches another node's snapshot: it opens the snapshot, and then reads it in
+// chunks. Raft's own transfer cannot be used, because Raft sends a snapshot only to a server that lacks entries.
 var (
 	methodOpenSnapshot = peer.Method[openSnapshotReq, *raft.SnapshotMeta]{Name: "snapshot.open", ServedBy: peer.NodeOfOwnCell}
 	methodReadSnapshot = peer.Method[readSnapshotReq, *wrapperspb.BytesValue]{Name: "snapshot.read", ServedBy: peer.NodeOfOwnCell}
 )
 
 type openSnapshotReq struct {
-	AtLeast uint64 `json:"at_least"` // the lowest Raft index that is of use
+	// AtLeast is the log index that the snapshot must reach. The caller cannot use an older snapshot.
+	AtLeast uint64 `json:"at_least"`
 }
 
 type readSnapshotReq struct {
-	ID     string `json:"id"`
-	Offset int64  `json:"offset"` // where the previous read has ended
+	ID string `json:"id"`
+	// Offset is the number of bytes of the snapshot that the caller has received. A snapshot is read only in order.
+	Offset int64 `json:"offset"`
 }
 
 const (
+	// chunkBytes is how many bytes of a snapshot or of log entries a Source puts into one response.
 	chunkBytes = 256 << 10
-	// transferTimeout bounds each call, and the time between two.
+	// transferTimeout limits each request for a snapshot or for log entries. A Source also closes an open snapshot if
+	// the next request for it does not arrive within this time.
 	transferTimeout = 30 * time.Second
 )
 
-// Source sends this node's newest snapshot, and its log, to other nodes. Each has at most one transfer.
+// Source serves this node's newest snapshot and its log entries to other nodes that repair their databases. Each of
+// those nodes can have one snapshot open at a time; opening another closes the first.
 type Source struct {
 	snaps        raft.SnapshotStore
 	log          Log
-	takeSnapshot func() error // takes a new snapshot
+	takeSnapshot func() error
 	clock        env.Clock
 
-	mu        sync.Mutex
-	transfers map[string]*transfer // by node id; a transfer is not listed while it is read
+	mu sync.Mutex
+	// transfers holds the open snapshots, by the id of the node that fetches them. A request removes its transfer from
+	// the map while it reads the disk, so that it need not hold mu.
+	transfers map[string]*transfer
 	closed    bool
 }
 
+// transfer is a snapshot that another node has opened, and has not read to its end yet.
 type transfer struct {
 	stream io.ReadCloser
-	next   readSnapshotReq
-	left   int64
-	expiry env.Timer
+	next   readSnapshotReq // the request that must come next
+	left   int64           // bytes not sent yet
+	expiry env.Timer       // closes the stream after transferTimeout without a request
 }
 
-// NewSource returns a Source, which the caller closes. It calls takeSnapshot if the newest of snaps is too old for a node.
+// NewSource returns a Source that serves the snapshots in snaps and the entries of log. The Source calls takeSnapshot
+// when another node needs a newer snapshot than snaps has. The caller must close the Source.
 func NewSource(snaps raft.SnapshotStore, log Log, takeSnapshot func() error, clock env.Clock) *Source {
 	return &Source{snaps: snaps, log: log, takeSnapshot: takeSnapshot, clock: clock, transfers: map[string]*transfer{}}
 }
@@ -108,7 +118,8 @@ func (s *Source) serveRead(ctx context.Context, req readSnapshotReq) (*wrappersp
 	return wrapperspb.Bytes(chunk), err
 }
 
-// keep lists a transfer until it is read again, or has timed out.
+// keep stores o as the open transfer of the given node, and starts the timer that ends the transfer if no request
+// follows. If the Source is closed, or the node has opened another transfer meanwhile, keep closes o instead.
 func (s *Source) keep(node string, o *transfer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,7 +130,8 @@ func (s *Source) keep(node string, o *transfer) {
 	s.transfers[node], o.expiry = o, s.clock.AfterFunc(transferTimeout, func() { s.end(node) })
 }
 
-// withdraw returns a node's transfer, or nil. The caller keeps it again, or closes its stream.
+// withdraw removes the open transfer of the given node from the Source, stops its timer, and returns it. It returns nil
+// if the node has no transfer. The caller must pass the transfer to Source.keep again, or close its stream.
 func (s *Source) withdraw(node string) *transfer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,15 +161,17 @@ func (s *Source) Close() {
 	s.closed = true
 }
 
-// remoteSnapshot reads the stream of another node's snapshot.
+// remoteSnapshot is an io.Reader for another node's snapshot. It requests one chunk at a time.
 type remoteSnapshot struct {
 	meta   *raft.SnapshotMeta
 	fetch  func(readSnapshotReq) (*wrapperspb.BytesValue, error)
-	offset int64  // of the end of chunk
-	chunk  []byte // what Read has not returned yet
+	offset int64  // bytes fetched so far, including chunk
+	chunk  []byte // fetched bytes that Read has not returned yet
 }
 
-// openRemoteSnapshot opens a snapshot of the node at addr that has at least the Raft index atLeast.
+// openRemoteSnapshot opens the newest snapshot of the node at addr for reading. The snapshot covers the log up to the
+// index atLeast or further; the other node takes a new snapshot if necessary. The error is RETRY if that node has not
+// applied that index yet. ctx also bounds all later reads.
 func openRemoteSnapshot(ctx context.Context, peers *peer.Peers, addr string, atLeast uint64) (*remoteSnapshot, error) {
 	call, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()

@@ -13,15 +13,20 @@ import (
 	"github.com/baton-cluster/baton/internal/raft/raftlog"
 )
 
-// TunedDisk is a raftlog.Disk that also configures the database and the length of the log. Simulations use their own
-// files that way, and frequent write-backs and snapshots.
+// TunedDisk is an optional interface of a raftlog.Disk, with which the disk overrides settings of the database and of
+// the log. Simulations implement it to give the database a simulated file system, and to make the node write to the
+// database and take snapshots far more often.
 type TunedDisk interface {
 	TuneDatabase(*database.Config)
-	LogLimits() group.LogLimits // zero: the defaults
+	// LogLimits returns when to take snapshots, and how much log to keep. The zero value selects the defaults.
+	LogLimits() group.LogLimits
 }
 
-// Open gives f a database in the data directory dir, beside the stores that disk has opened. It returns the
-// snapshot store to use in place of snaps.
+// Open opens the database of the state machine f in the data directory dir. snaps is the snapshot store that disk has
+// opened for that directory. From now on, the caller must use the returned snapshot store instead, which also manages
+// the snapshots' database files. The caller must close f, even after an error.
+//
+// onDamage is called when a snapshot cannot be sent to another node because its files are damaged. It must not block.
 func Open(
 	f *fsm.FSM,
 	disk raftlog.Disk,
