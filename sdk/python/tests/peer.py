@@ -24,7 +24,7 @@ class Peer:
 
     async def greet(self, name="n1", nodes=(), **fields):
         self.hello = await self.receive()
-        await self.send({"type": "nodes", "self": name, "nodes": nodes, **fields})
+        await self.send({"type": "nodes", "cluster": "c0", "epoch": "1", "self": name, "nodes": nodes, **fields})
         return self
 
     def run(self, name, **fields):

@@ -237,8 +237,8 @@ kinds = st.recursive(
 )
 
 
-def written_by_0_2(annotation, value):
-    """Returns the JSON that release 0.2 stored, if the value came back equal there."""
+def written_by_pydantic(annotation, value):
+    """Returns the JSON that Pydantic alone writes, if the value comes back equal from it."""
     adapter = TypeAdapter(annotation)
     try:
         plain = adapter.dump_python(value, mode="json", by_alias=True, round_trip=True, warnings=False)
@@ -253,13 +253,13 @@ def test_value_comes_back_or_is_refused(data):
     annotation, values = data.draw(kinds)
     value = data.draw(values)
     for place in ["state", "item", data.draw(st.sampled_from(PLACES[2:-1]))]:
-        former = written_by_0_2(Union[annotation, None] if place == "state" else annotation, value)
+        former = written_by_pydantic(Union[annotation, None] if place == "state" else annotation, value)
         back = asyncio.run(pass_through(place, annotation, value))
         event(f"{place}: {'refused' if isinstance(back, Refused) else 'came back'}")
         if isinstance(back, Refused):
             assert SECRET not in back.message
             # Such a field came back only as long as nobody used it.
-            assert not former or "written under one name" in back.message, f"release 0.2 took this in the {place}"
+            assert not former or "written under one name" in back.message, f"Pydantic alone takes this in the {place}"
         else:
             assert back == value, place
             if place == "state":

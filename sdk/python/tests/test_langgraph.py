@@ -2,10 +2,8 @@
 
 import asyncio
 import itertools
-import json
 import operator
 from collections import Counter
-from pathlib import Path
 from typing import Annotated, TypedDict
 
 import pytest
@@ -262,16 +260,6 @@ async def test_answer_after_an_update_of_the_state():
         assert await saver.invoke(graph, Command(resume="yes")) == {"log": ["edited", "yes"]}
 
     await in_task(work)
-
-
-@pytest.mark.parametrize("id", ["chat:flat", "chat:nested"])
-async def test_thread_of_release_0_2_goes_on(id):
-    session = TestSession(chat, id=id)  # has had "ask twice", and the answer "yes"
-    for name, items in json.loads((Path(__file__).parent / "graphs" / "stored-by-0.2.json").read_text())[id].items():
-        session._stored.items.apply([{"op": "set", "map": name, **item} for item in items])
-    assert (await session.call(show))["questions"] == ["second?"]
-    assert await converse(session, "no", resumes=True) == "yes no" + streamed("yes no")
-    assert (await session.call(show))["messages"] == ["ask twice", streamed("ask twice"), "yes no", streamed("yes no")]
 
 
 async def test_fork_and_long_chain_do_not_add_to_what_a_handler_reads(monkeypatch):

@@ -28,7 +28,7 @@ class _Link:
     connection: Connection | None = None
     #: The node has accepted the connection, and no other link serves that node.
     serving: bool = False
-    #: The id of the cluster that was last known at the address. A node of 0.2 sends none.
+    #: The id of the cluster that was last known at the address.
     cluster: str | None = None
 
 
@@ -102,9 +102,9 @@ class Pool:
         del self._links[link.url]
 
     def _handle_nodes(self, link: _Link, message: Message) -> None:
-        link.node, link.cluster = message["self"], message.get("cluster")
-        if link.cluster:
-            self._leave_replaced_clusters(link.cluster, int(message.get("epoch", 0)))
+        link.node = message["self"]
+        link.cluster = message["cluster"]
+        self._leave_replaced_clusters(message["cluster"], int(message.get("epoch", 0)))
         if link.cluster in self._clusters.replaced:
             return
         if not link.serving and self._is_served(link.node, link.cluster):
@@ -149,8 +149,5 @@ class Pool:
         )
 
     def _is_served(self, node: str | None, cluster: str | None) -> bool:
-        """A restored cluster has nodes with the names of its original. A node that has sent no cluster counts for any."""
-        return any(
-            link.serving and link.node == node and (link.cluster or cluster) == (cluster or link.cluster)
-            for link, _ in self._links.values()
-        )
+        """A restored cluster has nodes with the names of its original."""
+        return any(link.serving and link.node == node and link.cluster == cluster for link, _ in self._links.values())

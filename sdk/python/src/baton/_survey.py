@@ -241,9 +241,7 @@ class Survey:
     ) -> bool:
         missing = _missing_fields(layout, plain, stored)
         for field in () if self._stores_defaults else missing:
-            if not field.excluded and _defaults.varies(
-                self._schema, field, value
-            ):  # release 0.2 stored no excluded field
+            if not field.excluded and _defaults.varies(self._schema, field, value):
                 raise ValueError(
                     f"{format_path(path)}.{field.name}: the stored value lacks this field, and {_defaults.ADVICE}"
                 )

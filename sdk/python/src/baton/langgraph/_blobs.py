@@ -32,9 +32,9 @@ _BATCH_BYTES_MAX = 512 << 10
 _CHAIN_PIECES_MAX = 2000
 # Twice what a handler may read, so that no handler reads a piece again.
 _CACHE_BYTES_MAX = 32 << 20
-# Smaller values keep the format that release 0.2 can read.
+# Long strings are cut only out of values of at least this size.
 _CUT_BYTES_MIN = 1 << 20
-# Begins the type of a value with strings, so that release 0.2 fails on it.
+# Begins the type of a value whose long strings were cut out.
 _CUT = "cut:"
 # The header of a string or of bytes from 64 KiB to 256 MiB in MessagePack. A false match does no harm.
 _LONG_STRING = re.compile(rb"[\xc6\xdb](?=[\x00-\x0f]...)(?!\x00\x00)", re.DOTALL)

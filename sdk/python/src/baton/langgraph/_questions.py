@@ -15,7 +15,7 @@ from baton import AppError
 
 from . import _store as store
 from ._blobs import Loader, Writer
-from ._store import ASKED, GIVEN, RESULT, TAKEN, Record, Writes, digest
+from ._store import ASKED, GIVEN, RESULT, TAKEN, Record, Writes
 
 # The id of an interrupt, or of a Question.
 _ID = re.compile(r"[0-9a-f]{32}(\.\d+)?")
@@ -36,7 +36,7 @@ class Open(NamedTuple):
     """A question with the node that has asked it."""
 
     question: Question
-    #: Begins the keys of the node's writes. It is empty if the node is not known.
+    #: Begins the keys of the node's writes.
     prefix: str
     asked: Writes
     answers: list[Any]
@@ -62,10 +62,7 @@ class Questions:
         for slots in sorted([slots for slots in tasks.values() if ASKED in slots], key=lambda slots: slots[ASKED].path):
             self.were_asked = True
             for interrupt in [] if RESULT in slots else await self._decode(slots[ASKED]):
-                asker = slots[ASKED].askers.get(interrupt.id) or await self._search_asker(interrupt.id)
-                if not asker:
-                    found[interrupt.id] = Open(Question(f"{interrupt.id}.0", interrupt.value), "", slots[ASKED], [])
-                elif question := await self._find_open(interrupt.id, *asker):
+                if question := await self._find_open(interrupt.id, *slots[ASKED].askers[interrupt.id]):
                     found[interrupt.id] = question
         self.open = list(found.values())
         return self
@@ -90,12 +87,6 @@ class Questions:
                 "this question is not open. If it has its answer and the run has failed, continue with the input None",
                 permanent=True,
             )
-        if not all(one.prefix for one, _ in pairs):
-            raise AppError(
-                "no_question",
-                "release 0.2 has not saved which task has asked this: continue with the input None, and answer then",
-                permanent=True,
-            )
         return pairs
 
     async def save(self, writer: Writer, pairs: list[tuple[Open, Any]]) -> None:
@@ -113,7 +104,7 @@ class Questions:
         taken = await self._decode(slots.get(TAKEN))
         answers = max(taken, await self._decode(slots.get(GIVEN)), key=len)
         asked = slots[ASKED]
-        if len(answers) > (len(taken) if asked.taken is None else asked.taken):
+        if len(answers) > (asked.taken or 0):
             self._answered[id] = answers[-1]
             return None
         prefix = f"{store.writes_prefix(self._record.thread, ns, checkpoint)}{task}/"
@@ -123,22 +114,6 @@ class Questions:
             if interrupt.id == id
         ]
         return Open(questions[0], prefix, asked, answers) if questions else None
-
-    async def _search_asker(self, id: str) -> tuple[str, str, str] | None:
-        """Finds the task for an interrupt that release 0.2 has saved. It is the innermost of those that have passed it on."""
-        found = []
-        prefix = digest(self._record.thread) + "/"
-        after = ""
-        while page := (await store.checkpoints.read(self._loader.source, prefix=prefix, after=after, limit=1)).items:
-            [(key, latest)] = page.items()
-            after = key.rpartition("/")[0] + "/~"
-            record = self._record if latest.ns == self._record.ns else latest
-            for task, slots in (await self._find_writes(record.ns, record.id)).items():
-                if any(interrupt.id == id for interrupt in await self._decode(slots.get(ASKED))):
-                    found.append((record.ns, record.id, task))
-        depths = [ns.count("|") + bool(ns) for ns, _, _ in found]
-        innermost = [asker for asker, depth in zip(found, depths) if depth == max(depths)]
-        return innermost[0] if len(innermost) == 1 else None
 
     async def _find_writes(self, ns: str, checkpoint: str) -> dict[str, dict[str, Writes]]:
         if (ns, checkpoint) not in self._writes:

@@ -8,7 +8,7 @@ from ._store import digest
 
 @dataclasses.dataclass
 class Run:
-    """A task's run of a graph. It is stored with the writes that advance it. Release 0.2 rejects further fields."""
+    """A task's run of a graph. It is stored with the writes that advance it. The former release rejects new fields."""
 
     #: The checkpoint from which it has begun, or "".
     base: str

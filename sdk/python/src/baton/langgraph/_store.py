@@ -13,7 +13,7 @@ All keys begin with a hash of their thread, THREAD. NS is a hash of a namespace.
     pieces       THREAD/CHAIN/END.TAG             a piece of a large Blob; see _blobs
                  THREAD/string/HASH/INDEX         a piece of a long string
 
-Release 0.2 reads these maps too. It ignores the keys and fields that it does not know, except in a run's entry.
+The former release reads these maps too. It ignores the keys and fields that it does not know, except in a run's entry.
 """
 
 import base64
@@ -58,7 +58,7 @@ class Writes(Blob):
 
     #: LangGraph applies the writes of a step in the order of these paths.
     path: str = ""
-    #: For questions: how many answers the node had taken before. Release 0.2 has not stored that.
+    #: For questions: how many answers the node had taken before.
     taken: int | None = None
     #: For questions: the namespace, checkpoint and task that have asked, by the id of the interrupt. That may be within a subgraph.
     askers: dict[str, tuple[str, str, str]] = {}
