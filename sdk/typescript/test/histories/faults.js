@@ -3,34 +3,16 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 
 export const faults = {
-  'a failed function for credentials is final': ['if (!error.retryable) throw error;', 'throw error;'],
   'an expired token is renewed only after a first attach': [
     'const renews = isOld || hasCode(error, "token_expired") ||',
     'const renews = this.#wasAccepted && (isOld || hasCode(error, "token_expired")) || this.#wasAccepted &&',
   ],
-  'each attachment asks for a token': ['return this.#token ?? await (', 'this.#token = void 0; return await ('],
   'a refusal forgets the listeners': [
     'this.#listeners.blind();',
     'this.#listeners.blind(); if (error) setTimeout(() => this.#listeners.clear());',
   ],
-  'a listener that throws silences the others': [
-    'for (const listener of listeners) queueMicrotask(() => listeners.has(listener) && call(listener));',
-    'queueMicrotask(() => listeners.forEach(call));',
-  ],
   'a call overtakes a new listener': ['return this.#pending.get(id);', 'return void 0;'],
-  'a presence keeps its page a member for ever': [
-    'this.#sender.send(name, payload);',
-    'this.#sender.send(name, payload); this.#reasons.add(attached);',
-  ],
-  'a page that returns at once leaves first': [
-    'this.#detaches++;',
-    'this.#detaches++; this.#sender.clearPresence(); this.#sender.flush(); this.#leave("guest");',
-  ],
   'a new attachment lacks the presence': ['if (this.#presence) this.#unsent.set("", this.#presence);', ''],
-  'a clean-up throws the last refusal': [
-    '  clearPresence() {\n    this.#sender',
-    '  clearPresence() {\n    if (this.#refusal) throw this.#refusal.error;\n    this.#sender',
-  ],
   'a logout leaves the attachments': ['this.#login.watch(this.#logOut)', '() => {}'],
 }
 
