@@ -12,13 +12,12 @@ export const channelKey = Symbol('channel')
 
 function read(tx: object, user: string, since?: AccessMark) {
   const channel = (tx as { [channelKey]: Channel })[channelKey]
-  // A node of 0.2 does not know `access`, and responds with the state.
   return channel.read({ state: true, access: { user, since } }, page => page)
 }
 
-/** Resolves to a mark for `hasLostAccess`, or to undefined at a node of 0.2. */
-export async function markAccess(tx: object, user: string): Promise<AccessMark | undefined> {
-  return (await read(tx, user)).access
+/** Resolves to a mark for `hasLostAccess`. */
+export async function markAccess(tx: object, user: string): Promise<AccessMark> {
+  return (await read(tx, user)).access!
 }
 
 /** Reports whether the user was revoked, or expelled by an earlier handler, since the mark was taken. */

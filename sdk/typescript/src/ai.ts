@@ -60,7 +60,6 @@ const timeoutMarginMs = 30_000
 function callsOf(requests: Requests) {
   return {
     submit: requests.submit.bind(requests),
-    send: requests.send.bind(requests),
     regenerate: requests.regenerate.bind(requests),
     continue: requests.continue.bind(requests),
     respond: requests.respond.bind(requests),

@@ -119,7 +119,7 @@ export interface RoomUpdate {
 export interface NodesMessage {
   type: 'nodes'
   self: string
-  cluster?: string
+  cluster: string
   epoch?: string
   nodes?: { name: string; url: string }[]
 }

@@ -164,7 +164,7 @@ interface Link {
   connection?: Connection
   /** The node has accepted the connection, and no other link serves that node. */
   serving: boolean
-  /** The id of the cluster that was last known at the address. A node of 0.2 sends none. */
+  /** The id of the cluster that was last known at the address. */
   cluster?: string
 }
 
@@ -247,7 +247,7 @@ class Pool {
   #handleNodes(link: Link, message: NodesMessage): void {
     link.node = message.self
     link.cluster = message.cluster
-    if (message.cluster) this.#leaveReplacedClusters(message.cluster, BigInt(message.epoch ?? 0))
+    this.#leaveReplacedClusters(message.cluster, BigInt(message.epoch ?? 0))
     if (this.#clusters.isReplaced(link.cluster)) return
     if (!link.serving && this.#isServed(link)) link.connection?.leave()
     else if (!link.serving) {
@@ -288,10 +288,8 @@ class Pool {
     return url.startsWith('http:') && !this.#seeds.includes(url) && this.#seeds.some(seed => seed.startsWith('https:'))
   }
 
-  // A restored cluster has nodes with the names of its original. A node that has sent no cluster counts for any.
+  // A restored cluster has nodes with the names of its original.
   #isServed({ node, cluster }: Pick<Link, 'node' | 'cluster'>): boolean {
-    return [...this.#links.values()].some(
-      link => link.serving && link.node === node && (link.cluster ?? cluster) === (cluster ?? link.cluster),
-    )
+    return [...this.#links.values()].some(link => link.serving && link.node === node && link.cluster === cluster)
   }
 }

@@ -7,7 +7,6 @@ import type { Parsed, Schemas } from './schema.js'
 import { runOnChange } from './yjs/changes.js'
 import { compact } from './yjs/compaction.js'
 import { edit } from './yjs/edits.js'
-import { closeGaps } from './yjs/gaps.js'
 import { documentBytesMax } from './yjs/limit.js'
 import { type ReadRequest, topic, type UploadPiece, type Write } from './yjs/protocol.js'
 import { read } from './yjs/reading.js'
@@ -114,10 +113,8 @@ export function defineYDoc({
  * has the document at no cost, as `tx.peekMemory().doc`.
  */
 export async function readYDoc(context: { readonly session: string; readonly state: unknown }): Promise<Y.Doc> {
-  const { blobs, tail, keepsDeleted } = await readStored(context),
-    doc = buildDoc(blobs, tail, keepsDeleted)
-  closeGaps(doc)
-  return doc
+  const { blobs, tail, keepsDeleted } = await readStored(context)
+  return buildDoc(blobs, tail, keepsDeleted)
 }
 
 /**

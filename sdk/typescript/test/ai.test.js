@@ -1,11 +1,10 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createUIMessageStream, isStepCount, streamText, tool } from 'ai'
-import { AppError, call, defineSession, list, map } from 'baton-sdk'
+import { AppError, call } from 'baton-sdk'
 import { defineChat, exportChat, importChat } from 'baton-sdk/ai'
-import { testCluster, testSession } from 'baton-sdk/testing'
+import { testSession } from 'baton-sdk/testing'
 import { z } from 'zod'
 import { FairPool, promptBudget, smallPromptBytes } from '../dist/ai/task/budget.js'
 import { splitMessage, toPassiveURL, upload } from '../dist/ai/files.js'
@@ -30,7 +29,7 @@ function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1',
     /** Sends a message. `answered` resolves when the task has ended. */
     async send(text, steps, fields) {
       script.steps.push(...steps)
-      await session.call('send', { message: message(text), ...fields })
+      await session.call('submit', { message: message(text), ...fields })
       script.answered = session.runTasks()
     },
     async turn(...args) {
@@ -125,11 +124,10 @@ test('a crash approves nothing, and the question stays open', async () => {
   )
 })
 
-test('a stopped answer keeps its text, and only one answer runs', async () => {
+test('a stopped answer keeps its text', async () => {
   const c = startChat()
   await c.send('q', [['half', barrier()]])
   await c.shows('|half')
-  await assert.rejects(c.session.call('send', { message: message('early') }), { appCode: 'answer_running' })
   await c.session.call('stop')
   await c.turn('r', [['b']])
   assert.deepEqual(
@@ -161,7 +159,7 @@ test('an edit ends the later messages, and the model gets only the latest ones',
   const c = startChat({ history: 3 })
   for (const text of 'pqr') await c.turn(text, [[text.toUpperCase()]])
   assert.deepEqual(c.prompts.at(-1), ['q', 'Q', 'r'])
-  await c.turn('q', [['again']], { replaces: true, body: { tone: 'dry' } })
+  await c.turn('q', [['again']], { last: c.session.state.last, body: { tone: 'dry' } })
   assert.deepEqual(
     [await c.lines(), c.prompts.at(-1), await c.session.query('title')],
     [['p', '|P', 'q', '|again'], ['p', 'P', 'q'], 'p'],
@@ -404,7 +402,7 @@ test('an app has its own handlers, and a refusal of its hook changes nothing', a
   assert.equal(c.dump(), before)
   await c.session.call('charge', 1)
   c.respond = async (options, { call, state }) => (await call('charge', state.title.length), streamText(options))
-  await c.turn('p', [['again']], { replaces: true })
+  await c.turn('p', [['again']], { last: c.session.state.last })
   assert.deepEqual([c.session.state.title, c.session.state.credit], ['mine', 4])
   assert.throws(() => defineChat(streamText, { calls: { stop() {} } }), /rename yours/)
   assert.throws(() => defineChat(streamText, { onJoin() {} }), /no option "onJoin"/)
@@ -450,54 +448,6 @@ test('an import is exported as it was, can be repeated, and its open question ca
   assert.deepEqual([c.runs, c.prompts[0][0], (await c.messages())[2].parts.at(-1).text], [['b'], 'Hello', 'b'])
 })
 
-// Release 0.2 has stored this: an edited question, and an answer that waits for the second of two approvals.
-test('a chat of 0.2 goes on, and loses what was edited out', async () => {
-  const stored = JSON.parse(readFileSync(new URL('ai/chat-0.2.json', import.meta.url)))
-  const load = tx => {
-    for (const { value } of stored.messages) tx.messages.append(value)
-    for (const { key, value } of stored.content) tx.content.set(key, value)
-  }
-  const cluster = testCluster({
-    chat: defineSession({ collections: { messages: list(), content: map() }, calls: { load } }),
-  })
-  const session = cluster.open('chat:ada:1', { identity: 'ada', state: stored.state })
-  await session.call('load')
-  const c = startChat({}, () => session)
-  await cluster.deploy({ chat: c.chat })
-  assert.deepEqual(await c.lines(), ['p', '|P', 'q', '|a<look done>|<pay approval-responded><pay approval-requested>'])
-  assert.deepEqual((await session.query('content', { number: 3, from: 0 })).items, [])
-  c.steps.push(['Q'])
-  await session.call('respond', {
-    id: (await c.messages())[3].id,
-    seen: 1000,
-    responses: [{ toolCallId: 'call3', approved: true }],
-  })
-  await session.runTasks()
-  await c.turn('r', [['R']])
-  await session.advance(1)
-  assert.deepEqual(
-    [(await c.lines()).slice(3), new Set(c.keys).size],
-    [['|a<look done>|<pay done><pay done>|Q', 'r', '|R'], 2],
-  )
-  assert.doesNotMatch(JSON.stringify(session.items('content')), /secret/)
-})
-
-test('a tool that an app of 0.2 has begun does not run again under another key', async () => {
-  const c = startChat()
-  const stop = barrier()
-  c.respond = stop
-  await c.send('q', [['b']])
-  await stop.reached
-  await c.session.call('save', {
-    at: 1,
-    chunks: [{ type: 'start-step' }, { type: 'tool-input-available', toolCallId: 'a', toolName: 'look', input: {} }],
-    started: 'a',
-  })
-  c.respond = streamText
-  await c.crash()
-  assert.deepEqual([c.runs, c.prompts], [[], [['q', 'look', 'The tool was interrupted. It may have taken effect.']]])
-})
-
 test('only its user may use a chat, and only with messages of a user', async () => {
   const { session } = startChat(),
     ada = await session.login('ada'),
@@ -513,7 +463,7 @@ test('only its user may use a chat, and only with messages of a user', async () 
     { ...message('q'), parts: [file] },
     hidden,
   ]) {
-    await assert.rejects(ada.call('send', { message: bad }), { code: 'bad_payload' })
+    await assert.rejects(ada.call('submit', { message: bad }), { code: 'bad_payload' })
   }
   await assert.rejects(ada.call('append', { id: 'a', role: 'system', from: 0, items: [] }), {
     code: 'permission_denied',

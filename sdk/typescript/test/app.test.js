@@ -332,7 +332,7 @@ test('an app that was given an https URL connects to no announced http URL', asy
     { name: 'listed', url: listed.url },
   ]
   const peer = await (await a.accept()).greet('a', nodes)
-  peer.send({ type: 'nodes', self: 'a', nodes })
+  peer.send({ type: 'nodes', cluster: 'c0', epoch: '1', self: 'a', nodes })
   await (await listed.accept()).greet('listed', nodes)
   await peer.exchange('one', { state: {} })
   assert.equal(exposed, false)

@@ -164,14 +164,6 @@ test('calls, queries, signals and joins wait for the listeners that have begun',
   }
 })
 
-test('a node of 0.2, which confirms no listener, holds calls only for a moment', async () => {
-  const session = logIn()
-  session.onPresence(() => {})
-  ignore(session.call('m'))
-  await admit()
-  await (await admit()).receive(REQUEST)
-})
-
 test('a page that leaves and returns at once sends only its new presence', async () => {
   const session = logIn()
   session.setPresence(1)

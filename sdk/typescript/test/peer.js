@@ -42,7 +42,7 @@ class Peer {
 
   async greet(self = 'n1', nodes = [], fields = {}) {
     this.hello = await this.receive()
-    this.send({ type: 'nodes', self, nodes, ...fields })
+    this.send({ type: 'nodes', cluster: 'c0', epoch: '1', self, nodes, ...fields })
     return this
   }
 

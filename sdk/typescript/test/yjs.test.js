@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict'
-import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { shape, task } from 'baton-sdk'
 import { testCluster, testSession } from 'baton-sdk/testing'
@@ -373,50 +372,6 @@ test('an application adds handlers that read and change the document', async t =
 
 const storedBytesOf = ({ session }) =>
   Buffer.concat([...session.items('yPieces'), ...session.items('yTail')].map(item => item.value))
-
-for (const [name, stored] of Object.entries(JSON.parse(readFileSync(new URL('yjs-0.2.json', import.meta.url))))) {
-  for (const gc of [true, false]) {
-    test(`a document of release 0.2 is read and written: ${name}, gc: ${gc}`, async t => {
-      t.mock.method(console, 'warn', () => {})
-      const contentOf = doc => [
-        doc.getText().toString(),
-        doc.getMap('fields').get('title'),
-        doc.getText('notes').toString(),
-      ]
-      const pages = new Pages(
-        t,
-        defineYDoc({
-          gc,
-          calls: {
-            plant(tx) {
-              Object.assign(tx.state, stored.state)
-              for (const [key, data] of Object.entries(stored.pieces)) tx.yPieces.set(key, Buffer.from(data, 'base64'))
-              for (const data of stored.tail) tx.yTail.append(Buffer.from(data, 'base64'))
-            },
-          },
-          queries: { content: async view => contentOf(await readYDoc(view)) },
-        }),
-      )
-      await pages.session.call('plant')
-      const [words, ...rest] = name === 'intact' ? ['Report. Signed.', 'Final', ''] : ['Report.', 'Final', 'Noted.']
-      assert.deepEqual(await pages.session.query('content'), [words, ...rest])
-      const ada = await pages.open('ada'),
-        viewer = await pages.open('eve', { permission: 'listen' })
-      append(ada, '!')
-      await ada.whenSaved()
-      await until(() => text(viewer).endsWith('!'))
-      for (const { doc } of [ada, viewer, await pages.open('bob')])
-        assert.deepEqual([contentOf(doc), doc.store.pendingStructs], [[`${words}!`, ...rest], null])
-      assert.deepEqual([ada.errors, viewer.saved, console.warn.mock.callCount()], [[], true, name === 'intact' ? 0 : 1])
-      await pages.session.advance(60_000)
-      await pages.session.crash()
-      assert.deepEqual(
-        [pages.session.memory.repair, storedBytesOf(pages).includes('secret')],
-        [undefined, name === 'intact' && !gc],
-      )
-    })
-  }
-}
 
 test('a document at the largest limit can be replaced in one edit, also through a crash', async t => {
   const stepwise = defineYDoc({ calls: { compact: type.alarms.get('yjs.compact') } })

@@ -98,7 +98,7 @@ export function unstoredText(error: Error): string {
   return `The tool has run, but its result was not stored: ${error.message}`
 }
 
-/** Returns the key of the call whose chunk has the index `at`. 0.2 has stored none, but has given each answer a random id. */
+/** Returns the key of the call whose chunk has the index `at`. A call of an imported answer has no stored key. */
 export function keyOf(answerId: string, at: number, chunk: Chunk): string {
   return (chunk as CallChunk).idempotencyKey ?? `${answerId}-${at}`
 }

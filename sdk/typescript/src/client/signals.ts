@@ -21,14 +21,11 @@ export interface Presence<Value = any> extends Sender {
 /** Gets each signal or, with an empty name, the presence of all other tabs after each change. */
 export type Listener = (name: string, value: any, from?: Sender) => void
 
-/** A node confirms that it sends signals with a first frame. A node of 0.2 may not, and gets so long. */
-const confirmationMs = 500
-
 /** Receives signals and presence as a listener, on a channel of its own. So they wait for no reply and no push. */
 export class SignalReceiver extends Attachment {
   readonly #others = new Map<string, Presence>()
+  /** Releases the calls that wait for this listener. A node confirms with a first frame that it sends signals. */
   readonly #started: () => void
-  #stopTimer: (() => void) | undefined
 
   /** `knownEpoch` returns the highest epoch that the handle has seen elsewhere. */
   constructor(
@@ -54,7 +51,6 @@ export class SignalReceiver extends Attachment {
 
   protected resume(): void {
     this.outlet?.send('signalsWanted', {})
-    this.#stopTimer ??= after(confirmationMs, this.#started)
   }
 
   protected receive(frame: Frame): void {
@@ -79,7 +75,6 @@ export class SignalReceiver extends Attachment {
   protected restart(): void {}
 
   protected ended(): void {
-    this.#stopTimer?.()
     this.#started()
   }
 }

@@ -40,17 +40,6 @@ export function setChangeAlarm(tx: DocTx): void {
   tx.setAlarm('yjs.changed', { afterMs: tx.state.yChangeAt - Date.now() })
 }
 
-/** Stores the update that has closed the gaps of the document, if there is one. It must precede all other changes. */
-export function storeRepair(tx: DocTx): void {
-  const update = tx.peekMemory().repair
-  if (!update) return
-  tx.memory.repair = undefined
-  storeChange(tx, { update, deletes: true, growth: 0 })
-  console.warn(
-    `baton: the document ${JSON.stringify(tx.session)} is repaired. It lacked a handler's edit; later edits that were placed inside that edit are lost`,
-  )
-}
-
 /** Has the document compacted after a while, unless that is planned. */
 export function scheduleErasure(tx: DocTx): void {
   const { state } = tx

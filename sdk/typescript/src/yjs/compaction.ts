@@ -1,6 +1,6 @@
 import * as Y from 'yjs'
 import { PermanentError } from '../index.js'
-import { erasureAlarm, noteChange, scheduleErasure, setErasureAlarm, storeRepair } from './changes.js'
+import { erasureAlarm, noteChange, scheduleErasure, setErasureAlarm } from './changes.js'
 import { pieceBytes, topic } from './protocol.js'
 import {
   bytesOf,
@@ -28,7 +28,6 @@ const attemptsMax = 3
 export function compact(tx: DocTx): void {
   const replica = tx.peekMemory(),
     { state } = tx
-  storeRepair(tx)
   if (!state.yCompaction) {
     prepare(tx)
     // A step that changes the memory must write little, because what it writes counts towards the memory's size.

@@ -2,7 +2,7 @@
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
 import { runHasEnded } from '../strays.js'
-import { storeChange, storeRepair } from './changes.js'
+import { storeChange } from './changes.js'
 import { checkApplied, checkStructs, decodeStructs } from './guard.js'
 import { documentFull, limitOf } from './limit.js'
 import { resumePlans } from './plans.js'
@@ -33,7 +33,6 @@ export function edit(tx: DocTx, work: (doc: Y.Doc) => unknown): Promise<void> {
 
 function editOrRollBack(tx: DocTx, work: (doc: Y.Doc) => unknown): void {
   const replica = replicaOf(tx)
-  storeRepair(tx)
   let isIntact = false,
     change
   try {

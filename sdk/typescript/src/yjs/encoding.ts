@@ -12,7 +12,7 @@ export function referencesOf(struct: Y.AbstractStruct): Y.ID[] {
 }
 
 /** Each run has consecutive structs of one client. It begins at the client's clock in `from`, or else with its first struct. */
-export function encodeUpdate(
+function encodeUpdate(
   runs: readonly (readonly Struct[])[],
   ds: DeleteSet,
   from?: ReadonlyMap<number, number>,

@@ -6,7 +6,6 @@ import type { DocTx, DocView, Upload } from './storage.js'
 export const uploadIdleMs = 120_000
 
 export function setUploadAlarm(tx: DocTx, upload: Upload): void {
-  upload.expiresAt ??= Date.now() + uploadIdleMs
   tx.setAlarm('yjs.abandon', { key: upload.id, afterMs: upload.expiresAt - Date.now() })
 }
 
@@ -28,7 +27,7 @@ export function resumePlans(tx: DocTx): void {
 export const hasDueWork = (state: DocView['state']): boolean => dueTimesOf(state).some(time => time <= Date.now())
 
 function dueTimesOf({ yUploads, yCompaction, yGarbage, yEraseAt, yChangeAt }: DocView['state']): number[] {
-  const times = yUploads.map(upload => upload.expiresAt ?? 0)
+  const times = yUploads.map(upload => upload.expiresAt)
   if (yCompaction || yGarbage.length > 0) times.push(0)
   if (yEraseAt) times.push(yEraseAt)
   if (yChangeAt) times.push(yChangeAt)

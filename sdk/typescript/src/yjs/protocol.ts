@@ -12,15 +12,15 @@ export interface Cursor {
   piece: number
 }
 
-/** With `isProbe` the reply has no pieces and no tail. An app of 0.2 ignores that. */
+/** With `isProbe` the reply has no pieces and no tail. */
 export interface ReadRequest extends Partial<Cursor> {
   isProbe?: true
 }
 
-/** What a page must know of the app's rules. An app of 0.2 sends none of it. */
+/** What a page must know of the app's rules. */
 export interface Terms {
-  minSchemaVersion?: number
-  keepsDeleted?: boolean
+  minSchemaVersion: number
+  keepsDeleted: boolean
   /** Planned work is due, and its alarm may be lost. Any write sets that again. */
   wantsWrite?: true
 }

@@ -418,8 +418,8 @@ export class BatonProvider<T extends AnyType = AnyType> {
     this.#report()
   }
 
-  #accept({ minSchemaVersion = 0, keepsDeleted }: Terms): void {
-    if (keepsDeleted === false && !this.doc.gc) {
+  #accept({ minSchemaVersion, keepsDeleted }: Terms): void {
+    if (!keepsDeleted && !this.doc.gc) {
       throw refusal(
         'versions_not_kept',
         'the Y.Doc has gc: false, but the app removes deleted content, so snapshots would turn empty: add gc: false to defineYDoc',

@@ -1,10 +1,12 @@
 // The query with which pages read a document.
 import { AppError } from '../index.js'
 import { hasDueWork } from './plans.js'
-import { type Cursor, type Part, pieceBytes, type ReadRequest } from './protocol.js'
+import { type Cursor, type Part, pieceBytes, type ReadRequest, type Terms } from './protocol.js'
 import { keepsDeleted, minSchemaOf, type Rules } from './rules.js'
 import { Snapshots } from './snapshots.js'
 import { bytesOf, type DocView, keyOf, pieceCount, readTail } from './storage.js'
+
+type Content = Omit<Part, keyof Terms>
 
 /** A reply has room for so much of the blobs, and for the tail. */
 const partBytes = 512 << 10
@@ -27,7 +29,7 @@ export async function read(view: DocView, request: ReadRequest | undefined, rule
 }
 
 /** Returns a small document as a compaction would store it now. No blob has the id, so the reader's next read begins anew. */
-async function readWithoutDeleted(view: DocView): Promise<Part | undefined> {
+async function readWithoutDeleted(view: DocView): Promise<Content | undefined> {
   const update = await snapshots.read(view)
   if (update.length <= emptyUpdateBytes) return { pieces: [], tail: [] }
   return update.length > 1.25 * partBytes
@@ -36,7 +38,7 @@ async function readWithoutDeleted(view: DocView): Promise<Part | undefined> {
 }
 
 /** Returns the part of the document from a cursor on, or from its beginning if the cursor's blob is gone. */
-async function readPart(view: DocView, cursor: Partial<Cursor> | undefined): Promise<Part> {
+async function readPart(view: DocView, cursor: Partial<Cursor> | undefined): Promise<Content> {
   const blobs = view.state.yBlobs,
     known = blobs.findIndex(blob => blob.id === cursor?.blob),
     pieces: Part['pieces'] = []

@@ -1,6 +1,5 @@
 import * as Y from 'yjs'
 import { beforeUse } from '../memory.js'
-import { closeGaps } from './gaps.js'
 import type { Rules } from './rules.js'
 import { deletedBytes, splitBytes } from './size.js'
 import { Values } from './values.js'
@@ -25,8 +24,6 @@ export class Replica {
   /** The size of the encoded document when it was measured, plus the estimated growth since. */
   size: number
   measuredAt = -Infinity
-  /** The update that has closed the gaps of the stored document, until it is stored too. */
-  repair: Uint8Array | undefined
   /** The alarm of `onChange` is set. */
   isChangeAnnounced = false
   /** The alarms of the work in the state are set. */
@@ -120,7 +117,6 @@ export class Replica {
 
   #build(): Y.Doc {
     const doc = buildDoc(this.blobs, this.tail, this.keepsDeleted)
-    this.repair = closeGaps(doc) ?? this.repair
     this.#values.protectSince(doc, new Map(), false)
     doc.on('beforeObserverCalls', transaction => {
       const isPresent = doc === this.#doc

@@ -2,7 +2,6 @@
 // sending it, so the app keeps the latest.
 import { createHash } from 'node:crypto'
 import * as Y from 'yjs'
-import { closeGaps } from './gaps.js'
 import { applyAll, buildDoc } from './replica.js'
 import { type DocView, readStored, readTail } from './storage.js'
 
@@ -61,18 +60,11 @@ export class Snapshots {
   }
 
   #store(view: DocView, tail: Uint8Array[], doc: Y.Doc): Uint8Array {
-    const isRepaired = closeGaps(doc) !== undefined // the tail may get another repair
     const update = Y.encodeStateAsUpdate(doc)
     const structs = [...doc.store.clients.values()].reduce((sum, { length }) => sum + length, 0)
     const docBytes = structs * structBytes + update.length * docBytesPerByte + snapshotOverheadBytes
     this.#bySession.delete(view.session)
-    this.#bySession.set(view.session, {
-      source: sourceOf(view, tail),
-      tailLength: tail.length,
-      update,
-      doc: isRepaired ? undefined : doc,
-      docBytes,
-    })
+    this.#bySession.set(view.session, { source: sourceOf(view, tail), tailLength: tail.length, update, doc, docBytes })
     this.#evict()
     return update
   }

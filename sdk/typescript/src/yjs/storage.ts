@@ -33,11 +33,11 @@ export interface Draft extends Blob {
   written: number
 }
 
-/** `expiresAt` is in Unix milliseconds. An app of 0.2 does not store it. */
+/** `expiresAt` is in Unix milliseconds. */
 export interface Upload extends Draft {
   member: string
   tab: string
-  expiresAt?: number
+  expiresAt: number
 }
 
 export const state = {

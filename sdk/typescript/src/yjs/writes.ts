@@ -1,7 +1,7 @@
 // The calls with which pages change a document.
 import * as Y from 'yjs'
 import { AppError } from '../index.js'
-import { storeChange, storeRepair } from './changes.js'
+import { storeChange } from './changes.js'
 import { collides, collisionCode, collisionMessage } from './collisions.js'
 import { compactWithUpload, isCompactingUpload } from './compaction.js'
 import { apply, confine, inspect, timeLimitMs } from './guard.js'
@@ -88,7 +88,7 @@ export class Writes {
     const uploads = tx.state.yUploads
     if (uploads.length >= uploadsMax || uploads.filter(upload => upload.member === member).length >= uploadsOfMemberMax)
       return undefined
-    const upload = { ...newDraft(bytes), member, tab }
+    const upload = { ...newDraft(bytes), member, tab, expiresAt: Date.now() + uploadIdleMs }
     uploads.push(upload)
     return upload.id
   }
@@ -113,7 +113,6 @@ export class Writes {
       const room = (added.bytes > 0 ? crowdedBytes : storedBytesMax) - storedBytes(tx)
       const hasRoom = (upload ? update.length : Math.min(newBytes, update.length)) <= room
       if (!hasRoom && !upload) return awaitCompaction(tx)
-      storeRepair(tx)
       isApplying = true
       if (!hasRoom) {
         const copy = buildDoc(replica.blobs, replica.tail, replica.keepsDeleted)

@@ -173,7 +173,7 @@ class Comparison {
     )
   }
 
-  /** The provider of release 0.2 would send this. */
+  /** A provider without a `schemaVersion` would send this. */
   async #checkOldPage() {
     const update = new Y.Doc()
     update.getText('text').insert(0, 'damage')

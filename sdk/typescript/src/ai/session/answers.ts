@@ -2,7 +2,7 @@
 import { generateId } from 'ai'
 import { abandon, isWaiting } from '../calls.js'
 import type { Chunk } from '../chunks.js'
-import { addChunks, addMessage, knownOpenCalls, readContent, readOpenCalls, readTail } from './history.js'
+import { addChunks, addMessage, readContent, readTail } from './history.js'
 import { dequeue } from './queue.js'
 import type { ChatTx, Submission } from './schema.js'
 import { planSweep } from './sweep.js'
@@ -36,7 +36,7 @@ function startTask(tx: ChatTx, identity: string, body: unknown): void {
 
 /** Ends the open tool calls of the last answer, which is not running. */
 export async function abandonCalls(tx: ChatTx): Promise<void> {
-  const results = abandon(knownOpenCalls(tx))
+  const results = abandon(tx.state.openCalls)
   if (results.length > 0) await addChunks(tx, [...results, { type: 'finish' }])
 }
 
@@ -63,13 +63,13 @@ export async function storeDeferredEnd(tx: ChatTx): Promise<void> {
   const { state } = tx
   if (state.unstoredEndAt !== `${state.last}:${state.length}`) return
   state.unstoredEndAt = ''
-  await addChunks(tx, [...abandon(await readOpenCalls(tx)), { type: 'finish', isAbort: true }])
+  await addChunks(tx, [...abandon(state.openCalls), { type: 'finish', isAbort: true }])
 }
 
 /** Keeps what the task has emitted and not saved. No call stays open, because a page could give any result to those of the app's tools. */
 async function cutAnswer(tx: ChatTx, finish: Chunk): Promise<void> {
   await addChunks(tx, await readTail(tx.output('answer'), tx.state.length))
-  await addChunks(tx, [...abandon(knownOpenCalls(tx)), finish])
+  await addChunks(tx, [...abandon(tx.state.openCalls), finish])
 }
 
 /** Moves messages from the queue to the history, until one of them is being answered. */
@@ -81,5 +81,5 @@ export async function serveQueue(tx: ChatTx): Promise<void> {
 
 /** Is `serveQueue`, unless the last answer waits for an approval or for a tool of the page. */
 export async function serveQueueUnlessWaiting(tx: ChatTx): Promise<void> {
-  if (!knownOpenCalls(tx).some(isWaiting)) await serveQueue(tx)
+  if (!tx.state.openCalls.some(isWaiting)) await serveQueue(tx)
 }

@@ -24,7 +24,6 @@ export async function addMessage(
   const { state } = tx
   if (state.error !== null) await changeEntry(tx, state.last, { error: state.error })
   state.last = tx.messages.append({ id, role, prev: state.last })
-  if (state.checked === state.last - 1) state.checked = state.last
   state.length = 0
   state.resumedAt = 0
   state.error = null
@@ -49,54 +48,19 @@ async function addContent(tx: ChatTx, items: readonly HasFiles[]): Promise<void>
 /** Adds to the last answer. */
 export async function addChunks(tx: ChatTx, chunks: readonly Chunk[]): Promise<void> {
   if (chunks.length === 0) return
-  const areValid = hasOpenCalls(tx)
-  const calls = trackAll(knownOpenCalls(tx), chunks, tx.state.length)
+  const calls = trackAll(tx.state.openCalls, chunks, tx.state.length)
   await addContent(tx, chunks)
   setOpenCalls(tx, calls)
-  if (!areValid) tx.state.openCallsAt = ''
-}
-
-function hasOpenCalls({ state }: ChatTx): boolean {
-  return state.openCallsAt === `${state.last}:${state.length}`
 }
 
 export function setOpenCalls({ state }: ChatTx, calls: readonly OpenCall[]): void {
-  const own = calls.filter(call => !call.byProvider)
   state.openCalls = calls
   state.openCallsAt = `${state.last}:${state.length}`
-  state.open = own.map(call => call.id)
-  state.started = own.filter(call => call.started).map(call => call.id)
-}
-
-/** Returns the open calls of the last answer. If an app of 0.2 has written to it, they lack their approvals and their places. */
-export function knownOpenCalls(tx: ChatTx): readonly OpenCall[] {
-  const { openCalls, open, started, length } = tx.state
-  return hasOpenCalls(tx)
-    ? openCalls
-    : open.map(id => (started.includes(id) ? { id, at: 0, started: true } : { id, at: length }))
-}
-
-/** Resolves to the open calls of the last answer. It reads the answer's last step if an app of 0.2 has written to it. */
-export async function readOpenCalls(tx: ChatTx): Promise<readonly OpenCall[]> {
-  const { last, length } = tx.state
-  for (let count = 4; !hasOpenCalls(tx); count *= 2) {
-    const from = Math.max(0, length - count)
-    const chunks: Chunk[] = await readAllContent(tx, last, from)
-    if (from === 0 || chunks.some(chunk => chunk.type === 'start-step')) setOpenCalls(tx, trackAll([], chunks, from))
-  }
-  return tx.state.openCalls
 }
 
 /** Reports whether the chain has the message with a number, or had it and its content is deleted. */
-export async function mayRead({ state, messages }: ChatView, number: number): Promise<boolean> {
-  if (!(number >= 1 && number <= state.last) || state.removed.some(([from, to]) => from <= number && number <= to))
-    return false
-  for (let after = Math.max(number, state.checked); after < state.last;) {
-    const { items } = await messages.read({ after })
-    if (items.some(({ value }) => value.prev < number)) return false
-    after = items.at(-1)?.number ?? state.last
-  }
-  return true
+export function mayRead({ state }: ChatView, number: number): boolean {
+  return number >= 1 && number <= state.last && !state.removed.some(([from, to]) => from <= number && number <= to)
 }
 
 /** Yields the entries from the number `from` back to the first. It reads `pageSize` of them at a time. */

@@ -37,7 +37,7 @@ export const queries = {
     const isLast = number === last
     const running = isLast && view.task('answer') !== undefined
     const status = { running, error: isLast ? error : null, isLast, isOwn: asker === '' || asker === view.identity }
-    if (!(await mayRead(view, number))) return { items: [], more: false, ...status }
+    if (!mayRead(view, number)) return { items: [], more: false, ...status }
     const { items, more } = await readContent(view, number, from)
     if (!running) return { items, more, ...status, length: (isLast && view.state.length) || undefined }
     if (more) return { items, more, ...status }
@@ -52,8 +52,7 @@ export const queries = {
   /** Returns a piece of a file as base64, if a message has the file. */
   async file(view: ChatView, { id, index }: { id: string; index: number }): Promise<string | undefined> {
     for (const owner of (await view.fileRecords.get(id))?.owners ?? []) {
-      if (typeof owner === 'string' ? isQueued(view, owner) : await mayRead(view, owner))
-        return readPiece(view, id, index)
+      if (typeof owner === 'string' ? isQueued(view, owner) : mayRead(view, owner)) return readPiece(view, id, index)
     }
   },
 }

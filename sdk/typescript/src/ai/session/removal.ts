@@ -57,10 +57,8 @@ export async function removeMessages(tx: ChatTx, ids: ReadonlySet<string>): Prom
 /** Records that the messages from `first` up to the number `to` are removed. A title that one of them has given goes with it. */
 async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> {
   const { state } = tx
-  const isInRange = first.number <= state.titleFrom && state.titleFrom <= to
-  if (isInRange || first.prev === 0) {
-    // 0.2 has no titleFrom
-    const [source] = (await tx.content.get(contentKey(isInRange ? state.titleFrom : first.number, 1))) ?? []
+  if (first.number <= state.titleFrom && state.titleFrom <= to) {
+    const [source] = (await tx.content.get(contentKey(state.titleFrom, 1))) ?? []
     if (source?.parts && titleOf(source) === state.title) state.title = ''
   }
   state.removed.push([first.number, to])
@@ -69,10 +67,9 @@ async function noteRemoval(tx: ChatTx, first: Entry, to: number): Promise<void> 
 
 /** Removes all messages, files and the queue at once. The numbers of messages go on, because pages know messages by them. */
 export async function removeAll(tx: ChatTx): Promise<void> {
-  const checked = await tx.messages.last()
   tx.cancelTask('answer')
   tx.cancelAlarm('sweep')
-  tx.messages.trim(checked)
+  tx.messages.trim(await tx.messages.last())
   for (const items of [tx.content, tx.queued, tx.fileRecords, tx.filePieces, tx.looseFiles]) items.clear()
   Object.assign(tx.state, {
     title: '',
@@ -83,7 +80,6 @@ export async function removeAll(tx: ChatTx): Promise<void> {
     error: null,
     queue: [],
     removed: [],
-    checked,
   })
   tx.state.removals++
   setOpenCalls(tx, [])

@@ -16,7 +16,7 @@ import {
   storeDeferredEnd,
 } from './answers.js'
 import { checkFileRefs } from './files.js'
-import { addChunks, changeEntry, contentKey, readContent, readEntries, readOpenCalls, setOpenCalls } from './history.js'
+import { addChunks, changeEntry, contentKey, readContent, readEntries, setOpenCalls } from './history.js'
 import { enqueue, isQueued, unqueue } from './queue.js'
 import { findEntry, removeAll, removeFrom, removeMessages, searchBack } from './removal.js'
 import type { ChatTx } from './schema.js'
@@ -92,17 +92,6 @@ export class Requests {
     return this.#finish(tx, { type: last === undefined ? 'send' : 'edit', message, body })
   }
 
-  /** Is `submit` for callers that cannot follow a queue, such as pages of 0.2. With `replaces`, it is an edit if the chat has the id. */
-  async send(
-    tx: ChatTx,
-    { message, replaces, body }: { message: UIMessage; replaces?: boolean; body?: unknown },
-  ): Promise<number> {
-    if (replaces && (await findEntry(tx, message?.id))) return this.submit(tx, { message, body, last: tx.state.last })
-    if (replaces) await stopAnswer(tx)
-    if (tx.task('answer') || tx.state.queue.length > 0) throw answerRunning()
-    return this.submit(tx, { message, body })
-  }
-
   /** Replaces an answer, or all that follows a user's message, by a new answer. */
   async regenerate(tx: ChatTx, { id, body, ...seen }: Seen & { id: string; body?: unknown }): Promise<number> {
     const target = await findSeen(tx, id, seen)
@@ -129,7 +118,7 @@ export class Requests {
       setOpenCalls(tx, [])
     }
     await storeDeferredEnd(tx)
-    if ((await readOpenCalls(tx)).some(isWaiting))
+    if (tx.state.openCalls.some(isWaiting))
       throw new AppError('answer_waiting', 'the answer waits for an approval or a result: give it, or send a message')
     await changeEntry(tx, last, { continued: (entry.continued ?? 0) + 1 })
     await resumeAnswer(tx, checkBody(body))
@@ -143,7 +132,7 @@ export class Requests {
     if (tx.task('answer')) return last
     await storeDeferredEnd(tx)
     // A call that the page has not seen may have the id of one that it has.
-    const chunks = (await readOpenCalls(tx))
+    const chunks = tx.state.openCalls
       .filter(call => call.at < seen)
       .flatMap((call): Chunk[] => {
         const response = Array.isArray(responses)

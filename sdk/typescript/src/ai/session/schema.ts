@@ -1,4 +1,5 @@
-// What a chat stores; see ../DESIGN.md. Apps of 0.2 can share a chat with later ones, so their fields keep their meaning.
+// What a chat stores; see ../DESIGN.md. Apps of the former release can share a chat with this one, so fields keep
+// their meaning.
 import type { UIMessage } from 'ai'
 import type { AccessMark } from '../../access.js'
 import { list, map, type Readers, type Tx, type View } from '../../index.js'
@@ -45,12 +46,10 @@ export const state = {
   /** The number of the last message, and how many chunks of it are in `content`. */
   last: 0,
   length: 0,
-  /** The tool calls of the last message that have no result. They are valid if `openCallsAt` has `last` and `length`. */
+  /** The tool calls of the last message that have no result. */
   openCalls: [] as readonly OpenCall[],
+  /** Has `last` and `length`. Only apps of 0.3 read it: they ignore `openCalls` unless it is current. */
   openCallsAt: '',
-  /** The ids of those calls, and of the ones among them that have begun to run. Apps of 0.2 have only these. */
-  open: [] as string[],
-  started: [] as string[],
   /** The number of chunks that the last answer had when it last went on, after responses or to continue. */
   resumedAt: 0,
   /** The `last` and `length` of an answer that has ended without storing its end. Its open calls must neither run nor get a response. */
@@ -63,8 +62,6 @@ export const state = {
   queue: [] as { id: string; identity: string; bytes: number }[],
   /** The ranges of removed messages whose content has yet to be deleted. They include both ends. */
   removed: [] as [from: number, to: number][],
-  /** Up to this number, `removed` has had each gap in the chain. Apps of 0.2 leave gaps without a record. */
-  checked: 0,
   /** Counts removals, so that pages notice them. */
   removals: 0,
 }

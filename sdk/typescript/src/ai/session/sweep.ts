@@ -7,7 +7,10 @@ import type { ChatTx } from './schema.js'
 const budgetBytes = 4 << 20
 /** What a read or a change counts as, beside its bytes. */
 const operationBytes = 8 << 10
-/** While messages wait behind a running answer, the alarm looks so often whether an app of 0.2 has ended it, and left them waiting. */
+/**
+ * While messages wait behind a running answer, the alarm checks the queue at this interval. An answer of a full chat can end
+ * without serving the queue; see `deferEnd`.
+ */
 const queueCheckMs = 60_000
 
 class Budget {
@@ -25,7 +28,6 @@ class Budget {
 /** Does a bounded part of the work, and sets the alarm `sweep` for the rest. */
 export async function sweep(tx: ChatTx): Promise<void> {
   const budget = new Budget()
-  await findGaps(tx, budget)
   await deleteContent(tx, budget)
   await deleteLooseFiles(tx, budget)
   if (budget.isSpent) tx.setAlarm('sweep', { afterMs: 0 })
@@ -34,28 +36,12 @@ export async function sweep(tx: ChatTx): Promise<void> {
 
 /** Sets the alarm `sweep` for the next work, if there is any. */
 export async function planSweep(tx: ChatTx): Promise<void> {
-  const { removed, checked, last, queue } = tx.state
+  const { removed, queue } = tx.state
   const dues = (await tx.looseFiles.read()).items.map(item => item.value - Date.now())
-  if (removed.length > 0 || checked < last) dues.push(0)
+  if (removed.length > 0) dues.push(0)
   if (queue.length > 0 && tx.task('answer')) dues.push(queueCheckMs)
   if (dues.length > 0) tx.setAlarm('sweep', { afterMs: Math.min(looseMs, ...dues) })
   else tx.cancelAlarm('sweep')
-}
-
-/** Finds the messages that an app of 0.2 has replaced. */
-async function findGaps({ state, messages }: ChatTx, budget: Budget): Promise<void> {
-  if (state.checked >= state.last) return
-  const { items, more } = await messages.read({ after: state.checked })
-  for (const {
-    number,
-    value: { prev },
-  } of items) {
-    // A later gap begins at or before each earlier one that it overlaps.
-    if (prev < number - 1)
-      state.removed = [...state.removed.filter(([from, to]) => from <= prev || to >= number), [prev + 1, number - 1]]
-  }
-  state.checked = items.at(-1)?.number ?? state.last
-  if (more) budget.spend(0, budgetBytes)
 }
 
 async function deleteContent(tx: ChatTx, budget: Budget): Promise<void> {

@@ -7,17 +7,15 @@ import { addChunks, addMessage } from './history.js'
 import { answerRunning, checkId } from './requests.js'
 import type { ChatTx } from './schema.js'
 
-/** The input of the call `save`. Only tasks of 0.2 pass `started`, the id of a tool call that is about to run. */
+/** The input of the call `save`. */
 export interface Save {
   at: number
   chunks: Chunk[]
-  started?: string
 }
 
-export async function save(tx: ChatTx, { at, chunks, started }: Save): Promise<void> {
+export async function save(tx: ChatTx, { at, chunks }: Save): Promise<void> {
   if (at !== tx.state.length) throw new Error('an earlier part of the answer was not saved')
   await addChunks(tx, chunks)
-  if (started) tx.state.started.push(started)
   tx.push('changed')
 }
 

@@ -170,16 +170,7 @@ class Attempt {
   }
 
   #openCalls(): readonly OpenCall[] {
-    return trackAll([], this.recorder.chunks, 0).map(call =>
-      this.#hasBegunWithoutKey(call) ? { ...call, started: true } : call,
-    )
-  }
-
-  /** Reports whether an app of 0.2 has begun a call. It has noted that in the state, and the tool has chosen its own key. */
-  #hasBegunWithoutKey({ id, at }: OpenCall): boolean {
-    const { chunks } = this.recorder
-    const isMarked = chunks.slice(at).some(chunk => chunk.type === 'tool-execution-start' && chunk.toolCallId === id)
-    return !isMarked && !('idempotencyKey' in chunks[at]!) && this.request.state.started.includes(id)
+    return trackAll([], this.recorder.chunks, 0)
   }
 
   /** Takes back what will be written again, and ends the calls that can neither run nor wait. */
@@ -192,8 +183,7 @@ class Attempt {
     const to = own[kept.chunks.length]?.at
     await this.recorder.save(to === undefined ? [] : [{ type: 'reset-step', to }])
     const open = this.#openCalls()
-    const runs = (call: OpenCall) =>
-      !kept.isInStep && !this.#hasBegunWithoutKey(call) && (call.started || call.approved !== undefined)
+    const runs = (call: OpenCall) => !kept.isInStep && (call.started || call.approved !== undefined)
     const waits = (call: OpenCall) => !kept.isInStep && (waitsForApproval(call) || call.runsInPage === true)
     await this.recorder.save([
       ...endOpenParts(kept.chunks),

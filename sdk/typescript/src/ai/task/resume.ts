@@ -4,15 +4,7 @@ import { type Chunk, isPreliminary, isResult, liveChunks, type Placed, rewindOf 
 /** Returns the chunks that the present task has written, and that were not taken back. */
 export function ownChunks(chunks: readonly Chunk[]): Placed[] {
   const live = liveChunks(chunks)
-  let begin = live.findLastIndex(({ chunk }) => chunk.type === 'start') + 1
-  // An app of 0.2 adds no `start` after the responses of a page.
-  const isResponse = (i: number) => /^tool-(approval-response|output-)/.test(live[i]?.chunk.type ?? '')
-  for (let i = begin; i < live.length; i++) {
-    if (live[i]!.chunk.type !== 'finish' || !isResponse(i + 1)) continue
-    begin = i + 1
-    while (isResponse(begin)) begin++
-  }
-  return live.slice(begin)
+  return live.slice(live.findLastIndex(({ chunk }) => chunk.type === 'start') + 1)
 }
 
 const isStepStart = ({ chunk }: Placed) => chunk.type === 'start-step'
