@@ -6,12 +6,11 @@ import (
 	"time"
 )
 
-// BackupStatus describes a cluster's continuous backup. Until an upgrade from release 0.2 is final, it describes the
-// schedule of full backups.
+// BackupStatus describes a cluster's continuous backup.
 type BackupStatus struct {
 	Target  string `json:"target"`   // a directory, or s3://BUCKET/PREFIX
 	EveryUS int64  `json:"every_us"` // between two uploads
-	// Encrypted is set if the policy has keys, or if all nodes with a schedule have some.
+	// Encrypted is set if the policy has keys.
 	Encrypted bool `json:"encrypted"`
 	// Last is the newest moment that can be restored of each cell. It is zero if none is known. It falls behind while no write
 	// arrives, so judge a continuous backup by UnarchivedUS.
@@ -24,7 +23,7 @@ type BackupStatus struct {
 	// Paused is set while a lock-out has paused the backups. The other fields are then zero.
 	Paused *BackupPause `json:"paused,omitempty"`
 
-	// Continuous is set for a continuous backup. Only that has the remaining fields.
+	// Continuous is set if the cluster has a continuous backup.
 	Continuous bool  `json:"continuous,omitempty"`
 	RetainUS   int64 `json:"retain_us,omitempty"` // as in BackupPolicy
 	// UnarchivedUS is the age of the oldest write that cannot be restored yet, or 0 if there is none.

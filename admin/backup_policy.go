@@ -65,7 +65,7 @@ func (a *Client) BackupPolicy(ctx context.Context) (BackupPolicy, error) {
 }
 
 // SetBackupPolicy changes the policy, and returns it. From then on the settings of nodes no longer change it. Errors:
-// BAD_REQUEST (a value is invalid, or the leader cannot write to the new target), UPGRADE_NOT_FINAL, RETRY.
+// BAD_REQUEST (a value is invalid, or the leader cannot write to the new target), RETRY.
 func (a *Client) SetBackupPolicy(ctx context.Context, change BackupPolicyChange) (BackupPolicy, error) {
 	return call(ctx, a, MethodSetBackupPolicy, change)
 }

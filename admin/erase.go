@@ -70,7 +70,7 @@ const (
 // when each node is done or down. Before that it calls progress, which may be nil, twice a second. If ctx ends first,
 // the erasure goes on.
 //
-// Errors: UPGRADE_NOT_FINAL below feature level 2, and UNAVAILABLE without a leader.
+// Errors: UNAVAILABLE without a leader.
 func (a *Client) Erase(ctx context.Context, progress func([]ErasureProgress)) ([]ErasureProgress, error) {
 	begun, err := callWithin(ctx, eraseCallTimeout, a, MethodErase, struct{}{})
 	if err != nil {

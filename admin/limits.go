@@ -44,7 +44,7 @@ type LimitsChange struct {
 	LeaseUS    int64  `json:"lease_us,omitempty"`    // 200 ms to 5 s
 	// SessionItems is in bytes. A session that has more can only shrink.
 	SessionItems uint64 `json:"session_items,omitempty"`
-	// EraseWithinUS is from 30 s to a year. It needs feature level 2.
+	// EraseWithinUS is from 30 s to a year.
 	EraseWithinUS int64 `json:"erase_within_us,omitempty"`
 	// Identity and Address replace quotas; nil: unchanged.
 	Identity *Quota `json:"identity,omitempty"`

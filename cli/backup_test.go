@@ -109,7 +109,7 @@ func TestRestoreWhileTheTargetFails(t *testing.T) {
 func TestInvalidBackupSettings(t *testing.T) {
 	const password = "hunter2"
 	for _, flags := range []string{
-		"--backup-to d --backup-every 1ms", "--backup-to d --backup-keep 0", "--backup-to d --backup-timeout 0",
+		"--backup-to d --backup-every 1ms", "--backup-to d --backup-keep 0",
 		"--backup-to d --backup-interval 1h", "--backup-to d --backup-retain 0",
 		"--backup-to s3://", "--backup-to https://store/bucket", "--backup-to s3://key:" + password + "@bucket",
 		"--backup-to s3://bucket --backup-endpoint store:9000", "--backup-to s3://bucket --backup-endpoint https://key:" + password + "@store",

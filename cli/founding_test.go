@@ -8,8 +8,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/baton-cluster/baton/server/backup"
 )
 
 // TestInitBesideALivingCluster: the first machine has lost its data directory, and starts with --init again.
@@ -21,7 +19,7 @@ func TestInitBesideALivingCluster(t *testing.T) {
 	}
 	addr, backups := free.Addr().String(), t.TempDir()
 	_ = free.Close()
-	name := backup.Info{Time: time.Now(), ClusterID: "c0ffee", Index: 1}.Name()
+	const name = "baton-chain.c0ffee00000000000000000000000000.first.0.base.000000000017.20000101T000001.770Z.0000000000000000.snap"
 	if err := os.WriteFile(filepath.Join(backups, name), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -32,9 +32,7 @@ func printLimits(con *console, l admin.Limits) {
 		fmt.Fprintf(w, "%-18s %s, %s used\n", "disk-budget", formatSize(l.DiskBudget.Limit), formatSize(l.DiskBudget.Used))
 		fmt.Fprintf(w, "%-18s %s\n", "lease", formatMicros(l.LeaseUS))
 		fmt.Fprintf(w, "%-18s %s\n", "session-items", formatSize(l.SessionItems))
-		if l.EraseWithinUS != 0 { // a node of release 0.2 has none
-			fmt.Fprintf(w, "%-18s %s\n", "erase-within", time.Duration(l.EraseWithinUS)*time.Microsecond)
-		}
+		fmt.Fprintf(w, "%-18s %s\n", "erase-within", time.Duration(l.EraseWithinUS)*time.Microsecond)
 		for _, q := range quotas {
 			fmt.Fprintf(w, "%-18s %s\n", q.name, q.format(*q.field(&l)))
 		}

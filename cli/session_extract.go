@@ -60,7 +60,7 @@ func (s *sourceFlags) extractSessions(
 	case a != nil:
 		extract, err = s.extractFromArchive(ctx, con, a, wanted)
 	default:
-		err = s.open(ctx, con, source, nil, func(b openedBackup) (err error) {
+		err = s.open(ctx, con, source, func(b openedBackup) (err error) {
 			extract, err = restore.Read(b, b.keys, wanted.matches)
 			return err
 		})

@@ -153,7 +153,7 @@ func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted se
 	defer cancel()
 	c.policy, err = a.BackupPolicy(request)
 	switch {
-	case err != nil && baton.CodeOf(err).String() != "unknown_method": // a node of release 0.2 has no policy
+	case err != nil:
 		return nil, err
 	case c.from == "" && c.policy.Target == "":
 		return nil, usageError{errors.New("the cluster has no continuous backup: name a backup with --from"), "baton session restore"}

@@ -139,7 +139,7 @@ func (s *sourceFlags) inspect(ctx context.Context, con *console, source string) 
 		return info, err
 	}
 	if a == nil {
-		err = s.open(ctx, con, source, nil, func(b openedBackup) (err error) {
+		err = s.open(ctx, con, source, func(b openedBackup) (err error) {
 			info, err = server.InspectSnapshot(b, b.keys...)
 			info.Bytes = cmp.Or(info.Bytes, b.bytes)
 			return err
@@ -267,10 +267,10 @@ func (c *snapshotRestore) restore(ctx context.Context, con *console, source stri
 		return out, err
 	}
 	if a == nil {
-		err = c.source.open(ctx, con, source, &c.cluster, func(b openedBackup) (err error) {
+		err = c.source.open(ctx, con, source, func(b openedBackup) (err error) {
 			c.cluster.BackupKeys = b.keys
 			out.SnapshotInfo, err = server.RestoreContext(ctx, c.cluster, b)
-			out.Next = c.nextSteps(out.SnapshotInfo, func(cell string) []string { return []string{b.sourceOfCell(ctx, source, cell)} })
+			out.Next = c.nextSteps(out.SnapshotInfo, func(string) []string { return []string{sourceOfCell(source)} })
 			return err
 		})
 		return out, err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
-	"github.com/baton-cluster/baton/server/backup"
 )
 
 // progressEvery is the time between two lines of progress.
@@ -66,8 +64,8 @@ type openedArchive struct {
 	clusters []*archive.Cluster
 }
 
-// openArchive returns the continuous backup at source. It returns nil if source is a file, or if its newest backup is a
-// full one from the schedule of release 0.2.
+// openArchive returns the continuous backup at source. It returns nil if source is a file, or if source has no
+// continuous backup and no flag asks for one.
 func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedArchive, error) {
 	needsArchive := s.at.isSet() || s.fromCluster != ""
 	location, name := splitSnapshotSource(source)
@@ -89,17 +87,8 @@ func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedAr
 		return nil, localError{err}
 	}
 	a := &openedArchive{archive.Reader{Target: target}, archive.Clusters(chains)}
-	if !needsArchive {
-		full, err := backup.List(ctx, target)
-		if err != nil {
-			return nil, localError{err}
-		}
-		isNewest := func(c *archive.Cluster) bool {
-			return !slices.ContainsFunc(full, func(b backup.Info) bool { return b.Time.After(c.End) })
-		}
-		if !slices.ContainsFunc(a.clusters, isNewest) {
-			return nil, nil
-		}
+	if !needsArchive && len(a.clusters) == 0 {
+		return nil, nil
 	}
 	a.reader.Keys, err = readBackupKeys(s.keyFile)
 	return a, err

@@ -19,8 +19,6 @@ type listedJSON struct {
 	Intervals []listedInterval `json:"intervals"`
 	// Former holds the chains whose files no cluster deletes any more.
 	Former []listedChain `json:"former_chains"`
-	// Backups holds the full backups from the schedule of release 0.2.
-	Backups []listedBackup `json:"backups"`
 }
 
 type listedInterval struct {
@@ -38,11 +36,6 @@ type listedInterval struct {
 type listedChain struct {
 	Prefix string `json:"prefix"` // of the names of its files
 	Bytes  int64  `json:"bytes"`
-}
-
-type listedBackup struct {
-	Name string `json:"name"`
-	backup.Info
 }
 
 func newSnapshotListCmd(con *console) *cobra.Command {
@@ -70,7 +63,7 @@ func newSnapshotListCmd(con *console) *cobra.Command {
 }
 
 func listTarget(ctx context.Context, target backup.Target) (listedJSON, error) {
-	out := listedJSON{[]listedInterval{}, []listedChain{}, []listedBackup{}}
+	out := listedJSON{[]listedInterval{}, []listedChain{}}
 	if dir, ok := target.(backup.Folder); ok {
 		if _, err := os.Stat(string(dir)); err != nil {
 			return out, err
@@ -84,12 +77,7 @@ func listTarget(ctx context.Context, target backup.Target) (listedJSON, error) {
 	for _, chain := range chains {
 		out.addChain(chain, slices.Contains(former, chain))
 	}
-	full, err := backup.List(ctx, target)
-	slices.SortStableFunc(full, func(a, b backup.Info) int { return a.Time.Compare(b.Time) })
-	for _, b := range full {
-		out.Backups = append(out.Backups, listedBackup{b.Name(), b})
-	}
-	return out, err
+	return out, nil
 }
 
 func (l *listedJSON) addChain(chain *archive.Chain, isFormer bool) {
@@ -110,7 +98,7 @@ func (l *listedJSON) addChain(chain *archive.Chain, isFormer bool) {
 }
 
 func (l listedJSON) printText(w io.Writer) {
-	var intervals, backups [][]string
+	var intervals [][]string
 	for _, v := range l.Intervals {
 		indexes := fmt.Sprintf("%d-%d", v.FromIndex, v.ToIndex)
 		intervals = append(
@@ -118,25 +106,11 @@ func (l listedJSON) printText(w io.Writer) {
 			[]string{archive.FormatTime(v.From), archive.FormatTime(v.To), indexes, formatSize(uint64(v.Bytes)), v.Cell, v.Cluster, v.Note},
 		)
 	}
-	for _, b := range l.Backups {
-		backups = append(backups, []string{b.Time.Format(time.RFC3339), formatSize(uint64(b.Bytes)), b.Name})
-	}
-	if len(intervals) > 0 || len(backups) == 0 {
-		printTable(w, "FROM TO INDEXES SIZE CELL CLUSTER NOTE", intervals)
-	}
+	printTable(w, "FROM TO INDEXES SIZE CELL CLUSTER NOTE", intervals)
 	if len(l.Former) > 0 {
 		fmt.Fprintln(w, "\nThe newest cluster does not delete the files of these former chains. Delete them when you no longer need them:")
 	}
 	for _, c := range l.Former {
 		fmt.Fprintf(w, "  %s*  (%s)\n", c.Prefix, formatSize(uint64(c.Bytes)))
-	}
-	if len(intervals) > 0 && len(backups) > 0 {
-		fmt.Fprintln(
-			w,
-			"\nA cluster with a continuous backup does not delete these full backups. Delete them when you no longer need them:",
-		)
-	}
-	if len(backups) > 0 {
-		printTable(w, "TIME SIZE NAME", backups)
 	}
 }

@@ -1,18 +1,15 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
@@ -49,42 +46,26 @@ func (s *sourceFlags) args() (args []string) {
 type openedBackup struct {
 	io.Reader
 	keys []backup.PrivateKey
-	// These are set only for a single file.
-	bytes  int64
-	target backup.Target
-	name   string
+	// bytes is the size of the file, or 0 for standard input.
+	bytes int64
 }
 
-// sourceOfCell returns the SOURCE for another cell of the same backup. source is the SOURCE of b. It names a file if it can,
-// because a directory may get a newer backup in the meantime.
-func (b openedBackup) sourceOfCell(ctx context.Context, source, cell string) string {
-	own, ok := backup.ParseName(b.name)
-	if !ok {
-		return source
+// sourceOfCell returns the SOURCE for another cell of the backup at source. If source is a file that was unpacked from an
+// archive, it has only one cell, and the result is a placeholder.
+func sourceOfCell(source string) string {
+	if _, isUnpacked := backup.ParseName(filepath.Base(source)); isUnpacked {
+		return "FILE_OF_THAT_CELL"
 	}
-	list, _ := backup.List(ctx, b.target) // without it, the operator finds the file
-	for _, other := range slices.Backward(list) {
-		if other.Cell == cell && other.ClusterID == own.ClusterID && other.Time.Equal(own.Time) {
-			return strings.TrimSuffix(b.target.String(), "/") + "/" + other.Name()
-		}
-	}
-	return "FILE_OF_THAT_CELL"
+	return source
 }
 
-// open calls fn with the backup at source; see snapshotSourceHelp. Of a scheduled backup of several cells, fn gets the
-// file that restore needs, or an archive of all files if restore is nil. Reads of the backup fail when ctx ends.
-func (s *sourceFlags) open(
-	ctx context.Context,
-	con *console,
-	source string,
-	restore *server.NewCluster,
-	fn func(openedBackup) error,
-) error {
+// open calls fn with the backup in the file source; see snapshotSourceHelp. Reads of the backup fail when ctx ends.
+func (s *sourceFlags) open(ctx context.Context, con *console, source string, fn func(openedBackup) error) error {
 	var b openedBackup
 	var content io.ReadCloser
 	err := untilInterrupted(ctx, func() (err error) { // a named pipe blocks until it has a writer
 		if b.keys, err = readBackupKeys(s.keyFile); err == nil {
-			content, err = s.openContent(ctx, con, source, restore, &b)
+			content, b.bytes, err = s.openContent(ctx, con, source)
 		}
 		return err
 	})
@@ -106,81 +87,24 @@ func explainInterrupt(ctx context.Context, err error) error {
 	return err
 }
 
-// openContent returns the bytes of the backup for open. For a single file it describes that file in b.
-func (s *sourceFlags) openContent(
-	ctx context.Context,
-	con *console,
-	source string,
-	restore *server.NewCluster,
-	b *openedBackup,
-) (io.ReadCloser, error) {
+// openContent returns the content of the file source, and its size. The size of standard input is 0.
+func (s *sourceFlags) openContent(ctx context.Context, con *console, source string) (io.ReadCloser, int64, error) {
 	if source == standardStream {
-		return io.NopCloser(con.Stdin), nil
+		return io.NopCloser(con.Stdin), 0, nil
 	}
 	location, name := splitSnapshotSource(source)
 	target, err := newBackupTarget(location, s.endpoint)
 	if err != nil {
-		return nil, usageError{err, "baton snapshot"}
+		return nil, 0, usageError{err, "baton snapshot"}
 	}
 	if name == "" {
-		set, err := findBackup(ctx, target, restore)
-		if err != nil {
-			return nil, localError{err}
-		}
-		for _, file := range set {
-			con.logf("the newest backup is %s", file.Name())
-		}
-		if len(set) > 1 {
-			return openAsArchive(ctx, target, set), nil
-		}
-		name = set[0].Name()
+		return nil, 0, localError{fmt.Errorf("%v has no continuous backup with a base: to read a single backup, name its file", target)}
 	}
 	r, size, err := target.Open(ctx, name)
 	if err != nil {
-		return nil, localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
+		return nil, 0, localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
 	}
-	b.bytes, b.target, b.name = size, target, name
-	return r, nil
-}
-
-// openAsArchive returns the files of a set as one archive.
-func openAsArchive(ctx context.Context, target backup.Target, set backup.Set) io.ReadCloser {
-	r, w := io.Pipe()
-	go func() {
-		w.CloseWithError(backup.WriteArchive(w, set, func(b backup.Info) (io.ReadCloser, error) {
-			file, _, err := target.Open(ctx, b.Name())
-			return file, err
-		}))
-	}()
-	return r
-}
-
-// findBackup returns the newest complete backup at target, or only the file that restore needs. A cell that is
-// restored into its own cluster gets its newest file, even if other cells were down then.
-func findBackup(ctx context.Context, target backup.Target, restore *server.NewCluster) (backup.Set, error) {
-	if restore == nil {
-		return backup.NewestSet(ctx, target)
-	}
-	cell := cmp.Or(restore.Cell, firstCell)
-	if restore.ClusterID != "" {
-		list, err := backup.List(ctx, target)
-		if err != nil {
-			return nil, err
-		}
-		for _, b := range slices.Backward(list) {
-			if b.ClusterID == restore.ClusterID && b.Cell != "" && (b.Cell == cell || restore.Empty) {
-				return backup.Set{b}, nil
-			}
-		}
-	}
-	set, err := backup.NewestSet(ctx, target)
-	if err != nil {
-		return nil, err
-	}
-	if b, ok := set.Find(cell); ok {
-		return backup.Set{b}, nil
-	}
-	return set[:1], nil // enough for --empty; otherwise the restore reports the missing cell
+	return r, size, nil
 }
 
 // firstCell is the name of the cell that a cluster begins with.

@@ -84,8 +84,9 @@ func (p *program) newStartCmd() *cobra.Command {
 		{"Traces", s.trace.register},
 		{"Tuning", s.addTuningFlags},
 	})
+	s.addRetiredFlags(cmd.Flags())
 	cmd.RunE = p.console.wrapRun(func(ctx context.Context, _ []string) error {
-		s.warnings = accessWarnings(cmd.Flags())
+		s.warnings = append(retiredFlagWarnings(cmd.Flags()), accessWarnings(cmd.Flags())...)
 		return p.start(ctx, s)
 	})
 	return cmd
@@ -198,8 +199,6 @@ func (s *startFlags) addAccessFlags(f *pflag.FlagSet) {
 		nil,
 		"ids that a user with a JSON Web Token may open, such as 'user-{sub}' or 'doc:{sub}:*', beside those in the token's\nclaim baton_sessions; '{generated}' allows the ids that client libraries generate",
 	)
-	f.Bool("auth-expire", false, "has no effect") // the command lines and files of release 0.3 may have it
-	_ = f.MarkHidden("auth-expire")
 	f.Var(
 		&s.userRate,
 		"user-rate",
@@ -283,8 +282,6 @@ func (s *startFlags) addTuningFlags(f *pflag.FlagSet) {
 		true,
 		"while this node leads, move sessions gradually to nodes that have less than their share; set it alike on all nodes",
 	)
-	f.Bool("tune-scheduler", false, "has no effect") // the command lines and files of release 0.2 may have it
-	_ = f.MarkHidden("tune-scheduler")
 	f.BoolVar(
 		&s.supervise,
 		"supervise",
@@ -428,9 +425,6 @@ const (
 
 // accessWarnings describes the flags about access that were set, and have no effect.
 func accessWarnings(f *pflag.FlagSet) (warnings []string) {
-	if f.Changed("auth-expire") {
-		warnings = append(warnings, "--auth-expire has no effect, because JSON Web Tokens always expire: remove it")
-	}
 	for _, name := range []string{"auth-issuer", "auth-audience"} {
 		if f.Changed(name) && f.Lookup(name).Value.String() == "" {
 			warnings = append(warnings, "--"+name+" is empty, so the node does not check that claim: give a value, or remove the flag")

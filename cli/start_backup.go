@@ -20,9 +20,9 @@ type backupFlags struct {
 	interval     time.Duration
 	retain       retainFlag
 	encryptTo    []string
-	// These are for the schedule of feature level 1.
-	every, timeout time.Duration
-	keep           int
+	// every and keep are retired flags; see applyRetired.
+	every time.Duration
+	keep  int
 }
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
@@ -45,14 +45,6 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 		"encrypt all backups, continuous or requested, to these public keys age1…[,…]; see baton snapshot keygen;\nit sets the cluster's policy once (default: no encryption)",
 	)
 	addBackupEndpointFlag(f, &b.endpoint)
-	f.DurationVar(
-		&b.every,
-		"backup-every",
-		server.BackupEveryDefault,
-		"until an upgrade from 0.2 is final: time between two full backups, at least 1s",
-	)
-	f.IntVar(&b.keep, "backup-keep", server.BackupKeepDefault, "until then: how many full backups to keep (negative: all)")
-	f.DurationVar(&b.timeout, "backup-timeout", server.BackupTimeoutDefault, "until then: time limit of one attempt to write a full backup")
 }
 
 func addBackupEndpointFlag(f *pflag.FlagSet, endpoint *string) {
@@ -80,24 +72,14 @@ func (b *backupFlags) config() (*server.Backups, error) {
 		return nil, err
 	case b.to == "":
 		return nil, nil
-	case b.every < server.BackupEveryMin:
-		return nil, fmt.Errorf("--backup-every must be at least %v", server.BackupEveryMin)
-	case b.keep == 0:
-		return nil, errors.New("--backup-keep must be at least 1, or negative to keep all backups")
-	case b.timeout <= 0:
-		return nil, errors.New("--backup-timeout must be positive")
 	}
 	target, err := newBackupTarget(b.to, b.endpoint)
 	if err != nil {
 		return nil, fmt.Errorf("--backup-to: %w", err)
 	}
-	backups := &server.Backups{
-		To:       target,
-		Interval: b.interval,
-		Retain:   time.Duration(b.retain),
-		Every:    b.every,
-		Keep:     b.keep,
-		Timeout:  b.timeout,
+	backups := &server.Backups{To: target, Interval: b.interval, Retain: time.Duration(b.retain)}
+	if err := b.applyRetired(backups); err != nil {
+		return nil, err
 	}
 	if err := backups.Check(); err != nil {
 		return nil, fmt.Errorf("--backup-interval or --backup-retain: %w", err)

@@ -16,9 +16,7 @@ func printBackupStatus(w io.Writer, st admin.Status, now time.Time) {
 	if b.Encrypted {
 		line = "encrypted " + line
 	}
-	if b.Continuous {
-		line += fmt.Sprintf("kept %s, ", formatRetention(b.RetainUS))
-	}
+	line += fmt.Sprintf("kept %s, ", formatRetention(b.RetainUS))
 	if b.Last.IsZero() {
 		line += "none seen yet"
 	} else {

@@ -67,6 +67,9 @@ func checkBuild(who string, has, needed uint32) error {
 
 // prepare records that this node's log may get entries of a level.
 func (l *Levels) prepare(level uint32) error {
+	if err := wire.CheckOldestLevel("the cluster", level); err != nil {
+		return err
+	}
 	if err := checkBuild("node "+l.cfg.Name, wire.FeatureLevel, level); err != nil {
 		return err
 	}

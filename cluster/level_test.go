@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -26,6 +27,11 @@ func TestLevels(t *testing.T) {
 	})
 	if wire.CodeOf(err) != wire.Code_WRONG_VERSION {
 		t.Errorf("an older build joins: %v", err)
+	}
+
+	err = joiner.c.join(ctx, &wire.FindResp{Addr: leader.addr, Level: wire.OldestLevel - 1})
+	if !errors.Is(err, wire.ErrLevelTooOld) || !isPermanentRefusal(err) || joiner.c.record.Level() != 0 {
+		t.Errorf("joining a cluster below the oldest level: %v", err)
 	}
 
 	dead := others[0]

@@ -169,16 +169,6 @@ groups:
         expr: max by (job) (baton_backup_paused) > 0
         for: 1m
         annotations: { summary: "A lock-out has paused the backups: check baton snapshot policy, and set it again." }
-      # The next two alerts are for the full backups of a cluster whose upgrade from 0.2 is not final.
-      - alert: BatonBackupFails # summed over the nodes, because each counts only while it leads
-        expr: >-
-          sum by (job, cell) (increase(baton_backup_failures_total[30m])) >= 3
-          and time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > (max by (job, cell) (baton_backup_interval_seconds) > 0)
-        annotations: { summary: "A backup is due, and several attempts have failed: baton status shows the error." }
-      - alert: BatonBackupIsOverdue # also if an attempt hangs, or the leader has no schedule
-        expr: time() - max by (job, cell) (baton_backup_last_success_timestamp_seconds) > 2 * (max by (job, cell) (baton_backup_interval_seconds) > 0)
-        for: 10m
-        annotations: { summary: "There is no backup from the last two intervals: see baton status, and the leader's log." }
       - alert: BatonCertificateEnds
         expr: baton_certificate_end_timestamp_seconds - time() < 14 * 86400
         annotations: { summary: "The certificate of the {{ $labels.of }} at {{ $labels.instance }} ends within two weeks: run baton pki renew, and copy it to the node." }

@@ -66,25 +66,6 @@ tests:
     alert_rule_test:
       - { eval_time: 15m, alertname: BatonBackupIsPaused, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "A lock-out has paused the backups: check baton snapshot policy, and set it again." } } ] }
       - { eval_time: 25m, alertname: BatonBackupIsPaused }
-  - name: hourly backups fail from 1h to 2h30m, under two leaders; another cluster has no schedule
-    interval: 1m
-    input_series:
-      - { series: 'baton_backup_interval_seconds{job="baton", instance="n1"}', values: '3600x180' }
-      - { series: 'baton_backup_interval_seconds{job="baton", instance="n2"}', values: '3600x180' }
-      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n1"}', values: '60x62 0x117' }
-      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n2"}', values: '60x149 9000x30' }
-      - { series: 'baton_backup_failures_total{job="baton", instance="n1"}', values: '0x60 1 2 0x117' }
-      - { series: 'baton_backup_failures_total{job="baton", instance="n2"}', values: '0x63 1+1x85 86x30' }
-      - { series: 'baton_backup_interval_seconds{job="baton-test", instance="t1"}', values: '0x180' }
-      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton-test", instance="t1"}', values: '0x180' }
-      - { series: 'baton_backup_failures_total{job="baton-test", instance="t1"}', values: '0x180' }
-    alert_rule_test:
-      - { eval_time: 63m, alertname: BatonBackupFails }
-      - { eval_time: 65m, alertname: BatonBackupFails, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "A backup is due, and several attempts have failed: baton status shows the error." } } ] }
-      - { eval_time: 125m, alertname: BatonBackupIsOverdue }
-      - { eval_time: 135m, alertname: BatonBackupIsOverdue, exp_alerts: [ { exp_labels: { job: baton }, exp_annotations: { summary: "There is no backup from the last two intervals: see baton status, and the leader's log." } } ] }
-      - { eval_time: 152m, alertname: BatonBackupFails }
-      - { eval_time: 152m, alertname: BatonBackupIsOverdue }
   - name: the memory of a container is nearly full
     interval: 15s
     input_series:
@@ -102,12 +83,10 @@ tests:
       - { series: 'baton_cell_handoff_stuck{job="baton", instance="n1", cell="first"}', values: '1x60' }
       - { series: 'baton_raft_voters{job="baton", instance="n1", cell="first", state="lost"}', values: '0x60' }
       - { series: 'baton_raft_voters{job="baton", instance="n4", cell="b", state="lost"}', values: '1x60' }
-      - { series: 'baton_backup_interval_seconds{job="baton", instance="n1", cell="first"}', values: '60x60' }
-      - { series: 'baton_backup_interval_seconds{job="baton", instance="n4", cell="b"}', values: '60x60' }
-      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n1", cell="first"}', values: '0+15x60' }
-      - { series: 'baton_backup_last_success_timestamp_seconds{job="baton", instance="n4", cell="b"}', values: '0x60' }
+      - { series: 'baton_backup_unarchived_age_seconds{job="baton", instance="n1", cell="first"}', values: '0x60' }
+      - { series: 'baton_backup_unarchived_age_seconds{job="baton", instance="n4", cell="b"}', values: '0+15x60' }
     alert_rule_test:
       - { eval_time: 1m, alertname: BatonCellHasNoLeader, exp_alerts: [ { exp_labels: { job: baton, other: c }, exp_annotations: { summary: "Cell c has no leader, or is cut off, so its sessions are not served: baton status says why." } } ] }
       - { eval_time: 6m, alertname: BatonHandoffIsStuck, exp_alerts: [ { exp_labels: { job: baton, cell: first }, exp_annotations: { summary: "Slots do not move out of cell first: baton cells list names the obstacle." } } ] }
       - { eval_time: 6m, alertname: BatonVoterIsLost, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "1 of the votes are lost, and the cluster may not survive the next loss: baton status says which, and what to do." } } ] }
-      - { eval_time: 14m, alertname: BatonBackupIsOverdue, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "There is no backup from the last two intervals: see baton status, and the leader's log." } } ] }
+      - { eval_time: 14m, alertname: BatonBackupIsBehind, exp_alerts: [ { exp_labels: { job: baton, cell: b }, exp_annotations: { summary: "Writes of the last five minutes are not in the backup: baton status shows why." } } ] }

@@ -137,7 +137,7 @@ func (b *blockWriter) writeBlock() error {
 
 // ReadSnapshot reads a snapshot file into an empty store, and verifies every block and the
 // state hash. An unusable file yields a *wire.Error with SNAPSHOT_BAD, or WRONG_VERSION
-// if only a newer build can read it; the store must not be used then. Decoding blocks and
+// if only another build can read it; the store must not be used then. Decoding blocks and
 // building rows run on separate goroutines.
 func ReadSnapshot(r io.Reader, into *store.Store) error { return ReadRecords(r, into.Load) }
 
@@ -150,7 +150,7 @@ func ReadRecords(r io.Reader, consume func(next func() (*wire.SnapshotRecord, er
 	a := b.startReadAhead()
 	defer a.stop()
 	switch err := consume(a.next); {
-	case err == nil || wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD:
+	case err == nil, wire.CodeOf(err) == wire.Code_SNAPSHOT_BAD, errors.Is(err, wire.ErrLevelTooOld):
 		return err
 	case wire.CodeOf(err) == wire.Code_WRONG_VERSION:
 		return errNewerFile(err)

@@ -118,6 +118,20 @@ func TestNewerFiles(t *testing.T) {
 	}
 }
 
+// A node's record may have a newer level than its snapshot and its log, so each of these is checked by itself.
+func TestRefusesOldLevel(t *testing.T) {
+	const old = wire.OldestLevel - 1
+	first := &wire.Entry{Commands: []*wire.Command{
+		{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("cluster"), FeatureLevel: old}}},
+	}}
+	_, _, manifestErr := cutManifest(manifest{FeatureLevel: old}.encode())
+	for name, err := range map[string]error{"snapshot": manifestErr, "log": checkEntry(first)} {
+		if wire.CodeOf(err) != wire.Code_WRONG_VERSION || !errors.Is(err, wire.ErrLevelTooOld) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
 // fileOf returns a file of one record.
 func fileOf(record []byte) []byte {
 	var b bytes.Buffer

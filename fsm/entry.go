@@ -81,8 +81,8 @@ func EntryTime(b []byte) (us uint64, ok bool) {
 	return us, n > 0
 }
 
-// checkEntry checks the preconditions of store.Apply: the number of commands, and that
-// each is known.
+// checkEntry checks the preconditions of store.Apply: the number of commands, that each is known, and that none begins a
+// cluster below wire.OldestLevel.
 func checkEntry(e *wire.Entry) error {
 	if n := len(e.GetCommands()); n > wire.EntryCommandsMax {
 		return wire.Errorf(wire.Code_BAD_REQUEST, "the entry has %d commands, at most %d are valid", n, wire.EntryCommandsMax)
@@ -91,6 +91,9 @@ func checkEntry(e *wire.Entry) error {
 		if !store.CanApply(c) {
 			return fmt.Errorf("command %d: %w", i,
 				wire.Errorf(wire.Code_BAD_REQUEST, "unknown kind of command: written by a newer version?"))
+		}
+		if err := wire.CheckOldestLevel("the start of the log", c.GetInitCluster().GetFeatureLevel()); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -79,6 +80,9 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 		return nil
 	}
 	e, err := DecodeEntry(l.Data)
+	if errors.Is(err, wire.ErrLevelTooOld) {
+		panic("baton: " + err.Error())
+	}
 	if err != nil {
 		panic(fmt.Sprintf("baton: cannot read log entry %d (term %d): %v. This node stops, because skipping an entry "+
 			"would make it differ from the others. If a newer version wrote it, upgrade this node; if its disk is "+

@@ -46,7 +46,7 @@ func (m manifest) encode() []byte {
 var errShortManifest = errors.New("its manifest is cut off")
 
 // cutManifest decodes the manifest at the start of b, and returns the bytes after it. It fails with WRONG_VERSION if only
-// a newer build can use the checkpoint.
+// another build can use the checkpoint.
 func cutManifest(b []byte) (m *manifest, rest []byte, err error) {
 	if len(b) < manifestHeaderBytes {
 		return nil, nil, errShortManifest
@@ -67,6 +67,9 @@ func cutManifest(b []byte) (m *manifest, rest []byte, err error) {
 	}
 	if m.FeatureLevel > wire.FeatureLevel {
 		return nil, nil, errNewerFile(fmt.Errorf("feature level %d, this build knows %d", m.FeatureLevel, wire.FeatureLevel))
+	}
+	if err := wire.CheckOldestLevel("the snapshot", m.FeatureLevel); err != nil {
+		return nil, nil, err
 	}
 	return m, b[size:], nil
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
-	"github.com/baton-cluster/baton/store"
 )
 
 // Backups configures the continuous backup of a cluster that has none yet. The first node that starts with it sets the
@@ -24,34 +23,23 @@ import (
 type Backups struct {
 	// To is required: a [backup.Folder] that all nodes share, or a bucket of the package server/backup/s3.
 	To backup.Target
-	// Interval is the time between two uploads of the log, from a second to a minute. 0: ten seconds, or Every if that is shorter.
+	// Interval is the time between two uploads of the log, from a second to a minute. 0: ten seconds.
 	Interval time.Duration
-	// Retain is how long each moment can be restored, at least a minute. Negative: for ever. 0: seven days, or as long as
-	// Keep and Every have kept backups if that is longer.
+	// Retain is how long each moment can be restored, at least a minute. Negative: for ever. 0: seven days.
 	Retain time.Duration
-
-	// The remaining fields are for the full backups that a cluster writes until its upgrade from release 0.2 is final.
-
-	// Every is the time from the cluster's newest backup at To until the next, at least a
-	// second. 0: an hour.
-	Every time.Duration
-	// Keep is how many of this cluster's backups remain at To after a new backup is complete.
-	// 0: 24; negative: all.
-	Keep int
-	// Timeout bounds one attempt. 0: 30 minutes.
-	Timeout time.Duration
 }
 
-// The defaults of Backups.
+// The defaults and bounds of Backups.
 const (
 	BackupIntervalDefault = wire.BackupIntervalDefault
 	BackupRetainDefault   = wire.BackupRetainDefault
+	BackupRetainMax       = wire.BackupRetainMax
 )
 
 // Check returns BAD_REQUEST if a field is missing or out of bounds.
 func (b *Backups) Check() error {
-	if b.To == nil || b.Every != 0 && b.Every < BackupEveryMin || b.Timeout < 0 {
-		return wire.Errorf(wire.Code_BAD_REQUEST, "Backups needs To, an Every of at least a second, and a Timeout that is not negative")
+	if b.To == nil {
+		return wire.Errorf(wire.Code_BAD_REQUEST, "Backups needs To")
 	}
 	return b.policy().Check()
 }
@@ -60,8 +48,8 @@ func (b *Backups) Check() error {
 func (b *Backups) policy() *wire.BackupPolicy {
 	b = cmp.Or(b, &Backups{})
 	p := &wire.BackupPolicy{
-		IntervalUs: uint64(cmp.Or(b.Interval, min(BackupIntervalDefault, cmp.Or(b.Every, BackupEveryDefault))).Microseconds()),
-		RetainUs:   uint64(max(cmp.Or(b.Retain, b.retainOfSchedule()), 0).Microseconds()),
+		IntervalUs: uint64(cmp.Or(b.Interval, BackupIntervalDefault).Microseconds()),
+		RetainUs:   uint64(max(cmp.Or(b.Retain, BackupRetainDefault), 0).Microseconds()),
 	}
 	if dir, ok := b.To.(backup.Folder); ok {
 		p.Target, _ = filepath.Abs(string(dir))
@@ -121,9 +109,7 @@ func (n *Node) startBackups(ctx context.Context) error {
 	if offer.try(ctx) {
 		return nil
 	}
-	stopSchedule := n.scheduleBackups()
 	n.spawn(func() {
-		defer stopSchedule()
 		for env.Sleep(n.ctx, n.cfg.Clock, offerRetry) == nil && !offer.try(n.ctx) {
 		}
 	})
@@ -132,10 +118,5 @@ func (n *Node) startBackups(ctx context.Context) error {
 
 // backupStatus returns this node's view of the backups. The node must serve.
 func (n *Node) backupStatus() admin.BackupStatus {
-	var hasPolicy bool
-	n.cluster.FSM().View(func(st *store.Reader) { hasPolicy = st.BackupPolicy() != nil })
-	if hasPolicy {
-		return n.archiver.Status()
-	}
-	return n.schedule.Status()
+	return n.archiver.Status()
 }

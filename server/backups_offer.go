@@ -23,16 +23,16 @@ type policyOffer struct {
 	log      *slog.Logger
 }
 
-// try reports whether the offer is settled. It is not while the upgrade is not final, or the first cell is down or recovering.
+// try reports whether the offer is settled. It is not while the first cell is down or recovering.
 func (o policyOffer) try(ctx context.Context) bool {
 	if o.flags.GetTarget() == "" && len(o.flags.GetKeys()) == 0 {
 		return true
 	}
 	var policy *wire.BackupPolicy
-	var isAllowed, recordsMakers bool
+	var recordsMakers bool
 	o.view(func(st *store.Reader) {
 		policy = st.BackupPolicy()
-		isAllowed, recordsMakers = store.AllowsBackupPolicy(st), store.RecordsBackupMakers(st)
+		recordsMakers = store.RecordsBackupMakers(st)
 	})
 	if store.PolicyWithFlags(policy, o.flags) == policy {
 		if parts := differences(o.flags, policy); len(parts) > 0 {
@@ -44,16 +44,14 @@ func (o policyOffer) try(ctx context.Context) bool {
 		}
 		return true
 	}
-	if isAllowed {
-		ctx, cancel := context.WithTimeout(ctx, leaderTime)
-		defer cancel()
-		cmd := &wire.SetBackupPolicy{Policy: o.flags}
-		if recordsMakers {
-			cmd.Maker = o.maker()
-		}
-		// The next attempt sees the outcome in this node's own state.
-		_, _ = o.propose(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: cmd}})
+	ctx, cancel := context.WithTimeout(ctx, leaderTime)
+	defer cancel()
+	cmd := &wire.SetBackupPolicy{Policy: o.flags}
+	if recordsMakers {
+		cmd.Maker = o.maker()
 	}
+	// The next attempt sees the outcome in this node's own state.
+	_, _ = o.propose(ctx, &wire.Command{Kind: &wire.Command_SetBackupPolicy{SetBackupPolicy: cmd}})
 	return false
 }
 

@@ -5,9 +5,11 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -21,7 +23,7 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// envWriteData names an archive, such as node-1: then TestOpensFormerData first writes the
+// envWriteData names an archive, such as node-2: then TestOpensFormerData first writes the
 // data directory of today's format under testdata, where there is none of that name.
 // A directory that is there is never written again: it is what a release wrote.
 const envWriteData = "BATON_WRITE_DATA"
@@ -43,7 +45,7 @@ var (
 	formerItem   = bytes.Repeat([]byte("item"), 1000) // so large that pebble keeps it in a blob file
 )
 
-// TestOpensFormerData: a node starts on what every released format left, and has
+// TestOpensFormerData: a node starts on what every supported release left, and has
 // all of it.
 func TestOpensFormerData(t *testing.T) {
 	if name := os.Getenv(envWriteData); name != "" {
@@ -106,31 +108,71 @@ func TestOpensFormerData(t *testing.T) {
 	}
 }
 
-// A directory from before the first release is refused, and no file changes.
-func TestRefusesUnreleasedData(t *testing.T) {
+// A directory that is too old for this build is refused, and no file changes.
+func TestRefusesOldData(t *testing.T) {
+	for name, advice := range map[string]string{
+		"unreleased": "use the version that wrote it",
+		"level-1":    "run release 0.3 first",
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			rig.Must(t, unpack("testdata/"+name+".tar.gz", dir))
+			before := readTree(t, dir)
+			data := filepath.Join(dir, "n1")
+			_, opened := Open(
+				t.Context(),
+				Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1},
+			)
+			_, recovered := Recover(NewCluster{Data: data}, true)
+			wantWrongVersion(t, opened, advice)
+			wantWrongVersion(t, recovered, advice)
+			if !maps.Equal(before, readTree(t, dir)) {
+				t.Error("the directory has changed")
+			}
+		})
+	}
+}
+
+// testdata/level-1.snap is a backup of the cluster in testdata/level-1.tar.gz.
+func TestRefusesOldBackup(t *testing.T) {
 	t.Parallel()
-	dir, packed := t.TempDir(), t.TempDir()
-	rig.Must(t, unpack("testdata/unreleased.tar.gz", dir))
-	content := func() []byte {
-		rig.Must(t, pack(dir, filepath.Join(packed, "now")))
-		b, err := os.ReadFile(filepath.Join(packed, "now"))
-		rig.Must(t, err)
-		return b
+	saved, err := os.ReadFile("testdata/level-1.snap")
+	rig.Must(t, err)
+	dir := t.TempDir()
+	cluster := NewCluster{Name: "n1", Data: filepath.Join(dir, "n1"), PKI: filepath.Join(dir, "pki"), MgmtAddr: formerAddr}
+	rig.Must(t, pki.Init(cluster.PKI))
+	rig.Must(t, pki.Issue(cluster.PKI, "n1", []string{"127.0.0.1"}))
+	before := readTree(t, dir)
+	_, inspected := InspectSnapshot(bytes.NewReader(saved))
+	_, restored := RestoreContext(t.Context(), cluster, bytes.NewReader(saved))
+	wantWrongVersion(t, inspected, "run release 0.3 first")
+	wantWrongVersion(t, restored, "run release 0.3 first")
+	if !maps.Equal(before, readTree(t, dir)) {
+		t.Error("the restore has left files")
 	}
-	before, data := content(), filepath.Join(dir, "n1")
-	_, opened := Open(
-		t.Context(),
-		Config{Name: "n1", Data: data, PKI: filepath.Join(dir, "pki"), UserAddr: "127.0.0.1:0", MgmtAddr: "127.0.0.1:0", Expect: 1},
-	)
-	_, recovered := Recover(NewCluster{Data: data}, true)
-	for _, err := range []error{opened, recovered} {
-		if wire.CodeOf(err) != wire.Code_WRONG_VERSION {
-			t.Errorf("error %v, want wrong_version", err)
+}
+
+func wantWrongVersion(t *testing.T, err error, advice string) {
+	t.Helper()
+	if wire.CodeOf(err) != wire.Code_WRONG_VERSION || !strings.Contains(err.Error(), advice) || strings.Contains(err.Error(), "newer") {
+		t.Errorf("error %v, want wrong_version with %q", err, advice)
+	}
+}
+
+// readTree returns the hash of each file below dir, and a zero hash for each directory, by path.
+func readTree(t *testing.T, dir string) map[string][sha256.Size]byte {
+	tree := map[string][sha256.Size]byte{}
+	rig.Must(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			tree[path] = [sha256.Size]byte{}
+			return err
 		}
-	}
-	if !bytes.Equal(before, content()) {
-		t.Error("the directory has changed")
-	}
+		content, err := os.ReadFile(path)
+		tree[path] = sha256.Sum256(content)
+		return err
+	}))
+	return tree
 }
 
 // openFormer opens the node of dir, alone, and a client.

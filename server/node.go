@@ -20,7 +20,6 @@ import (
 	"github.com/baton-cluster/baton/internal/env/gctune"
 	"github.com/baton-cluster/baton/internal/gateway/redis"
 	"github.com/baton-cluster/baton/internal/leader/archiver"
-	"github.com/baton-cluster/baton/internal/leader/autobackup"
 	"github.com/baton-cluster/baton/internal/leader/cells"
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/measure/meter"
@@ -111,7 +110,6 @@ type Node struct {
 	foreign    foreignNodes
 	server     *rpcnet.Server
 	archiver   *archiver.Archiver
-	schedule   *autobackup.Scheduler // nil except at feature level 1 with Config.Backups
 
 	ctx    context.Context // ends when the node stops
 	cancel context.CancelFunc

@@ -24,7 +24,7 @@ func (h *harness) wantPolicy(target string, keys ...string) {
 }
 
 func TestFlagsNeverWeakenTheBackupPolicy(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	h.ok(policyCmd(0, "/a"))
 	h.ok(policyCmd(0, "/b", "key"))
 	h.duplicate(policyCmd(0, "/b", "other"))
@@ -40,7 +40,7 @@ func TestFlagsNeverWeakenTheBackupPolicy(t *testing.T) {
 }
 
 func TestLateBackupPolicyIsRefused(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	h.ok(policyCmd(1, "/a"))
 	h.duplicate(policyCmd(1, "/a"))
 	h.ok(policyCmd(2, "/a", "key"))
@@ -49,7 +49,7 @@ func TestLateBackupPolicyIsRefused(t *testing.T) {
 }
 
 func TestArchiveProgress(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	h.ok(policyCmd(1, "/a"))
 	start := h.s.Index()
 	epoch := start

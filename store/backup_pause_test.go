@@ -136,7 +136,7 @@ func TestMakersWaitForAllCells(t *testing.T) {
 
 // Builds of level 2 must be able to apply the pause, and must then neither upload nor save without a key.
 func TestPauseAtLevel2(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	h.ok(policyCmd(1, "/a", "key"))
 	pause := commandOf(&wire.SetBackupPolicy{Policy: PolicyAfterLockOut(h.s.Reader, nil)})
 	if err := CheckLevel(pause, 2); err != nil {

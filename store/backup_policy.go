@@ -17,12 +17,8 @@ func init() {
 	)
 }
 
-// AllowsBackupPolicy reports whether all cells have the feature level for a policy. A cell below it could no longer copy the
-// first cell's record.
-func AllowsBackupPolicy(st *Reader) bool { return haveAllCellsLevel(st, 2) }
-
 // RecordsBackupMakers reports whether the feature level of all cells lets a backup policy record who has set each of
-// its parts (its makers), and whether it is paused.
+// its parts (its makers), and whether it is paused. A cell below that level could not copy such a policy.
 func RecordsBackupMakers(st *Reader) bool { return haveAllCellsLevel(st, wire.BackupMakersLevel) }
 
 // haveAllCellsLevel reports whether this cell has at least the given feature level, and no other cell is known to have

@@ -142,7 +142,7 @@ func applyCall(tx *state.Tx, s *state.Session, c *wire.Write, from call, res *wi
 		Payload: c.Reply.Payload,
 		Digest:  c.GetDigest(),
 	}
-	if c.GetNode() != nil && tx.FeatureLevel() >= 2 {
+	if c.GetNode() != nil {
 		reply.MadeUS = tx.EntryTimeUS()
 	}
 	p, code := planWrite(tx, s, c, pushesReceived(s, client, from.pushAck))

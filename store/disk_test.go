@@ -11,12 +11,6 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// atLevel2 finalizes the upgrade from release 0.2.
-func (h *harness) atLevel2() *harness {
-	h.ok(commandOf(&wire.RaiseLevel{Level: 2}))
-	return h
-}
-
 func (h *harness) reportDisk(worker string, low bool) {
 	h.t.Helper()
 	h.ok(commandOf(&wire.ReportDisk{Owner: h.owner(worker), Low: low}))
@@ -36,7 +30,7 @@ func TestShortOfDisk(t *testing.T) {
 		{low: "w1 w2", short: true},
 		{low: "w1", down: "w2", short: true},
 	} {
-		h := newHarness(t).atLevel2()
+		h := newHarness(t)
 		h.register("w4", "w4 first", 0)
 		for _, w := range strings.Fields(c.low) {
 			h.reportDisk(w, true)
@@ -64,8 +58,6 @@ func TestDeletionOverdrawsForItsRecord(t *testing.T) {
 			c.GetWrite().Reply.Payload = make([]byte, replyBytes)
 		})
 	}
-	h.refuse(wire.Code_BUDGET_EXCEEDED, deletion("s", "ada", 0, 1)) // as release 0.2 does
-	h.atLevel2()
 	h.ok(deletion("s", "ada", 0, 1))
 	h.duplicate(deletion("s", "ada", 0, 1))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, deletion("s", "ada", 1, wire.OverdraftRecordBytesMax))
@@ -92,13 +84,12 @@ func TestDeletionOverdrawsForItsRecord(t *testing.T) {
 
 // TestWithoutRoom: the command that replaces a write is small, is refused, and still finds an earlier copy.
 func TestWithoutRoom(t *testing.T) {
-	h := newHarness(t).attached().atLevel2()
+	h := newHarness(t).attached()
 	large := strings.Repeat("v", 100_000)
 	set := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k"), Args: [][]byte{[]byte(large)}}
 	first, second := h.writeCmd("s", "c", 1, 0, put("k", large)), h.writeCmd("s", "c", 2, 1, put("k", large))
 	for _, c := range []*wire.Command{first, keyWriteCmd(1, set)} {
-		if StoredBytes(c) < len(large) || proto.Size(WithoutRoom(c)) > 100 ||
-			wire.CodeOf(CheckLevel(WithoutRoom(c), 1)) != wire.Code_UPGRADE_NOT_FINAL {
+		if StoredBytes(c) < len(large) || proto.Size(WithoutRoom(c)) > 100 {
 			t.Errorf("a command that stores %d bytes is replaced by %v", StoredBytes(c), WithoutRoom(c))
 		}
 	}
@@ -124,7 +115,7 @@ func TestWithoutRoom(t *testing.T) {
 	}
 }
 
-// TestCancellationsAndClosesPassTheBudget: from level 2 they count as deletions.
+// TestCancellationsAndClosesPassTheBudget: they count as deletions.
 func TestCancellationsAndClosesPassTheBudget(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")
@@ -139,9 +130,6 @@ func TestCancellationsAndClosesPassTheBudget(t *testing.T) {
 		w.Changes = []*wire.Change{{Key: "k", Value: []byte("v")}}
 		w.Close = true
 	}
-	h.refuse(wire.Code_BUDGET_EXCEEDED, call("cancel", cancel)) // as release 0.2 does
-	h.refuse(wire.Code_BUDGET_EXCEEDED, call("close", changeAndClose))
-	h.atLevel2()
 	h.ok(call("cancel", cancel))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, call("set", set))
 	h.ok(call("close", changeAndClose))

@@ -53,7 +53,7 @@ func (h *harness) backendCall(session, key, text string) *wire.Command {
 // TestSweepErasesEndedSessions: the replies and pushes of an ended session go, and its calls still run only once.
 // Those of an open session stay.
 func TestSweepErasesEndedSessions(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	h.tick(second)
 	for _, id := range []string{"closed", "reopened", "open"} {
 		h.open(id, "w1")
@@ -97,19 +97,18 @@ func TestSweepErasesOldRepliesToNodes(t *testing.T) {
 		})
 	}
 	h.ok(with(h.writeCmd("s", "c", 1, 0), func(c *wire.Command) { c.GetWrite().Reply.Payload = []byte("for the client") }))
-	h.ok(call("w2", "at level 1"))
-	h.atLevel2()
+	h.ok(call("w2", "of unknown age")) // at time 0, so the row has no time, like one from before feature level 2
 	h.tick(second)
-	late := call("w3", "at level 2")
+	late := call("w3", "of known age")
 	h.ok(late)
 	h.tick(uint64(life.Microseconds()) - 1)
 	h.erase(0)
-	if !h.holds("at level 1") || !h.holds("at level 2") {
+	if !h.holds("of unknown age") || !h.holds("of known age") {
 		t.Fatal("a reply is gone before its time")
 	}
 	h.tick(1)
 	h.erase(0)
-	if !h.holds("at level 1") || h.holds("at level 2") {
+	if !h.holds("of unknown age") || h.holds("of known age") {
 		t.Error("the reply of known age is left, or the other one is gone")
 	}
 	if got := h.duplicate(late).Reply; got.Code != wire.Code_REPLY_GONE {
@@ -117,14 +116,14 @@ func TestSweepErasesOldRepliesToNodes(t *testing.T) {
 	}
 	h.tick(uint64(life.Microseconds()))
 	h.erase(0)
-	if h.holds("at level 1") || !h.holds("for the client") {
+	if h.holds("of unknown age") || !h.holds("for the client") {
 		t.Error("the node's reply is left, or the client's is gone")
 	}
 }
 
 // TestSweepErasesAnswersOfRedis: the answer to a gateway's last write may hold a value that is deleted.
 func TestSweepErasesAnswersOfRedis(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	key := []byte("k")
 	take := []*wire.KeyOp{{Kind: wire.KeyOpKind_KEY_OP_KIND_GET, Key: key}, {Kind: wire.KeyOpKind_KEY_OP_KIND_DELETE, Key: key}}
 	h.ok(keyWriteCmd(0))
@@ -146,7 +145,7 @@ func TestSweepErasesAnswersOfRedis(t *testing.T) {
 // TestSweepStepsAreBounded: the rows of many sessions take many entries, and none is missed.
 func TestSweepStepsAreBounded(t *testing.T) {
 	const sessions = 24
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	empty := h.erase(0)
 	text := string(bytes.Repeat([]byte("large text "), 10_000))
 	for i := range sessions {
@@ -161,7 +160,7 @@ func TestSweepStepsAreBounded(t *testing.T) {
 }
 
 func TestSweepOfReplacedErasureDoesNothing(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	h.duplicate(commandOf(&wire.SweepErasure{}))
 	first := h.ok(commandOf(&wire.BeginErasure{})).Position
 	h.ok(commandOf(&wire.BeginErasure{}))
@@ -169,7 +168,7 @@ func TestSweepOfReplacedErasureDoesNothing(t *testing.T) {
 }
 
 func TestEraseWithin(t *testing.T) {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	set := func(d time.Duration) *wire.Command {
 		return commandOf(&wire.SetLimits{EraseWithinUs: uint64(d.Microseconds())})
 	}

@@ -31,7 +31,7 @@ type harness struct {
 func newHarness(t *testing.T) *harness {
 	h := &harness{t: t, s: newTestStore()}
 	h.ok(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("cluster"), ByteBudget: 1 << 30, FeatureLevel: 1,
+		ClusterId: []byte("cluster"), ByteBudget: 1 << 30, FeatureLevel: wire.OldestLevel,
 	}}})
 	h.voters("w1", "w2", "w3")
 	for _, id := range []string{"w1", "w2", "w3"} {

@@ -9,7 +9,7 @@ import (
 
 // newBatchHarness has sessions at w1, each with the client "c".
 func newBatchHarness(t *testing.T, sessions ...string) *harness {
-	h := newHarness(t).atLevel2()
+	h := newHarness(t)
 	for _, id := range sessions {
 		h.open(id, "w1")
 		h.ok(h.attachCmd(id, "c", 1))
@@ -112,9 +112,6 @@ func TestBatchPivotsOnce(t *testing.T) {
 func TestBatchRefusals(t *testing.T) {
 	h := newBatchHarness(t, "a")
 	begin := h.beginBatchCmd("batch", 1)
-	if code := wire.CodeOf(CheckLevel(begin, 1)); code != wire.Code_UPGRADE_NOT_FINAL {
-		t.Errorf("a batch at level 1: %v", code)
-	}
 	for code, change := range map[wire.Code]func(*wire.BeginMigration){
 		wire.Code_BAD_REQUEST:     func(c *wire.BeginMigration) { c.Sessions = wire.MoveBatchMax + 1 },
 		wire.Code_SOURCE_STALE:    func(c *wire.BeginMigration) { c.Source.Incarnation += 100 },

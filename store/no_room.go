@@ -33,7 +33,7 @@ func storesValue(op *wire.KeyOp) bool {
 	return false
 }
 
-// WithoutRoom returns the command that takes the place of c, whose StoredBytes are not 0. It needs feature level 2.
+// WithoutRoom returns the command that takes the place of c, whose StoredBytes are not 0.
 func WithoutRoom(c *wire.Command) *wire.Command {
 	if k := c.GetKeyWrite(); k != nil {
 		return &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{

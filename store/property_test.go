@@ -48,7 +48,7 @@ func newGenerator(t *rapid.T) *generator {
 	budget := rapid.SampledFrom([]uint64{1 << 30, 3 * (wire.SessionBytesFixed + 400)}).Draw(t, "budget")
 	disk := rapid.SampledFrom([]uint64{1 << 31, 1 << 31, 3 * (wire.SessionBytesFixed + 600)}).Draw(t, "disk budget")
 	g.apply(&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{
-		ClusterId: []byte("c"), ByteBudget: budget, DiskBudget: disk, FeatureLevel: 1,
+		ClusterId: []byte("c"), ByteBudget: budget, DiskBudget: disk, FeatureLevel: wire.OldestLevel,
 	}}}, registerCmd("w1", "a", 0), registerCmd("w2", "b", 0), registerCmd("w3", "c", 0))
 	return g
 }

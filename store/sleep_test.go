@@ -127,11 +127,11 @@ func TestLowDiskRefusesGrowth(t *testing.T) {
 	h.ok(report("w3", true))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.writeCmd("s", "c", 2, 1, put("l", "v")))
 	h.ok(h.writeCmd("s", "c", 2, 1, del("k")))
-	h.ok(report("w2", false))
 	h.refuse(wire.Code_BUDGET_EXCEEDED, h.openCmd("new", "w1"))
 	if h.s.BudgetLeft() > 0 {
 		t.Error("Redis keys may grow")
 	}
+	h.ok(report("w2", false))
 	h.ok(fenceCmd(h.owner("w3")))
 	h.refuse(wire.Code_STALE_INCARNATION, report("w3", true))
 	h.open("new", "w1")

@@ -63,8 +63,6 @@ func TestUpgradeNeedsNoRoom(t *testing.T) {
 		})
 	}
 	h.ok(commandOf(&wire.SetLimits{IdentityQuota: &wire.Quota{Bytes: 1}}))
-	h.refuse(wire.Code_QUOTA_EXCEEDED, write(true, "a", 1)) // as release 0.2 does
-	h.atLevel2()
 	h.refuse(wire.Code_QUOTA_EXCEEDED, write(false, "a", 1))
 	h.ok(write(true, "a", 2*upgradeAllowance))
 

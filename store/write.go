@@ -238,7 +238,7 @@ func (p *writePlan) checkBudgetAndQuota(tx *state.Tx, s *state.Session, c *wire.
 		sent += state.MessageCharge(m)
 	}
 	switch {
-	case c.GetHook().GetUpgrade() && tx.FeatureLevel() >= 2:
+	case c.GetHook().GetUpgrade():
 		if grown+sent > upgradeAllowance && tx.WouldExceedBudgets(grown+sent, p.itemBytes) {
 			return wire.Code_BUDGET_EXCEEDED
 		}
@@ -356,14 +356,12 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 	return wire.Code_OK
 }
 
-// isDeletion reports whether a Write is exempt from the budgets, so that a full cluster can be emptied (S9). From feature
-// level 2 it may also cancel timers, or change the session that it closes.
+// isDeletion reports whether a Write is exempt from the budgets, so that a full cluster can be emptied (S9). It may
+// also cancel timers, or change the session that it closes.
 func isDeletion(tx *state.Tx, c *wire.Write) bool {
 	switch {
 	case deletesOnly(c):
 		return true
-	case tx.FeatureLevel() < 2:
-		return false
 	case c.GetClose():
 		return len(c.GetSends()) == 0
 	}

@@ -45,7 +45,7 @@ type DirLock struct {
 
 // LockDir creates dir if necessary (mode 0700) and locks it. It fails with
 // UNAVAILABLE if another process holds the lock, and with WRONG_VERSION if the
-// directory has another format.
+// directory has another format, or a feature level that this build cannot read.
 func LockDir(dir string) (*DirLock, error) {
 	if dir == "" {
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "a node needs a data directory")
@@ -117,7 +117,11 @@ func checkFormat(dir string) error {
 			dirFormat,
 		)
 	}
-	if record, _, err := ReadRecord(dir); err == nil && record.Level > wire.FeatureLevel { // OpenRecord reports damage
+	record, _, err := ReadRecord(dir)
+	if err != nil {
+		return nil // OpenRecord reports damage
+	}
+	if record.Level > wire.FeatureLevel {
 		return wire.Errorf(
 			wire.Code_WRONG_VERSION,
 			"the data directory %s has feature level %d, this build reads up to %d, and nothing was changed: "+
@@ -127,7 +131,7 @@ func checkFormat(dir string) error {
 			wire.FeatureLevel,
 		)
 	}
-	return nil
+	return wire.CheckOldestLevel("the data directory "+dir, record.Level)
 }
 
 // Dir returns the directory.

@@ -37,7 +37,7 @@ func NewRation(view func(func(*store.Reader)), clock env.Clock) *Ration {
 // refuses that copy, unless it repeats a write that was already applied.
 func (r *Ration) Screen(cmds []*wire.Command) {
 	var short bool
-	r.view(func(st *store.Reader) { short = st.IsShortOfDisk() && st.FeatureLevel() >= 2 })
+	r.view(func(st *store.Reader) { short = st.IsShortOfDisk() })
 	if !short {
 		return
 	}

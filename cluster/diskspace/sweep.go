@@ -68,7 +68,7 @@ func (d *Sweeper) advance(ctx context.Context) error {
 	var level uint32
 	d.view(func(st *store.Reader) { e, deadline, level = st.Erasure(), st.EraseWithin(), st.FeatureLevel() })
 	switch {
-	case level < 2:
+	case level == 0: // the cluster is not initialised yet
 		return nil
 	case e.GetSwept() != e.GetBegun():
 		return d.sweep(ctx, e.GetBegun())

@@ -122,7 +122,7 @@ func (g *Group) openDisk() (raft.SnapshotStore, raft.StableStore, error) {
 		err = g.checkDisk(logs, stable, snaps, newest.Index)
 	}
 	if err == nil {
-		if err = raftlog.AlignLog(logs, stable, newest); err != nil {
+		if err = raftlog.AlignLog(logs, newest); err != nil {
 			err = raftlog.DamagedFileError(g.cfg.Dir, err)
 		}
 	}

@@ -68,16 +68,8 @@ func describeBackupPause(p *wire.BackupPolicy) *admin.BackupPause {
 }
 
 func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) (admin.BackupPolicy, error) {
-	var isFinal, recordsMakers bool
-	b.cfg.State.View(func(st *store.Reader) {
-		isFinal, recordsMakers = store.AllowsBackupPolicy(st), store.RecordsBackupMakers(st)
-	})
-	if !isFinal {
-		return admin.BackupPolicy{}, wire.Errorf(
-			wire.Code_UPGRADE_NOT_FINAL,
-			"a backup policy needs feature level 2 in all cells: run `baton upgrade finalize`",
-		)
-	}
+	var recordsMakers bool
+	b.cfg.State.View(func(st *store.Reader) { recordsMakers = store.RecordsBackupMakers(st) })
 	old := b.current()
 	next, err := b.prepare(ctx, old, change)
 	if err != nil {

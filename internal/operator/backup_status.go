@@ -23,7 +23,7 @@ func mergeBackupStatus(reports map[string]nodeReport, leader string) (out admin.
 		unreachable = append(unreachable, b.Unreachable...)
 	}
 	if !out.Continuous {
-		return mergeScheduleStatus(reports, leader)
+		return admin.BackupStatus{}
 	}
 	out.Failures, out.Unreachable, out.Chains = failures, unreachable, reports[leader].Backup.Chains
 	return out
@@ -42,8 +42,11 @@ func addBackupStatus(sum, cell admin.BackupStatus) admin.BackupStatus {
 	if pause := cmp.Or(sum.Paused, cell.Paused); pause != nil {
 		return admin.BackupStatus{Paused: pause}
 	}
-	if !sum.Continuous || !cell.Continuous {
-		return addScheduleStatus(sum, cell)
+	if !cell.Continuous {
+		return sum
+	}
+	if !sum.Continuous {
+		return cell
 	}
 	if cell.Last.Before(sum.Last) {
 		sum.Last = cell.Last

@@ -13,9 +13,6 @@ const beginErasureTimeout = 6 * time.Second
 
 // beginErasure begins an erasure in this node's cell. The cell's leader and its nodes do the rest by themselves.
 func (o *Operator) beginErasure(ctx context.Context, _ struct{}) ([]admin.CellErasure, error) {
-	if err := o.cfg.CatchUp(ctx); err != nil { // the feature level may just have been raised
-		return nil, err
-	}
 	res, err := o.cfg.Group.ProposeWait(ctx, &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
 	if err != nil {
 		return nil, err
@@ -31,12 +28,9 @@ func (a allCells) beginErasure(ctx context.Context, req struct{}) (all []admin.C
 	ctx, cancel := context.WithTimeout(ctx, beginErasureTimeout)
 	defer cancel()
 	for _, r := range callAllCells(ctx, a.o, admin.MethodErase, req) {
-		switch {
-		case wire.CodeOf(r.err) == wire.Code_UPGRADE_NOT_FINAL:
-			return nil, r.err
-		case r.err != nil:
+		if r.err != nil {
 			all = append(all, admin.CellErasure{Cell: r.cell.GetName(), Error: wire.AsError(r.err).Message})
-		default:
+		} else {
 			all = append(all, r.resp...)
 		}
 	}

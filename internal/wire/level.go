@@ -1,29 +1,50 @@
 package wire
 
-import "google.golang.org/protobuf/reflect/protoreflect"
+import (
+	"errors"
 
-// A feature level is a version of the formats of log and snapshots. A build reads all levels up to
-// FeatureLevel, and writes only the cluster's level, which an operator raises after an upgrade. Until
-// then the previous build can return.
+	"google.golang.org/protobuf/reflect/protoreflect"
+)
 
-// FeatureLevel is the highest feature level that this build can read.
-const FeatureLevel = 3
+// A feature level is a version of the formats of log and snapshots. A build reads the levels from OldestLevel to
+// FeatureLevel, and writes only the cluster's level, which an operator raises after an upgrade. Until then the previous
+// build can return.
 
-// fieldLevels holds the level of each field that was added to the message of a command after the first release. A node
-// refuses to propose a command that has a field above the cluster's level. A new command declares its level in
-// package store instead.
+const (
+	// FeatureLevel is the highest feature level that this build can read.
+	FeatureLevel = 3
+	// OldestLevel is the lowest feature level that this build can read. The code for lower levels is gone, so this build
+	// would apply their log entries with other results.
+	OldestLevel = 2
+	// oldestRelease is the release whose FeatureLevel is OldestLevel.
+	oldestRelease = "0.3"
+)
+
+// ErrLevelTooOld is wrapped by the errors of CheckOldestLevel.
+var ErrLevelTooOld = errors.New("too old for this build")
+
+// CheckOldestLevel returns WRONG_VERSION if level is below OldestLevel. subject names what has the level, such as
+// "the backup". It accepts level 0, which a node has until it belongs to a cluster.
+func CheckOldestLevel(subject string, level uint32) error {
+	if level == 0 || level >= OldestLevel {
+		return nil
+	}
+	return Errorf(
+		Code_WRONG_VERSION,
+		"%s has feature level %d, which is %w: run release %s first, finalize that upgrade with `baton upgrade finalize`, "+
+			"and then upgrade to this build",
+		subject, level, ErrLevelTooOld, oldestRelease,
+	)
+}
+
+// fieldLevels holds the level of each field that was added to the message of a command after OldestLevel. A node refuses
+// to propose a command that has a field above the cluster's level. A new command declares its level in package store
+// instead.
 var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.BackupPolicy.makers":       BackupMakersLevel,
 	"baton.wire.v1.BackupPolicy.pause":        BackupMakersLevel,
-	"baton.wire.v1.BeginMigration.sessions":   MoveBatchLevel,
-	"baton.wire.v1.CommitPivot.batch":         MoveBatchLevel,
-	"baton.wire.v1.KeyWrite.no_room":          2,
 	"baton.wire.v1.LockOut.kept_backup_parts": BackupMakersLevel,
 	"baton.wire.v1.SetBackupPolicy.maker":     BackupMakersLevel,
-	"baton.wire.v1.SetLimits.erase_within_us": 2,
-	"baton.wire.v1.Settings.backup_policy":    2,
-	"baton.wire.v1.Settings.erase_within_us":  2,
-	"baton.wire.v1.Write.no_room":             2,
 }
 
 // CheckLevel returns UPGRADE_NOT_FINAL if a command has a field that a cluster of the given level must

@@ -43,7 +43,7 @@ func collectFormats(s scope, into map[string]bool) {
 	}
 }
 
-// collectUnleveledFields adds the fields below a message that need no higher feature level than 1. It leaves out new
+// collectUnleveledFields adds the fields below a message that need no higher level than OldestLevel. It leaves out new
 // commands, whose levels package store checks.
 func collectUnleveledFields(m protoreflect.MessageDescriptor, released []string, into map[string]bool) {
 	for i := range m.Fields().Len() {

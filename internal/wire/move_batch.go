@@ -1,11 +1,7 @@
 package wire
 
-const (
-	// MoveBatchMax bounds the sessions of one migration, so that its pivot applies in milliseconds (S6).
-	MoveBatchMax = 256
-	// MoveBatchLevel is the feature level from which a migration may be a batch.
-	MoveBatchLevel = 2
-)
+// MoveBatchMax bounds the sessions of one migration, so that its pivot applies in milliseconds (S6).
+const MoveBatchMax = 256
 
 // IsBatch reports whether a migration moves several sessions together.
 func (m *Migration) IsBatch() bool { return m.GetSessions() > 0 }

@@ -78,7 +78,6 @@ type PeerHello struct {
 	Cell      string                 `protobuf:"bytes,510,opt,name=cell,proto3" json:"cell,omitempty"`                // name of the sender's cell; empty: the first
 	LogId     []byte                 `protobuf:"bytes,511,opt,name=log_id,json=logId,proto3" json:"log_id,omitempty"` // as in CellRow; known together with cluster_id
 	// On a raft connection: the client opens an append stream.
-	// The server repeats the value, because a client of release 0.2 checks it.
 	AppendStream  bool `protobuf:"varint,20,opt,name=append_stream,json=appendStream,proto3" json:"append_stream,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -240,17 +240,10 @@ func (c memberChanges) run(b *batch, r *request) (*wire.Write, error) {
 		return nil, err
 	}
 	w.Members = c
-	if r.origin == handler.FromJoin && r.outcome == nil && w.GetReply().GetCode() != wire.Code_OK && b.s.w.recordsFailedJoins() {
+	if r.origin == handler.FromJoin && r.outcome == nil && w.GetReply().GetCode() != wire.Code_OK {
 		w.Members = memberChanges{{Member: &wire.Member{Id: r.event.member.ID, Identity: r.event.member.Identity, Joining: true}}}
 	}
 	return w, nil
-}
-
-// recordsFailedJoins reports whether all owners understand the record of a failed join. For an owner of feature level 1, the
-// member's calls would wait for ever.
-func (w *Worker) recordsFailedJoins() (ok bool) {
-	w.cfg.View(func(st *store.Reader) { ok = st.FeatureLevel() >= 2 })
-	return ok
 }
 
 func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {

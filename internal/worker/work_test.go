@@ -52,7 +52,7 @@ func newWorkWorld(t *testing.T, hooks handler.Hooks) *workWorld {
 	w := &workWorld{secret: fresh(32), owner: "a"}
 	count := func(tx *handler.Tx) error {
 		_, err := tx.Incr("n", 1)
-		return cmp.Or(err, tx.Put("growth", make([]byte, 1000)))
+		return cmp.Or(err, tx.Put("growth", make([]byte, 5000))) // more than an upgrade may add beyond the budgets
 	}
 	w.world = newWorldWith(t, func(m *testApp) {
 		m.hooks, m.onHook = hooks, count

@@ -4,17 +4,12 @@
 package backup
 
 import (
-	"cmp"
 	"context"
-	"encoding/hex"
 	"fmt"
 	"io"
 	"regexp"
-	"slices"
 	"strconv"
 	"time"
-
-	"github.com/baton-cluster/baton/internal/wire"
 )
 
 // Target is a flat set of files that holds backups. Its methods must be safe for concurrent use.
@@ -61,7 +56,7 @@ type Info struct {
 	Cell string `json:"cell,omitempty"`
 	// Sum is a checksum of the cell and its slots; see [Set.IsComplete].
 	Sum uint64 `json:"-"`
-	// Bytes is the size of the file. Only [List] sets it.
+	// Bytes is the size of the file. [ParseName] does not set it.
 	Bytes int64 `json:"bytes"`
 }
 
@@ -85,50 +80,4 @@ func ParseName(name string) (info Info, ok bool) {
 	sum, _ := strconv.ParseUint(m[5], 16, 64) // 0 without a cell
 	info = Info{Time: at, ClusterID: m[2], Index: index, Cell: m[4], Sum: sum}
 	return info, timeErr == nil && indexErr == nil && info.Name() == name
-}
-
-// List returns the full backups that the schedule of release 0.2 has written to a target, sorted by cluster, and then oldest first. The files of cells follow
-// the others, and are sorted by time, because the indexes of different logs cannot be compared.
-func List(ctx context.Context, t Target) ([]Info, error) {
-	files, err := t.List(ctx, NamePrefix)
-	if err != nil {
-		return nil, fmt.Errorf("cannot list %v: %w", t, err)
-	}
-	var list []Info
-	for name, size := range files {
-		if info, ok := ParseName(name); ok {
-			info.Bytes = size
-			list = append(list, info)
-		}
-	}
-	slices.SortFunc(list, func(a, b Info) int {
-		if a.Cell != "" && b.Cell != "" {
-			return cmp.Or(
-				cmp.Compare(a.ClusterID, b.ClusterID),
-				a.Time.Compare(b.Time),
-				cmp.Compare(a.Cell, b.Cell),
-				cmp.Compare(a.Index, b.Index),
-			)
-		}
-		return cmp.Or(
-			cmp.Compare(a.ClusterID, b.ClusterID),
-			cmp.Compare(a.Cell, b.Cell),
-			cmp.Compare(a.Index, b.Index),
-			a.Time.Compare(b.Time),
-		)
-	})
-	return list, nil
-}
-
-// Newest returns the newest backup at a target; with several cells, the first cell's file. It fails like [NewestSet].
-func Newest(ctx context.Context, t Target) (Info, error) {
-	set, err := NewestSet(ctx, t)
-	first, _ := set.Find(wire.FirstCellName)
-	return first, err
-}
-
-func areRelated(clusterA, clusterB string) bool {
-	a, _ := hex.DecodeString(clusterA) // an invalid id is related to no other id
-	b, _ := hex.DecodeString(clusterB)
-	return wire.SameLineage(a, b)
 }

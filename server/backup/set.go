@@ -3,10 +3,7 @@ package backup
 import (
 	"archive/tar"
 	"bufio"
-	"context"
-	"fmt"
 	"io"
-	"slices"
 
 	"github.com/baton-cluster/baton/internal/wire"
 )
@@ -22,57 +19,6 @@ func (s Set) IsComplete() bool {
 		sum += b.Sum
 	}
 	return len(s) > 0 && sum == 0
-}
-
-// Find returns the file of the cell with the given name. A file without a cell is the first cell's.
-func (s Set) Find(cell string) (Info, bool) {
-	i := slices.IndexFunc(s, func(b Info) bool { return b.Cell == cell || b.Cell == "" && cell == wire.FirstCellName })
-	if i < 0 {
-		return Info{}, false
-	}
-	return s[i], true
-}
-
-// Sets groups the result of [List], and keeps its order. Of two files of one cell it takes the later.
-func Sets(list []Info) (sets []Set) {
-	for i, b := range list {
-		if i == 0 || b.Cell == "" || list[i-1].Cell == "" || list[i-1].ClusterID != b.ClusterID || !list[i-1].Time.Equal(b.Time) {
-			sets = append(sets, nil)
-		}
-		last := &sets[len(sets)-1]
-		*last = append(slices.DeleteFunc(*last, func(other Info) bool { return other.Cell == b.Cell }), b)
-	}
-	return sets
-}
-
-// NewestSet returns the newest complete backup at a target. It fails if there is none. It also fails if the
-// target has backups of unrelated clusters, because the newest might then be that of an empty
-// cluster that was started after a disaster. A restored cluster is related to its original.
-func NewestSet(ctx context.Context, t Target) (Set, error) {
-	list, err := List(ctx, t)
-	if err != nil {
-		return nil, err
-	}
-	sets := slices.DeleteFunc(Sets(list), func(s Set) bool { return !s.IsComplete() })
-	var heads []Set // the newest backup of each cluster
-	for i, s := range sets {
-		if i == len(sets)-1 || sets[i+1][0].ClusterID != s[0].ClusterID {
-			heads = append(heads, s)
-		}
-	}
-	switch {
-	case len(list) == 0:
-		return nil, fmt.Errorf("%v has no backups", t)
-	case len(heads) == 0:
-		return nil, fmt.Errorf("%v has no backup of all cells: name a file, such as %s", t, list[len(list)-1].Name())
-	}
-	newest := slices.MaxFunc(heads, func(a, b Set) int { return a[0].Time.Compare(b[0].Time) })
-	for _, s := range heads {
-		if s[0].ClusterID != newest[0].ClusterID && !areRelated(s[0].ClusterID, newest[0].ClusterID) {
-			return nil, fmt.Errorf("%v has backups of unrelated clusters: name a file, such as %s or %s", t, s[0].Name(), newest[0].Name())
-		}
-	}
-	return newest, nil
 }
 
 // WriteArchive writes the files of a set to w as a tar archive. open returns the content of a file, which has

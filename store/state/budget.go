@@ -77,13 +77,10 @@ func (r *Reader) diskLeft() int64 {
 
 // IsShortOfDisk reports whether the cell refuses growth because of low disks: a voter is low, and the voters that serve
 // and are not low are no majority. A voter that is down does not count, because the cell would then stop when the low
-// voter's disk is full. At feature level 1 any low worker suffices.
+// voter's disk is full.
 func (r *Reader) IsShortOfDisk() bool {
 	if !slices.ContainsFunc(r.cluster.GetLowDisks(), r.IsValidOwner) {
 		return false
-	}
-	if r.FeatureLevel() < 2 {
-		return true
 	}
 	low, sound := 0, 0
 	for _, id := range r.cluster.GetVoters() {

@@ -177,7 +177,7 @@ func (tx *Tx) eraseOldReplies(s *Session, w *Window) {
 		switch {
 		case !hasContent(p.Payload, p.Message):
 			continue
-		case p.MadeUS == 0: // it is from feature level 1, and may be recent
+		case p.MadeUS == 0: // stored before the cluster reached feature level 2, so its age is unknown
 			p.MadeUS = tx.EntryTimeUS()
 		case p.MadeUS+RecordLifeUS <= tx.EntryTimeUS():
 			p.Code, p.Message, p.Payload = wire.Code_REPLY_GONE, "", nil

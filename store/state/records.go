@@ -128,7 +128,7 @@ func RecordCharge(reply *wire.Reply) int {
 func (r *Reader) AllowsOverdraft(k *wire.KeyedCall, reply *wire.Reply) bool {
 	charge := RecordCharge(reply)
 	used := int(overdraftOfCaller.Get(r, table.NewKey().Uint(k.GetShare()))[0])
-	return r.FeatureLevel() >= 2 && charge <= wire.OverdraftRecordBytesMax && used+charge <= k.ShareBytes()
+	return charge <= wire.OverdraftRecordBytesMax && used+charge <= k.ShareBytes()
 }
 
 // RecordReply stores the reply to a call as an idempotency record, which expires after RecordLifeUS. The session is

@@ -146,6 +146,9 @@ func visitRecords(
 				wire.FeatureLevel,
 			)
 		case n == 0:
+			if err := wire.CheckOldestLevel("the backup", level); err != nil {
+				return nil, nil, err
+			}
 			begin = rec.GetBegin()
 		}
 		if err := visit(rec); err != nil {

@@ -1,21 +1,20 @@
 package upgrade_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/baton-cluster/baton"
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// upgradeWithBackups: the release's schedule goes on until the upgrade is final. Then the same flags begin a chain. A full
-// backup of the release and that chain can both be restored.
+// upgradeWithBackups: the nodes keep the flags that the release's Helm chart passes. The chain that the release has begun goes on
+// through the upgrade, under the same policy, and can be restored.
 func upgradeWithBackups(t *testing.T, release, next string) {
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
@@ -25,55 +24,37 @@ func upgradeWithBackups(t *testing.T, release, next string) {
 	client, err := baton.Dial(ctx, baton.ClientConfig{Addrs: c.UserAddrs(0), PKI: c.PKI})
 	rig.Must(t, err)
 	defer client.Close()
-	openAndAwait := func(what string, ok func(b admin.BackupStatus, opened time.Time) bool) {
+	var chain string
+	openAndAwaitUpload := func(what string) {
 		_, err := client.Open(ctx, baton.OpenOptions{TTL: time.Hour})
 		rig.Must(t, err)
-		opened := time.Now()
 		rig.Await(t, what, func() error {
 			st, err := c.Status(ctx)
-			if err == nil && !ok(st.Backup, opened) {
-				err = fmt.Errorf("%+v", st.Backup)
+			b := st.Backup
+			if err != nil || len(b.Chains) == 0 || b.UnarchivedUS != 0 {
+				return fmt.Errorf("%+v, %v", b, err)
 			}
-			return err
+			chain = cmp.Or(chain, b.Chains[0].Name)
+			if b.Chains[0].Name != chain || b.RetainUS != 0 || b.EveryUS != 2e6 {
+				t.Fatalf("%s: %+v, want the chain %s, every 2s and for ever", what, b, chain)
+			}
+			return nil
 		})
 	}
-	hasFullBackup := func(b admin.BackupStatus, opened time.Time) bool { return !b.Continuous && b.Last.After(opened) }
-	openAndAwait("a backup of the release", hasFullBackup)
-	ofRelease, err := backup.Newest(ctx, dir)
-	rig.Must(t, err)
+	openAndAwaitUpload("an upload of the release")
 	c.restart(next, c.Nodes...)
-	openAndAwait("a full backup of this build", hasFullBackup)
-
+	openAndAwaitUpload("an upload of this build")
 	rig.Must(t, c.finalize())
-	isShipped := func(b admin.BackupStatus, _ time.Time) bool {
-		return len(b.Chains) > 0 && b.UnarchivedUS == 0 && b.RetainUS == 0
-	}
-	openAndAwait("a base", isShipped)
-	openAndAwait("a segment", isShipped)
+	openAndAwaitUpload("an upload after the finalization")
 	c.Stop(false)
+
 	run(t, ".", next, "snapshot", "verify", string(dir))
-	run(
-		t,
-		".",
-		next,
-		"snapshot",
-		"restore",
-		filepath.Join(string(dir), ofRelease.Name()),
-		"--name",
-		"n1",
-		"--pki",
-		c.PKI,
-		"--data",
-		t.TempDir(),
-		"--mgmt-addr",
-		c.Nodes[0].Mgmt,
-	)
 	restored, err := server.RestoreAt(
 		ctx,
 		server.NewCluster{Name: "n1", PKI: c.PKI, Data: t.TempDir(), MgmtAddr: c.Nodes[0].Mgmt},
 		server.Moment{Target: dir},
 	)
-	if err != nil || restored.Sessions != 4 {
+	if err != nil || restored.Sessions != 3 {
 		t.Errorf("the chain restores %+v: %v", restored, err)
 	}
 }

@@ -26,7 +26,7 @@ func TestBuildsServeTogether(t *testing.T) {
 	if os.Getenv("BATON_UPGRADE") == "" {
 		t.Skip("builds two programs: make test-upgrade")
 	}
-	release, next, _ := buildNodes(t, releaseVersion)
+	release, next, _ := buildNodes(t)
 	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	load, ctx := errgroup.WithContext(ctx)

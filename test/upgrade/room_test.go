@@ -19,13 +19,11 @@ import (
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
-	"github.com/baton-cluster/baton/internal/node/resources"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// Feature level 2 changes what a cluster without room accepts. Until the upgrade is final, both builds must decide as
-// the release does.
+// A cluster without room refuses some writes. Both builds must decide alike, or their replicas would differ.
 
 const (
 	volumeBytes = 512 << 20
@@ -36,7 +34,7 @@ const (
 	bulkBytes    = bulkSessions << 19
 )
 
-// largeValue is more than a leader of level 2 accepts while its cell is short of disk.
+// largeValue is more than a leader accepts while its cell is short of disk.
 var largeValue = `"` + strings.Repeat("x", 8<<10) + `"`
 
 // attempts are the requests that each session gets while there is no room, in order. The session has the keys "small",
@@ -231,9 +229,10 @@ func (c *roomTest) goBackAndFinalize(begin shortage, want outcomes) {
 		c.t.Errorf("after the way back:\n%v\nand before the upgrade:\n%v", got, want)
 	}
 	c.restart(c.next, c.Nodes...)
-	c.checkLevel2Features(wire.Code_UPGRADE_NOT_FINAL)
 	rig.Must(c.t, c.finalize())
-	c.checkLevel2Features(wire.Code_OK)
+	if got := c.try(begin, wire.FeatureLevel); !maps.Equal(got, want) {
+		c.t.Errorf("after the finalization:\n%v\nand before the upgrade:\n%v", got, want)
+	}
 	run(c.t, ".", c.next, "erase", "--pki", c.PKI, "--addr", strings.Join(c.MgmtAddrs(), ","))
 }
 
@@ -262,15 +261,11 @@ func upgradeWithExhaustedBudget(t *testing.T, release, next string) {
 	before := c.try(c.exhaustBudget, c.level)
 	t.Logf("the release: %v", before)
 	c.expect(before, "growth", "budget_exceeded")
-	c.expect(before, "keyed small delete", "budget_exceeded")
+	c.expect(before, "keyed small delete", "ok")
 
 	c.restart(next, c.Nodes[:2]...)
 	c.tryWithBothBuilds(c.exhaustBudget, before)
 	c.goBackAndFinalize(c.exhaustBudget, before)
-
-	after := c.try(c.exhaustBudget, wire.FeatureLevel)
-	c.expect(after, "growth", "budget_exceeded")
-	c.expect(after, "keyed small delete", "ok")
 }
 
 func (c *roomTest) dataOf(n *localcluster.Node) string { return filepath.Join(c.Dir, n.Name) }
@@ -284,26 +279,36 @@ func (c *roomTest) mountVolumes() {
 	}
 }
 
-// lowDisk returns the shortage in which another program has nearly filled a node's volume. It goes on filling what the
-// node frees.
-func (c *roomTest) lowDisk(n *localcluster.Node) shortage {
+// lowDisks returns the shortage in which another program has nearly filled the volumes of some nodes.
+func (c *roomTest) lowDisks(nodes ...*localcluster.Node) shortage {
 	return func() func() {
-		filler, err := os.Create(filepath.Join(c.dataOf(n), "filler"))
-		rig.Must(c.t, err)
-		defer filler.Close()
-		c.await("the low disk of "+n.Name, func() bool {
-			for zeros := make([]byte, 1<<20); localcluster.DiskUsage(c.dataOf(n)) < volumeBytes-lowFreeBytes; {
-				_, err := filler.Write(zeros)
-				rig.Must(c.t, err)
-			}
-			return c.storageOf(n).DiskLow
-		})
+		for _, n := range nodes {
+			c.fillVolume(n)
+		}
 		return func() {
-			rig.Must(c.t, os.Remove(filler.Name()))
-			c.await("room on "+n.Name, func() bool { return !c.storageOf(n).DiskLow })
+			for _, n := range nodes {
+				rig.Must(c.t, os.Remove(c.fillerOf(n)))
+				c.await("room on "+n.Name, func() bool { return !c.storageOf(n).DiskLow })
+			}
 			rig.Must(c.t, c.WaitHealthy(c.ctx, time.Minute))
 		}
 	}
+}
+
+func (c *roomTest) fillerOf(n *localcluster.Node) string { return filepath.Join(c.dataOf(n), "filler") }
+
+// fillVolume writes to a node's volume until the node reports a low disk. It also fills what the node frees meanwhile.
+func (c *roomTest) fillVolume(n *localcluster.Node) {
+	filler, err := os.Create(c.fillerOf(n))
+	rig.Must(c.t, err)
+	defer filler.Close()
+	c.await("the low disk of "+n.Name, func() bool {
+		for zeros := make([]byte, 1<<20); localcluster.DiskUsage(c.dataOf(n)) < volumeBytes-lowFreeBytes; {
+			_, err := filler.Write(zeros)
+			rig.Must(c.t, err)
+		}
+		return c.storageOf(n).DiskLow
+	})
 }
 
 func upgradeWithLowDisk(t *testing.T, release, next string) {
@@ -314,26 +319,14 @@ func upgradeWithLowDisk(t *testing.T, release, next string) {
 	c.SetProfile("lan") // the nodes of the profile local keep no ballast
 	c.mountVolumes()
 	c.start()
-	n1, n3 := c.Nodes[0], c.Nodes[2]
-	before := c.try(c.lowDisk(n1), c.level)
+	short := c.lowDisks(c.Nodes[0], c.Nodes[2]) // a majority, and later a node of each build
+	before := c.try(short, c.level)
 	t.Logf("the release: %v", before)
 	c.expect(before, "growth", "budget_exceeded")
 
 	c.restart(next, c.Nodes[:2]...)
-	c.restart(next, n1) // a clean stop writes the bulk sessions to the database
-	if size := c.storageOf(n1).DatabaseBytes; size < bulkBytes {
-		t.Fatalf("the database has only %d bytes", size)
+	if got := c.try(short, c.level); !maps.Equal(got, before) {
+		t.Errorf("with both builds:\n%v\nand with the release alone:\n%v", got, before)
 	}
-	for i := range bulkSessions {
-		c.request(n1, http.MethodDelete, fmt.Sprint("keyed-bulk-", i), "", false)
-	}
-	c.tryWithBothBuilds(c.lowDisk(n1), before)
-	c.tryWithBothBuilds(c.lowDisk(n3), before)
-
-	// The release gets a directory with a compacted database and a ballast.
-	c.await("a compaction", func() bool { return c.storageOf(n1).DatabaseBytes < bulkBytes/2 })
-	c.await("the ballast", func() bool { return resources.BallastIn(c.dataOf(n1)).Bytes() > 0 })
-	c.goBackAndFinalize(c.lowDisk(n1), before)
-
-	c.expect(c.try(c.lowDisk(n1), wire.FeatureLevel), "growth", "ok")
+	c.goBackAndFinalize(short, before)
 }

@@ -33,8 +33,6 @@ const (
 	sessions = 12
 	// releaseVersion is the last release with a lower feature level. The programs in testdata use its API.
 	releaseVersion = "0.3.0"
-	// level1Version is the release with feature level 1, whose clusters this build can still serve.
-	level1Version = "0.2.0"
 	// hangLimit bounds each part of the test after the builds.
 	hangLimit = 5 * time.Minute
 	// finalizeTime is about as long as a finalization takes.
@@ -50,13 +48,13 @@ func run(t *testing.T, dir string, args ...string) {
 	}
 }
 
-// releaseCommit returns the commit in BATON_RELEASE, or that of a version in the file RELEASE.
-func releaseCommit(t *testing.T, version string) string {
+// releaseCommit returns the commit in BATON_RELEASE, or that of releaseVersion in the file RELEASE.
+func releaseCommit(t *testing.T) string {
 	text, err := os.ReadFile(filepath.Join(root, "RELEASE"))
 	rig.Must(t, err)
 	var commit string
 	for line := range strings.Lines(string(text)) {
-		if words := strings.Fields(line); len(words) == 2 && words[0] == version {
+		if words := strings.Fields(line); len(words) == 2 && words[0] == releaseVersion {
 			commit = words[1]
 		}
 	}
@@ -65,18 +63,18 @@ func releaseCommit(t *testing.T, version string) string {
 
 // buildBoth builds the release, and this tree. src is the release's tree, with the clients of testdata.
 func buildBoth(t *testing.T) (release, next, src string) {
-	release, next, src = buildNodes(t, releaseVersion)
+	release, next, src = buildNodes(t)
 	rig.Must(t, os.CopyFS(filepath.Join(src, "clients"), os.DirFS("testdata")))
 	rig.Must(t, os.Rename(filepath.Join(src, "clients", "client.go"), filepath.Join(src, "cmd", "client.go")))
 	run(t, src, "go", "build", "-trimpath", "-o", "client", "cmd/client.go")
 	return release, next, src
 }
 
-// buildNodes builds the node of a release, and that of this tree. src is the release's tree.
-func buildNodes(t *testing.T, version string) (release, next, src string) {
+// buildNodes builds the node of the release, and that of this tree. src is the release's tree.
+func buildNodes(t *testing.T) (release, next, src string) {
 	dir := t.TempDir()
 	release, next, src = filepath.Join(dir, "release"), filepath.Join(dir, "next"), filepath.Join(dir, "src")
-	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t, version))
+	run(t, root, "git", "archive", "--prefix", "src/", "-o", filepath.Join(dir, "src.tar"), releaseCommit(t))
 	run(t, dir, "tar", "xf", "src.tar")
 	run(t, src, "go", "build", "-trimpath", "-o", release, "./cmd/node")
 	run(t, root, "go", "build", "-trimpath", "-o", next, "./cmd/node")
@@ -175,29 +173,6 @@ func (c *cluster) checkNewFeatures() {
 		rig.Must(c.t, err)
 		_, err = a.SetBackupPolicy(c.ctx, admin.BackupPolicyChange{Target: new(filepath.Join(c.Dir, "backups"))})
 		rig.Must(c.t, errors.Join(err, a.Close()))
-	}
-}
-
-// checkLevel2Features tries a command and a field that level 1 lacks, through each node. Each try must end with the code want.
-func (c *cluster) checkLevel2Features(want wire.Code) {
-	c.t.Helper()
-	for _, n := range c.Nodes {
-		a, err := admin.Dial(c.ctx, admin.Config{Addrs: []string{n.Mgmt}, PKI: c.PKI})
-		rig.Must(c.t, err)
-		_, eraseErr := a.Erase(c.ctx, nil)
-		_, limitErr := a.SetLimits(c.ctx, admin.LimitsChange{EraseWithinUS: time.Hour.Microseconds()})
-		_, policyErr := a.SetBackupPolicy(c.ctx, admin.BackupPolicyChange{RetainUS: new(time.Hour.Microseconds())})
-		rig.Must(c.t, a.Close())
-		if wire.CodeOf(eraseErr) != want || wire.CodeOf(limitErr) != want || wire.CodeOf(policyErr) != want {
-			c.t.Fatalf(
-				"through %s an erasure returns %v, its limit %v, and a backup policy %v; want %v",
-				n.Name,
-				eraseErr,
-				limitErr,
-				policyErr,
-				want,
-			)
-		}
 	}
 }
 
@@ -306,14 +281,6 @@ func TestUpgrade(t *testing.T) {
 	release, next, src := buildBoth(t)
 	t.Run("under load", func(t *testing.T) { upgradeAndGrow(t, release, next, src) })
 	t.Run("apps", func(t *testing.T) { upgradeWithApps(t, release, next, src) })
-}
-
-// TestUpgradeFromLevel1 covers what feature level 2 has changed.
-func TestUpgradeFromLevel1(t *testing.T) {
-	if os.Getenv("BATON_UPGRADE") == "" {
-		t.Skip("builds two programs: make test-upgrade")
-	}
-	release, next, _ := buildNodes(t, level1Version)
 	t.Run("backups", func(t *testing.T) { upgradeWithBackups(t, release, next) })
 	t.Run("exhausted budget", func(t *testing.T) { upgradeWithExhaustedBudget(t, release, next) })
 	t.Run("low disk", func(t *testing.T) { upgradeWithLowDisk(t, release, next) })

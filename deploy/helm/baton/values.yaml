@@ -60,9 +60,6 @@ backup:
   encryptTo: [] # public keys from `baton snapshot keygen`; they also encrypt `baton snapshot save`
   endpoint: "" # the URL of a store other than Amazon S3
   credentialsSecret: "" # a Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or use serviceAccountName
-  # The full backups until an upgrade from 0.2 is final.
-  every: 1h
-  keep: 24
 
 # Name servers remember a pod's former address, in most clusters for half a minute. A pod becomes
 # ready no earlier, so that new clients find a pod throughout a rolling update.

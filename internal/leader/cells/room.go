@@ -7,7 +7,7 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// methodSpareBytes returns Config.SpareBytes of a cell. It needs feature level 2.
+// methodSpareBytes returns Config.SpareBytes of a cell.
 var methodSpareBytes = peer.Method[struct{}, uint64]{Name: "cell.spare-bytes", ServedBy: peer.NodeOfCell}
 
 func (c *Client) serveSpareBytes(ctx context.Context, _ struct{}) (uint64, error) {
@@ -17,9 +17,6 @@ func (c *Client) serveSpareBytes(ctx context.Context, _ struct{}) (uint64, error
 // checkDisks fails if the sessions of a handoff would make the disks of its target low. The budgets do not tell that, and a
 // handoff that has begun cannot be undone.
 func (c *Client) checkDisks(ctx context.Context, cmd *wire.ExpectSlots) error {
-	if cmd.GetFeatureLevel() < 2 {
-		return nil
-	}
 	target := cmd.GetHandoff().GetTarget()
 	spare, err := Call(ctx, c, target, methodSpareBytes, struct{}{})
 	if err == nil && spare < cmd.GetDiskBytes() {

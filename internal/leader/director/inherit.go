@@ -32,11 +32,11 @@ func (a *assigning) record(t *timeline, requested bool, res *wire.Result) {
 const inheritMax = min(wire.IdleBatchMax, wire.JobTargetsMax)
 
 // assignCommands returns the commands for assignments, which are sorted by session. The sessions of one lost owner share
-// an Inherit. A sleeping session gets an Assign, as do all sessions at feature level 1.
+// an Inherit. A sleeping session gets an Assign.
 func (p *placer) assignCommands(s *store.Reader, list []assignment, by string) (cmds []assigning) {
 	open := map[uint64]int{} // by lost incarnation, the index of its last command
 	for _, a := range list {
-		if a.was.Asleep || s.FeatureLevel() < 2 {
+		if a.was.Asleep {
 			cmds = append(cmds, assigning{p.assignCommand(s, &a.was, a.to, by), []assignment{a}})
 			continue
 		}

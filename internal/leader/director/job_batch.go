@@ -36,9 +36,7 @@ type batchDrain struct {
 	alone     map[string]bool // the sessions that get no further batch
 }
 
-func (d *batchDrain) isAllowed(now time.Duration, s *store.Reader) bool {
-	return now >= d.notBefore && s.FeatureLevel() >= wire.MoveBatchLevel
-}
+func (d *batchDrain) isAllowed(now time.Duration) bool { return now >= d.notBefore }
 
 func (d *batchDrain) leaveAlone(session string) {
 	if d.alone == nil {

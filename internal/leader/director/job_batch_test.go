@@ -18,11 +18,8 @@ func isBatchBegin(c *wire.Command) bool { return c.GetBegin().GetSessions() > 0 
 func isSingleBegin(c *wire.Command) bool { return c.GetBegin().GetSession() != "" }
 
 // batchWorld has attached sessions on n1, all of which can move in batches.
-func batchWorld(t *testing.T, sessions int, level uint32) *world {
+func batchWorld(t *testing.T, sessions int) *world {
 	w := newWorld(t, "n1", "n2", "n3")
-	if level > 1 {
-		w.must(&wire.Command{Kind: &wire.Command_RaiseLevel{RaiseLevel: &wire.RaiseLevel{Level: level}}})
-	}
 	for i := range sessions {
 		w.open(fmt.Sprintf("s%04d", i), "n1", true)
 	}
@@ -55,24 +52,22 @@ func (w *world) expectMigrations(batchesMax, singles int) {
 }
 
 func TestDrainMovesAttachedSessionsInBatches(t *testing.T) {
-	for level, want := range map[uint32]struct{ batches, singles int }{1: {0, 1200}, 2: {12, 0}} {
-		synctest.Test(t, func(t *testing.T) {
-			w := batchWorld(t, 1200, level)
-			_, end := w.director()
-			defer end()
-			w.expect(w.over(w.startDrain("n1").GetId()), jobDone, 1200)
-			w.expectMigrations(want.batches, want.singles)
-			if owned := w.owned(); owned["n2"] < 450 || owned["n3"] < 450 {
-				t.Errorf("uneven: %v", owned)
-			}
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := batchWorld(t, 1200)
+		_, end := w.director()
+		defer end()
+		w.expect(w.over(w.startDrain("n1").GetId()), jobDone, 1200)
+		w.expectMigrations(12, 0)
+		if owned := w.owned(); owned["n2"] < 450 || owned["n3"] < 450 {
+			t.Errorf("uneven: %v", owned)
+		}
+	})
 }
 
 // H11: sessions that the source keeps out of a batch, or that leave it, move alone.
 func TestSessionsThatLeaveABatchMoveAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := batchWorld(t, 200, 2)
+		w := batchWorld(t, 200)
 		w.batchable = func(id string) bool { return !strings.HasSuffix(id, "1") }
 		w.leavesBatch = func(id string) bool { return strings.HasSuffix(id, "2") }
 		_, end := w.director()
@@ -88,7 +83,7 @@ func TestSessionsThatLeaveABatchMoveAlone(t *testing.T) {
 
 func TestBatchesAreConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := batchWorld(t, 100, 2)
+		w := batchWorld(t, 100)
 		w.batchable = func(id string) bool { return id != "s0002" }
 		var mu sync.Mutex
 		offers := map[string]int{}
@@ -123,7 +118,7 @@ func TestBatchesAreConfirmed(t *testing.T) {
 // A drain ends even if no batch ever moves.
 func TestFailedBatchesAreNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := batchWorld(t, 100, 2)
+		w := batchWorld(t, 100)
 		w.leavesBatch = func(string) bool { return true }
 		_, end := w.director()
 		defer end()
@@ -136,7 +131,7 @@ func TestFailedBatchesAreNotRepeated(t *testing.T) {
 func TestNextDirectorEndsABatch(t *testing.T) {
 	for _, call := range []string{"invite", "send+"} {
 		synctest.Test(t, func(t *testing.T) {
-			w := batchWorld(t, 100, 2)
+			w := batchWorld(t, 100)
 			var isFirst atomic.Bool
 			isFirst.Store(true)
 			w.set(call, func(ctx context.Context) error {
@@ -164,7 +159,7 @@ func TestNextDirectorEndsABatch(t *testing.T) {
 func TestPauseBudgetBoundsBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const sessions, budget = 2000, 20 * time.Millisecond
-		w := batchWorld(t, sessions, 2)
+		w := batchWorld(t, sessions)
 		w.pause = func(frozen int) time.Duration { return 2*time.Millisecond + time.Duration(frozen)*500*time.Microsecond }
 		_, end := w.director()
 		defer end()
@@ -181,7 +176,7 @@ func TestPauseBudgetBoundsBatches(t *testing.T) {
 
 func TestBatchesKeepRateAndConcurrency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := batchWorld(t, 600, 2)
+		w := batchWorld(t, 600)
 		most := 0
 		w.pause = func(frozen int) time.Duration {
 			most = max(most, frozen)

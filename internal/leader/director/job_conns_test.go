@@ -25,12 +25,17 @@ func (w *world) begunSessions() (sessions []string) {
 	return sessions
 }
 
+// withConcurrency limits how many sessions a job moves at a time.
+func withConcurrency(n uint32) func(*wire.StartJob) {
+	return func(c *wire.StartJob) { c.Pace = &wire.Pace{Concurrency: n} }
+}
+
 // A drain moves the sessions of a connection together, page by page, and then the
 // sessions that the worker omitted. No session moves twice, although the worker lists
 // duplicates and sessions that have ended or moved.
 func TestDrainGoesByConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const sessions, conns, concurrency = 120, 10, 4
+		const sessions, conns, concurrency = 120, 10, batchMin - 1 // so each session moves alone
 		w := drainWorld(t, sessions)
 		w.open("elsewhere", "n2", true)
 		var want []string
@@ -49,9 +54,9 @@ func TestDrainGoesByConnections(t *testing.T) {
 			page := slices.Clone(want[int(after)*per : (int(after)+1)*per])
 			return append(page, page[0], "gone", "elsewhere"), after + 1
 		}
-		_, end := w.director(func(c *DirectorConfig) { c.DrainConcurrency = concurrency })
+		_, end := w.director()
 		defer end()
-		j := w.over(w.startDrain("n1").GetId())
+		j := w.over(w.startDrain("n1", withConcurrency(concurrency)).GetId())
 		w.expect(j, jobDone, sessions)
 		for i := sessions - conns; i < sessions; i++ {
 			want = append(want, fmt.Sprintf("s%04d", i))
@@ -103,10 +108,10 @@ func TestDrainOrderPassesOverFailures(t *testing.T) {
 			}
 			return nil
 		})
-		_, end := w.director(func(c *DirectorConfig) { c.DrainConcurrency = 1 })
+		_, end := w.director()
 		defer end()
 		began := time.Now()
-		w.expect(w.over(w.startDrain("n1").GetId()), jobDone, 20)
+		w.expect(w.over(w.startDrain("n1", withConcurrency(1)).GetId()), jobDone, 20)
 		got := w.begunSessions()
 		if len(got) != 21 || !slices.Equal(got[:3], []string{"s0003", "s0001", "s0002"}) || got[20] != "s0003" {
 			t.Errorf("moved in this order: %v, in %v", got, time.Since(began))

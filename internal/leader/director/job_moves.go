@@ -12,7 +12,7 @@ import (
 // planDrain returns moves off a draining worker that fit into free: first in the order that the
 // worker suggested, then by id the remaining sessions that are not idle.
 func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, free room) []*move {
-	plan := &drainPlan{free: free, mayBatch: j.batches.isAllowed(now, s)}
+	plan := &drainPlan{free: free, mayBatch: j.batches.isAllowed(now)}
 	if left := r.placeInWorkerOrder(plan, j, now, s, p); !left {
 		r.placeInOrderOfID(plan, j, now, s, p)
 	}

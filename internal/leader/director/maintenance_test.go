@@ -18,7 +18,17 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-func isAssign(c *wire.Command) bool { return c.GetAssign() != nil }
+func isAssign(c *wire.Command) bool { return c.GetAssign() != nil || c.GetInherit() != nil }
+
+// inheritedSessions returns the sessions that the Inherit commands among cmds give to their heirs.
+func inheritedSessions(cmds ...*wire.Command) (sessions []string) {
+	for _, c := range cmds {
+		for _, planned := range c.GetInherit().GetSessions() {
+			sessions = append(sessions, planned.GetSession())
+		}
+	}
+	return sessions
+}
 
 func isExpire(c *wire.Command) bool { return c.GetExpire() != nil }
 
@@ -277,13 +287,12 @@ func TestMassReassignment(t *testing.T) {
 					w.open(fmt.Sprintf("s%04d", i), "n2", i%3 == 0)
 				}
 				w.setRefuse(func(c *wire.Command) error {
-					if isAssign(c) {
-						time.Sleep(3 * time.Millisecond) // each: many scans go by
-					}
+					time.Sleep(time.Duration(len(inheritedSessions(c))) * 3 * time.Millisecond) // many scans go by
 					return nil
 				})
 				var mu sync.Mutex
-				flying, most := 0, 0
+				var batches []int
+				n, flying, most := 0, 0, 0
 				d, end := w.director(func(c *DirectorConfig) {
 					c.AttachedBatch, c.AssignBatch = batch, batch
 					propose := c.Propose
@@ -292,7 +301,10 @@ func TestMassReassignment(t *testing.T) {
 							propose(cmds, done)
 							return
 						}
+						size := len(inheritedSessions(cmds...))
 						mu.Lock()
+						batches = append(batches, size)
+						n += size
 						flying++
 						most = max(most, flying)
 						mu.Unlock()
@@ -314,7 +326,8 @@ func TestMassReassignment(t *testing.T) {
 				}
 				d.RequestScan()
 				w.quiet()
-				n, batches := w.proposed(isAssign)
+				mu.Lock()
+				defer mu.Unlock()
 				if n != sessions || slices.Max(batches) > batch || most != 1 {
 					t.Errorf("%d assigned in batches %v, %d at once", n, batches, most)
 				}
@@ -344,18 +357,17 @@ func TestReassignmentServesClientsFirst(t *testing.T) {
 		var at []time.Duration // of entries with sessions that had a client
 		late := time.Duration(0)
 		w.setRefuse(func(c *wire.Command) error {
-			if !isAssign(c) {
-				return nil
-			}
-			var sum store.Summary
-			w.view(func(s *store.Reader) { sum, _ = s.Session(c.GetAssign().GetSession()) })
-			switch now := w.Now(); {
-			case sum.Attached == 0:
-				late = now
-			case late != 0:
-				t.Errorf("%s had a client, and came after one that had none", sum.ID)
-			case len(at) == 0 || at[len(at)-1] != now:
-				at = append(at, now)
+			for _, id := range inheritedSessions(c) {
+				var sum store.Summary
+				w.view(func(s *store.Reader) { sum, _ = s.Session(id) })
+				switch now := w.Now(); {
+				case sum.Attached == 0:
+					late = now
+				case late != 0:
+					t.Errorf("%s had a client, and came after one that had none", id)
+				case len(at) == 0 || at[len(at)-1] != now:
+					at = append(at, now)
+				}
 			}
 			return nil
 		})
@@ -703,7 +715,7 @@ func TestReassignmentWaitsForRoom(t *testing.T) {
 		w.open("s", "n2", true)
 		refused := 0
 		w.setRefuse(func(c *wire.Command) error {
-			if c.GetAssign() == nil || w.Now() > 10*time.Second || refused > 5000 {
+			if !isAssign(c) || w.Now() > 10*time.Second || refused > 5000 {
 				return nil
 			}
 			refused++

@@ -16,7 +16,7 @@ import (
 // A caller's rate is kept by the node that the caller is connected to, but only the session's owner knows what a handler
 // writes. So owners report those bytes. Most calls write little more than their payload, and need no report.
 
-// callCharge adds work to the rates of a node's callers. Release 0.2 does not serve it.
+// callCharge adds work to the rates of a node's callers.
 var callCharge = peer.Method[[]charge, struct{}]{Name: "node.charge", ServedBy: peer.AnyNode, Lane: peer.SessionLane}
 
 // allNodes stands for the name of each node of all cells.

@@ -132,15 +132,8 @@ func (h callerHost) Error() string { return string(h) }
 // findClusterAt returns the id of a cluster that has backups at a target, or "".
 func findClusterAt(ctx context.Context, t backup.Target) (string, error) {
 	chains, err := archive.List(ctx, t, archive.NamePrefix)
-	if err != nil {
+	if err != nil || len(chains) == 0 {
 		return "", err
 	}
-	if len(chains) > 0 {
-		return chains[len(chains)-1].ID.Cluster, nil
-	}
-	full, err := backup.List(ctx, t)
-	if len(full) == 0 {
-		return "", err
-	}
-	return full[len(full)-1].ClusterID, nil
+	return chains[len(chains)-1].ID.Cluster, nil
 }

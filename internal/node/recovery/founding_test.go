@@ -7,7 +7,6 @@ import (
 	"net"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
@@ -37,8 +36,8 @@ func TestNoFoundingBesideBackups(t *testing.T) {
 	target := backup.Folder(t.TempDir())
 	cfg := FoundingConfig{Data: t.TempDir(), MgmtAddr: "127.0.0.1:0", Backups: target}
 	wantCode(t, CheckFounding(t.Context(), cfg, nil), wire.Code_OK)
-	file := backup.Info{Time: time.Unix(1e9, 0), ClusterID: strings.Repeat("ab", wire.IDBytes), Index: 1}
-	wantCode(t, target.Put(t.Context(), file.Name(), strings.NewReader("data")), wire.Code_OK)
+	const base = "baton-chain.abababababababababababababababab.first.0.base.000000000017.20000101T000001.770Z.0000000000000000.snap"
+	wantCode(t, target.Put(t.Context(), base, strings.NewReader("data")), wire.Code_OK)
 	wantCode(t, CheckFounding(t.Context(), cfg, nil), wire.Code_WRONG_CLUSTER)
 	cfg.Join = []string{"n2:7401"}
 	wantCode(t, CheckFounding(t.Context(), cfg, nil), wire.Code_OK)

@@ -157,7 +157,7 @@ func (c collector) Describe(ch chan<- *prometheus.Desc) {
 		metricApps, metricAppRuns, metricRooms, metricUnsaved, metricMemoryLosses, metricSignals, metricToSpread,
 		metricMethodTime, metricMethodErrors, metricPanics, metricCutOff, metricMoves, metricMovePause, metricClientPause, metricSentAway, metricFailovers, metricJournal,
 		metricBuild, metricFeatureLevel, metricLag, metricBrokenLinks, metricGatewayConns, metricRedisCommands, metricRedisFailed,
-		metricBackupAge, metricBackupGaps, metricBackupUnreachable, metricBackupPaused, metricBackupLast, metricBackupInterval, metricBackupFailures,
+		metricBackupAge, metricBackupGaps, metricBackupUnreachable, metricBackupPaused, metricBackupLast, metricBackupFailures,
 	}, slices.Concat(cellMetrics, databaseMetrics)...) {
 		ch <- d
 	}

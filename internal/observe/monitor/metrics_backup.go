@@ -24,10 +24,6 @@ var (
 		"backup_last_success_timestamp_seconds",
 		"The newest moment that this node knows to be in a backup, 0 if none.",
 	)
-	metricBackupInterval = newMetricDesc(
-		"backup_interval_seconds",
-		"Time between the full backups of feature level 1, 0 if this node has no such schedule.",
-	)
 )
 
 func (src *Sources) collectBackups(to sink) {
@@ -44,8 +40,4 @@ func (src *Sources) collectBackups(to sink) {
 	to.gauge(metricBackupPaused, paused)
 	to.counter(metricBackupFailures, b.Failures)
 	to.gauge(metricBackupLast, float64(max(b.Last.Unix(), 0)))
-	if b.Continuous { // an idle cluster uploads seldom, which the alerts of the schedule must not take for a failure
-		b.EveryUS = 0
-	}
-	to.gauge(metricBackupInterval, float64(b.EveryUS)/1e6)
 }

@@ -24,7 +24,11 @@ func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
 		return res[0]
 	}
 	apply(
-		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: 1}}},
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{
+				InitCluster: &wire.InitCluster{ClusterId: id, ByteBudget: 1 << 30, FeatureLevel: wire.OldestLevel},
+			},
+		},
 	)
 	apply(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
 	n := apply(

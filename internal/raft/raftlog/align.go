@@ -32,25 +32,12 @@ func FitsSnapshot(logs raft.LogStore, end Position) (bool, error) {
 
 // AlignLog leaves only committed entries in a log up to the end of the newest snapshot. Call it before Raft starts. A
 // log that fits the snapshot keeps all later entries, because this server may have acknowledged them.
-func AlignLog(logs raft.LogStore, stable raft.StableStore, end Position) error {
+func AlignLog(logs raft.LogStore, end Position) error {
 	fits, err := FitsSnapshot(logs, end)
-	if err != nil {
+	if err != nil || fits {
 		return err
 	}
-	if !fits {
-		if err := Clear(logs); err != nil {
-			return writeError{err}
-		}
-	}
-	v, ok := stable.(*vote)
-	if !ok || v.state.Load().Aligned {
-		return nil
-	}
-	// Release 0.2.0 has kept logs that did not fit. No term shows that once later entries and snapshots have followed.
-	if err = trimBefore(logs, end.Index); err == nil {
-		err = v.update(func(s *voteState) { s.Aligned = true })
-	}
-	if err != nil {
+	if err := Clear(logs); err != nil {
 		return writeError{err}
 	}
 	return nil

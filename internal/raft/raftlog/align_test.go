@@ -11,11 +11,10 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// alignedWAL returns the log in dir as a first start leaves it, with the entries 1 to last appended.
-func alignedWAL(t *testing.T, dir string, last uint64) *walLog {
+// filledWAL returns the log in dir, with the entries 1 to last appended.
+func filledWAL(t *testing.T, dir string, last uint64) *walLog {
 	l := mustWAL(t, dir)
 	t.Cleanup(func() { rig.Must(t, l.Close()) })
-	rig.Must(t, AlignLog(l, l.vote, Position{}))
 	for i := uint64(1); i <= last; i++ {
 		rig.Must(t, l.StoreLog(testEntry(i)))
 	}
@@ -39,9 +38,9 @@ func TestAlignLog(t *testing.T) {
 		"another term at the end":         {Position{25, 7}, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l := alignedWAL(t, t.TempDir(), 25)
+			l := filledWAL(t, t.TempDir(), 25)
 			rig.Must(t, l.DeleteRange(1, 4))
-			rig.Must(t, AlignLog(l, l.vote, c.snapshot))
+			rig.Must(t, AlignLog(l, c.snapshot))
 			if first, last := span(t, l); first != c.first || last != c.last {
 				t.Fatalf("the log has %d to %d, want %d to %d", first, last, c.first, c.last)
 			}
@@ -49,27 +48,6 @@ func TestAlignLog(t *testing.T) {
 			rig.Must(t, l.StoreLog(testEntry(next)))
 			rig.Must(t, sameEntry(l, next))
 		})
-	}
-}
-
-// Release 0.2.0 may have left entries that were never committed anywhere below the snapshot, also after a way back.
-func TestAlignLogOfFormerRelease(t *testing.T) {
-	dir := t.TempDir()
-	l := alignedWAL(t, dir, 25)
-	rig.Must(t, l.vote.update(func(s *voteState) { s.Aligned = false }))
-	rig.Must(t, AlignLog(l, l.vote, endOf(22)))
-	if first, last := span(t, l); first != 22 || last != 25 {
-		t.Errorf("the log has %d to %d, want 22 to 25", first, last)
-	}
-	if err := l.GetLog(21, new(raft.Log)); err != raft.ErrLogNotFound {
-		t.Errorf("a trimmed entry is read with the error %v", err)
-	}
-	rig.Must(t, l.Close())
-
-	l = alignedWAL(t, dir, 0)
-	rig.Must(t, AlignLog(l, l.vote, endOf(24)))
-	if first, _ := span(t, l); first != 22 {
-		t.Errorf("the next start has trimmed the log again, up to %d", first)
 	}
 }
 
@@ -88,10 +66,9 @@ func TestLostSegmentBehindASnapshot(t *testing.T) {
 	for name, discard := range map[string]bool{"the segment is lost": false, "Raft has discarded the log": true} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			logs, stable, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
+			logs, _, snaps, closer, err := WALDisk{SegmentBytes: testSegment}.Open(dir)
 			rig.Must(t, err)
 			defer func() { rig.Must(t, closer.Close()) }()
-			rig.Must(t, AlignLog(logs, stable, Position{}))
 			rig.Must(t, logs.StoreLogs([]*raft.Log{testEntry(1), testEntry(2), testEntry(3)}))
 			sink, err := CreateSnapshot(snaps, &raft.SnapshotMeta{Version: 1, Index: 3, Term: 1})
 			rig.Must(t, err)

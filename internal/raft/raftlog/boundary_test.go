@@ -69,7 +69,7 @@ func TestDiscardedEntriesMatchNoTerm(t *testing.T) {
 
 // A snapshot that is taken directly after one was installed trims the empty log.
 func TestDiscardedEntriesOutlastATrim(t *testing.T) {
-	l, applied := logUpTo(t, alignedWAL(t, t.TempDir(), 0), 12)
+	l, applied := logUpTo(t, filledWAL(t, t.TempDir(), 0), 12)
 	l.boundary.SetWritten(Position{Index: 10, Term: 2})
 	*applied = 10
 	rig.Must(t, l.DeleteRange(1, 12))

@@ -28,8 +28,11 @@ func DamagedFileError(path string, why any) error {
 	return readError(wire.Code_INTERNAL, path, why)
 }
 
-// BadSnapshotError is DamagedFileError for a snapshot, which may also be one that only a newer build can read.
+// BadSnapshotError is DamagedFileError for a snapshot, which may also be one that only another build can read.
 func BadSnapshotError(what string, why error) error {
+	if errors.Is(why, wire.ErrLevelTooOld) {
+		return why
+	}
 	if wire.CodeOf(why) == wire.Code_WRONG_VERSION {
 		return wire.Errorf(
 			wire.Code_WRONG_VERSION,

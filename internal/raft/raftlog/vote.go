@@ -28,8 +28,8 @@ type voteState struct {
 	// SnapshotID names that snapshot, and SnapshotSum is its metadataSum.
 	SnapshotID  string `json:"snapshot_id"`
 	SnapshotSum uint64 `json:"snapshot_sum"`
-	// Aligned says that the log has had only committed entries below a snapshot whenever Raft ran; see AlignLog.
-	// It also says that an empty log has no mark. Release 0.2.0 drops the field with its first write.
+	// Aligned is always written as true. Only release 0.3 reads it: without it, that release trims the log up to the
+	// snapshot when it starts.
 	Aligned bool `json:"aligned,omitempty"`
 }
 
@@ -80,6 +80,7 @@ func (v *vote) update(change func(*voteState)) error {
 	}
 	next := *v.state.Load()
 	next.Mark = v.synced.Load()
+	next.Aligned = true
 	if change != nil {
 		change(&next)
 	}

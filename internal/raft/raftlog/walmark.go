@@ -63,9 +63,8 @@ func (l *walLog) DeleteRange(lo, hi uint64) error {
 // checkMark detects a log that has lost its end. It ends at last, and the newest snapshot at snapshot.
 func (s *voteState) checkMark(last, snapshot uint64) error {
 	has, had := max(last, snapshot), max(s.Mark, s.Snapshot)
-	// A snapshot that covers the mark does not make up for a lost segment, which may have had later entries. But release
-	// 0.2.0 leaves a mark beside a log that it has emptied.
-	if s.Aligned && last < s.Mark {
+	// A snapshot that covers the mark does not make up for a lost segment, which may have had later entries.
+	if last < s.Mark {
 		has, had = last, s.Mark
 	}
 	if has < had {

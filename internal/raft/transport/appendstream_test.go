@@ -11,7 +11,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/hashicorp/raft"
 
-	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/test/rig"
 )
 
@@ -67,17 +66,6 @@ func TestAppendStream(t *testing.T) {
 			t.Error("a failed pipeline accepted a request")
 		}
 	})
-}
-
-// A leader of release 0.2 uses an append stream only if the server's preamble repeats the request.
-func TestPreambleConfirmsAppendStream(t *testing.T) {
-	id := make([]byte, wire.IDBytes)
-	conn := connect(t, member(t, Members{Self: "me", ClusterID: id}, nil))
-	rig.Must(t, writePreamble(conn, &wire.PeerHello{Version: wire.Version, Node: "b", ClusterId: id, AppendStream: true}))
-	got, err := readPreamble(conn)
-	if err != nil || !got.GetAppendStream() {
-		t.Errorf("the server responds with %v, %v", got, err)
-	}
 }
 
 func FuzzReadRequest(f *testing.F) {

@@ -92,7 +92,7 @@ func (s *streamLayer) acceptPreamble(c net.Conn) (appendStream bool, err error) 
 		return false, err
 	}
 	a := s.members()
-	ours := &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: theirs.GetAppendStream()}
+	ours := &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self}
 	refusal := a.checkPreamble(theirs, "")
 	if refusal != nil {
 		ours.Refused, ours.Message = refusal.Code, refusal.Message
@@ -103,7 +103,7 @@ func (s *streamLayer) acceptPreamble(c net.Conn) (appendStream bool, err error) 
 	if refusal != nil {
 		return false, refusal
 	}
-	return ours.AppendStream, c.SetDeadline(time.Time{})
+	return theirs.GetAppendStream(), c.SetDeadline(time.Time{})
 }
 
 // Dial implements raft.StreamLayer.

@@ -34,7 +34,7 @@ type sessionType struct {
 	Tasks     map[string]handlerSpec `json:"tasks"`
 	Signals   map[string]handlerSpec `json:"signals"`
 	Room      bool                   `json:"room"`   // it has memory, ticks or signal handlers
-	Memory    string                 `json:"memory"` // memoryCache or memoryLive; empty without memory, and for an SDK of 0.2
+	Memory    string                 `json:"memory"` // memoryCache or memoryLive; empty without memory
 	OnFailure bool                   `json:"on_failure"`
 	OnJoin    bool                   `json:"on_join"`
 	OnLeave   bool                   `json:"on_leave"`

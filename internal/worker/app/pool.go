@@ -234,9 +234,6 @@ func (p *Pool) serve(c *conn) {
 	}
 	err := c.readHello()
 	if err == nil {
-		err = p.checkVersions(c.types)
-	}
-	if err == nil {
 		err = p.add(c)
 	}
 	if err != nil {

@@ -50,15 +50,16 @@ func (l pipeListener) Accept() (net.Conn, error) {
 func (l pipeListener) Close() error   { close(l); return nil }
 func (l pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-func newTestPool(t *testing.T) *testPool { return newTestPoolAt(t, wire.FeatureLevel) }
-
-func newTestPoolAt(t *testing.T, featureLevel uint32) *testPool {
+func newTestPool(t *testing.T) *testPool {
 	p := &testPool{t: t, log: memlog.New(memlog.Config{}), pipes: make(pipeListener)}
 	token := &wire.APIToken{Name: "app", Hash: wire.HashAPIToken("secret"), Role: wire.TokenRole_TOKEN_ROLE_APP}
 	res := p.log.Commit(
-		&wire.Command{Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: featureLevel}}},
+		&wire.Command{
+			Kind: &wire.Command_InitCluster{InitCluster: &wire.InitCluster{ClusterId: []byte("c"), FeatureLevel: wire.FeatureLevel}},
+		},
 		&wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: token}}},
-		&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "n1", Name: "n1", Nonce: []byte("n")}}})
+		&wire.Command{Kind: &wire.Command_RegisterWorker{RegisterWorker: &wire.RegisterWorker{Id: "n1", Name: "n1", Nonce: []byte("n")}}},
+	)
 	p.self = &wire.Owner{Worker: "n1", Incarnation: res[2].GetEpoch()}
 	p.Pool = NewPool(Config{
 		Self:           "n1",

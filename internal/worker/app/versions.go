@@ -25,8 +25,6 @@ const (
 	// session's state to the version of the apps, if necessary. Tasks and authorizations use it, because they run
 	// outside the session's actor.
 	migrateMethod = wire.ReservedPrefix + "migrate"
-	// versionsLevel is the feature level from which all nodes keep newer sessions from older apps.
-	versionsLevel = 2
 )
 
 func parseVersion(text []byte) uint32 {
@@ -55,22 +53,6 @@ func (p *Pool) versionInReplica(session string) (version uint32) {
 		}
 	})
 	return version
-}
-
-// checkVersions refuses an app with state versions while a node of the cluster may ignore them.
-func (p *Pool) checkVersions(types manifest) (err error) {
-	p.cfg.View(func(st *store.Reader) {
-		for name, t := range types {
-			if t.StateVersion > 0 && st.FeatureLevel() < versionsLevel {
-				err = wire.Errorf(
-					wire.Code_BAD_REQUEST,
-					"the type %q has a state version, which needs a finalized upgrade of the nodes: run `baton upgrade finalize`",
-					name,
-				)
-			}
-		}
-	})
-	return err
 }
 
 // servingVersion returns the state version that an app must have to serve a session whose own version is stored. Apps

@@ -37,14 +37,3 @@ func TestLowestVersionThatReadsASessionServesIt(t *testing.T) {
 		expect(1, "new", 3)
 	})
 }
-
-func TestStateVersionsNeedAFinalizedUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newTestPoolAt(t, versionsLevel-1)
-		p.connectWithState("score", 1)
-		p.connectWithState("score", 0)
-		if conns := p.connections(); len(conns) != 1 || conns[0].types["game"].StateVersion != 0 {
-			t.Errorf("%d apps are connected, want only that without a version", len(conns))
-		}
-	})
-}

@@ -100,8 +100,13 @@ spec:
             {{- end }}
             {{- if .to }}
             - {{ printf "--backup-to=%s" .to | quote }}
-            - {{ printf "--backup-every=%v" .every | quote }}
-            - {{ printf "--backup-keep=%v" .keep | quote }}
+            {{- /* Values of the chart of 0.3. They may ask for a longer retention than the default. */}}
+            {{- with .every }}
+            - {{ printf "--backup-every=%v" . | quote }}
+            {{- end }}
+            {{- with .keep }}
+            - {{ printf "--backup-keep=%v" . | quote }}
+            {{- end }}
             - {{ printf "--backup-endpoint=%s" .endpoint | quote }}
             {{- with .interval }}
             - {{ printf "--backup-interval=%v" . | quote }}
