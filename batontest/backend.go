@@ -17,7 +17,7 @@ type Backend struct{ caller *backend.Caller }
 // Backend returns the cluster's back end.
 func (c *Cluster) Backend() Backend {
 	c.t.Helper()
-	caller, err := c.world.backend()
+	caller, err := c.world.Backend()
 	c.must("start the back end", err)
 	return Backend{caller}
 }

@@ -24,6 +24,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/lab/memcluster"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/migrate"
 	"github.com/baton-cluster/baton/server"
@@ -34,7 +35,7 @@ import (
 // if they fail.
 type Cluster struct {
 	t     *testing.T
-	world *world
+	world *memcluster.Cluster
 }
 
 // Run starts a cluster, calls test, and stops the cluster. It calls newMux whenever a node starts, so
@@ -44,10 +45,10 @@ func Run(t *testing.T, newMux func() *server.Mux, test func(t *testing.T, c *Clu
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(newMux, t.Output())
-		t.Cleanup(w.close)
+		t.Cleanup(w.Close)
 		c := &Cluster{t, w}
-		for i := range w.nodes {
-			c.must("start a node", w.startNode(i))
+		for i := range nodeCount {
+			c.must("start a node", w.StartNode(i))
 		}
 		c.Settle()
 		test(t, c)
@@ -69,7 +70,7 @@ func (c *Cluster) Settle() { synctest.Wait() }
 // their times; a session expires within a second after its TTL. Time in which nothing is due costs
 // nothing.
 func (c *Cluster) Advance(d time.Duration) {
-	c.world.clock.ordered.Store(true)
+	c.world.Clock.OrderBeforeTimers()
 	time.Sleep(d)
 	c.Settle()
 }
@@ -85,13 +86,13 @@ func (c *Cluster) AwaitTasks(session string) {
 	defer late.Stop()
 	for {
 		c.Settle()
-		applied := c.world.log.NextEntry()
+		applied := c.world.Log.NextEntry()
 		var timers []*wire.Timer
-		c.world.log.View(func(st *store.Reader) { timers = st.Row(session).GetTimers() })
+		c.world.Log.View(func(st *store.Reader) { timers = st.Row(session).GetTimers() })
 		if !slices.ContainsFunc(timers, func(t *wire.Timer) bool { return t.GetId().IsTask() && !t.KeepsFailure() }) {
 			return
 		}
-		c.world.clock.ordered.Store(true)
+		c.world.Clock.OrderBeforeTimers()
 		select {
 		case <-applied:
 		case <-late.C:
@@ -104,15 +105,15 @@ func (c *Cluster) AwaitTasks(session string) {
 // the session does not exist.
 func (c *Cluster) Owner(session string) string {
 	c.Settle()
-	return c.world.location(session).GetOwner().GetWorker()
+	return c.world.Location(session).GetOwner().GetWorker()
 }
 
 // Move moves a session to the next node, as a deploy does, and settles. Its clients follow it, and its
 // running tasks stay where they are.
 func (c *Cluster) Move(session string) {
 	c.t.Helper()
-	target := nodeName((c.ownerIndex(session) + 1) % len(c.world.nodes))
-	_, err := c.world.director.Migrate(
+	target := memcluster.NodeName((c.ownerIndex(session) + 1) % nodeCount)
+	_, err := c.world.Director.Migrate(
 		context.Background(),
 		migrate.Request{Session: session, Target: target, Reason: wire.Reason_REASON_USER_REQUESTED},
 	)
@@ -129,16 +130,16 @@ const failoverTime = 500 * time.Millisecond
 func (c *Cluster) CrashOwner(session string) {
 	c.t.Helper()
 	i := c.ownerIndex(session)
-	c.world.node(i).crash()
-	c.world.director.RequestScan()
+	c.world.Node(i).Crash()
+	c.world.Director.RequestScan()
 	c.Advance(failoverTime)
-	c.must("restart a node", c.world.startNode(i))
+	c.must("restart a node", c.world.StartNode(i))
 	c.Settle()
 }
 
 func (c *Cluster) ownerIndex(session string) int {
 	c.t.Helper()
-	i := nodeIndex(c.Owner(session))
+	i := memcluster.NodeIndex(c.Owner(session))
 	if i < 0 {
 		c.t.Fatalf("batontest: there is no session %q", session)
 	}

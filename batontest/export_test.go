@@ -6,7 +6,7 @@ import (
 )
 
 // Log returns the cluster's log, for faults and for counts of work.
-func (c *Cluster) Log() *memlog.Log { return c.world.log }
+func (c *Cluster) Log() *memlog.Log { return c.world.Log }
 
 // Caller returns what the HTTP API calls sessions through.
 func (b Backend) Caller() *backend.Caller { return b.caller }

@@ -26,6 +26,6 @@ func (c *Cluster) RetryFailures(session string) (err error) {
 
 func (c *Cluster) listKept(session string) (list []worker.Kept) {
 	c.Settle()
-	c.world.log.View(func(st *store.Reader) { list = worker.ListKept(st.Row(session)) })
+	c.world.Log.View(func(st *store.Reader) { list = worker.ListKept(st.Row(session)) })
 	return list
 }

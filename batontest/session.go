@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/baton-cluster/baton"
+	"github.com/baton-cluster/baton/internal/lab/memcluster"
 )
 
 // Client returns a client of the cluster with the identity user; "" is anonymous. It may open any
@@ -14,11 +15,11 @@ import (
 func (c *Cluster) Client(user string) *baton.Client {
 	c.t.Helper()
 	cfg := baton.ClientConfig{
-		TLS: &tls.Config{}, Network: &c.world.network, Clock: c.world.clock.bubbleClock, Credentials: baton.Token(user), NoStandby: true,
+		TLS: &tls.Config{}, Network: &c.world.Network, Clock: c.world.Clock.BubbleClock, Credentials: baton.Token(user), NoStandby: true,
 		RequestTimeout: time.Minute, // above the handlers' time limit, so that a test sees the server's error
 	}
-	for i := range c.world.nodes {
-		cfg.Addrs = append(cfg.Addrs, nodeAddr(i))
+	for i := range nodeCount {
+		cfg.Addrs = append(cfg.Addrs, memcluster.NodeAddr(i))
 	}
 	client, err := baton.Dial(c.t.Context(), cfg)
 	c.must("connect", err)

@@ -1,4 +1,4 @@
-package batontest
+package memcluster
 
 import (
 	"context"
@@ -15,17 +15,17 @@ import (
 // The types in this file stand in for the calls between nodes: they call the other worker directly.
 
 // workerNamed returns the worker of the latest run of a node.
-func (w *world) workerNamed(name string) *worker.Worker { return w.node(nodeIndex(name)).worker }
+func (c *Cluster) workerNamed(name string) *worker.Worker { return c.Node(NodeIndex(name)).Worker }
 
 // peers implements worker.Peers.
-type peers struct{ w *world }
+type peers struct{ cluster *Cluster }
 
 func (p peers) Assign(ctx context.Context, session string) (*wire.Location, error) {
-	return p.w.director.AssignNow(ctx, session)
+	return p.cluster.Director.AssignNow(ctx, session)
 }
 
 func (p peers) Transfer(ctx context.Context, addr string, req *wire.TransferReq) (*wire.TransferResp, error) {
-	return p.w.node(int(netip.MustParseAddrPort(addr).Port())-firstPort).worker.Target().Transfer(ctx, proto.CloneOf(req))
+	return p.cluster.Node(int(netip.MustParseAddrPort(addr).Port())-firstPort).Worker.Target().Transfer(ctx, proto.CloneOf(req))
 }
 
 func (peers) Relay(worker.Link, *wire.ClientFrame, *wire.NodeInfo) error {
@@ -34,14 +34,14 @@ func (peers) Relay(worker.Link, *wire.ClientFrame, *wire.NodeInfo) error {
 
 // ownerCalls implements backend.Peers for the node named from.
 type ownerCalls struct {
-	w    *world
-	from string
+	cluster *Cluster
+	from    string
 }
 
 // SendToOwner gets no response from a crashed node, as from a lost machine.
 func (c ownerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error) {
-	n := c.w.node(nodeIndex(owner.GetOwner().GetWorker()))
-	resp, err := n.worker.Backend().Serve(ctx, c.from, req)
+	n := c.cluster.Node(NodeIndex(owner.GetOwner().GetWorker()))
+	resp, err := n.Worker.Backend().Serve(ctx, c.from, req)
 	if n.crashed.Load() {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -50,22 +50,22 @@ func (c ownerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *
 }
 
 // directorCalls returns the director's calls to the workers.
-func (w *world) directorCalls() director.Calls {
+func (c *Cluster) directorCalls() director.Calls {
 	return director.Calls{
 		Prepare: func(_ context.Context, to *wire.WorkerRow, req *wire.PrepareReq) (*wire.PrepareResp, error) {
-			return &wire.PrepareResp{}, w.workerNamed(to.GetId()).Target().Prepare(req)
+			return &wire.PrepareResp{}, c.workerNamed(to.GetId()).Target().Prepare(req)
 		},
 		Invite: func(_ context.Context, to *wire.WorkerRow, req *wire.InviteReq) (*wire.InviteResp, error) {
-			return w.workerNamed(to.GetId()).Source().Invite(req)
+			return c.workerNamed(to.GetId()).Source().Invite(req)
 		},
 		AwaitWarm: func(ctx context.Context, to *wire.WorkerRow, req *wire.WarmReq) (*wire.WarmResp, error) {
-			return w.workerNamed(to.GetId()).Target().AwaitWarm(ctx, req)
+			return c.workerNamed(to.GetId()).Target().AwaitWarm(ctx, req)
 		},
 		SendSession: func(ctx context.Context, to *wire.WorkerRow, req *wire.SendSessionReq) (*wire.SendSessionResp, error) {
-			return w.workerNamed(to.GetId()).Source().SendSession(ctx, req)
+			return c.workerNamed(to.GetId()).Source().SendSession(ctx, req)
 		},
 		MoveIdle: func(ctx context.Context, to *wire.WorkerRow, req *wire.MoveIdleReq) (*wire.MoveIdleResp, error) {
-			return w.workerNamed(to.GetId()).Source().MoveIdle(ctx, req)
+			return c.workerNamed(to.GetId()).Source().MoveIdle(ctx, req)
 		},
 		Order: func(context.Context, *wire.WorkerRow, *wire.OrderReq) (*wire.OrderResp, error) {
 			return &wire.OrderResp{}, nil
@@ -84,7 +84,7 @@ func acceptMoves(_ context.Context, _ *wire.WorkerRow, req *wire.ConfirmReq) (*w
 
 // fencing implements director.Fencing. There are no leases: the end of a process is proven at once, as
 // by a supervisor.
-type fencing struct{ w *world }
+type fencing struct{ cluster *Cluster }
 
 func (fencing) Electorate() lease.Electorate {
 	return lease.Electorate{Voters: []string{"director"}, MayFence: true}
@@ -99,6 +99,6 @@ func (fencing) CheckPort(context.Context, *wire.WorkerRow) director.PortFinding 
 }
 
 func (f fencing) Ended(name string, incarnation uint64) bool {
-	n := f.w.node(nodeIndex(name))
+	n := f.cluster.Node(NodeIndex(name))
 	return n != nil && n.incarnation == incarnation && n.crashed.Load()
 }

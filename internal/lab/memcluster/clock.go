@@ -1,4 +1,4 @@
-package batontest
+package memcluster
 
 import (
 	"context"
@@ -9,15 +9,16 @@ import (
 	"github.com/baton-cluster/baton/internal/env"
 )
 
-// bubbleClock is the clock of the test's bubble.
-type bubbleClock struct{ began time.Time }
+// BubbleClock is the clock of the test's bubble.
+type BubbleClock struct{ began time.Time }
 
-func (c bubbleClock) Now() time.Duration { return time.Hour + time.Since(c.began) }
-func (bubbleClock) Wall() time.Time      { return time.Now() }
+func (c BubbleClock) Now() time.Duration { return time.Hour + time.Since(c.began) }
+func (BubbleClock) Wall() time.Time      { return time.Now() }
 
-func (c bubbleClock) logTimeUS() uint64 { return uint64(c.Now().Microseconds()) }
+// LogTimeUS returns the present log time.
+func (c BubbleClock) LogTimeUS() uint64 { return uint64(c.Now().Microseconds()) }
 
-func (bubbleClock) AfterFunc(d time.Duration, f func()) env.Timer { return time.AfterFunc(d, f) }
+func (BubbleClock) AfterFunc(d time.Duration, f func()) env.Timer { return time.AfterFunc(d, f) }
 
 const (
 	// pollMax is the longest interval at which a part of a node polls.
@@ -28,10 +29,10 @@ const (
 	wakeAhead = 2 * pollMax
 )
 
-// nodeClock is the nodes' clock. Nodes poll ten times a second, which would make a virtual day cost
+// Clock is the nodes' clock. Nodes poll ten times a second, which would make a virtual day cost
 // many real seconds. So while the cluster is idle, the clock holds back all timers of up to pollMax.
-type nodeClock struct {
-	bubbleClock
+type Clock struct {
+	BubbleClock
 	activity chan struct{} // signals an entry of the log, or a longer timer
 
 	// ordered makes the test's accesses to its variables happen before the handlers that later timers
@@ -43,14 +44,21 @@ type nodeClock struct {
 	held   []*timer
 }
 
+func newClock() *Clock {
+	return &Clock{BubbleClock: BubbleClock{time.Now()}, activity: make(chan struct{}, 1)}
+}
+
+// OrderBeforeTimers makes the caller's earlier accesses to memory happen before the functions of later timers.
+func (c *Clock) OrderBeforeTimers() { c.ordered.Store(true) }
+
 type timer struct {
-	clock *nodeClock
+	clock *Clock
 	inner *time.Timer
 	f     func()
 	done  bool // f has started, or the timer is stopped; clock.mu guards it
 }
 
-func (c *nodeClock) AfterFunc(d time.Duration, f func()) env.Timer {
+func (c *Clock) AfterFunc(d time.Duration, f func()) env.Timer {
 	t := &timer{clock: c, f: f}
 	t.inner = time.AfterFunc(d, func() {
 		if d > pollMax {
@@ -85,7 +93,7 @@ func (t *timer) Stop() bool {
 }
 
 // hold keeps a due timer for later, if the polls are paused.
-func (c *nodeClock) hold(t *timer) bool {
+func (c *Clock) hold(t *timer) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.paused {
@@ -94,7 +102,7 @@ func (c *nodeClock) hold(t *timer) bool {
 	return c.paused
 }
 
-func (c *nodeClock) setPaused(paused bool) {
+func (c *Clock) setPaused(paused bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range c.held {
@@ -103,7 +111,7 @@ func (c *nodeClock) setPaused(paused bool) {
 	c.paused, c.held = paused, nil
 }
 
-func (c *nodeClock) noteActivity() {
+func (c *Clock) noteActivity() {
 	select {
 	case c.activity <- struct{}{}:
 	default:
@@ -112,7 +120,7 @@ func (c *nodeClock) noteActivity() {
 
 // pausePollsWhileIdle runs until ctx ends. untilDeadline returns the time until the state machine's next
 // deadline, if it has one.
-func (c *nodeClock) pausePollsWhileIdle(ctx context.Context, untilDeadline func() (time.Duration, bool)) {
+func (c *Clock) pausePollsWhileIdle(ctx context.Context, untilDeadline func() (time.Duration, bool)) {
 	for ctx.Err() == nil {
 		if !c.awaitQuiet(ctx, time.After(quietTime)) {
 			continue
@@ -128,7 +136,7 @@ func (c *nodeClock) pausePollsWhileIdle(ctx context.Context, untilDeadline func(
 }
 
 // awaitQuiet reports whether end came before any activity.
-func (c *nodeClock) awaitQuiet(ctx context.Context, end <-chan time.Time) bool {
+func (c *Clock) awaitQuiet(ctx context.Context, end <-chan time.Time) bool {
 	select {
 	case <-end:
 		return true
