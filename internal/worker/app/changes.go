@@ -3,8 +3,8 @@ package app
 import (
 	"cmp"
 	"encoding/json"
-	"time"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/wire/topic"
 	"github.com/baton-cluster/baton/internal/worker/handler"
@@ -22,6 +22,7 @@ const (
 // is invalid, and otherwise as the transaction does. The worker drops the transaction after any error.
 type changes struct {
 	tx       *handler.Tx
+	clock    env.Clock
 	typ      string
 	handlers *sessionType
 	token    *wire.APIToken // the API token with which the app has connected
@@ -145,7 +146,7 @@ func (c changes) applyAlarms(list []byte) error {
 	}
 	for _, a := range alarms {
 		if a.AtMS != nil {
-			a.AfterMS = *a.AtMS - float64(time.Now().UnixMilli())
+			a.AfterMS = *a.AtMS - float64(c.clock.Wall().UnixMilli())
 		}
 		switch _, known := c.handlers.Alarms[a.Name]; {
 		case a.Cancel && topic.IsName(a.Name): // the app need not have the handler: an earlier version may have set the alarm

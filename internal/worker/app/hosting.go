@@ -152,8 +152,9 @@ type roomSignal struct {
 // exchange. It returns false if the app has ended the exchange without being told to stop.
 func (e *roomExchange) run(ctx context.Context) bool {
 	h, left := e.hosting, e.conn.left
-	watch := time.NewTicker(pingEvery)
-	defer watch.Stop()
+	watch := make(chan struct{}, 1)
+	setWatch := func() { h.pool.cfg.Clock.AfterFunc(pingEvery, func() { watch <- struct{}{} }) }
+	setWatch()
 	for isFirst := true; e.sendUpdate(ctx, isFirst); isFirst = false {
 		select {
 		case m := <-e.in:
@@ -169,7 +170,8 @@ func (e *roomExchange) run(ctx context.Context) bool {
 		case <-h.woken:
 		case <-left:
 			left = nil
-		case <-watch.C:
+		case <-watch:
+			setWatch()
 			// Give up an app that does not answer pings, but only if another app can take the room.
 			if e.conn.pulse.isSilent() {
 				if _, err := h.pool.choose(h.room.Session, kindRoom, ""); err == nil {

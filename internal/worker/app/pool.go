@@ -21,6 +21,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"github.com/coder/websocket"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/net/connlimit"
 	"github.com/baton-cluster/baton/internal/node/admission"
 	"github.com/baton-cluster/baton/internal/wire"
@@ -47,6 +48,8 @@ type Config struct {
 	View  func(func(*store.Reader))
 	Gate  *admission.Gate
 	Log   *slog.Logger
+	// Clock paces the pool's polls. Its wall time converts the Unix time of an alarm to a delay.
+	Clock env.Clock
 	// FindToken returns the valid API token with a hash, or nil, or an error if it cannot tell.
 	FindToken func(hash []byte) (*wire.APIToken, error)
 	// HandlerTimeout is the time limit of a handler in an app, or 0 for no limit. If the limit passes while the app
@@ -299,8 +302,6 @@ func (p *Pool) describeCluster(nodes []Node) notice {
 // watch sends an app the list of nodes after each change, and ends the connection when the app is
 // unresponsive or its token is no longer valid.
 func (p *Pool) watch(c *conn) {
-	tick := time.NewTicker(pingEvery)
-	defer tick.Stop()
 	var sent []Node
 	for first := true; p.checkToken(c); first = false {
 		if nodes := p.cfg.Nodes(); first || !slices.Equal(nodes, sent) {
@@ -310,12 +311,10 @@ func (p *Pool) watch(c *conn) {
 			default: // the app is behind; blocking would also stop the pings
 			}
 		}
-		select {
-		case <-tick.C:
-			c.checkPulse()
-		case <-c.ctx.Done():
+		if env.Sleep(c.ctx, p.cfg.Clock, pingEvery) != nil {
 			return
 		}
+		c.checkPulse()
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/store"
 )
@@ -69,10 +70,7 @@ func (p *Pool) Report(
 	propose func(context.Context, ...*wire.Command) ([]*wire.Result, error),
 ) {
 	for changed := p.changed; ; {
-		select {
-		case <-changed:
-		case <-time.After(reportEvery):
-		case <-ctx.Done():
+		if _, err := env.SleepUnlessWoken(ctx, p.cfg.Clock, reportEvery, changed); err != nil {
 			return
 		}
 		conns, isCurrent := slices.DeleteFunc(slices.Clone(p.connections()), func(c *conn) bool { return !c.isDependable() }), false

@@ -53,7 +53,7 @@ func (r Router) Invoke(tx *handler.Tx, call handler.Call) ([]byte, error) {
 	case handler.FromJoin, handler.FromLeave, handler.FromExpiry, handler.FromUndeliverable:
 		req, toApp = newHookRequest(call), call.InApp
 	case handler.FromClient, handler.FromNode, handler.FromMessage:
-		if call.Method == migrateMethod && tx.View().MayCallInternal() {
+		if call.Method == MigrateMethod && tx.View().MayCallInternal() {
 			return nil, r.Pool.serveMigrateMethod(tx.View())
 		}
 		var err error

@@ -287,7 +287,7 @@ func (r *run) apply(c *conn, m *message) ([]byte, error) {
 		return orNull(m.Reply), nil
 	}
 	typ, _ := typeOf(r.req.Session)
-	err := changes{tx: r.tx, typ: typ, handlers: c.types[typ], token: r.pool.findToken(c.tokenHash)}.apply(m)
+	err := changes{tx: r.tx, clock: r.pool.cfg.Clock, typ: typ, handlers: c.types[typ], token: r.pool.findToken(c.tokenHash)}.apply(m)
 	if wire.CodeOf(err) == wire.Code_BAD_REQUEST {
 		err = c.reportInvalid(r.req, err)
 	}

@@ -18,13 +18,13 @@ import (
 // never gets a newer session, and a newer app gets an older session only to migrate it.
 
 const (
-	// versionKey is the key under which a session stores the version of its app's data format, as a decimal number. A
+	// VersionKey is the key under which a session stores the version of its app's data format, as a decimal number. A
 	// session without the key has version 0.
-	versionKey = wire.ReservedPrefix + "app-version"
-	// migrateMethod is an internal method that changes nothing itself. Calling it makes the session's owner migrate the
+	VersionKey = wire.ReservedPrefix + "app-version"
+	// MigrateMethod is an internal method that changes nothing itself. Calling it makes the session's owner migrate the
 	// session's state to the version of the apps, if necessary. Tasks and authorizations use it, because they run
 	// outside the session's actor.
-	migrateMethod = wire.ReservedPrefix + "migrate"
+	MigrateMethod = wire.ReservedPrefix + "migrate"
 )
 
 func parseVersion(text []byte) uint32 {
@@ -36,7 +36,7 @@ func parseVersion(text []byte) uint32 {
 }
 
 func versionOf(v *handler.View) uint32 {
-	text, _ := v.Get(versionKey)
+	text, _ := v.Get(VersionKey)
 	return parseVersion(text)
 }
 
@@ -48,7 +48,7 @@ func (p *Pool) versionInReplica(session string) (version uint32) {
 		view := st.View()
 		defer view.Close()
 		if s := view.Session(session); s != nil {
-			text, _ := s.Get(versionKey)
+			text, _ := s.Get(VersionKey)
 			version = parseVersion(text)
 		}
 	})
@@ -173,10 +173,10 @@ func (p *Pool) migrate(tx *handler.Tx) error {
 	if to == from {
 		return nil
 	}
-	return tx.Put(versionKey, strconv.AppendUint(nil, uint64(to), 10))
+	return tx.Put(VersionKey, strconv.AppendUint(nil, uint64(to), 10))
 }
 
-// serveMigrateMethod handles a call of migrateMethod. If the apps have a higher state version than the session, it
+// serveMigrateMethod handles a call of MigrateMethod. If the apps have a higher state version than the session, it
 // returns handler.ErrNeedsUpgrade, which makes the worker migrate the session and run the call again.
 func (p *Pool) serveMigrateMethod(v *handler.View) error {
 	if stored := versionOf(v); p.servingVersion(v.Session(), stored) > stored {
@@ -188,7 +188,7 @@ func (p *Pool) serveMigrateMethod(v *handler.View) error {
 // awaitMigration asks the session's owner to migrate the session's state to the version of the apps. It returns when
 // the owner has done so, or has found that no migration is needed.
 func (p *Pool) awaitMigration(ctx context.Context, session string) error {
-	_, err := p.cfg.Call(ctx, session, migrateMethod, nil)
+	_, err := p.cfg.Call(ctx, session, MigrateMethod, nil)
 	return err
 }
 
@@ -218,7 +218,7 @@ func (p *Pool) chooseForAttempt(a *task.Attempt, name string) (choice, error) {
 // not see the data, and the task runs again. Checking afterwards suffices, because versions only rise: a migration
 // before the read is still visible at the check.
 func checkAttemptVersion(a *task.Attempt, ofApp uint32) error {
-	page, err := a.Read(&wire.Read{Key: versionKey})
+	page, err := a.Read(&wire.Read{Key: VersionKey})
 	if err != nil {
 		return err
 	}
