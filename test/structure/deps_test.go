@@ -54,12 +54,14 @@ func TestServerLinksNoS3Client(t *testing.T) {
 	}
 }
 
-// TestApplicationsLinkNoDemo: only Baton's own programs have the commands demo, bench and drill.
+// TestApplicationsLinkNoDemo: only Baton's own programs have the commands demo, bench, drill and test-engine.
 func TestApplicationsLinkNoDemo(t *testing.T) {
 	t.Chdir(root)
 	out, err := exec.Command("go", "list", "-deps", "./examples/server", "./examples/agent").Output()
 	rig.Must(t, err)
-	if strings.Contains(string(out), module+"/internal/lab/demo") {
-		t.Error("a program that calls cli.Main links package demo")
+	for _, pkg := range []string{"internal/lab/demo", "internal/lab/testengine"} {
+		if strings.Contains(string(out), module+"/"+pkg) {
+			t.Errorf("a program that calls cli.Main links %s", pkg)
+		}
 	}
 }

@@ -1,5 +1,5 @@
-// Package commands has the flags and the output of the commands new, demo, bench and drill. Packages scaffold and demo
-// do their work.
+// Package commands has the flags and the output of the commands new, demo, bench, drill and test-engine.
+// Packages scaffold, demo and testengine do their work.
 package commands
 
 import (
@@ -14,7 +14,10 @@ import (
 // Register adds the commands to this program. Call it before cli.Main.
 func Register() {
 	cliext.Commands = func(con cliext.Console) map[string][]*cobra.Command {
-		return map[string][]*cobra.Command{"Run": {newProjectCmd(con), newDemoCmd(con)}, "Measure": {newBenchCmd(con), newDrillCmd(con)}}
+		return map[string][]*cobra.Command{
+			"Run":     {newProjectCmd(con), newDemoCmd(con), newTestEngineCmd(con)},
+			"Measure": {newBenchCmd(con), newDrillCmd(con)},
+		}
 	}
 }
 

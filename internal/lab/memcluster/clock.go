@@ -1,9 +1,12 @@
 package memcluster
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"testing/synctest"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
@@ -31,6 +34,8 @@ const (
 
 // Clock is the nodes' clock. Nodes poll ten times a second, which would make a virtual day cost
 // many real seconds. So while the cluster is idle, the clock holds back all timers of up to pollMax.
+//
+// Hurry lets Now run ahead of the bubble. Log time and wall time are always those of the bubble.
 type Clock struct {
 	BubbleClock
 	activity chan struct{} // signals an entry of the log, or a longer timer
@@ -39,13 +44,17 @@ type Clock struct {
 	// start, also for the race detector. The test stores it before time passes, and timers load it.
 	ordered atomic.Bool
 
-	mu     sync.Mutex
-	paused bool
-	held   []*timer
+	lead atomic.Int64 // the sum of the calls of Hurry
+
+	mu      sync.Mutex
+	paused  bool
+	held    []*timer
+	pending map[*timer]bool // the timers that have neither fired nor been stopped
+	lastSeq uint64
 }
 
 func newClock() *Clock {
-	return &Clock{BubbleClock: BubbleClock{time.Now()}, activity: make(chan struct{}, 1)}
+	return &Clock{BubbleClock: BubbleClock{time.Now()}, activity: make(chan struct{}, 1), pending: map[*timer]bool{}}
 }
 
 // OrderBeforeTimers makes the caller's earlier accesses to memory happen before the functions of later timers.
@@ -55,11 +64,20 @@ type timer struct {
 	clock *Clock
 	inner *time.Timer
 	f     func()
-	done  bool // f has started, or the timer is stopped; clock.mu guards it
+	at    time.Duration // by clock.Now
+	seq   uint64        // orders the timers with one time
 }
 
+// Now implements env.Clock.
+func (c *Clock) Now() time.Duration { return c.BubbleClock.Now() + time.Duration(c.lead.Load()) }
+
+// AfterFunc implements env.Clock.
 func (c *Clock) AfterFunc(d time.Duration, f func()) env.Timer {
-	t := &timer{clock: c, f: f}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lastSeq++
+	t := &timer{clock: c, f: f, at: c.Now() + d, seq: c.lastSeq}
+	c.pending[t] = true
 	t.inner = time.AfterFunc(d, func() {
 		if d > pollMax {
 			c.noteActivity()
@@ -71,12 +89,39 @@ func (c *Clock) AfterFunc(d time.Duration, f func()) env.Timer {
 	return t
 }
 
+// Hurry moves Now forward by d, while the bubble's time stands still. It runs the timers that are due then, one after
+// the other, and returns when all goroutines wait. So a node's delays and polls pass, but no alarm or timeout comes closer.
+func (c *Clock) Hurry(d time.Duration) {
+	c.noteActivity()
+	for _, t := range c.moveForward(d) {
+		go t.fire()
+		synctest.Wait()
+	}
+}
+
+// moveForward adds d to the lead. It returns the timers that are due then, in order, and sets the others again.
+func (c *Clock) moveForward(d time.Duration) (due []*timer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lead.Add(int64(d))
+	for t := range c.pending {
+		if left := t.at - c.Now(); left > 0 {
+			t.inner.Reset(left)
+		} else {
+			t.inner.Stop()
+			due = append(due, t)
+		}
+	}
+	slices.SortFunc(due, func(a, b *timer) int { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.seq, b.seq)) })
+	return due
+}
+
 // claim reports whether the timer has neither fired nor been stopped before.
 func (t *timer) claim() bool {
 	t.clock.mu.Lock()
 	defer t.clock.mu.Unlock()
-	first := !t.done
-	t.done = true
+	first := t.clock.pending[t]
+	delete(t.clock.pending, t)
 	return first
 }
 

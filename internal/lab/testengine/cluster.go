@@ -1,0 +1,158 @@
+package testengine
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync"
+	"testing/synctest"
+	"time"
+
+	"github.com/baton-cluster/baton/internal/lab/memcluster"
+	"github.com/baton-cluster/baton/internal/node/admission"
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/app"
+	"github.com/baton-cluster/baton/internal/worker/muxparts"
+	"github.com/baton-cluster/baton/internal/worker/room"
+	"github.com/baton-cluster/baton/migrate"
+	"github.com/baton-cluster/baton/server"
+	"github.com/baton-cluster/baton/store"
+)
+
+// cluster is the cluster of one test. It has one node, because a kit neither moves sessions nor kills nodes. Only the
+// bubble's first goroutine uses the fields that have no lock of their own.
+type cluster struct {
+	*memcluster.Cluster
+	node    *memcluster.Node
+	pool    *app.Pool
+	gate    *gate
+	journal *journal
+	links   *links
+	tabs    map[uint64]*tab
+
+	began     time.Time
+	appsClock *appsClock
+	requests  []*request // that have not ended
+
+	ctx    context.Context // ends when the cluster closes
+	cancel context.CancelFunc
+	jobs   sync.WaitGroup
+}
+
+// newCluster starts a cluster without sessions and apps.
+func newCluster(dropsMessages bool) *cluster {
+	c := &cluster{gate: &gate{}, journal: newJournal(), tabs: map[uint64]*tab{}, began: time.Now()}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.Cluster = memcluster.New(memcluster.Config{
+		Nodes:          1,
+		NewApplication: c.newApplication,
+		HandlerTimeout: server.HandlerTimeoutDefault,
+		Admit:          admitTab,
+		OnCommit:       c.journal.recordCommit,
+		Logger:         slog.New(slog.DiscardHandler),
+	})
+	c.journal.beganUS = c.Clock.LogTimeUS()
+	c.Log.Subscribe(c.journal.recordDroppedMessages)
+	if dropsMessages {
+		c.Log.Inject(sendsMessages, c.journal.dropMessages)
+	}
+	token := &wire.APIToken{Name: "app", Hash: wire.HashAPIToken(appToken), Role: wire.TokenRole_TOKEN_ROLE_APP}
+	_, err := c.Commit(&wire.Command{Kind: &wire.Command_CreateApiToken{CreateApiToken: &wire.CreateAPIToken{Token: token}}})
+	if err == nil {
+		err = c.StartNode(0)
+	}
+	if err != nil {
+		panic(fmt.Sprint("cannot start a cluster in memory: ", err))
+	}
+	c.links = newLinks(c.pool, c.journal)
+	c.jobs.Go(func() { c.pool.Report(c.ctx, c.node.Owner, c.Log.ProposeWait) })
+	synctest.Wait()
+	c.Clock.Hurry(migrate.ReconnectMin) // a new director lets no session expire for that long
+	return c
+}
+
+// newApplication returns what the node runs: the built-in methods of bin/baton, and a pool of apps, as in package server.
+func (c *cluster) newApplication(n *memcluster.Node) memcluster.Application {
+	c.node = n
+	c.appsClock = &appsClock{Clock: n.Clock()}
+	view, log := n.Replica.View, slog.New(slog.DiscardHandler)
+	c.pool = app.NewPool(app.Config{
+		Self:           memcluster.NodeName(0),
+		Nodes:          func() []app.Node { return nil },
+		View:           view,
+		Gate:           admission.NewGate(admission.Config{View: view, Clock: n.Clock(), Wall: time.Now, Log: log}),
+		Clock:          c.appsClock,
+		Log:            log,
+		HandlerTimeout: server.HandlerTimeoutDefault,
+		ChargeTime:     func(wire.CallerKey, time.Duration) {},
+		FindToken: func(hash []byte) (token *wire.APIToken, _ error) {
+			view(func(st *store.Reader) { token = st.APITokenByHash(hash) })
+			return token, nil
+		},
+		Rooms: func() []*room.Room { return n.Worker.OccupiedRooms() },
+		Call: func(ctx context.Context, session, method string, payload []byte) ([]byte, error) {
+			return n.Backend.Call(ctx, session, method, payload)
+		},
+	})
+	router := app.Router{Application: muxparts.Of(server.KV()).App, Pool: c.pool}
+	return memcluster.Application{
+		Parts: muxparts.Parts{App: application{router, c.gate, c.journal}, Signals: signalHandlers{c.pool}},
+		Apps:  gatedTasks{c.pool, c.gate},
+	}
+}
+
+// execute runs the commands of an order, and lets the cluster run until it needs the kit.
+func (c *cluster) execute(o *order) report {
+	r := report{Cluster: o.Cluster}
+	if o.Items != nil {
+		r.Items = c.readItems(*o.Items)
+	} else {
+		c.appsClock.wallMS.Store(o.WallMS)
+		c.links.beginTurn()
+		for i := range o.Commands {
+			c.start(&o.Commands[i])
+			synctest.Wait() // so that commands take effect in their order
+		}
+		var wake time.Time
+		if o.WakeUS != nil {
+			wake = c.began.Add(time.Duration(*o.WakeUS) * time.Microsecond)
+		}
+		r.More = c.run(wake)
+		r.Events = c.journal.takeEvents()
+	}
+	r.NowUS = time.Since(c.began).Microseconds()
+	return r
+}
+
+// readItems returns all items of a collection, in order.
+func (c *cluster) readItems(id collectionID) (items []item) {
+	c.Log.View(func(st *store.Reader) {
+		view := st.View()
+		defer view.Close()
+		s, name := view.Session(id.Session), wire.AppCollectionPrefix+id.Name
+		if s == nil {
+			return
+		}
+		isList := s.Collection(name).GetList()
+		for key, value := range s.Items(name).Keys("") {
+			it := item{Key: key, Value: append([]byte{}, value...)}
+			if isList {
+				it.Key, it.Number = "", wire.ListNumber(key)
+			}
+			items = append(items, it)
+		}
+	})
+	return items
+}
+
+// close ends all goroutines of the cluster.
+func (c *cluster) close() {
+	c.cancel()
+	c.links.closeAll()
+	for _, t := range c.tabs {
+		c.jobs.Go(t.close)
+	}
+	c.jobs.Go(c.pool.Close)
+	c.Close()
+	c.jobs.Wait()
+}
