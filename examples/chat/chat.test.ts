@@ -1,4 +1,4 @@
-// Tests the chat without a cluster, and without a model.
+// Tests the chat in memory, and without a model.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { getToolName, isToolUIPart } from 'ai'

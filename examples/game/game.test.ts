@@ -41,7 +41,7 @@ test('a coin scores a card of a hidden hand, and the lobby keeps the record', as
   ])
   assert.equal(ada.pushes.filter(push => push.topic === 'hand').length, 1)
   await ada.leave()
-  assert.deepEqual(cluster.session('lobby:main').items('records'), [{ key: 'ada', value: hand[0] }])
+  assert.deepEqual(await cluster.session('lobby:main').items('records'), [{ key: 'ada', value: hand[0] }])
 })
 
 test('a deploy keeps the positions, and a crash takes them back to the last save', async () => {

@@ -12,7 +12,7 @@ test-sdk: build ## the TypeScript SDK and its examples, also from its package ag
 	else echo 'SKIPPED: the tests of the TypeScript SDK, which need Node.js 20 or later'; fi
 
 .PHONY: test-sdk-slow
-test-sdk-slow: ## make test-sdk, with the scenarios that wait for the nodes' retries and expiry, and long random histories
+test-sdk-slow: ## make test-sdk, with the scenarios of the test kits on real nodes, and long random histories
 	BATON_SLOW=1 $(MAKE) test-sdk
 
 .PHONY: test-page-histories
@@ -24,5 +24,5 @@ test-ai-differential: build sdk ## many random conversations with and without Ba
 	cd sdk/typescript && BATON_LONG=5 node --test-reporter=spec test/ai-differential.js
 
 .PHONY: test-yjs-scripts
-test-yjs-scripts: sdk ## many random scripts on plain Yjs and on Baton with crashes, with new seeds; then they must fail without each of the adapter's fixes
-	cd sdk/typescript && BATON_LONG=100 node --test-reporter=spec test/yjs-scripts.test.js
+test-yjs-scripts: build sdk ## many random scripts on plain Yjs and on Baton with crashes, with new seeds; then they must fail without each of the adapter's fixes
+	cd sdk/typescript && BATON_BIN="$(CURDIR)/bin/baton" BATON_LONG=100 node --test-reporter=spec test/yjs-scripts.test.js

@@ -88,24 +88,6 @@ export class Connection {
 
   #handle(message: NodeMessage): void {
     switch (message.type) {
-      case 'run':
-        return this.#dispatcher.startRun(message)
-      case 'task':
-        return this.#dispatcher.startTask(message)
-      case 'room':
-        return this.#dispatcher.startRoom(message)
-      case 'update':
-        return this.#dispatcher.rooms.update(message)
-      case 'free':
-        return this.#dispatcher.freeMemory(message)
-      case 'reply':
-        return this.#dispatcher.deliverReply(message.id, message.reply, message.error)
-      case 'ack':
-        return this.#dispatcher.acknowledge(message.id, message.error)
-      case 'page':
-        return this.#dispatcher.deliverPage(message.id, message)
-      case 'cancel':
-        return this.#dispatcher.cancel(message.id, 'the node no longer waits for the result')
       case 'nodes':
         return this.onNodes(message)
       case 'error':
@@ -116,6 +98,8 @@ export class Connection {
       case 'drained':
         this.#drained = true
         return this.#closeIfDrained()
+      default:
+        return this.#dispatcher.handle(message)
     }
   }
 

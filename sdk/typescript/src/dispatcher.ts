@@ -1,27 +1,27 @@
 import { runAttempt, type TaskLink } from './attempt.js'
-import { applyChanges, type State, type StateCache, toState } from './cache.js'
+import { applyChanges, type State, StateCache, toState } from './cache.js'
 import { Cancellation } from './cancellation.js'
+import { type Clock, realClock } from './clock.js'
 import type { SessionType } from './define.js'
 import type { Fetch } from './edits.js'
 import { AppError, toFailure } from './errors.js'
 import { withMember } from './json.js'
 import { isLogin, runLogin } from './login.js'
-import type { Lease, Memories } from './memories.js'
+import { type Lease, Memories } from './memories.js'
 import type { Memory } from './memory.js'
-import type { Outbox } from './outbox.js'
+import type { Sender } from './outbox.js'
 import {
   type Failure,
-  type FreeMessage,
   maxMessageBytes,
+  type NodeMessage,
   type Page,
-  type RoomMessage,
   type RunMessage,
   type TaskMessage,
 } from './protocol.js'
 import { Rooms } from './rooms.js'
 import { encodeResult, runHandler } from './run.js'
-import type { Logger } from './serve.js'
-import type { Ticker } from './ticker.js'
+import type { Logger, ServeOptions } from './serve.js'
+import { Ticker } from './ticker.js'
 import { Usage } from './usage.js'
 
 /** The parts of an app that all of its connections share. */
@@ -29,15 +29,37 @@ export interface Runtime {
   readonly types: ReadonlyMap<string, SessionType>
   readonly cache: StateCache
   readonly memories: Memories
+  readonly clock: Clock
   readonly ticker: Ticker
   readonly log: Logger
+  /** Gets each error of a room, whereas the log gets only some. */
+  readonly onRoomError?: (thrown: unknown) => void
   /** Resolves when the last of the queued isolated runs has ended. */
   isolated: Promise<void>
   /** The running tasks that have been lost with an app before. An isolated one runs without the others. */
   readonly suspects: Set<TaskMessage>
 }
 
+export function createRuntime(
+  types: Record<string, SessionType>,
+  options: Pick<ServeOptions, 'cacheBytes' | 'memoryBytes' | 'log'> & { clock?: Clock },
+): Runtime {
+  const { log = console, clock = realClock } = options
+  return {
+    types: new Map(Object.entries(types)),
+    cache: new StateCache(options.cacheBytes ?? 128 << 20),
+    memories: new Memories(options.memoryBytes ?? 512 << 20, log),
+    clock,
+    ticker: new Ticker(clock),
+    log,
+    isolated: Promise.resolve(),
+    suspects: new Set(),
+  }
+}
+
 const noState = toState({})
+
+const toAppError = (failure: Failure | undefined) => failure && new AppError(failure.code, failure.message)
 
 /** Executes the runs, tasks and rooms of one connection. */
 export class Dispatcher {
@@ -51,7 +73,7 @@ export class Dispatcher {
   /** `onIdle` is called whenever the last active run or task ends. */
   constructor(
     private readonly runtime: Runtime,
-    private readonly outbox: Outbox,
+    private readonly outbox: Sender,
     private readonly onIdle: () => void,
   ) {
     this.#usage = new Usage(outbox)
@@ -62,7 +84,32 @@ export class Dispatcher {
     return this.#active.size === 0
   }
 
-  startRun(run: RunMessage): void {
+  /** Takes a message of the node. It ignores those that concern the connection, and unknown types. */
+  handle(message: NodeMessage): void {
+    switch (message.type) {
+      case 'run':
+        return this.#startRun(message)
+      case 'task':
+        return this.#startTask(message)
+      case 'room':
+        return this.rooms.start(message, this.#typeOf(message))
+      case 'update':
+        return this.rooms.update(message)
+      case 'free':
+        return this.runtime.memories.free(message)
+      case 'reply':
+        this.rooms.reply(message.id, message.reply, message.error)
+        return this.#settle(message.id, toAppError(message.error), message.reply as Page)
+      case 'ack':
+        return this.#settle(message.id, toAppError(message.error))
+      case 'page':
+        return this.#settle(message.id, undefined, message)
+      case 'cancel':
+        return this.#cancel(message.id, 'the node no longer waits for the result')
+    }
+  }
+
+  #startRun(run: RunMessage): void {
     const { cache } = this.runtime
     let state = isLogin(run) ? noState : cache.get(run.session, run.version) // a stranger's login must not displace a cached state
     if (run.state && !isLogin(run)) {
@@ -78,7 +125,7 @@ export class Dispatcher {
     else this.#execute(run, state, cancellation)
   }
 
-  startTask(message: TaskMessage): void {
+  #startTask(message: TaskMessage): void {
     const { id } = message,
       { suspects } = this.runtime
     const [other] = suspects
@@ -93,28 +140,7 @@ export class Dispatcher {
     void this.#attempt(message, cancellation).then(release)
   }
 
-  startRoom(message: RoomMessage): void {
-    this.rooms.start(message, this.#typeOf(message))
-  }
-
-  freeMemory(message: FreeMessage): void {
-    this.runtime.memories.free(message)
-  }
-
-  acknowledge(id: number, failure: Failure | undefined): void {
-    this.#settle(id, failure && new AppError(failure.code, failure.message))
-  }
-
-  deliverReply(id: number, reply: unknown, failure: Failure | undefined): void {
-    this.rooms.reply(id, reply, failure)
-    this.#settle(id, failure && new AppError(failure.code, failure.message), reply as Page)
-  }
-
-  deliverPage(id: number, page: Page): void {
-    this.#settle(id, undefined, page)
-  }
-
-  cancel(id: number, why: string): void {
+  #cancel(id: number, why: string): void {
     this.rooms.end(id)
     const cancellation = this.#active.get(id)
     if (!cancellation) return void this.#pending.delete(id) // a read that the handler did not await
@@ -125,7 +151,7 @@ export class Dispatcher {
 
   cancelAll(why: string): void {
     this.rooms.endAll()
-    for (const id of this.#active.keys()) this.cancel(id, why)
+    for (const id of this.#active.keys()) this.#cancel(id, why)
     this.runtime.memories.orphan(this.outbox)
   }
 

@@ -73,6 +73,11 @@ export class Memories {
     }
   }
 
+  /** Returns the app's object for a session, or undefined if it is not built. It does not count as a use. */
+  peek(session: string): unknown {
+    return [...this.#all.values()].filter(entry => entry.session === session).at(-1)?.memory.value
+  }
+
   /** Frees a memory for which its node has no further use. */
   free(message: FreeMessage): void {
     const entry = this.#all.get(keyOf(message))
@@ -169,7 +174,7 @@ function keyOf({ session, epoch }: Work): string {
 }
 
 /** Calls the hook `freeMemory` of a type, if it has one. */
-export function callFreeMemory(type: SessionType, value: unknown, onError: (thrown: unknown) => void): void {
+function callFreeMemory(type: SessionType, value: unknown, onError: (thrown: unknown) => void): void {
   try {
     Promise.resolve(type.freeMemory?.(value)).catch(onError)
   } catch (thrown) {

@@ -3,6 +3,9 @@ import type WebSocket from 'ws'
 // In characters. A batch of this length stays below the protocol's 8 MiB in any encoding.
 const maxBatchLength = 1 << 20
 
+/** The way from a dispatcher to its node. */
+export type Sender = Pick<Outbox, 'send' | 'written'>
+
 /** Joins the protocol messages of one turn of the event loop into one WebSocket message. */
 export class Outbox {
   #batch = ''

@@ -1,3 +1,4 @@
+import type { Clock } from './clock.js'
 import type { Caller, Live, Recipient } from './context.js'
 import type { SessionType } from './define.js'
 import { AppError } from './errors.js'
@@ -17,13 +18,14 @@ const maxLoadDelayMs = 30_000
 
 /** A room's way to its node. */
 export interface RoomLink {
+  readonly clock: Clock
   /** Sends signals, given as JSON texts. */
   sendSignals(signals: string[]): void
   /** Runs a handler once, and resolves to its reply. `input` is a JSON text. */
   call(kind: 'call' | 'load' | 'save', name: string, input: string): Promise<unknown>
   logError(message: string, thrown: unknown): void
   /** Counts the time of signal handlers for their senders. */
-  readonly usage?: Usage
+  readonly usage: Usage
 }
 
 /** Runs the ticks and signal handlers of a session while it has members, and keeps its memory built. */
@@ -35,7 +37,7 @@ export class Room {
   #members: readonly Caller[] = []
   #unsent: string[] = []
   #version: string | undefined // the last that the node has reported as committed
-  #loadTimer: ReturnType<typeof setTimeout> | undefined
+  #stopLoadTimer: (() => void) | undefined
   #failedLoads = 0
   #isStopped = false
   #isCutOff = false
@@ -101,7 +103,7 @@ export class Room {
   #halt(): void {
     this.#isStopped = true
     this.memory.stopRoom(this)
-    clearTimeout(this.#loadTimer)
+    this.#stopLoadTimer?.()
   }
 
   /** Reports whether handlers may run. If so, it first passes on the signals that have waited. */
@@ -113,9 +115,8 @@ export class Room {
   }
 
   #handle(signal: RoomSignal): void {
-    const { usage } = this.link
-    if (!usage || !signal.account) return this.#runHandler(signal)
-    usage.measure(signal.account, end => {
+    if (!signal.account) return this.#runHandler(signal)
+    this.link.usage.measure(signal.account, end => {
       this.#runHandler(signal)
       end()
     })
@@ -134,17 +135,17 @@ export class Room {
   // The memory is built by a run, because only a run sees the state with no commit in between.
   #loadIfNeeded(delayMs: number): void {
     const isValid = () => !this.type.memory || (this.memory.isReadyForRoom && this.memory.isValidFor(this.#version!))
-    if (this.#loadTimer || this.#isStopped || isValid()) return
-    this.#loadTimer = setTimeout(async () => {
+    if (this.#stopLoadTimer || this.#isStopped || isValid()) return
+    this.#stopLoadTimer = this.link.clock.setTimer(delayMs, async () => {
       try {
         if (!isValid()) await this.link.call('load', 'memory', 'null')
         this.#failedLoads = 0
       } catch {
         this.#failedLoads++ // the run has logged its error
       }
-      this.#loadTimer = undefined
+      this.#stopLoadTimer = undefined
       this.#loadIfNeeded(Math.min(doubtMs * 4 ** this.#failedLoads, maxLoadDelayMs))
-    }, delayMs)
+    })
   }
 
   #sendSignal(to: string | undefined, name: string, value: unknown): void {

@@ -1,7 +1,7 @@
 import type { SessionType } from './define.js'
 import type { Runtime } from './dispatcher.js'
 import { AppError, toFailure } from './errors.js'
-import type { Outbox } from './outbox.js'
+import type { Sender } from './outbox.js'
 import type { Failure, RoomMessage, RoomUpdate } from './protocol.js'
 import { Room } from './room.js'
 import type { Usage } from './usage.js'
@@ -22,18 +22,19 @@ export class Rooms {
 
   constructor(
     private readonly runtime: Runtime,
-    private readonly outbox: Outbox,
+    private readonly outbox: Sender,
     private readonly usage: Usage,
   ) {}
 
   start(message: RoomMessage, type: SessionType | undefined): void {
     const { id, session } = message,
-      { memories, ticker, log } = this.runtime,
+      { memories, clock, ticker, log, onRoomError } = this.runtime,
       held = type && memories.leaseForRoom(type, message, this.outbox)
     if (!held) return this.outbox.send(`{"type":"busy","id":${id}}`)
     const calls: Hosted['calls'] = []
     let loggedAt = -Infinity
     const room = new Room(type, session, held.memory, {
+      clock,
       usage: this.usage,
       sendSignals: signals => this.outbox.send(`{"type":"signals","id":${id},"signals":[${signals}]}`),
       call: (kind, name, input) =>
@@ -43,8 +44,9 @@ export class Rooms {
           this.outbox.send(`{"type":"call","id":${id},"kind":"${kind}","name":"${name}","value":${input}}`)
         }),
       logError: (text, thrown) => {
-        if (performance.now() - loggedAt < logEveryMs) return
-        loggedAt = performance.now()
+        onRoomError?.(thrown)
+        if (clock.now() - loggedAt < logEveryMs) return
+        loggedAt = clock.now()
         log.error(text, thrown)
       },
     })
@@ -57,6 +59,11 @@ export class Rooms {
         held.release()
       },
     })
+  }
+
+  /** Returns the room of a session, if this connection hosts it. */
+  find(session: string): Room | undefined {
+    return [...this.#hosted.values()].find(({ room }) => room.session === session)?.room
   }
 
   update(update: RoomUpdate): void {

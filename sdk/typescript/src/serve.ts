@@ -1,15 +1,12 @@
-import { randomUUID } from 'node:crypto'
 import { basename } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { StateCache } from './cache.js'
 import { ClusterChoice } from './cluster-choice.js'
 import { Connection } from './connection.js'
-import { SessionType } from './define.js'
-import type { Runtime } from './dispatcher.js'
-import { Memories } from './memories.js'
-import { checkName, type NodesMessage } from './protocol.js'
+import type { SessionType } from './define.js'
+import { createRuntime, type Runtime } from './dispatcher.js'
+import { encodeHello } from './hello.js'
+import type { NodesMessage } from './protocol.js'
 import { catchStrayErrors } from './strays.js'
-import { Ticker } from './ticker.js'
 
 export interface Logger {
   info(message: string): void
@@ -69,16 +66,9 @@ export async function serve(types: Record<string, SessionType>, options: ServeOp
       throw new TypeError(`invalid node URL "${url}": expected http://HOST:PORT or https://HOST:PORT`)
   }
 
-  const runtime: Runtime = {
-    types: new Map(Object.entries(types)),
-    cache: new StateCache(options.cacheBytes ?? 128 << 20),
-    memories: new Memories(options.memoryBytes ?? 512 << 20, options.log ?? console),
-    ticker: new Ticker(),
-    log: options.log ?? console,
-    isolated: Promise.resolve(),
-    suspects: new Set(),
-  }
-  const pool = new Pool(runtime, token, encodeHello(runtime.types, options))
+  const runtime = createRuntime(types, options)
+  const hello = encodeHello(runtime.types, options.name ?? basename(process.cwd()), options.version ?? '')
+  const pool = new Pool(runtime, token, hello)
   const onSignal = () => {
     // A second Ctrl-C ends the process at once. A second SIGTERM does not: it may come from a parent such as npm.
     process.off('SIGINT', onSignal)
@@ -107,49 +97,6 @@ function normalizeURL(url: string): string {
 
 function isNodeURL(url: string): boolean {
   return /^https?:\/\/[^#?]+$/.test(url) && URL.canParse(url)
-}
-
-function encodeHello(types: ReadonlyMap<string, SessionType>, options: ServeOptions): string {
-  const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
-    Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
-  const access = (handler: { internal?: boolean }) => (handler.internal ? { internal: true } : {})
-  return JSON.stringify({
-    type: 'hello',
-    name: options.name ?? basename(process.cwd()),
-    version: options.version ?? '',
-    process: randomUUID(),
-    types: describe(types, (type, name) => {
-      checkName('session type', name)
-      if (!(type instanceof SessionType))
-        throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)
-      return {
-        calls: describe(type.calls, access),
-        queries: describe(type.queries, access),
-        alarms: describe(type.alarms, () => ({})),
-        tasks: describe(type.tasks, ({ options }) => ({
-          attempts: options?.attempts,
-          timeout_ms: options?.timeoutMs,
-          backoff_ms: options?.backoffMs,
-        })),
-        ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
-        ...(type.signals.size > 0 && { signals: describeSignals(type) }),
-        ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),
-        ...(type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' }),
-        ...(type.logins.authorize && { authorize: true }),
-        ...(type.logins.authorizeOpen && { authorize_open: true }),
-        ...(type.hooks.onJoin && { on_join: true }),
-        ...(type.hooks.onLeave && { on_leave: true }),
-        ...(type.hooks.onExpiry && { on_expiry: true }),
-        ...(type.hooks.onFailure && { on_failure: true }),
-      }
-    }),
-  })
-}
-
-/** Lists the signals that members may send. */
-function describeSignals({ signals, signalHandlers }: SessionType): object {
-  const relayed = [...signals].filter(([, schema]) => 'relayed' in schema).map(([name]) => [name, { relay: true }])
-  return Object.fromEntries([...relayed, ...[...signalHandlers.keys()].map(name => [name, {}])])
 }
 
 // The longest delays before a reconnect: while a node is down, and while it rejects the app.

@@ -1,6 +1,6 @@
-// Runs handlers on sessions in memory, with the code that runs them in an app.
-export { type TestCluster, testCluster, testSession } from './testing/cluster.js'
-export type { TestMessage, TestOptions, TestPush } from './testing/hosted.js'
+// Runs handlers on sessions in memory. The code of an app runs them, and the code of a node commits them: the kit starts
+// `baton test-engine`. internal/lab/testengine/DESIGN.md describes how the two work together.
+export { type TestCluster, testCluster, type TestOptions, testSession } from './testing/cluster.js'
+export type { TestAlarm, TestMessage, TestPush, TestSignal, TestTask } from './testing/records.js'
 export type { TestSession } from './testing/session.js'
-export type { TestAlarm, TestTask } from './testing/stored.js'
-export type { TestSignal, TestTab } from './testing/tab.js'
+export type { TestTab } from './testing/tab.js'

@@ -1,6 +1,15 @@
+import type { Clock } from './clock.js'
+
+interface Rate {
+  readonly ticks: Set<() => void>
+  stopTimer?: () => void
+}
+
 /** Calls functions at fixed rates. All of one rate share a timer, so that their signals share a message. */
 export class Ticker {
-  readonly #rates = new Map<number, { ticks: Set<() => void>; timer?: ReturnType<typeof setTimeout> }>()
+  readonly #rates = new Map<number, Rate>()
+
+  constructor(private readonly clock: Clock) {}
 
   /** Returns a function that ends the calls. */
   add(hz: number, tick: () => void): () => void {
@@ -8,23 +17,23 @@ export class Ticker {
     rate.ticks.add(tick)
     return () => {
       if (!rate.ticks.delete(tick) || rate.ticks.size > 0) return
-      clearTimeout(rate.timer)
+      rate.stopTimer?.()
       this.#rates.delete(hz)
     }
   }
 
   // A late tick does not delay the next. Ticks that are a whole period late are left out.
-  #start(hz: number) {
-    const periodMs = 1000 / hz,
-      rate: { ticks: Set<() => void>; timer?: ReturnType<typeof setTimeout> } = { ticks: new Set() }
-    let dueAt = performance.now()
+  #start(hz: number): Rate {
+    const periodMs = 1000 / hz
+    const rate: Rate = { ticks: new Set() }
+    let dueAt = this.clock.now()
     const schedule = () => {
-      const now = performance.now()
+      const now = this.clock.now()
       dueAt += periodMs * Math.max(1, Math.ceil((now - dueAt) / periodMs))
-      rate.timer = setTimeout(() => {
+      rate.stopTimer = this.clock.setTimer(dueAt - now, () => {
         schedule()
         for (const tick of rate.ticks) tick()
-      }, dueAt - now)
+      })
     }
     schedule()
     this.#rates.set(hz, rate)

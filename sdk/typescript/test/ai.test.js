@@ -46,10 +46,12 @@ function startChat(options, open = chat => testSession(chat, { id: 'chat:ada:1',
       return item
     },
     /** Returns the JSON of all that the session stores, but for the pieces of files. */
-    dump: () =>
+    dump: async () =>
       JSON.stringify([
         session.state,
-        ...['messages', 'content', 'queued', 'fileRecords', 'looseFiles'].map(name => session.items(name)),
+        ...(await Promise.all(
+          ['messages', 'content', 'queued', 'fileRecords', 'looseFiles'].map(name => session.items(name)),
+        )),
       ]),
     async crash() {
       await session.crash()
@@ -189,7 +191,7 @@ test('a result that is too deep for a call is stored', async () => {
   const deep = JSON.parse(`${'['.repeat(200)}${']'.repeat(200)}`)
   c.execute = () => deep
   await c.turn('q', [[{ tool: 'look' }], ['b']])
-  assert.deepEqual([(await c.messages())[1].parts[2].output, c.dump().includes('['.repeat(90))], [deep, false])
+  assert.deepEqual([(await c.messages())[1].parts[2].output, (await c.dump()).includes('['.repeat(90))], [deep, false])
 })
 
 test('calls with one id in one step have their own parts and keys, also after a crash', async () => {
@@ -300,7 +302,10 @@ test('messages wait in a bounded queue, which an open question holds and an expu
   await c.session.runTasks()
   await c.session.advance(1)
   assert.deepEqual([await c.lines(), c.requests.at(-1).identity], [['p', '|<pay done>|P', 'r', '|R', 's', '|S'], 'bob'])
-  assert.deepEqual([c.session.items('queued'), c.session.items('filePieces'), c.session.alarms], [[], [], []])
+  assert.deepEqual(
+    [await c.session.items('queued'), await c.session.items('filePieces'), c.session.alarms],
+    [[], [], []],
+  )
 })
 
 test('what is edited out or removed is gone at once, and its bytes follow', async () => {
@@ -320,8 +325,8 @@ test('what is edited out or removed is gone at once, and its bytes follow', asyn
   await c.session.advance(1)
   assert.deepEqual(
     [
-      c.dump().replaceAll('"id":"secret"', '').includes('secret'),
-      c.session.items('filePieces').length,
+      (await c.dump()).replaceAll('"id":"secret"', '').includes('secret'),
+      (await c.session.items('filePieces')).length,
       c.session.state.title,
     ],
     [false, 1, 'q'],
@@ -331,12 +336,12 @@ test('what is edited out or removed is gone at once, and its bytes follow', asyn
   await c.session.call('regenerate', { id: 'r', last: c.session.state.last })
   await c.session.runTasks()
   assert.deepEqual(
-    [await c.lines(), c.prompts.at(-1), c.session.items('filePieces')],
+    [await c.lines(), c.prompts.at(-1), await c.session.items('filePieces')],
     [['|Q', 'r', '|again'], ['Q', 'r'], []],
   )
   await c.session.call('clear')
   assert.deepEqual(
-    [await c.lines(), c.session.items('content'), c.session.items('messages'), c.session.state.title],
+    [await c.lines(), await c.session.items('content'), await c.session.items('messages'), c.session.state.title],
     [[], [], [], ''],
   )
 })
@@ -351,7 +356,10 @@ test('a file without a message is not served, and is deleted after an hour', asy
   const now = Date.now()
   t.mock.method(Date, 'now', () => now + 3_600_000)
   await session.advance(3_600_000)
-  assert.deepEqual([session.items('filePieces'), session.items('fileRecords'), session.alarms], [[], [], []])
+  assert.deepEqual(
+    [await session.items('filePieces'), await session.items('fileRecords'), session.alarms],
+    [[], [], []],
+  )
 })
 
 test('no file is active content', () => {
@@ -391,7 +399,7 @@ test('an app has its own handlers, and a refusal of its hook changes nothing', a
   })
   await c.session.call('rename', 'mine')
   await c.turn('p', [['P']])
-  const before = c.dump()
+  const before = await c.dump()
   for (const [name, input] of [
     ['submit', { message: message('q') }],
     ['regenerate', { id: 'p', last: 2 }],
@@ -399,7 +407,7 @@ test('an app has its own handlers, and a refusal of its hook changes nothing', a
   ]) {
     await assert.rejects(c.session.call(name, input), { appCode: 'no_credit' })
   }
-  assert.equal(c.dump(), before)
+  assert.equal(await c.dump(), before)
   await c.session.call('charge', 1)
   c.respond = async (options, { call, state }) => (await call('charge', state.title.length), streamText(options))
   await c.turn('p', [['again']], { last: c.session.state.last })

@@ -8,7 +8,7 @@ import { connectApp } from './peer.js'
 test('collections in the test kit', async () => {
   const session = testSession(library)
   await checkLibrary(session, () => session.runTasks())
-  assert.deepEqual(session.items('files').at(-1), { key: 'b', value: Uint8Array.of(1) })
+  assert.deepEqual((await session.items('files')).at(-1), { key: 'b', value: Uint8Array.of(1) })
 })
 
 test('a collection cannot hide a member of tx', () => {

@@ -38,7 +38,7 @@ async function startCluster(t) {
   return { urls, page, baton }
 }
 
-async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSeconds, slow, steps }) {
+async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSeconds, steps }) {
   const backEnd = connectBackEnd({ nodes, token: 'dev' }).session(id),
     tabs = {},
     pushes = {},
@@ -75,13 +75,14 @@ async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSe
     },
     leave: user => tabs[user].detach(),
     advance() {},
+    advanceDuringTasks() {},
     expire() {},
     retry: () =>
       baton('session', 'retry', id).catch(error => {
         if (error.code !== 1) throw error // 1: a failure is still kept
       }),
     async until(check) {
-      for (const deadline = Date.now() + (slow ? 60_000 : 20_000); Date.now() < deadline; await sleep(100)) {
+      for (const deadline = Date.now() + 60_000; Date.now() < deadline; await sleep(100)) {
         if (
           await check().then(
             () => true,
@@ -102,9 +103,8 @@ async function onNodes(t, { urls: nodes, page, baton }, { id, open = true, ttlSe
 test('the scenarios of the test kits on three nodes', { timeout: 180_000, concurrency: 12 }, async t => {
   const cluster = await startCluster(t)
   await Promise.all(
-    scenarios.map(scenario => {
-      const skip = scenario.slow && !process.env.BATON_SLOW && 'takes long: set BATON_SLOW=1'
-      return t.test(scenario.name, { skip }, async t => runSteps(await onNodes(t, cluster, scenario), scenario))
-    }),
+    scenarios.map(scenario =>
+      t.test(scenario.name, async t => runSteps(await onNodes(t, cluster, scenario), scenario)),
+    ),
   )
 })

@@ -1,28 +1,21 @@
 // The test kit follows the same scenarios as real nodes; see sdk/testdata/README.md.
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { BatonError } from 'baton-sdk/client'
 import { testCluster } from 'baton-sdk/testing'
 import { types } from './scenario-app.js'
 import { runSteps, scenarios } from './scenario-steps.js'
 
-function onKit({ id, open = true }) {
+function onKit({ id, open = true, ttlSeconds }) {
   const cluster = testCluster(types),
     tabs = {}
-  const opened = open && cluster.open(id, { identity: 'olga' }),
+  const opened = open && cluster.open(id, { identity: 'olga', ttlSeconds }),
     session = () => opened || cluster.session(id)
-  let kept = 0
 
-  /** The kit rejects where a node keeps a failure, and retries the failure when it is asked again. */
-  async function advance(ms) {
-    kept = 0
-    for (const work of [() => cluster.runTasks(), () => cluster.advance(ms)]) {
-      await work().catch(thrown => {
-        if (!(thrown instanceof BatonError)) throw thrown
-        kept++
-      })
-    }
-  }
+  /** The kit rejects where a session keeps a failure. The scenarios count those failures instead. */
+  const mayKeep = work =>
+    work.catch(thrown => {
+      if (session().keptFailures === 0) throw thrown
+    })
 
   return {
     call: (user, method, program) => (user ? tabs[user] : session()).call(method, program),
@@ -33,12 +26,13 @@ function onKit({ id, open = true }) {
       else tabs[user] = await tab
     },
     leave: user => tabs[user]?.leave(),
-    advance,
-    retry: () => advance(0),
+    advance: ms => mayKeep(cluster.runTasks()).then(() => mayKeep(cluster.advance(ms))),
+    advanceDuringTasks: ms => Promise.all([cluster.runTasks(), cluster.advance(ms)]),
+    retry: () => mayKeep(session().retryFailures()),
     expire: () => session().expire(),
     until: check => check(),
     log: () => session().state.log,
-    kept: () => kept,
+    kept: () => session().keptFailures,
     exists: () => cluster.ids.includes(id),
     pushes: user => (tabs[user] ?? session()).pushes.map(push => push.value),
   }

@@ -80,7 +80,7 @@ const wallet = defineSession({
 
 test('messages open their receivers, or return', async () => {
   const cluster = testCluster({ wallet }),
-    ada = cluster.open('wallet:ada', { state: { coins: 10 } })
+    ada = cluster.open('wallet:ada', { state: { coins: 10 }, ttlSeconds: 60 })
   await ada.call('pay', { to: 'wallet:bob', coins: 1 })
   await ada.call('pay', { to: 'wallet:bob', coins: 2, open: { identity: 'bob' } })
   await ada.call('pay', { to: 'wallet:bob', coins: 10 })

@@ -56,25 +56,24 @@ test('a failing handler keeps its key, goes to onFailure, and is otherwise kept'
   }
   const kept = testSession(defineSession(definition))
   await kept.call('start')
-  await assert.rejects(kept.runTasks(), { message: 'a bug' })
-  await assert.rejects(kept.advance(1), { message: 'a bug' })
+  await assert.rejects(kept.advance(60_000), { message: /^the alarm "renew" .*: a bug$/, cause: new Error('a bug') })
+  await assert.rejects(kept.runTasks(), { message: /^the done handler of the task "charge" .*: a bug$/ })
   await assert.rejects(kept.call('start'), { code: 'task_running' })
   broken = false
-  await kept.runTasks()
-  await kept.advance(1)
-  assert.deepEqual([kept.pushes.map(push => push.value), keys.length, new Set(keys).size], [[1, 'r'], 14, 2])
+  await kept.retryFailures()
+  assert.deepEqual([kept.pushes.map(push => push.value), keys.length, new Set(keys).size], [['r', 1], 14, 2])
 
   broken = true
   const hooked = testSession(defineSession({ ...definition, onFailure: (tx, failure) => tx.push('failure', failure) }))
   await hooked.call('start')
+  await hooked.advance(60_000)
   await hooked.runTasks()
-  await hooked.advance(1)
   const error = { code: 'handler_error', message: 'a bug' }
   assert.deepEqual(
     hooked.pushes.map(push => push.value),
     [
-      { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 2 } },
       { kind: 'alarm', name: 'renew', key: '', input: 'r', error },
+      { kind: 'task', name: 'charge', key: '', input: 9, error, outcome: { key: '', result: 2 } },
     ],
   )
   assert.deepEqual([hooked.tasks, hooked.alarms], [[], []])

@@ -124,7 +124,7 @@ const chat = defineSession({
 
 expectType<number>()(await connect().session<typeof chat>('chat:1').call('say', { sku: 'tea' }))
 expectType<Item | undefined>()((await connect().session<typeof chat>('chat:1').query('history')).items[0]?.value)
-expectType<{ number: number; value: Item }[]>()(testSession(chat).items('messages'))
+expectType<{ number: number; value: Item }[]>()(await testSession(chat).items('messages'))
 
 defineSession({
   collections: { notes: list<string>() },

@@ -78,20 +78,20 @@ const routes = {
   },
   'a map': { store: (tx, value) => tx.table.set('key', value), read: view => view.table.get('key') },
   'an alarm': { store: (tx, input) => tx.setAlarm('keep', { afterMs: 1, input }) },
-  'a message': { store: (tx, input) => tx.send('box:1').keep(input) },
+  'a message': { store: (tx, input) => tx.send(tx.session).keep(input) },
   'a task and its result': { store: (tx, input) => tx.startTask('echo', input) },
 }
 
-/** Resolves to `{ value }` with what has come back, or to `{ error }`. */
-async function roundTrip({ store, read = view => view.state.value }, value) {
+/** Returns a function that passes a value through a new session. It resolves to `{ value }` with what has come back, or to `{ error }`. */
+function startRoute({ store, read = view => view.state.value }) {
   const keep = (tx, input) => {
     tx.state.value = input
   }
-  let seen
+  let given, seen
   const box = defineSession({
     state: { value: 'the default' },
     collections: { lines: list(), table: map() },
-    calls: { store: tx => store(tx, value), keep },
+    calls: { store: tx => store(tx, given), keep },
     queries: {
       async read(view) {
         seen = await read(view)
@@ -100,24 +100,29 @@ async function roundTrip({ store, read = view => view.state.value }, value) {
     alarms: { keep },
     tasks: { echo: task((_, input) => input, { done: (tx, { result }) => keep(tx, result) }) },
   })
-  const cluster = testCluster({ box }),
-    session = cluster.open('box:1')
-  try {
-    await session.call('store')
-  } catch (error) {
-    return { error }
+  const cluster = testCluster({ box })
+  return async value => {
+    const session = cluster.open(`box:${cluster.ids.length}`)
+    given = value
+    try {
+      await session.call('store')
+    } catch (error) {
+      return { error }
+    }
+    if (session.alarms.length > 0) await cluster.advance(1)
+    if (session.tasks.length > 0) await cluster.runTasks()
+    await session.query('read')
+    return { value: seen }
   }
-  await cluster.advance(1)
-  await cluster.runTasks()
-  await session.query('read')
-  return { value: seen }
 }
 
 for (const [name, route] of Object.entries(routes)) {
+  const roundTrip = startRoute(route)
+
   test(`JSON comes back equal from ${name}`, () =>
     fc.assert(
       fc.asyncProperty(json, async value => {
-        assert.deepEqual(await roundTrip(route, value), { value })
+        assert.deepEqual(await roundTrip(value), { value })
       }),
       options,
     ))
@@ -125,7 +130,7 @@ for (const [name, route] of Object.entries(routes)) {
   test(`any value comes back equal from ${name}, or is refused`, () =>
     fc.assert(
       fc.asyncProperty(anything, async value => {
-        const result = await roundTrip(route, value)
+        const result = await roundTrip(value)
         if (result.error) assert.match(result.error.message, /is not JSON/)
         else assert.deepEqual(result.value, value)
       }),
@@ -171,6 +176,7 @@ test('an assignment is stored at any depth, also if the default has its value', 
       await session.call('choose')
       await cluster.deploy(typeWith({ value: 'a new default', other: { kept: 'new' } }))
       assert.deepEqual(session.state, { value, other: { kept: 'new' } })
+      cluster.stop()
     }),
     options,
   ))
@@ -202,6 +208,7 @@ test('an older version keeps the fields that it does not know, at any depth', ()
       await session.call('edit')
       await cluster.deploy(newer)
       assert.deepEqual(session.state, { rows: [{ id: 1 }, { id: 2, nested }], added })
+      cluster.stop()
     }),
     options,
   ))
@@ -264,7 +271,7 @@ test('work that outlives its run does not end the process, and other rejections 
   assert.throws(() => runWith("throw new Error('a fault of the app')"), /a fault of the app/)
 })
 
-test('the kit migrates as a node does', async () => {
+test('a session is migrated before its first request', async () => {
   const cents = defineSession({
     stateVersion: 1,
     state: { cents: 0 },

@@ -1,4 +1,5 @@
 // Connects providers to a session of the test kit, in the place of the client and the nodes.
+import { setTimeout as sleep } from 'node:timers/promises'
 import { BatonError } from 'baton-sdk/client'
 import { testSession } from 'baton-sdk/testing'
 import { BatonProvider } from 'baton-sdk/yjs/provider'
@@ -19,6 +20,7 @@ export class Pages {
   #wakers = []
   #permissions = new Map()
   #memberWatchers = new Set()
+  #idleWaiters = []
 
   constructor(t, type, session = testSession(type)) {
     Object.assign(this, { t, type, session })
@@ -31,6 +33,7 @@ export class Pages {
     const client = { session: () => this.#handle(tab, hasPlace) }
     while (isCrowded && Places.of(client).hasFree) Places.of(client).take()
     const provider = new BatonProvider(client, 'test:1', doc, options)
+    provider.tab = tab
     provider.errors = []
     provider.on('error', error => provider.errors.push(error.appCode ?? error.code))
     this.t.after(provider.destroy)
@@ -57,11 +60,19 @@ export class Pages {
   /** Resolves to the pages of a new session that has the state and the items of this one, but not its alarms. */
   async restoreSession(state = {}) {
     const restored = new Pages(this.t, this.type)
-    const pieces = this.session.items('yPieces').map(({ key, value }) => [key, [...value]])
-    const tail = this.session.items('yTail').map(({ value }) => [...value])
+    const pieces = (await this.session.items('yPieces')).map(({ key, value }) => [key, [...value]])
+    const tail = (await this.session.items('yTail')).map(({ value }) => [...value])
     await restored.session.call('plant', { state: { ...this.session.state, ...state }, pieces, tail })
     await restored.session.crash()
     return restored
+  }
+
+  /** Resolves when no request is under way, and none has begun for a turn of the event loop. */
+  async whenIdle() {
+    do {
+      if (this.pending > 0) await new Promise(resolve => this.#idleWaiters.push(resolve))
+      await new Promise(setImmediate)
+    } while (this.pending > 0)
   }
 
   /** Delivers the pushes that were made by others than the pages. */
@@ -97,7 +108,7 @@ export class Pages {
         await this.afterRequest(method, tab, input)
         return reply
       } finally {
-        this.pending--
+        if (--this.pending === 0) for (const resolve of this.#idleWaiters.splice(0)) resolve()
       }
     }
     let joins = 0
@@ -171,7 +182,7 @@ export function plant(tx, { state, pieces, tail }) {
 }
 
 export async function until(isDone) {
-  for (const deadline = Date.now() + 60_000; !(await isDone()); await new Promise(setImmediate)) {
+  for (const deadline = Date.now() + 60_000; !(await isDone()); await sleep(1)) {
     if (Date.now() > deadline) throw new Error(`timed out: ${isDone}`)
   }
 }

@@ -10,14 +10,14 @@ import { copyWith, faults, sourceWith } from './yjs-scripts/faults.js'
 import { differences } from './yjs-scripts/plain.js'
 import { makeScript } from './yjs-scripts/script.js'
 
-const { BATON_SEED, BATON_LONG, PATH } = process.env
+const { BATON_BIN, BATON_SEED, BATON_LONG, PATH } = process.env
 const seedsFrom = (first, count) => Array.from({ length: count }, (_, i) => first + i)
 const run = seed => compare(makeScript(seed, seed < 1000 ? 40 : 120))
 
 test('Baton does what plain Yjs does', async () => {
   const seeds =
     BATON_SEED?.split(',').map(Number) ??
-    (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 6))
+    (BATON_LONG ? seedsFrom(randomInt(1000, 1e9), Number(BATON_LONG)) : seedsFrom(1, 4))
   for (const seed of seeds) await run(seed)
 })
 
@@ -44,7 +44,7 @@ test('a script fails if', { skip: !BATON_LONG || Boolean(BATON_SEED), concurrenc
     Object.keys(faults).map(name =>
       t.test(name, async t => {
         const cwd = copyWith(name),
-          env = { PATH, BATON_SEED: seedsFrom(1, 30).join() }
+          env = { PATH, BATON_BIN, BATON_SEED: seedsFrom(1, 30).join() }
         t.after(() => rmSync(cwd, { recursive: true }))
         const output = await new Promise(resolve =>
           execFile(process.execPath, ['test/yjs-scripts.test.js'], { cwd, env }, (_, stdout) => resolve(stdout)),

@@ -23,17 +23,11 @@ function updateOf(change, doc = new Y.Doc()) {
   return update
 }
 
-function assertNoGarbage({ session }) {
+async function assertNoGarbage({ session }) {
   const listed = session.state.yBlobs.flatMap(({ id, bytes }) =>
     Array.from({ length: Math.ceil(bytes / (256 * KiB)) }, (_, i) => `${id}/${i}`),
   )
-  assert.deepEqual(
-    session
-      .items('yPieces')
-      .map(item => item.key)
-      .sort(),
-    listed.sort(),
-  )
+  assert.deepEqual((await session.items('yPieces')).map(item => item.key).sort(), listed.sort())
   assert.deepEqual(
     [session.alarms, session.state.yUploads, session.state.yGarbage, session.state.yCompaction],
     [[], [], [], null],
@@ -93,7 +87,7 @@ test('a write whose outcome is unknown is sent again, and stored once', async t 
   Y.applyUpdate(ada.doc, update)
   await ada.whenSaved()
   assert.deepEqual(
-    [ada.errors, pages.session.items('yTail').length, await storedText(pages)],
+    [ada.errors, (await pages.session.items('yTail')).length, await storedText(pages)],
     [['deadline_exceeded'], 1, 'once'],
   )
 })
@@ -113,7 +107,7 @@ test('offline edits are merged after the history and the blobs have gone', async
     await ada.whenSaved()
     append(ada, 'a')
   }
-  assert.ok(pages.session.items('yTail').length < 1000)
+  assert.ok((await pages.session.items('yTail')).length < 1000)
   await pages.session.advance(0)
   assert.equal(pages.session.state.yBlobs.length, 1)
   bob.connect()
@@ -190,7 +184,7 @@ test('a viewer reads and follows, and cannot write', async t => {
 test('a compaction is safe against a crash, an edit and a reader at each step', async t => {
   const stepwise = defineYDoc({
     calls: { compact: type.alarms.get('yjs.compact'), sweep: type.alarms.get('yjs.sweep') },
-  }) // the kit runs all due alarms at once
+  }) // advance runs all due alarms at once
   for (const crashAt of [1, 2, 3, 'never']) {
     const pages = new Pages(t, stepwise),
       { session } = pages,
@@ -216,7 +210,7 @@ test('a compaction is safe against a crash, an edit and a reader at each step', 
     await session.advance(15 * 60_000)
     await session.crash()
     assert.ok(text(session.memory) === text(ada))
-    assertNoGarbage(pages)
+    await assertNoGarbage(pages)
   }
 })
 
@@ -242,7 +236,7 @@ test('a half-sent update is invisible, and is deleted', async t => {
   assert.equal(await storedText(pages), '')
 
   await session.advance(120_000)
-  assertNoGarbage(pages)
+  await assertNoGarbage(pages)
   assert.deepEqual(await first.call('yjs.upload', piece(2, id)), { later: true })
 })
 
@@ -370,8 +364,8 @@ test('an application adds handlers that read and change the document', async t =
   assert.throws(() => defineYDoc({ state: { yBlobs: 0 } }), /rename yours/)
 })
 
-const storedBytesOf = ({ session }) =>
-  Buffer.concat([...session.items('yPieces'), ...session.items('yTail')].map(item => item.value))
+const storedBytesOf = async ({ session }) =>
+  Buffer.concat([...(await session.items('yPieces')), ...(await session.items('yTail'))].map(item => item.value))
 
 test('a document at the largest limit can be replaced in one edit, also through a crash', async t => {
   const stepwise = defineYDoc({ calls: { compact: type.alarms.get('yjs.compact') } })
@@ -438,8 +432,8 @@ test('a large deletion frees its bytes at once', async t => {
   ada.doc.getText().delete(0, 500 * KiB)
   await ada.whenSaved()
   await pages.session.advance(0)
-  assert.ok(storedBytesOf(pages).length < 101 * KiB)
-  assertNoGarbage(pages)
+  assert.ok((await storedBytesOf(pages)).length < 101 * KiB)
+  await assertNoGarbage(pages)
 })
 
 test("a handler's edits are bounded together, and need not be awaited", async () => {
@@ -583,7 +577,7 @@ test('onChange may edit, and its failure stops neither edits nor its next run', 
     ada = await pages.open('ada')
   append(ada, 'one')
   await ada.whenSaved()
-  await assert.rejects(pages.session.advance(2000), /the index is down/)
+  await assert.rejects(pages.session.advance(60_000), /the index is down/)
   isBroken = false
   append(ada, ' two')
   await ada.whenSaved()
@@ -973,8 +967,8 @@ for (const trigger of ['an upload', 'an edit of a handler', 'a page that opens']
     else await restored.open('bob')
     await until(() => restored.pending === 0)
     await session.advance(121_000)
-    assert.deepEqual([session.state.indexed, storedBytesOf(restored).includes('secret')], ['good', false])
-    assertNoGarbage(restored)
+    assert.deepEqual([session.state.indexed, (await storedBytesOf(restored)).includes('secret')], ['good', false])
+    await assertNoGarbage(restored)
   })
 }
 

@@ -1,77 +1,94 @@
 import { BatonError } from '../client.js'
 import type { SessionType } from '../define.js'
-import type { TestOptions } from './hosted.js'
+import { encode } from '../json.js'
 import type { Claims } from '../login.js'
-import { authorizeOpen } from './logins.js'
+import type { Types } from './app.js'
+import { Driver } from './driver.js'
 import { TestApp, TestSession } from './session.js'
-import type { TestTab } from './tab.js'
-import { World } from './world.js'
+import { login, type TestTab } from './tab.js'
 
-type Types = Record<string, SessionType>
+export interface TestOptions<S> {
+  /** Fields that differ from their defaults. */
+  state?: Partial<S>
+  /** The identity with which the session is opened. Handlers see it, unless a request has its own. */
+  identity?: string
+  /** The version that has stored `state`, to test `migrate`. That runs before the first request. */
+  stateVersion?: number
+  /** How long the session lives without members, alarms, tasks and calls. The default is that of the nodes: an hour. */
+  ttlSeconds?: number | 'never'
+}
 
 /** The type that an id selects. It is unchecked if the compiler does not know the id's beginning. */
 type TypeOf<All extends Types, Id> = Id extends `${infer Name}:${string}` ? All[Name & keyof All] : SessionType
 
 /**
- * Returns a new session in memory, whose default id is `test:1`. Its time stands still, and its tasks wait, until the test
- * runs them. Its messages are listed, and not delivered.
+ * Returns a new session in memory, whose default id is `test:1`. Its time stands still, and its alarms and tasks wait, until the
+ * test runs them. Its messages are listed, and not delivered. Its requests reject unless BATON_BIN or PATH has the program `baton`.
  */
 export function testSession<T extends SessionType>(
   type: T,
   options: TestOptions<T['types']['state']> & { id?: string } = {},
 ): TestSession<T> {
-  const world = new World(undefined)
-  return new TestSession(world.open(options.id ?? 'test:1', options, type), world)
+  const { id = 'test:1' } = options
+  const driver = new Driver({ [id.split(':')[0]!]: type }, true)
+  return new TestCluster(driver).open(id, options) as TestSession<T>
 }
 
 /** Returns a cluster in memory, with an app that serves `types`, as in `serve`. Its sessions share a clock, and get each other's messages. */
 export function testCluster<All extends Types>(types: All): TestCluster<All> {
-  return new TestCluster(new World(types))
+  return new TestCluster(new Driver(types, false))
 }
 
 export class TestCluster<All extends Types> extends TestApp {
-  readonly #world: World
+  readonly #driver: Driver
 
-  constructor(world: World) {
-    super(world)
-    this.#world = world
+  constructor(driver: Driver) {
+    super(driver)
+    this.#driver = driver
   }
 
   /** The ids of the sessions that exist, sorted. */
   get ids(): string[] {
-    return this.#world.sessions.map(session => session.stored.id).sort()
+    return [...this.#driver.records.sessions.keys()].sort()
   }
 
-  /** Opens a session, as a back end does. It throws `session_exists` if the id is taken. */
+  /** Opens a session, as a back end does. It throws `session_exists` if the id is taken. Any other refusal fails the next request. */
   open<Id extends string>(
     id: Id,
     options: TestOptions<TypeOf<All, Id>['types']['state']> = {},
   ): TestSession<TypeOf<All, Id>> {
-    return new TestSession(this.#world.open(id, options), this.#world)
+    const driver = this.#driver
+    const type = driver.typeOf(id)
+    if (driver.records.sessions.has(id)) throw new BatonError('session_exists', `the session ${id} exists`)
+    const { identity, ttlSeconds = 0, stateVersion } = options
+    const state = encode(options.state, 'state')
+    const ttlUs = ttlSeconds === 'never' ? -1 : Math.max(0, Math.round(ttlSeconds * 1e6))
+    driver.enqueue({ op: 'open', session: id, identity, ttl_us: ttlUs })
+    if (state !== undefined || stateVersion !== undefined)
+      driver.enqueue({ op: 'plant', session: id, state_version: stateVersion ?? type.stateVersion }, 'state', state)
+    const record = driver.records.session(id)
+    record.stored.state = JSON.parse(state ?? '{}')
+    return new TestSession(driver, record)
   }
 
   /** Returns a session that exists, such as one that a message has opened. Otherwise it throws `unknown_session`. */
   session<Id extends string>(id: Id): TestSession<TypeOf<All, Id>> {
-    const session = this.#world.find(id)
-    if (!session) throw new BatonError('unknown_session', `the session ${id} does not exist`)
-    return new TestSession(session, this.#world)
+    const record = this.#driver.records.sessions.get(id)
+    if (!record) throw new BatonError('unknown_session', `the session ${id} does not exist`)
+    return new TestSession(this.#driver, record)
   }
 
   /** Attaches a new tab of a user who has no ticket. With `open`, `authorizeOpen` decides on a session that does not exist. */
-  async login<Id extends string>(
+  login<Id extends string>(
     id: Id,
     user: string,
     options?: { open?: boolean; claims?: Claims },
   ): Promise<TestTab<TypeOf<All, Id>>> {
-    if (options?.open && !this.#world.find(id)) {
-      await authorizeOpen(this.#world.typeOf(id), id, user, options.claims)
-      if (!this.#world.find(id)) this.#world.open(id, { identity: user })
-    }
-    return this.session(id).login(user, options)
+    return login(this.#driver, id, user, options)
   }
 
-  /** With `types`, the new app is another version, which takes over the sessions' states. */
-  override deploy(types?: Types): Promise<void> {
-    return this.#world.deploy(types)
+  /** With `types`, the new app is another version. It migrates each session before that session's next request. */
+  override async deploy(types: Types = this.#driver.app.types): Promise<void> {
+    await this.#driver.replaceApp(types, false)
   }
 }

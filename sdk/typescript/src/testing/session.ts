@@ -1,14 +1,15 @@
-import { type Arguments, type Calls, type Queries, type Reply } from '../client.js'
+import { toState } from '../cache.js'
+import type { Arguments, Calls, Queries, Reply } from '../client.js'
 import type { Collection, ListPage, MapPage } from '../collections.js'
 import type { Member } from '../context.js'
 import type { SessionType } from '../define.js'
+import { encode } from '../json.js'
 import type { Claims, Permission } from '../login.js'
 import { memberOf } from '../members.js'
-import type { HostedSession, TestMessage, TestPush } from './hosted.js'
-import { authorize } from './logins.js'
-import { describeTask, type TestAlarm, type TestTask } from './stored.js'
-import { findHandler, TestTab } from './tab.js'
-import type { World } from './world.js'
+import { Draft } from '../state.js'
+import type { Driver } from './driver.js'
+import type { SessionRecord, TestAlarm, TestMessage, TestPush, TestTask } from './records.js'
+import { join, login, type TestTab } from './tab.js'
 
 type ItemsOf<C> =
   C extends Collection<'list', infer T>
@@ -19,158 +20,178 @@ type ItemsOf<C> =
 
 /** What a test does to the app and its clock. It concerns all sessions of a cluster. */
 export class TestApp {
-  readonly #world: World
+  readonly #driver: Driver
 
-  constructor(world: World) {
-    this.#world = world
+  constructor(driver: Driver) {
+    this.#driver = driver
   }
 
   /**
-   * Lets time pass, and runs each alarm and tick that is due. An alarm that throws is retried without delay, and then
-   * goes to `onFailure`. Where a node would keep the failure, `advance` rejects, and the next call runs the alarm once more.
+   * Lets `ms` of virtual time pass. Alarms, their retries and ticks run at their times, and sessions expire. `advance(0)` runs the
+   * alarms that are due. It rejects if a session keeps the failure of an alarm. No task begins, but a running one may time out.
    */
-  advance(ms: number): Promise<void> {
-    return this.#world.advance(ms)
+  async advance(ms: number): Promise<void> {
+    if (!(ms >= 0 && ms <= 1e12)) throw new RangeError(`cannot advance by ${ms}: give 0 to 1e12 milliseconds`)
+    await this.#driver.request({ op: 'advance', us: Math.round(ms * 1000) })
   }
 
   /**
-   * Runs tasks and their `done` handlers, one after the other, until no task is left. Failed attempts are
-   * retried without delay. Calls may run meanwhile. A `done` handler that throws is treated as in `advance`: where
-   * a node would keep the result, `runTasks` rejects, and the next call runs `done` again.
+   * Runs tasks and their `done` handlers until no task is left. Calls may run meanwhile. Time stands still during an attempt, and
+   * passes as in `advance` until a retry. It rejects if a session keeps the failure of a `done` handler.
    */
   runTasks(): Promise<void> {
-    return this.#world.runTasks()
+    return this.#driver.request({ op: 'run_tasks' })
   }
 
   /** Kills the app, and starts it again. Memory is built from the state, running tasks continue from their checkpoints, and members stay. */
   crash(): Promise<void> {
-    return this.#world.crash()
+    return this.#driver.replaceApp(this.#driver.app.types, true)
   }
 
   /** Replaces the app as planned. `saveMemory` runs in the sessions that have members, and then their memory is built again. */
   deploy(): Promise<void> {
-    return this.#world.deploy()
+    return this.#driver.replaceApp(this.#driver.app.types, false)
+  }
+
+  /** Frees the cluster at once, and cancels its tasks. Otherwise it is freed when it is garbage. Later requests reject. */
+  stop(): void {
+    this.#driver.stop()
   }
 }
 
 /**
- * A session in memory. Requests fail with the BatonError that a client would get; its `cause` is the handler's exception. Each
- * method resolves when all that it has caused is done, such as messages. It rejects if a node or an app would log an error of that work.
+ * A session in memory. Requests fail with the BatonError that a client would get; its `cause` is the handler's unexpected exception.
+ * Each method resolves when all that it has caused is done, such as messages. It rejects with an error of that work which no
+ * handler has taken.
  */
 export class TestSession<T extends SessionType> extends TestApp {
-  readonly #session: HostedSession
-  readonly #world: World
+  readonly #driver: Driver
+  readonly #record: SessionRecord
 
-  constructor(session: HostedSession, world: World) {
-    super(world)
-    this.#session = session
-    this.#world = world
+  constructor(driver: Driver, record: SessionRecord) {
+    super(driver)
+    this.#driver = driver
+    this.#record = record
   }
 
   get id(): string {
-    return this.#session.stored.id
+    return this.#record.id
   }
 
   /** A copy of the committed state. */
   get state(): T['types']['state'] {
-    return this.#session.stored.state
+    return { ...this.#driver.typeOf(this.id).shape.createObject(new Draft(toState(this.#record.stored.state))) }
   }
 
   /** The app's object for the session, or undefined if it is not built. */
   get memory(): T['types']['memory'] | undefined {
-    return this.#session.stored.memory.value
+    return this.#driver.app.memoryOf(this.id)
   }
 
   /** All pushes and outputs of tasks so far, also the private ones. A test may empty the list. */
   get pushes(): TestPush[] {
-    return this.#session.pushes
+    return this.#record.pushes
   }
 
   /** All messages that the session has sent. A test may empty the list. */
   get messages(): TestMessage[] {
-    return this.#session.messages
+    return this.#record.messages
   }
 
   get members(): Member[] {
-    return this.#session.audience.members.filter(id => !this.#session.stored.failedJoins.has(id)).map(memberOf)
+    return this.#record.stored.members.map(memberOf)
   }
 
-  /** The alarms that are set, earliest first. `dueMs` counts from the start of the test. */
+  /** The alarms that are set, earliest first. */
   get alarms(): TestAlarm[] {
-    return this.#session.stored.alarms.map(({ request, kept, ...alarm }) => structuredClone(alarm))
+    return structuredClone(this.#record.stored.alarms).map(({ name, key, due_us, every_us, ...input }) => ({
+      name,
+      ...(key && { key }),
+      dueMs: due_us / 1000,
+      ...(every_us && { everyMs: every_us / 1000 }),
+      ...input,
+    }))
   }
 
   /** The tasks that have been started, and have not ended. */
   get tasks(): TestTask[] {
-    return this.#session.stored.tasks.map(describeTask)
+    return structuredClone(this.#record.stored.tasks)
+  }
+
+  /** The number of failed alarms, `done` handlers and returned messages that the session keeps for an operator. */
+  get keptFailures(): number {
+    return this.#record.stored.kept_failures
   }
 
   get closed(): boolean {
-    return this.#session.stored.closed
+    return this.#record.hasEnded
   }
 
-  /** Returns a copy of all committed items of a collection, in order. */
-  items<Name extends keyof T['types']['collections'] & string>(name: Name): ItemsOf<T['types']['collections'][Name]> {
-    const { type, items } = this.#session.stored
-    if (!type.collections.has(name)) throw new TypeError(`no collection "${name}"`)
-    return items
-      .all(name)
-      .map(({ bytes, value, ...place }) => ({
-        ...place,
-        value: bytes === undefined ? structuredClone(value) : new Uint8Array(Buffer.from(bytes, 'base64')),
-      })) as any
+  /** Resolves to all committed items of a collection, in order. */
+  async items<Name extends keyof T['types']['collections'] & string>(
+    name: Name,
+  ): Promise<ItemsOf<T['types']['collections'][Name]>> {
+    const collection = this.#driver.typeOf(this.id).collections.get(name)
+    if (!collection) throw new TypeError(`no collection "${name}"`)
+    const items = await this.#driver.readItems(this.id, name)
+    return items.map(({ value, ...place }) => {
+      const bytes = Buffer.from(value, 'base64')
+      return { ...place, value: collection.holdsBytes ? new Uint8Array(bytes) : JSON.parse(bytes.toString()) }
+    }) as any
   }
 
   /** Runs a call or a query as a back end, also an internal one. */
   call<Name extends keyof Calls<T> & string>(
     name: Name,
-    ...[input, options]: Arguments<Calls<T>[Name], { identity?: string }>
+    ...[input]: Arguments<Calls<T>[Name], never>
   ): Promise<Reply<Calls<T>[Name]>> {
-    return this.#run('call', name, input, options?.identity)
+    return this.#request('call', name, input)
   }
 
   query<Name extends keyof Queries<T> & string>(
     name: Name,
-    ...[input, options]: Arguments<Queries<T>[Name], { identity?: string }>
+    ...[input]: Arguments<Queries<T>[Name], never>
   ): Promise<Reply<Queries<T>[Name]>> {
-    return this.#run('query', name, input, options?.identity)
+    return this.#request('query', name, input)
   }
 
-  /** Attaches a new tab that has a ticket: of a user, or anonymous. `onJoin` runs if it is its member's first. */
+  /**
+   * Attaches a new tab that has a ticket: of a user, or anonymous. `onJoin` runs if it is its member's first. It fails with
+   * `bad_secret` if a login or a message has opened the session, because such a session has no ticket.
+   */
   join(identity = '', options?: { permission?: Permission }): Promise<TestTab<T>> {
-    return this.#attach(identity, options?.permission ?? 'call')
+    return join(this.#driver, this.id, identity, options?.permission ?? 'call')
   }
 
   /** Attaches a new tab of a user who has no ticket. It fails with `permission_denied` unless `authorize` admits the user. */
-  async login(user: string, options?: { claims?: Claims }): Promise<TestTab<T>> {
-    const claims = options?.claims ?? {}
-    return this.#attach(user, await authorize(this.#session.stored, user, claims), claims)
+  login(user: string, options?: { claims?: Claims }): Promise<TestTab<T>> {
+    return login(this.#driver, this.id, user, { claims: options?.claims })
   }
 
   /** Runs a number of ticks, each after the calls of the one before, while the clock stands still. The session needs a member. */
   async tick(count = 1): Promise<void> {
-    if (!this.#session.room) throw new TypeError('a session ticks only while it has members: call join first')
-    for (let i = 0; i < count; i++) await this.#world.background.step(() => this.#session.room?.tick())
+    for (let i = 0; i < count; i++) {
+      const room = this.#driver.app.roomOf(this.id)
+      if (!room) throw new TypeError('a session ticks only while it has members: call join first')
+      room.tick()
+      await this.#driver.request({ op: 'settle' })
+    }
   }
 
-  /** Runs `onExpiry`, and ends the session unless that has set an alarm or started a task. No session expires by `advance`. */
+  /** Retries the kept failures once, as `baton session retry` does. It rejects with the error of one that is still kept. */
+  retryFailures(): Promise<void> {
+    return this.#request('retry')
+  }
+
+  /**
+   * Advances to the end of the session's TTL. `onExpiry` runs, and the session ends unless that has set an alarm or started a task.
+   * It fails with `bad_request` while the TTL does not run, such as while the session has members, alarms or tasks.
+   */
   expire(): Promise<void> {
-    return this.#world.background.step(() => this.#session.expire())
+    return this.#request('expire')
   }
 
-  #run(method: 'call' | 'query', name: string, input: unknown, identity: string | undefined): Promise<any> {
-    const { stored } = this.#session
-    return this.#world.background.step(() =>
-      stored.run({ kind: findHandler(stored.type, method, name).kind, name, input, identity }),
-    )
-  }
-
-  #attach(identity: string, permission: Permission, login?: Claims): Promise<TestTab<T>> {
-    const session = this.#session,
-      { background } = this.#world
-    return background.step(() => {
-      session.stored.checkOpen()
-      return new TestTab(session.attach(identity, permission, login), session, background)
-    })
+  async #request(op: string, name?: string, input?: unknown): Promise<any> {
+    return this.#driver.request({ op, session: this.id, name }, encode(input, 'the input'))
   }
 }

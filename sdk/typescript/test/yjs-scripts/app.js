@@ -55,9 +55,9 @@ async function handle(tx, { failure, lost, edits }) {
   return hasFailed ?? false
 }
 
-/** `losesCommit` is asked after each call and alarm. After a rollback, the app lacks the options that the documents have seen. */
-export function defineApp({ keepsDeleted, isRollback, losesCommit }) {
-  const type = defineYDoc({
+/** After a rollback, the app lacks the options that the documents have seen. */
+export function defineApp({ keepsDeleted, isRollback }) {
+  return defineYDoc({
     maxBytes,
     ...(!isRollback && { minSchemaVersion: 1, gc: !keepsDeleted }),
     state: { index: '' },
@@ -67,14 +67,4 @@ export function defineApp({ keepsDeleted, isRollback, losesCommit }) {
     calls: { handle, compact: tx => tx.setAlarm('yjs.compact', { afterMs: 0 }) },
     queries: { content: async view => ({ ...contentOf(await readYDoc(view)), fields: undefined }) },
   })
-  for (const handlers of [type.calls, type.alarms]) {
-    for (const [name, handler] of handlers) {
-      handlers.set(name, async (...args) => {
-        const reply = await handler(...args)
-        if (losesCommit()) throw new Error('the commit is lost')
-        return reply
-      })
-    }
-  }
-  return type
 }

@@ -14,7 +14,7 @@ export class Clock {
     this.#replace(globalThis, 'setInterval', () => undefined) // only Awareness has one
     this.#replace(globalThis, 'clearTimeout', timer => this.#timers.delete(timer))
     this.#replace(globalThis, 'setTimeout', (run, ms = 0) => {
-      const timer = { run, dueMs: this.nowMs + Math.ceil(ms) }
+      const timer = { run, dueMs: this.nowMs + Math.ceil(ms), unref() {} }
       this.#timers.add(timer)
       return timer
     })

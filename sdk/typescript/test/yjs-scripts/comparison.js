@@ -168,7 +168,7 @@ class Comparison {
     for (const [actual, expected] of this.#versions)
       assert.deepEqual(versionIn(baton, actual), versionIn(plain, expected))
     this.#checkErased(
-      [...session.items('yPieces'), ...session.items('yTail')].map(item => Buffer.from(item.value)),
+      [...(await session.items('yPieces')), ...(await session.items('yTail'))].map(item => Buffer.from(item.value)),
       'the storage',
     )
   }

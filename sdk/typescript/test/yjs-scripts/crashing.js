@@ -1,8 +1,7 @@
 // Providers and an app on the test kit. At random commits the app crashes, a commit or its reply is lost, or a provider is replaced.
-import { setImmediate } from 'node:timers/promises'
 import { BatonError } from 'baton-sdk/client'
-import { TestSession } from '../../dist/testing/session.js'
-import { World } from '../../dist/testing/world.js'
+import { TestCluster } from '../../dist/testing/cluster.js'
+import { Driver } from '../../dist/testing/driver.js'
 import { Pages } from '../yjs-pages.js'
 import { defineApp } from './app.js'
 import { newPage, Random } from './script.js'
@@ -11,19 +10,26 @@ export class Crashing {
   pages = new Map()
   /** Counts the faults by their kind. */
   faults = { crash: 0, lostCommit: 0, lostReply: 0, reload: 0 }
-  #world = new World(undefined)
-  #hosted
+  #driver
+  #cluster
+  /** The time to which the cluster was last advanced, and the promise of that. */
+  #advanced = { ms: 0 }
+  /** The tabs of each user, oldest first. */
+  #tabs = new Map()
   #hasLostCommit = false
   #isRunningAlarm = false
   #cleanUps = []
 
   constructor({ seed, keepsDeleted }, clock) {
     Object.assign(this, { seed, keepsDeleted, clock, random: new Random(seed ^ 0x5eed) })
-    this.#hosted = this.#world.open('doc:1', {}, this.#defineApp(false))
-    this.session = new TestSession(this.#hosted, this.#world)
+    this.#driver = new Driver({ doc: defineApp({ keepsDeleted }) }, false)
+    this.#driver.filter = message => this.#loseCommitAtRandom(message)
+    this.#cluster = new TestCluster(this.#driver)
+    this.session = this.#cluster.open('doc:1')
     this.network = new Pages({ after: cleanUp => this.#cleanUps.push(cleanUp) }, undefined, this.session)
     this.network.permit('eve', 'listen')
     this.network.beforeRequest = async method => {
+      await this.#followClock()
       if (this.random.chance(0.3)) await this.#runAlarm()
       if (method !== 'yjs.read') await this.#crashAtRandom()
     }
@@ -59,6 +65,7 @@ export class Crashing {
 
   /** Makes a call as a client does: again, until it is committed or refused. */
   async call(name, input) {
+    await this.#followClock()
     await this.#crashAtRandom()
     try {
       return await this.session.call(name, input)
@@ -71,18 +78,17 @@ export class Crashing {
   }
 
   deploy(isRollback) {
-    return this.#world.background.step(() => this.#hosted.replaceApp(this.#defineApp(isRollback), false))
+    return this.#cluster.deploy({ doc: defineApp({ keepsDeleted: this.keepsDeleted, isRollback }) })
   }
 
   /** Lets everything run until `isDone` holds, and reports whether that has happened within `ms`. Due alarms may be left for later. */
   async run(ms, isDone = () => false) {
-    for (const endMs = this.clock.nowMs + ms; ; this.#world.nowMs = this.clock.nowMs) {
-      do await setImmediate()
-      while (this.network.pending > 0)
+    for (const endMs = this.clock.nowMs + ms; ;) {
+      await this.network.whenIdle()
       if (isDone()) return true
       if (await this.#runAlarm()) continue
       if (this.clock.nowMs >= endMs) return false
-      this.clock.advance(Math.min(endMs, this.#hosted.dueMs))
+      this.clock.advance(Math.min(endMs, this.#dueMs))
     }
   }
 
@@ -90,18 +96,36 @@ export class Crashing {
   async close() {
     do {
       for (const cleanUp of this.#cleanUps.splice(0)) cleanUp()
-      await setImmediate()
-    } while (this.network.pending > 0 || this.#cleanUps.length > 0)
+      await this.network.whenIdle()
+    } while (this.#cleanUps.length > 0)
+    this.#cluster.stop()
   }
 
   #strikes(fault, probability) {
     return this.random.chance(probability) && ++this.faults[fault] > 0
   }
 
-  // No two commits in a row are lost, so an alarm never runs out of attempts.
-  #defineApp(isRollback) {
-    const losesCommit = () => (this.#hasLostCommit = !this.#hasLostCommit && this.#strikes('lostCommit', 0.04))
-    return defineApp({ keepsDeleted: this.keepsDeleted, isRollback, losesCommit })
+  /** The time of the next alarm. */
+  get #dueMs() {
+    return Math.ceil(this.session.alarms[0]?.dueMs ?? Infinity)
+  }
+
+  /** Brings the cluster to the time of the pages' clock. Its alarms wait for #runAlarm. */
+  #followClock() {
+    const ms = this.clock.nowMs
+    const us = (ms - this.#advanced.ms) * 1000
+    if (us > 0) this.#advanced = { ms, done: this.#driver.request({ op: 'advance', us, alarms_max: 0 }) }
+    return this.#advanced.done
+  }
+
+  // The app has sent its changes, and the node gets an error instead. No two commits in a row are lost, so an alarm
+  // never runs out of attempts.
+  #loseCommitAtRandom(message) {
+    const { type, id, put, edits, alarms } = JSON.parse(message)
+    if (type !== 'result' || !(put || edits || alarms)) return message
+    this.#hasLostCommit = !this.#hasLostCommit && this.#strikes('lostCommit', 0.04)
+    if (!this.#hasLostCommit) return message
+    return JSON.stringify({ type, id, error: { code: 'handler_error', message: 'the commit is lost' } })
   }
 
   async #crashAtRandom() {
@@ -109,10 +133,11 @@ export class Crashing {
   }
 
   async #runAlarm() {
-    if (this.#isRunningAlarm || this.#hosted.dueMs > this.clock.nowMs) return false
+    if (this.#isRunningAlarm || this.#dueMs > this.clock.nowMs) return false
     this.#isRunningAlarm = true
     await this.#crashAtRandom()
-    await this.#world.background.step(() => this.#hosted.dueMs <= this.clock.nowMs && this.#hosted.runDue())
+    await this.#followClock()
+    await this.#driver.request({ op: 'advance', us: 0, alarms_max: 1 })
     this.#isRunningAlarm = false
     this.network.wake()
     return true
@@ -131,5 +156,9 @@ export class Crashing {
     page.provider = provider
     provider.on('error', error => page.errors.push(error.appCode ?? error.message))
     if (page.isOnline) provider.connect()
+    // A session has room for only so many tabs. The former provider may still use its tab for a last write.
+    const tabs = [...(this.#tabs.get(user) ?? []), provider.tab]
+    this.#tabs.set(user, tabs.slice(-2))
+    await tabs.at(-3)?.leave()
   }
 }

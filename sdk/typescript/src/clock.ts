@@ -1,0 +1,15 @@
+/** The time of an app's ticks and rooms. The test kit has a virtual one. */
+export interface Clock {
+  /** Returns the milliseconds since some fixed moment. */
+  now(): number
+  /** Calls `run` after `ms`, unless the returned function is called first. */
+  setTimer(ms: number, run: () => void): () => void
+}
+
+export const realClock: Clock = {
+  now: () => performance.now(),
+  setTimer(ms, run) {
+    const timer = setTimeout(run, ms)
+    return () => clearTimeout(timer)
+  },
+}

@@ -1,0 +1,47 @@
+import { randomUUID } from 'node:crypto'
+import { SessionType } from './define.js'
+import { checkName } from './protocol.js'
+
+/** Returns the JSON text of an app's first message. It throws a TypeError for an invalid type or name. */
+export function encodeHello(types: ReadonlyMap<string, SessionType>, appName: string, version: string): string {
+  const describe = <T>(map: ReadonlyMap<string, T>, describeValue: (value: T, name: string) => object) =>
+    Object.fromEntries([...map].map(([name, value]) => [name, describeValue(value, name)]))
+  const access = (handler: { internal?: boolean }) => (handler.internal ? { internal: true } : {})
+  return JSON.stringify({
+    type: 'hello',
+    name: appName,
+    version,
+    process: randomUUID(),
+    types: describe(types, (type, name) => {
+      checkName('session type', name)
+      if (!(type instanceof SessionType))
+        throw new TypeError(`"${name}" is not a result of defineSession: write serve({ cart })`)
+      return {
+        calls: describe(type.calls, access),
+        queries: describe(type.queries, access),
+        alarms: describe(type.alarms, () => ({})),
+        tasks: describe(type.tasks, ({ options }) => ({
+          attempts: options?.attempts,
+          timeout_ms: options?.timeoutMs,
+          backoff_ms: options?.backoffMs,
+        })),
+        ...(type.stateVersion > 0 && { state_version: type.stateVersion }),
+        ...(type.signals.size > 0 && { signals: describeSignals(type) }),
+        ...((type.memory || type.tick || type.signalHandlers.size > 0) && { room: true }),
+        ...(type.memory && { memory: type.saveMemory || type.tick || type.signalHandlers.size > 0 ? 'live' : 'cache' }),
+        ...(type.logins.authorize && { authorize: true }),
+        ...(type.logins.authorizeOpen && { authorize_open: true }),
+        ...(type.hooks.onJoin && { on_join: true }),
+        ...(type.hooks.onLeave && { on_leave: true }),
+        ...(type.hooks.onExpiry && { on_expiry: true }),
+        ...(type.hooks.onFailure && { on_failure: true }),
+      }
+    }),
+  })
+}
+
+/** Lists the signals that members may send. */
+function describeSignals({ signals, signalHandlers }: SessionType): object {
+  const relayed = [...signals].filter(([, schema]) => 'relayed' in schema).map(([name]) => [name, { relay: true }])
+  return Object.fromEntries([...relayed, ...[...signalHandlers.keys()].map(name => [name, {}])])
+}

@@ -1,0 +1,89 @@
+import { BatonError } from '../client.js'
+import type { Clock } from '../clock.js'
+import type { SessionType } from '../define.js'
+import { createRuntime, Dispatcher, type Runtime } from '../dispatcher.js'
+import { encodeHello } from '../hello.js'
+import { Memories } from '../memories.js'
+import type { NodeMessage } from '../protocol.js'
+import type { Room } from '../room.js'
+
+export type Types = Record<string, SessionType>
+
+/** What an app needs of the cluster that it serves. */
+export interface AppHost {
+  readonly clock: Clock
+  /** Passes a protocol message, given as JSON text, to the node. */
+  send(message: string): void
+  /** Ends the app's connection. */
+  disconnect(): void
+  /** Is called with each unexpected exception of a handler. */
+  onException(thrown: unknown): void
+  /** Is called with an error that no caller gets, such as that of a tick. */
+  onFailure(thrown: unknown): void
+}
+
+/** An app in the test's process: the dispatcher of `serve`, whose connection is a link of the engine. */
+export class LocalApp {
+  /** The app's first message. */
+  readonly hello: string
+  readonly #runtime: Runtime
+  readonly #dispatcher: Dispatcher
+  #hasEnded = false
+
+  /** Throws a TypeError for `types` that `serve` would refuse. */
+  constructor(
+    readonly types: Types,
+    private readonly host: AppHost,
+  ) {
+    const runtime = createRuntime(types, {
+      log: { info() {}, error: (_, thrown) => host.onException(thrown) },
+      clock: host.clock,
+    })
+    // Memories also log warnings, which have no exception.
+    const memories = new Memories(runtime.memories.maxBytes, {
+      info() {},
+      error: (_, thrown) => thrown === undefined || host.onFailure(thrown),
+    })
+    this.#runtime = { ...runtime, memories, onRoomError: thrown => host.onFailure(thrown) }
+    this.hello = encodeHello(runtime.types, 'test', '')
+    const outbox = { send: (message: string) => this.#send(message), async written() {} }
+    this.#dispatcher = new Dispatcher(this.#runtime, outbox, () => {})
+  }
+
+  /** Returns the app's object for a session, or undefined if it is not built. */
+  memoryOf(session: string): unknown {
+    return this.#runtime.memories.peek(session)
+  }
+
+  roomOf(session: string): Room | undefined {
+    return this.#dispatcher.rooms.find(session)
+  }
+
+  receive(message: NodeMessage): void {
+    if (this.#hasEnded) return
+    if (message.type === 'drained') return this.end()
+    if (message.type === 'error') return this.host.onFailure(new BatonError(message.code, message.message))
+    // The real time that handlers take must not change what the node does, so the app gets no account to report it under.
+    if (message.type === 'run') delete message.account
+    if (message.type === 'update') for (const signal of message.signals ?? []) delete signal.account
+    this.#dispatcher.handle(message)
+  }
+
+  /** Requests no more work. The app ends when its rooms have saved their memory, and its tasks have ended. */
+  leave(): void {
+    this.#send('{"type":"leaving"}')
+  }
+
+  /** Ends the app at once. */
+  end(): void {
+    if (this.#hasEnded) return
+    this.#hasEnded = true
+    this.host.disconnect()
+    this.#dispatcher.cancelAll('the app has ended')
+    this.#runtime.memories.freeAll()
+  }
+
+  #send(message: string): void {
+    if (!this.#hasEnded) this.host.send(message)
+  }
+}

@@ -1,0 +1,37 @@
+import type { Clock } from '../clock.js'
+
+interface Timer {
+  dueUs: number
+  run(): void
+}
+
+/** The virtual time of a cluster, as its engine has last reported it, with the timers of its apps. */
+export class VirtualClock implements Clock {
+  nowUs = 0
+  /** Earliest first. */
+  #timers: Timer[] = []
+
+  now(): number {
+    return this.nowUs / 1000
+  }
+
+  setTimer(ms: number, run: () => void): () => void {
+    const timer = { dueUs: this.nowUs + Math.round(ms * 1000), run }
+    this.#timers = [...this.#timers, timer].sort((a, b) => a.dueUs - b.dueUs)
+    return () => {
+      this.#timers = this.#timers.filter(other => other !== timer)
+    }
+  }
+
+  /** The time of the next timer, if there is one. */
+  get nextUs(): number | undefined {
+    return this.#timers[0]?.dueUs
+  }
+
+  /** Runs the next timer if it is due, and reports whether it was. */
+  runDueTimer(): boolean {
+    const isDue = (this.nextUs ?? Infinity) <= this.nowUs
+    if (isDue) this.#timers.shift()!.run()
+    return isDue
+  }
+}

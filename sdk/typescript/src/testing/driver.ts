@@ -1,0 +1,185 @@
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { BatonError } from '../client.js'
+import type { SessionType } from '../define.js'
+import { toFailure } from '../errors.js'
+import { withMember } from '../json.js'
+import { LocalApp, type Types } from './app.js'
+import { VirtualClock } from './clock.js'
+import { Engine } from './engine.js'
+import type { EngineEvent, ErrorBody, Report } from './protocol.js'
+import { Records } from './records.js'
+
+/** A command of the engine, without its `id`. */
+export type Command = { op: string } & Record<string, unknown>
+
+let lastCluster = 0
+
+/** Frees the clusters that no test can reach any more. */
+const unreachable = new FinalizationRegistry<{ engine: Engine; cluster: number }>(({ engine, cluster }) =>
+  engine.stop(cluster),
+)
+
+/**
+ * Drives one cluster of the engine. It sends an order with the commands of the test and the messages of the app, applies the
+ * report, and repeats that while either side has more. The cluster starts with the first request.
+ */
+export class Driver {
+  readonly records = new Records()
+  readonly clock = new VirtualClock()
+  /** Replaces each message of an app, given as JSON text. The SDK's own tests inject faults with it. */
+  filter = (message: string): string => message
+  /** The latest app. Earlier ones may still finish their work. */
+  app: LocalApp
+
+  readonly #cluster = ++lastCluster
+  #engine: Engine | undefined
+  readonly #apps: LocalApp[] = []
+  /** The JSON texts of the next order's commands. */
+  readonly #commands: string[] = []
+  readonly #requests = new Map<number, { resolve(reply: unknown): void; reject(error: unknown): void }>()
+  #lastRequest = 0
+  /** The errors that have no caller. The request that ends next rejects with the first. */
+  readonly #failures: unknown[] = []
+  /** What handlers have thrown since the oldest pending request began. */
+  readonly #exceptions: unknown[] = []
+  #isRunning = false
+  #end: Error | undefined
+
+  constructor(
+    types: Types,
+    private readonly dropsMessages: boolean,
+  ) {
+    this.app = this.#startApp(types)
+  }
+
+  /** Returns the type of a session in the latest app, or throws a TypeError. */
+  typeOf(id: string): SessionType {
+    const type = Object.entries(this.app.types).find(([name]) => id.startsWith(`${name}:`))?.[1]
+    if (!type)
+      throw new TypeError(`no session type for the id "${id}": an id is TYPE:NAME, with a type that the test has given`)
+    return type
+  }
+
+  /** Adds a command to the next order. `name` and `text` are a further member and its JSON. An error fails the next request. */
+  enqueue(command: Command, name = '', text?: string): void {
+    this.#commands.push(withMember(command, name, text))
+  }
+
+  /** Resolves to the reply of a command, when all that it has caused is done. `input` is a JSON text. */
+  request(command: Command, input?: string): Promise<any> {
+    if (this.#end) return Promise.reject(this.#end)
+    return new Promise((resolve, reject) => {
+      const id = ++this.#lastRequest
+      this.#requests.set(id, { resolve, reject })
+      this.enqueue({ ...command, id }, 'input', input)
+      void this.#run()
+    })
+  }
+
+  async readItems(session: string, name: string): Promise<NonNullable<Report['items']>> {
+    return (await this.#exchange({ items: { session, name } })).items ?? []
+  }
+
+  /** Starts another app. The former one leaves, or ends at once if it has crashed. */
+  replaceApp(types: Types, hasCrashed: boolean): Promise<void> {
+    const former = this.app
+    if (hasCrashed) for (const app of this.#apps) app.end()
+    this.app = this.#startApp(types)
+    former.leave()
+    return this.request({ op: 'settle' })
+  }
+
+  /** Ends the apps, and frees the cluster. Pending requests reject. */
+  stop(): void {
+    this.#abort(new Error('the cluster of the test was stopped'))
+    for (const app of this.#apps) app.end()
+    this.#engine?.stop(this.#cluster)
+  }
+
+  #startApp(types: Types): LocalApp {
+    const number = this.#apps.length + 1
+    const send = (message: string) => this.enqueue({ op: 'send', app: number }, 'message', message)
+    const app = new LocalApp(types, {
+      clock: this.clock,
+      send: message => {
+        send(this.filter(message))
+        void this.#run()
+      },
+      disconnect: () => this.enqueue({ op: 'disconnect', app: number }),
+      onException: thrown => this.#exceptions.push(thrown),
+      onFailure: thrown => this.#failures.push(thrown),
+    })
+    this.#apps.push(app)
+    this.enqueue({ op: 'connect', app: number })
+    send(app.hello)
+    return app
+  }
+
+  /** Exchanges orders and reports until neither side has more. It never rejects. */
+  async #run(): Promise<void> {
+    if (this.#isRunning) return
+    this.#isRunning = true
+    try {
+      for (let more = false; !this.#end;) {
+        do await nextTurn()
+        while (this.clock.runDueTimer())
+        if (!more && this.#commands.length === 0) break
+        const report = await this.#exchange({ wake_us: this.clock.nextUs }, `[${this.#commands.splice(0)}]`)
+        more = report.more ?? false
+        this.clock.nowUs = report.now_us
+        for (const event of report.events ?? []) this.#handle(event)
+      }
+    } catch (error) {
+      this.#abort(error as Error)
+    }
+    this.#isRunning = false
+  }
+
+  async #exchange(fields: object, commands?: string): Promise<Report> {
+    if (this.#end) throw this.#end
+    const cluster = this.#cluster
+    if (!this.#engine) {
+      this.#engine = Engine.shared()
+      unreachable.register(this, { engine: this.#engine, cluster })
+    }
+    const order = { ...fields, cluster, drops_messages: this.dropsMessages, wall_ms: Math.floor(Date.now()) }
+    return this.#engine.exchange(cluster, withMember(order, 'commands', commands))
+  }
+
+  #handle(event: EngineEvent): void {
+    switch (event.type) {
+      case 'app':
+        for (const message of event.messages) this.#apps[event.app - 1]!.receive(message)
+        break
+      case 'failure':
+        this.#failures.push(this.#toError(event.error))
+        break
+      case 'done':
+        this.#finish(event.id, event.value, event.error)
+        break
+      default:
+        this.records.apply(event)
+    }
+  }
+
+  #finish(id: number, reply: unknown, error: ErrorBody | undefined): void {
+    const request = this.#requests.get(id)
+    this.#requests.delete(id)
+    if (this.#failures.length > 0) request?.reject(this.#failures.splice(0)[0])
+    else if (error) request?.reject(this.#toError(error))
+    else request?.resolve(reply)
+    if (this.#requests.size === 0) this.#exceptions.length = 0
+  }
+
+  /** The cause of the error is the handler's exception, which the node has not seen. */
+  #toError({ code, message, app_code: appCode }: ErrorBody): BatonError {
+    const cause = this.#exceptions.filter(thrown => message.endsWith(toFailure(thrown).message)).at(-1)
+    return new BatonError(code, message, { appCode, cause })
+  }
+
+  #abort(error: Error): void {
+    this.#end ??= error
+    for (const request of this.#requests.values()) request.reject(this.#end)
+    this.#requests.clear()
+  }
+}

@@ -1,0 +1,46 @@
+// What `baton test-engine` sends; see internal/lab/testengine/DESIGN.md.
+import type { Caller } from '../context.js'
+import type { Permission } from '../login.js'
+import type { NodeMessage } from '../protocol.js'
+
+export const protocolVersion = 1
+
+export interface ErrorBody {
+  code: string
+  message: string
+  app_code?: string
+}
+
+/** What a session stores, except for its items. */
+export interface Stored {
+  state: Record<string, unknown>
+  alarms: { name: string; key: string; due_us: number; every_us: number; input?: unknown }[]
+  tasks: { name: string; key: string; input?: unknown; attempts: number; outputs: number; checkpoint?: unknown }[]
+  members: string[]
+  kept_failures: number
+}
+
+/** An event that changes a session's record or a tab's. */
+export type RecordEvent =
+  | { type: 'session'; session: string; stored: Stored }
+  | { type: 'ended'; session: string }
+  | { type: 'push'; session: string; name?: string; to?: string; value: unknown }
+  | { type: 'message'; session: string; to: string; name: string; value: unknown }
+  | { type: 'received'; tab: number; seq: number }
+  | { type: 'tab'; tab: number; session: string; caller: Caller; permission?: Permission }
+  | { type: 'signal'; tab: number; name: string; value?: unknown; caller?: Caller }
+
+export type EngineEvent =
+  | RecordEvent
+  | { type: 'app'; app: number; messages: NodeMessage[] }
+  | { type: 'done'; id: number; value?: unknown; error?: ErrorBody }
+  | { type: 'failure'; error: ErrorBody }
+
+export interface Report {
+  cluster: number
+  now_us: number
+  more?: boolean
+  events?: EngineEvent[]
+  /** Each `value` is base64. */
+  items?: { number?: number; key?: string; value: string }[]
+}

@@ -1,0 +1,133 @@
+import type { Caller } from '../context.js'
+import type { Permission } from '../login.js'
+import type { RecordEvent, Stored } from './protocol.js'
+
+/** `to` is the id of a member or tab, if the push is private. */
+export interface TestPush {
+  topic: string
+  value: any
+  to?: string
+}
+
+export interface TestMessage {
+  to: string
+  name: string
+  input: any
+}
+
+/** `from` is present if a member has sent the signal, and the node has relayed it. */
+export interface TestSignal {
+  name: string
+  value: any
+  from?: Caller
+}
+
+/** `dueMs` counts from the start of the cluster. */
+export interface TestAlarm {
+  name: string
+  key?: string
+  dueMs: number
+  everyMs?: number
+  input?: unknown
+}
+
+export interface TestTask {
+  name: string
+  key: string
+  input?: unknown
+  attempts: number
+  outputs: number
+  checkpoint?: unknown
+}
+
+/** What the engine has reported of one session. A session that is opened again has another record. */
+export class SessionRecord {
+  stored: Stored = { state: {}, alarms: [], tasks: [], members: [], kept_failures: 0 }
+  hasEnded = false
+  readonly pushes: TestPush[] = []
+  /** All pushes, by their seq less one. Unlike `pushes`, no test empties it. */
+  readonly allPushes: TestPush[] = []
+  readonly messages: TestMessage[] = []
+
+  constructor(readonly id: string) {}
+}
+
+/** What the engine has reported of one tab. */
+export class TabRecord {
+  /** Is set once the tab has attached. */
+  session: SessionRecord | undefined
+  caller: Caller = { id: '', identity: '', tab: '' }
+  permission: Permission = 'listen'
+  isAttached = false
+  readonly pushes: { topic: string; value: any }[] = []
+  readonly signals: TestSignal[] = []
+
+  constructor(readonly number: number) {}
+}
+
+/** The records of a cluster's sessions and tabs. */
+export class Records {
+  /** The sessions that have not ended, by id. */
+  readonly sessions = new Map<string, SessionRecord>()
+  readonly #tabs: TabRecord[] = []
+
+  /** Returns the record of a session, and adds it if it is missing. */
+  session(id: string): SessionRecord {
+    if (!this.sessions.has(id)) this.sessions.set(id, new SessionRecord(id))
+    return this.sessions.get(id)!
+  }
+
+  addTab(): TabRecord {
+    const tab = new TabRecord(this.#tabs.length + 1)
+    this.#tabs.push(tab)
+    return tab
+  }
+
+  apply(event: RecordEvent): void {
+    switch (event.type) {
+      case 'session':
+        this.session(event.session).stored = event.stored
+        break
+      case 'ended': {
+        const session = this.session(event.session)
+        session.hasEnded = true
+        session.stored = { ...session.stored, alarms: [], tasks: [], members: [], kept_failures: 0 }
+        this.sessions.delete(event.session)
+        break
+      }
+      case 'push': {
+        const push = { topic: event.name ?? '', value: event.value, ...(event.to && { to: event.to }) }
+        this.session(event.session).pushes.push(push)
+        this.session(event.session).allPushes.push(push)
+        break
+      }
+      case 'received': {
+        const tab = this.#tab(event.tab)
+        const { topic, value } = tab.session!.allPushes[event.seq - 1]!
+        tab.pushes.push({ topic, value: structuredClone(value) })
+        break
+      }
+      case 'message':
+        this.session(event.session).messages.push({ to: event.to, name: event.name, input: event.value })
+        break
+      case 'tab': {
+        const tab = this.#tab(event.tab)
+        tab.session ??= this.session(event.session)
+        tab.caller = event.caller
+        tab.isAttached = event.permission !== undefined
+        tab.permission = event.permission ?? tab.permission
+        break
+      }
+      case 'signal':
+        this.#tab(event.tab).signals.push({
+          name: event.name,
+          value: event.value ?? null,
+          ...(event.caller && { from: event.caller }),
+        })
+    }
+  }
+
+  #tab(number: number): TabRecord {
+    return this.#tabs[number - 1]!
+  }
+}
