@@ -1,4 +1,4 @@
-CHECK += test-langgraph
+CHECK += test-python-quick
 SOAK += test-python test-langgraph-long
 test-langgraph-long.needs = python3
 test-python.needs = python3
@@ -9,16 +9,16 @@ test-python: build ## the Python package, installed with pip: client, handlers, 
 	bin/python-env/bin/mypy --strict --cache-dir bin/mypy-cache sdk/python/src/baton sdk/python/tests/typing_checks.py examples/fastapi/main.py
 	bin/python-env/bin/pytest -q sdk/python
 
-LANGGRAPH_PYTHON = PYTHONPATH=sdk/python/src bin/langgraph-env/bin/python
-
-.PHONY: test-langgraph
-test-langgraph: ## random agents with crashes, compared with plain LangGraph; installs what it needs
+.PHONY: test-python-quick
+test-python-quick: build ## the quick tests of the Python package, which start no node, and random agents with crashes, compared with plain LangGraph; installs what it needs
 	@if python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; \
-	then sdk/python/tests/setup.sh lean && $(LANGGRAPH_PYTHON) sdk/python/tests/graphs/differential.py 30; \
-	else echo 'SKIPPED: the test of the adapter for LangGraph, which needs Python 3.11 or later with venv'; fi
+	then sdk/python/tests/quick.sh; \
+	else echo 'SKIPPED: the tests of the Python package, which need Python 3.11 or later with venv'; fi
+
+LANGGRAPH_PYTHON = BATON_BIN="$(CURDIR)/bin/baton" PYTHONPATH=sdk/python/src bin/python-env/bin/python
 
 .PHONY: test-langgraph-long
-test-langgraph-long: ## many such agents, with new seeds; then they must fail without each of the adapter's fixes
-	sdk/python/tests/setup.sh lean
+test-langgraph-long: build ## many such agents, with new seeds; then they must fail without each of the adapter's main fixes
+	sdk/python/tests/setup.sh tools
 	BATON_SEED=$${BATON_SEED:-$$(date +%s)} $(LANGGRAPH_PYTHON) sdk/python/tests/graphs/differential.py 1000
 	$(LANGGRAPH_PYTHON) sdk/python/tests/graphs/faults.py

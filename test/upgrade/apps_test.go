@@ -49,7 +49,7 @@ func (s sdks) py(script string) []string {
 	return []string{
 		"env",
 		"PYTHONPATH=" + s.python,
-		filepath.Join(root, "bin/langgraph-env/bin/python"),
+		filepath.Join(root, "bin/python-env/bin/python"),
 		"-B",
 		filepath.Join("testdata/python", script),
 	}

@@ -17,7 +17,14 @@ import pytest
 import baton
 
 ROOT = Path(__file__).parents[3]
-BATON = ROOT / "bin" / "baton"
+BATON = Path(os.environ.setdefault("BATON_BIN", str(ROOT / "bin" / "baton")))  # the test kit reads the variable
+
+
+def pytest_collection_modifyitems(items):
+    """Marks the tests that start nodes. `make check` leaves them out."""
+    for item in items:
+        if "cluster" in item.fixturenames:
+            item.add_marker("nodes")
 
 
 def pytest_pyfunc_call(pyfuncitem):

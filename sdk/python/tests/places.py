@@ -6,7 +6,7 @@ from typing import Any, Optional
 from pydantic import create_model
 
 import baton
-from baton.testing import TestSession
+from baton.testing import TestCluster
 
 PLACES = ["state", "item", "input", "task", "result", "alarm", "message", "reply"]
 
@@ -24,7 +24,8 @@ class Version:
         self.items = baton.Map("items", item)
         self.type.call(name="call")(self._handler())
         self.type.query(name="query")(self._handler())
-        self.session = TestSession(self.type)
+        self.cluster = TestCluster(self.type)
+        self.session = self.cluster.open(self.type, "s:test")
 
     def _handler(self):
         async def run(context):
@@ -44,16 +45,17 @@ class Version:
 
     @property
     def stored(self):
-        return self.session._stored.state
+        return self.session._record.state
 
     @stored.setter
     def stored(self, state):
-        self.session._stored.state = state
+        self.cluster._driver.plant(self.session._record, state, self.type._definition.state_version)
 
     def take_over(self, other):
         """Continues with what another version has stored."""
-        self.stored = other.stored
-        self.session._stored.items = other.session._stored.items
+        self.cluster = other.cluster
+        self.cluster._driver.replace_app([self.type])
+        self.session = self.cluster.session(self.type, "s:test")
         return self
 
 
@@ -106,11 +108,11 @@ async def pass_through(place, annotation, value):
         await app.call(write)
     except baton.HandlerError as refusal:
         return Refused(refusal.message)
+    except baton.InvalidRequestError as failure:  # the node has returned the message to its sender
+        assert (place, failure.code, app.session.kept_failures) == ("message", "bad_payload", 1), failure
+        return Refused(failure.message)
     if place in ("state", "item"):
         return await app.query(lambda view: view.state.value if place == "state" else app.items.get(view, "key"))
-    await app.session.run_tasks()
-    await app.session.advance(1)
-    for message in app.session.messages:
-        await app.session.receive("s:test", message)
+    await (app.session.advance(1) if place == "alarm" else app.session.run_tasks())
     [back] = got
     return back

@@ -60,6 +60,7 @@ TRANSACTION_ACTIONS = {
         hasty if task.get("name") == "hasty" else work, task["do"], key=task.get("key", "")
     ),
     "cancelTask": lambda tx, key: tx.cancel_task("work", key=key),
+    "send": lambda tx, message: tx.send(tx.session, "run", message["do"]),
     "grant": lambda tx, permissions: tx.state.permissions.update(permissions),
     "expel": lambda tx, user: tx.expel(user),
     "onFailure": lambda tx, program: tx.state.hooks.update(failure=program),
@@ -164,6 +165,11 @@ async def join(tx, member):
 @hooked.on_leave
 async def leave(tx, member):
     tx.state.log.append(f"{member.id} leaves")
+
+
+@hooked.authorize_open
+async def authorize_open(applicant):
+    return applicant.user == "olga"
 
 
 @hooked.authorize

@@ -1,15 +1,11 @@
 #!/bin/sh
 # Installs the Python tools into an environment of their own, if it is missing, and the package
-# from its folder into that environment. With the argument "lean" it installs only what the package and
-# LangGraph need, into another environment, and not the package.
+# from its folder into that environment. With the argument "tools" it leaves out the package.
 set -e
 cd "$(dirname "$0")/../../.."
-env=$PWD/bin/langgraph-env
+env=$PWD/bin/python-env
 tools='httpx pydantic websockets langgraph==1.1.3 langgraph-checkpoint==4.0.1 langgraph-prebuilt==1.0.8'
-if [ "$1" != lean ]; then
-  env=$PWD/bin/python-env
-  tools="$tools pytest hypothesis fastapi uvicorn mypy hatchling"
-fi
+tools="$tools pytest hypothesis fastapi uvicorn mypy hatchling"
 
 if [ "$(cat "$env/tools" 2>/dev/null)" != "$tools" ]; then
   rm -rf "$env"
@@ -21,4 +17,4 @@ if [ "$(cat "$env/tools" 2>/dev/null)" != "$tools" ]; then
   fi
   echo "$tools" >"$env/tools"
 fi
-[ "$1" = lean ] || "$env/bin/python" -m pip install -q --no-index --no-build-isolation --root-user-action=ignore ./sdk/python
+[ "$1" = tools ] || "$env/bin/python" -m pip install -q --no-index --no-build-isolation --root-user-action=ignore ./sdk/python

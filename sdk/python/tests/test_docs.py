@@ -27,6 +27,7 @@ def programs(tmp_path):
     return tmp_path
 
 
+@pytest.mark.slow
 def test_programs_have_strict_types_and_pass_their_tests(programs):
     subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "--cache-dir", ROOT / "bin" / "mypy-cache", "."],
@@ -36,6 +37,7 @@ def test_programs_have_strict_types_and_pass_their_tests(programs):
     subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=programs, check=True)
 
 
+@pytest.mark.nodes
 def test_quick_start_is_reloaded(programs):
     with running(
         [BATON, "dev", "--port", "0", "--json", "--", sys.executable, "app.py"],

@@ -259,7 +259,10 @@ def test_value_comes_back_or_is_refused(data):
         if isinstance(back, Refused):
             assert SECRET not in back.message
             # Such a field came back only as long as nobody used it.
-            assert not former or "written under one name" in back.message, f"Pydantic alone takes this in the {place}"
+            is_expected = "written under one name" in back.message
+            # A node passes no call to an app whose input has an integer that JavaScript would round.
+            is_expected |= place in ("input", "message") and "would round the integer" in back.message
+            assert not former or is_expected, f"Pydantic alone takes this in the {place}"
         else:
             assert back == value, place
             if place == "state":

@@ -8,13 +8,16 @@ from typing import Annotated, TypedDict
 
 import pytest
 from agent import Turn, ask, builder, chat, effects, join_outputs, show, streamed
+from graphs.crashes import crash_at
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.graph import START, StateGraph
 from langgraph.types import Command, Send, interrupt
 
 import baton
 from baton.langgraph import Agent, BatonSaver, _blobs, _store, keep_checkpoints
-from baton.testing import TestSession, _tasks
+from baton.testing import TestSession
+
+pytestmark = pytest.mark.slow
 
 
 async def converse(session, text, **fields):
@@ -50,30 +53,21 @@ async def in_task(function):
     return session
 
 
-@pytest.fixture
-def crash(monkeypatch):
-    """`crash(session, n)` loses the app once the node has taken the n-th write of the session's tasks. It returns a list that says so."""
-    respond = _tasks._respond
+def crash(session, n):
+    """Loses the app once the node has taken the n-th write of the session's tasks. Returns a list that says so."""
+    writes, crashed = itertools.count(1), []
 
-    def arm(session, n):
-        writes, crashed = itertools.count(1), []
+    def choose(type):
+        if next(writes) == n:
+            crashed.append(True)
+            return "after"
 
-        async def respond_or_crash(stored, task, message):
-            response = await respond(stored, task, message)
-            if message["type"] != "read" and next(writes) == n:
-                crashed.append(True)
-                session.crash()
-                await asyncio.Future()
-            return response
-
-        monkeypatch.setattr(_tasks, "_respond", respond_or_crash)
-        return crashed
-
-    return arm
+    crash_at(session, choose)
+    return crashed
 
 
 @pytest.mark.parametrize("id", ["chat:flat", "chat:nested"])
-async def test_crash_after_any_write_of_a_turn(crash, id):
+async def test_crash_after_any_write_of_a_turn(id):
     repeated = []
     for n in itertools.count(1):
         session = TestSession(chat, id=id)
@@ -91,7 +85,7 @@ async def test_crash_after_any_write_of_a_turn(crash, id):
 
 
 @pytest.mark.parametrize("id", ["chat:flat", "chat:nested"])
-async def test_crash_never_gives_an_answer_to_the_next_question(crash, id):
+async def test_crash_never_gives_an_answer_to_the_next_question(id):
     for n in itertools.count(1):
         session = TestSession(chat, id=id)
         await converse(session, "ask twice")
@@ -105,7 +99,7 @@ async def test_crash_never_gives_an_answer_to_the_next_question(crash, id):
             break
 
 
-async def test_crash_in_a_fork(crash):
+async def test_crash_in_a_fork():
     for n in itertools.count(1):
         session = TestSession(chat)
         await converse(session, "root")

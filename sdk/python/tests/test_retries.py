@@ -21,6 +21,8 @@ from test_turns import App, one_node
 
 from baton.langgraph import idempotency_key, idempotency_key_blocking
 
+pytestmark = pytest.mark.slow
+
 POLICY = RetryPolicy(initial_interval=0, jitter=False, retry_on=ConnectionError)
 
 

@@ -1,5 +1,6 @@
 """The test kit follows the same scenarios as real nodes; see sdk/testdata/README.md."""
 
+import asyncio
 import contextlib
 import json
 import uuid
@@ -9,7 +10,7 @@ import pytest
 import scenario_app
 
 import baton
-from baton.testing import TestSession
+from baton.testing import TestCluster
 
 SCENARIOS = json.loads((Path(__file__).parents[2] / "testdata" / "scenarios.json").read_text(encoding="utf-8"))
 
@@ -17,11 +18,13 @@ SCENARIOS = json.loads((Path(__file__).parents[2] / "testdata" / "scenarios.json
 class OnKit:
     """Has a method for each kind of step."""
 
-    def __init__(self, type):
-        self.id = f"{type.name}:{uuid.uuid4()}"
-        self.session = TestSession(type, id=self.id, identity="olga")
+    def __init__(self, scenario):
+        self.type = getattr(scenario_app, scenario.get("type", "hooked"))
+        self.id = f"{self.type.name}:{uuid.uuid4()}"
+        self.cluster = TestCluster(self.type)
         self.tabs = {}
-        self.kept = 0
+        if scenario.get("open", True):
+            self.session = self.cluster.open(self.type, self.id, identity="olga", ttl=scenario.get("ttlSeconds"))
 
     async def call(self, step):
         caller = self.tabs[step["as"]] if "as" in step else self.session
@@ -32,22 +35,30 @@ class OnKit:
 
     async def login(self, step):
         with pytest.raises(baton.BatonError) if step.get("hookFails") else contextlib.nullcontext():
-            self.tabs[step["login"]] = await self.session.login(step["login"])
+            self.tabs[step["login"]] = await self.cluster.login(self.type, self.id, step["login"], open=True)
+            self.session = self.cluster.session(self.type, self.id)
 
     async def leave(self, step):
         if tab := self.tabs.get(step["leave"]):
             await tab.leave()
 
     async def advance(self, step):
-        """The kit raises where a node keeps a failure, and retries the failure when it is asked again."""
-        self.kept = 0
-        for work in self.session.run_tasks, lambda: self.session.advance(step.get("advance", 0) / 1000):
-            try:
-                await work()
-            except baton.BatonError:
-                self.kept += 1
+        await self._may_keep(self.cluster.run_tasks())
+        await self._may_keep(self.cluster.advance(step["advance"] / 1000))
 
-    retry = advance
+    async def advanceDuringTasks(self, step):
+        await asyncio.gather(self.cluster.run_tasks(), self.cluster.advance(step["advanceDuringTasks"] / 1000))
+
+    async def retry(self, step):
+        await self._may_keep(self.session.retry_failures())
+
+    async def _may_keep(self, work):
+        """The kit raises where a session keeps a failure. The scenarios count those failures instead."""
+        try:
+            await work
+        except baton.BatonError:
+            if not self.session.kept_failures:
+                raise
 
     async def expire(self, step):
         await self.session.expire()
@@ -57,7 +68,7 @@ class OnKit:
         runs = scenario_app.runs[self.id]
         observed = {
             "log": self.session.state.log,
-            "kept": self.kept,
+            "kept": self.session.kept_failures,
             "exists": not self.session.closed,
             "pushes": {
                 user: [push.value for push in self.tabs.get(user, self.session).pushes]
@@ -73,7 +84,7 @@ class OnKit:
 async def test_scenario(scenario):
     if reason := scenario.get("notInPython"):
         pytest.skip(reason)
-    target = OnKit(getattr(scenario_app, scenario.get("type", "hooked")))
+    target = OnKit(scenario)
     for step in scenario["steps"]:
         error = None
         try:

@@ -250,19 +250,20 @@ async def test_waiting_value_survives_a_deploy(kind):
     else:
         getattr(app.type, "call" if kind == "message" else kind)(take)
     handler = baton._handlers.handler_of(give if kind == "result" else take)
-    await app.call(
-        {
-            "alarm": lambda tx: tx.set_alarm(take, new(), after=1),
-            "task": lambda tx: tx.start_task(take, new()),
-            "result": lambda tx: tx.start_task(give),
-            "message": lambda tx: tx.send("s:test", take, new()),
-        }[kind]
-    )
-    handler.input = baton._codec.Codec(old, "input")
+    write = {
+        "alarm": lambda tx: tx.set_alarm(take, new(), after=1),
+        "task": lambda tx: tx.start_task(take, new()),
+        "result": lambda tx: tx.start_task(give),
+        "message": lambda tx: tx.send("s:test", take, new()),
+    }[kind]
+
+    def write_and_roll_back(tx):
+        write(tx)
+        handler.input = baton._codec.Codec(old, "input")
+
+    await app.call(write_and_roll_back)
     await app.session.run_tasks()
     await app.session.advance(1)
-    for message in app.session.messages:
-        await app.session.receive("s:test", message)
     assert [(type(value), value.model_dump(exclude_unset=True)) for value in got] == [(old, {"cents": 900})]
 
 

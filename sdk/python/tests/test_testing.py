@@ -1,13 +1,15 @@
 """The test kit."""
 
 import asyncio
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 
 import pytest
 from library import Book, books, check_library, library
 
 import baton
-from baton.testing import TestPush, TestSession
+from baton.testing import EngineError, TestCluster, TestPush, TestSession
+from baton.testing._engine import Engine
 
 
 async def test_library_in_memory():
@@ -111,10 +113,21 @@ async def test_alarms():
     await session.call(plan, "tea")
     await session.call(plan, "bad")
     await session.advance(25)
-    assert session.state.log == ["alarm ring: cannot ring", "tea", "tea"]
+    assert (session.state.log, session.alarms["ring", "tea"]) == (["tea", "tea"], 5)
+    await session.advance(20)  # the retries of the other alarm end meanwhile
+    assert sorted(session.state.log) == ["alarm ring: cannot ring", *["tea"] * 4]
     assert session.alarms == {("ring", "tea"): 5}
-    await session.expire()
-    assert session.closed
+    with pytest.raises(baton.InvalidRequestError, match="does not expire"):
+        await session.expire()
+
+
+async def test_expiry():
+    cluster = TestCluster(room)
+    brief, other = cluster.open(room, "room:brief", ttl=60), cluster.open(room, "room:other")
+    await brief.expire()
+    assert (brief.closed, cluster.ids) == (True, ["room:other"])
+    await cluster.advance(3600)
+    assert other.closed
 
 
 @pytest.mark.parametrize("cancels", [False, True])
@@ -137,7 +150,8 @@ async def test_tasks(cancels):
 
 
 async def test_members_and_messages():
-    session, lobby = TestSession(room, state=Room(guests={"ada"})), TestSession(room, id="room:lobby")
+    cluster = TestCluster(room)
+    session = cluster.open(room, "room:test", state=Room(guests={"ada"}))
     ada, guest = await session.login("ada"), await session.join()
     assert (ada.pushes, guest.pushes) == ([TestPush("welcome", 1, "ada")], [TestPush("welcome", 2, guest.id)])
     with pytest.raises(baton.AccessError):
@@ -147,5 +161,36 @@ async def test_members_and_messages():
         with pytest.raises(baton.AccessError):
             await attempt
     await ada.leave()
-    await lobby.receive("room:test", *session.messages)
-    assert list(lobby.alarms) == [("ring", "ada")]
+    assert list(cluster.session(room, "room:lobby").alarms) == [("ring", "ada")]
+
+
+async def test_session_that_is_alone_only_lists_its_messages():
+    session = TestSession(room)
+    await (await session.join("ada")).leave()
+    assert (session.messages, session.state.log) == ([{"to": "room:lobby", "name": "plan", "input": "ada"}], [])
+
+
+def test_clusters_run_in_several_threads():
+    async def count_alarms(seconds):
+        session = TestSession(room)
+        await session.call(plan, "tea")
+        await session.advance(seconds)
+        return len(session.state.log)
+
+    with ThreadPoolExecutor(4) as threads:
+        assert list(threads.map(lambda n: asyncio.run(count_alarms(10 * n)), range(8))) == list(range(8))
+
+
+@pytest.mark.parametrize(
+    "script, expected",
+    [(None, "cannot start"), ("exit 2", "has no test engine"), ("echo '{\"protocol\": 999}'", "has the protocol 999")],
+)
+def test_program_that_is_missing_or_does_not_match(tmp_path, monkeypatch, script, expected):
+    program = tmp_path / "baton"
+    if script:
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o755)
+    monkeypatch.setenv("BATON_BIN", str(program))
+    monkeypatch.setattr(Engine, "_shared", None)
+    with pytest.raises(EngineError, match=f"{expected}.*set BATON_BIN"):
+        asyncio.run(TestSession(room).call(begin))

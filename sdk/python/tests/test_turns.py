@@ -9,6 +9,7 @@ from typing import Any
 
 import httpx
 import pytest
+from graphs.crashes import crash_at
 from langchain_core.messages import AIMessage, RemoveMessage, ToolMessage
 from langchain_core.tools import tool
 from langgraph.errors import GraphInterrupt
@@ -18,8 +19,11 @@ from langgraph.prebuilt import ToolNode
 from langgraph.types import Interrupt, RetryPolicy, Send, interrupt
 
 import baton
+from baton._exchange import Exchange
 from baton.langgraph import Agent, _store, idempotency_key, idempotency_key_blocking
-from baton.testing import TestSession, _items, _tasks
+from baton.testing import TestSession
+
+pytestmark = pytest.mark.slow
 
 
 class App:
@@ -33,6 +37,10 @@ class App:
         async def handle(tx) -> Any:
             return await self.function(tx)
 
+        @type.query
+        async def read(view) -> Any:
+            return await self.function(view)
+
         self.session = TestSession(type)
 
     def __getattr__(self, name):
@@ -41,6 +49,11 @@ class App:
     async def call(self, function):
         self.function = function
         return await self.session.call("handle")
+
+    async def messages(self, **options):
+        """A page of messages may be too large for the reply of a call."""
+        self.function = lambda view: self.agent.messages(view, **options)
+        return await self.session.call("read")
 
     async def run(self):
         """Runs the tasks, and returns the last error."""
@@ -308,17 +321,10 @@ async def test_reply_may_have_a_lone_surrogate(options):
     assert len(await app.messages()) == 2
 
 
-async def test_key_of_an_entrypoint_waits_for_its_checkpoint(monkeypatch):
-    respond = _tasks._respond
+async def test_key_of_an_entrypoint_waits_for_its_checkpoint():
     for n in itertools.count(1):
         keys = set()
         commits = itertools.count(1)
-
-        async def crash_before(stored, running, message):
-            if message["type"] == "call" and next(commits) == n:
-                app.session.crash()
-                await asyncio.Future()
-            return await respond(stored, running, message)
 
         @task
         async def ask(order):
@@ -332,8 +338,8 @@ async def test_key_of_an_entrypoint_waits_for_its_checkpoint(monkeypatch):
             answers = [await ask("A"), interrupt("own"), await ask("B")]
             assert answers == ["to A", "to own", "to B"]
 
-        monkeypatch.setattr(_tasks, "_respond", crash_before)
         app = App(flow)
+        crash_at(app.session, lambda type: type == "call" and next(commits) == n and "before")
         await app.start("go")
         for question in "A", "own", "B":
             assert await app.run() is None
@@ -383,9 +389,9 @@ async def test_large_thread_is_stored_once_stays_readable_and_can_shrink(monkeyp
     assert app.stored_bytes() < 14_100_000
 
     sizes = []
-    read = _items.Items.read
+    deliver = Exchange.deliver
     monkeypatch.setattr(
-        _items.Items, "read", lambda *args: sizes.append(len(json.dumps(page := read(*args))) * 3 // 4) or page
+        Exchange, "deliver", lambda self, page: sizes.append(len(json.dumps(page)) * 3 // 4) or deliver(self, page)
     )
 
     async def count_history(tx):

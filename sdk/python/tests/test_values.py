@@ -118,7 +118,7 @@ def cycle():
 @pytest.mark.parametrize(
     "annotation, value",
     [
-        (int, 2**70 + 1),
+        (int, 2**53),
         (Decimal, Decimal("1.10")),
         (dict[int, set[date]], {1: {date(2030, 1, 2)}}),
         (Sequence[Item], [Item(sku="a")]),
@@ -146,6 +146,12 @@ def cycle():
 async def test_what_came_back_in_release_0_2_is_accepted(annotation, value):
     for place in PLACES if annotation != pydantic.Json[list[int]] else PLACES[:-1]:
         assert await pass_through(place, annotation, value) == value, place
+
+
+async def test_large_integer_comes_back_unless_it_is_the_input_of_a_call():
+    for place in PLACES:
+        back = await pass_through(place, int, 2**70 + 1)
+        assert "would round the integer" in back.message if place in ("input", "message") else back == 2**70 + 1, place
 
 
 @dataclass(frozen=True)

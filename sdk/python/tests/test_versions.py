@@ -30,7 +30,7 @@ def test_migrate_gets_the_stored_fields():
     session = TestSession(priced(lambda euros: euros * 100))
     asyncio.run(session.migrate({"euros": 2, "other": [1]}, 0))
     assert session.state == Price(cents=200)
-    assert session._stored.state == {"cents": 200, "other": [1]}
+    assert session._record.state == {"cents": 200, "other": [1]}
 
 
 @pytest.mark.parametrize("result", ["no number", {1}, float("nan")])
@@ -39,7 +39,7 @@ def test_migrate_cannot_store_what_no_handler_reads(result):
     with pytest.raises(baton.BatonError) as raised:
         asyncio.run(session.migrate({"euros": 2}, 0))
     assert raised.value.code == "upgrade_failed"
-    assert session._stored.state == {"euros": 2}
+    assert session._record.state == {"euros": 2}
 
 
 def test_migrate_cannot_return_the_state():

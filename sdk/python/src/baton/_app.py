@@ -19,6 +19,14 @@ from ._pool import Pool
 from ._session_type import SessionType
 
 
+def encode_hello(types: Sequence[SessionType[Any]], name: str, version: str) -> bytes:
+    """Returns the first message of an app that starts now. Its process has a new id, because a server may fork its workers."""
+    entries = {t.name: t._definition.describe() for t in types}
+    return encode_plain(
+        {"type": "hello", "name": name, "version": version, "process": str(uuid.uuid4()), "types": entries}
+    )
+
+
 class App:
     """The result of `serve`. It connects to every node, and reconnects until it stops. Failures go to the logger "baton"."""
 
@@ -70,14 +78,8 @@ class App:
             raise ValueError("no nodes: set BATON_NODES, or run the app with `baton dev -- python app.py`")
         seeds = parse_nodes(os.environ["BATON_NODES"] if self._nodes is None else self._nodes)
         token = read_token(self._token, "BATON_APP_TOKEN", "baton token create NAME --role app")
-        hello = {
-            "type": "hello",
-            "name": self._name or Path.cwd().name,
-            "version": self._version,
-            "process": str(uuid.uuid4()),  # chosen here, because a server may fork its workers after the import
-            "types": {t.name: t._definition.describe() for t in self._types},
-        }
-        self._pool = Pool(Runtime(self._types, self._cache_bytes), seeds, token, encode_plain(hello), self._verify)
+        hello = encode_hello(self._types, self._name or Path.cwd().name, self._version)
+        self._pool = Pool(Runtime(self._types, self._cache_bytes), seeds, token, hello, self._verify)
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:

@@ -20,6 +20,7 @@ import os
 import random
 import sys
 
+from crashes import crash_at
 from langchain_core.messages import RemoveMessage
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.errors import GraphRecursionError
@@ -29,10 +30,9 @@ from scripts import World, make_graph, make_script, remove
 import baton
 from baton.langgraph import Agent, BatonSaver, _store, idempotency_key
 from baton.langgraph._messages import close_tool_calls
-from baton.testing import TestSession, _tasks
+from baton.testing import TestSession
 
 CONFIG = {"configurable": {"thread_id": "main"}}
-RESPOND = _tasks._respond
 
 
 class Plain:
@@ -117,7 +117,7 @@ class Baton:
 
         self.command = command
         self.session = TestSession(type)
-        _tasks._respond = self._respond
+        crash_at(self.session, self._choose_crash)
 
     async def read(self, function):
         return await self._call(lambda tx: function(self.agent.graph(tx)))
@@ -219,15 +219,10 @@ class Baton:
             self.errors_left -= 1
             raise ConnectionError("the service is down")
 
-    async def _respond(self, stored, task, message):
-        crashes = message["type"] in ("call", "checkpoint") and self.crashes < 4 and self.chance.random() < 0.2
-        if not crashes or self.chance.random() < 0.5:
-            response = await RESPOND(stored, task, message)
-        if crashes:
+    def _choose_crash(self, type):
+        if type != "emit" and self.crashes < 4 and self.chance.random() < 0.2:
             self.crashes += 1
-            self.session.crash()
-            await asyncio.Future()
-        return response
+            return "after" if self.chance.random() < 0.5 else "before"
 
 
 async def settle():
@@ -309,6 +304,7 @@ async def compare(seed):
             assert seen[name] == expected[name], (
                 f"{name} after action {number}, {kind}:\nBaton: {seen[name]}\nplain: {expected[name]}\n{script}"
             )
+    ours.session.stop()
     keys = ours.world.keys
     assert {order: len(keys[order]) for order in keys} == {order: plain.world.calls[order] for order in keys}, (
         f"keys of effects: {dict(keys)}"

@@ -181,9 +181,8 @@ class BatonSaver(Checkpoints):
         if latest and latest.id == id:  # LangGraph would begin the subgraphs anew
             del config["configurable"]["checkpoint_id"]
         questions = None if progress.run.resumed else await self._read_questions(config)
-        if (
-            questions and questions.were_asked
-        ):  # otherwise, as after update_state, the first question that comes up takes the answer
+        # If no question was asked, as after update_state, the first question that comes up takes the answer.
+        if questions and questions.were_asked:
             pairs = questions.match(resume)
             async with self._commits.writing(thread) as writer:
                 await questions.save(writer, pairs)

@@ -1,11 +1,15 @@
-"""Runs handlers on sessions in memory, with the code that runs them in an app.
+"""Runs handlers on sessions in memory. The code of an app runs them, and the code of a node commits them.
 
-session = TestSession(cart, identity="ada")
-await session.call(add, Item(sku="tea"))
-await session.run_tasks()
-assert session.state.paid
+    session = TestSession(cart, identity="ada")
+    await session.call(add, Item(sku="tea"))
+    await session.run_tasks()
+    assert session.state.paid
+
+The kit starts `baton test-engine`. It finds the program `baton` by BATON_BIN, or else in PATH.
 """
 
-from ._session import TestPush, TestSession, TestTab
+from ._engine import EngineError
+from ._records import TestPush
+from ._session import TestCluster, TestSession, TestTab
 
-__all__ = ["TestPush", "TestSession", "TestTab"]
+__all__ = ["EngineError", "TestCluster", "TestPush", "TestSession", "TestTab"]

@@ -1,47 +1,51 @@
-"""The node's side of the app protocol, without a connection."""
+"""An app in the test's process."""
 
 import asyncio
-import json
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
+from .._app import encode_hello
 from .._dispatcher import Dispatcher, Runtime
-from .._json import encode_plain
 from .._protocol import Message
 from .._session_type import SessionType
 
 
 class LocalApp:
-    """Runs the handlers of one type."""
+    """The dispatcher of `serve`, whose connection is a link of the engine. It is that dispatcher's Outbox."""
 
-    def __init__(self, type: SessionType[Any]) -> None:
-        type._definition.describe()
-        self._type = type
+    def __init__(self, number: int, types: Sequence[SessionType[Any]], send: Callable[[bytes], None]) -> None:
+        self.number = number
+        self.types = types
+        self._send = send
+        self._runtime = Runtime(types, cache_bytes=128 << 20)
+        self._dispatcher: Dispatcher | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._has_ended = False
 
-    async def execute(self, work: Message, respond: Callable[[Message], Awaitable[Message]]) -> Message:
-        """Returns the result of a run or a task. `respond` answers its other messages."""
-        inbox = _Inbox()
-        dispatcher = Dispatcher(Runtime([self._type], cache_bytes=0), inbox)
-        try:
-            dispatcher.handle(_copy({**work, "id": 1, "state_version": self._type._definition.state_version}))
-            while (message := await inbox.messages.get())["type"] != "result":
-                dispatcher.handle(_copy({**await respond(message), "id": 1}))
-            return message
-        finally:
-            dispatcher.cancel_all()
+    def hello(self) -> bytes:
+        """Returns the app's first message. Raises an exception for types that `serve` would refuse."""
+        return encode_hello(self.types, "test", "")
 
+    def receive(self, message: Message) -> None:
+        if self._has_ended:
+            return
+        loop = asyncio.get_running_loop()
+        if not self._dispatcher or loop is not self._loop:  # a test may call asyncio.run several times
+            self._dispatcher = Dispatcher(self._runtime, self)
+            self._loop = loop
+        # The real time that handlers take must not change what the node does, so the app gets no account to report it under.
+        message.pop("account", None)
+        self._dispatcher.handle(message)
 
-class _Inbox:
-    def __init__(self) -> None:
-        self.messages: asyncio.Queue[Message] = asyncio.Queue()
+    def end(self) -> None:
+        """Ends the app at once."""
+        self._has_ended = True
+        if self._dispatcher:
+            self._dispatcher.cancel_all()
 
     def send(self, message: bytes) -> None:
-        self.messages.put_nowait(json.loads(message))
+        if not self._has_ended:
+            self._send(message)
 
     async def written(self) -> None:
         pass
-
-
-def _copy(message: Message) -> Message:
-    copy: Message = json.loads(encode_plain(message))
-    return copy

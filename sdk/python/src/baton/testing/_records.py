@@ -1,0 +1,93 @@
+"""What the engine has reported of sessions and tabs."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._protocol import Message
+from .._session_type import Permission
+
+
+@dataclass(frozen=True)
+class TestPush:
+    __test__ = False
+
+    topic: str
+    value: Any
+    #: The id of the member or tab of a private push.
+    to: str | None = None
+
+
+@dataclass
+class SessionRecord:
+    """A session that is opened again has another record."""
+
+    id: str
+    #: The JSON of the state's fields.
+    state: Message = field(default_factory=dict)
+    alarms: list[Message] = field(default_factory=list)
+    tasks: list[Message] = field(default_factory=list)
+    kept_failures: int = 0
+    has_ended: bool = False
+    pushes: list[TestPush] = field(default_factory=list)
+    #: All pushes, by their seq less one. Unlike `pushes`, no test empties it.
+    all_pushes: list[TestPush] = field(default_factory=list)
+    messages: list[Message] = field(default_factory=list)
+
+
+@dataclass
+class TabRecord:
+    number: int
+    #: Is set once the tab has attached.
+    session: SessionRecord | None = None
+    #: Has the `id` of its member, its `identity` and the id of its `tab`.
+    caller: Message = field(default_factory=dict)
+    permission: Permission = "listen"
+    pushes: list[TestPush] = field(default_factory=list)
+
+
+class Records:
+    def __init__(self) -> None:
+        #: The sessions that have not ended, by id.
+        self.sessions: dict[str, SessionRecord] = {}
+        self._tabs: list[TabRecord] = []
+
+    def session(self, id: str) -> SessionRecord:
+        """Returns the record of a session, and adds it if it is missing."""
+        return self.sessions.setdefault(id, SessionRecord(id))
+
+    def add_tab(self) -> TabRecord:
+        self._tabs.append(TabRecord(len(self._tabs) + 1))
+        return self._tabs[-1]
+
+    def apply(self, event: Message) -> None:
+        if "tab" in event:
+            self._apply_to_tab(self._tabs[event["tab"] - 1], event)
+        else:
+            self._apply_to_session(self.session(event["session"]), event)
+
+    def _apply_to_tab(self, tab: TabRecord, event: Message) -> None:
+        if event["type"] == "received" and tab.session:
+            tab.pushes.append(tab.session.all_pushes[event["seq"] - 1])
+        elif event["type"] == "tab":
+            tab.session = tab.session or self.session(event["session"])
+            tab.caller = event["caller"]
+            tab.permission = event.get("permission", tab.permission)
+
+    def _apply_to_session(self, session: SessionRecord, event: Message) -> None:
+        if event["type"] == "push":
+            session.pushes.append(TestPush(event.get("name", ""), event["value"], event.get("to")))
+            session.all_pushes.append(session.pushes[-1])
+        elif event["type"] == "message":
+            session.messages.append({"to": event["to"], "name": event["name"], "input": event["value"]})
+        elif event["type"] == "session":
+            stored = event["stored"]
+            session.state = stored["state"]
+            session.alarms = stored["alarms"]
+            session.tasks = stored["tasks"]
+            session.kept_failures = stored["kept_failures"]
+        elif event["type"] == "ended":
+            session.has_ended = True
+            session.alarms = []
+            session.tasks = []
+            session.kept_failures = 0
+            del self.sessions[session.id]
