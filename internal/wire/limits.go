@@ -259,7 +259,8 @@ const ResolveMethod = "baton.failure.resolve"
 // IsReservedMethod reports whether a method name is reserved for Baton. Applications can
 // neither register nor call such a method.
 func IsReservedMethod(name string) bool {
-	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod || name == ResolveMethod || name == ReadMethod ||
+	return name == StreamCommitMethod || name == PushMethod || name == AckMethod || name == TaskReportMethod || name == ResolveMethod ||
+		name == ReadMethod ||
 		name == RoomCallMethod ||
 		name == TaskCallMethod
 }
