@@ -171,7 +171,9 @@ func (c *Cluster) openGroup() error {
 // Stop stops Raft and all background work on this node; see [group.Group.Close]. The database stays open, so the
 // replica can still be read until Close.
 func (c *Cluster) Stop() error {
-	c.repairSource.Close()
+	if c.repairSource != nil {
+		c.repairSource.Close()
+	}
 	return c.group.Close()
 }
 
