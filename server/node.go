@@ -419,7 +419,7 @@ func (n *Node) openKeyring(context.Context) (err error) {
 
 func (n *Node) openWorker(context.Context) error {
 	calls := workerCalls{
-		cluster: n.cluster, peers: n.peers, identity: n.identity,
+		cluster: n.cluster, peers: n.peers, links: n.links, identity: n.identity,
 		director: func() *director.Director { return n.director }, server: func() *rpcnet.Server { return n.server },
 	}
 	timings, err := cluster.Profile(n.cfg.profile()).Timings()

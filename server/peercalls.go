@@ -10,6 +10,7 @@ import (
 	"github.com/baton-cluster/baton/internal/leader/director"
 	"github.com/baton-cluster/baton/internal/net/peer"
 	"github.com/baton-cluster/baton/internal/net/tunnel"
+	"github.com/baton-cluster/baton/internal/node/links"
 	"github.com/baton-cluster/baton/internal/pki"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/internal/worker"
@@ -48,6 +49,7 @@ func (n *Node) serveWorker(s *peer.Services) {
 	callSession.Register(s, func(ctx context.Context, req *wire.CallReq) (*wire.CallResp, error) {
 		return n.worker.Backend().Serve(ctx, peer.CallerOf(ctx).Node, req)
 	})
+	callSessionByDetour.Register(s, n.serveDetour)
 	callLogin.Register(s, n.worker.Logins().Serve)
 	callLoginAtApp.Register(s, n.worker.Logins().Serve)
 	callList.Register(s, n.serveList)
@@ -67,6 +69,7 @@ func (n *Node) serveAssign(ctx context.Context, req *wire.AssignReq) (*wire.Loca
 type workerCalls struct {
 	cluster  *cluster.Cluster
 	peers    *peer.Peers
+	links    *links.Keeper
 	identity *pki.Identity
 	// The director and the user port are constructed after the worker, and before its first call.
 	director func() *director.Director
@@ -89,7 +92,23 @@ func (c workerCalls) Transfer(ctx context.Context, addr string, req *wire.Transf
 }
 
 func (c workerCalls) SendToOwner(ctx context.Context, owner *wire.Location, req *wire.CallReq) (*wire.CallResp, error) {
-	return callSession.Call(ctx, c.peers, owner.GetEndpoint().MgmtAddr(), req)
+	addr := owner.GetEndpoint().MgmtAddr()
+	if c.links.IsBroken(owner.GetOwner().GetWorker()) {
+		if via := c.detourTo(addr); via != "" {
+			return callSessionByDetour.Call(ctx, c.peers, via, &wire.DetourReq{Call: req, PassTo: addr})
+		}
+	}
+	return callSession.Call(ctx, c.peers, addr, req)
+}
+
+// detourTo returns the management address of the leader, if that is a third node besides this node and the one at addr.
+// Otherwise it returns "".
+func (c workerCalls) detourTo(addr string) string {
+	_, leader := c.cluster.Leader()
+	if leader == addr || c.cluster.IsLeader() {
+		return ""
+	}
+	return leader
 }
 
 func (c workerCalls) Relay(link worker.Link, first *wire.ClientFrame, to *wire.NodeInfo) error {
@@ -115,11 +134,7 @@ func (c workerCalls) relayTarget(to *wire.NodeInfo) rpcnet.RelayTarget {
 
 // openTunnel opens a tunnel to the management port at addr, through the leader if necessary.
 func (c workerCalls) openTunnel(ctx context.Context, addr string) (rpcnet.MuxStream, error) {
-	_, via := c.cluster.Leader()
-	if via == addr || c.cluster.IsLeader() {
-		via = ""
-	}
-	return tunnel.Open(ctx, c.peers, addr, via)
+	return tunnel.Open(ctx, c.peers, addr, c.detourTo(addr))
 }
 
 // orderMax bounds the sessions in one OrderResp.

@@ -4514,6 +4514,64 @@ func (x *CallReq) GetInstance() string {
 	return ""
 }
 
+// DetourReq carries a CallReq through a third node, around a broken link.
+type DetourReq struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Call  *CallReq               `protobuf:"bytes,1,opt,name=call,proto3" json:"call,omitempty"`
+	// The sender sets pass_to, the management address of the session's owner. The third node clears it, and sets from to
+	// the sender's id.
+	PassTo        string `protobuf:"bytes,2,opt,name=pass_to,json=passTo,proto3" json:"pass_to,omitempty"`
+	From          string `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DetourReq) Reset() {
+	*x = DetourReq{}
+	mi := &file_wire_peer_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DetourReq) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DetourReq) ProtoMessage() {}
+
+func (x *DetourReq) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_peer_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+func (x *DetourReq) GetCall() *CallReq {
+	if x != nil {
+		return x.Call
+	}
+	return nil
+}
+
+func (x *DetourReq) GetPassTo() string {
+	if x != nil {
+		return x.PassTo
+	}
+	return ""
+}
+
+func (x *DetourReq) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
 // NodeCall is a call or a query of a node.
 type NodeCall struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
@@ -4534,7 +4592,7 @@ type NodeCall struct {
 
 func (x *NodeCall) Reset() {
 	*x = NodeCall{}
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4546,7 +4604,7 @@ func (x *NodeCall) String() string {
 func (*NodeCall) ProtoMessage() {}
 
 func (x *NodeCall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[71]
+	mi := &file_wire_peer_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4647,7 +4705,7 @@ type ExternalCaller struct {
 
 func (x *ExternalCaller) Reset() {
 	*x = ExternalCaller{}
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +4717,7 @@ func (x *ExternalCaller) String() string {
 func (*ExternalCaller) ProtoMessage() {}
 
 func (x *ExternalCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[72]
+	mi := &file_wire_peer_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +4797,7 @@ type CallResp struct {
 
 func (x *CallResp) Reset() {
 	*x = CallResp{}
-	mi := &file_wire_peer_proto_msgTypes[73]
+	mi := &file_wire_peer_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4751,7 +4809,7 @@ func (x *CallResp) String() string {
 func (*CallResp) ProtoMessage() {}
 
 func (x *CallResp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_peer_proto_msgTypes[73]
+	mi := &file_wire_peer_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5195,7 +5253,11 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\vfirst_epoch\x18\x06 \x01(\x04R\n" +
 	"firstEpoch\x12\x1a\n" +
 	"\brecovery\x18\a \x01(\rR\brecovery\x12\x1b\n" +
-	"\binstance\x18\x8a\x05 \x01(\tR\binstance\"\xb3\x02\n" +
+	"\binstance\x18\x8a\x05 \x01(\tR\binstance\"d\n" +
+	"\tDetourReq\x12*\n" +
+	"\x04call\x18\x01 \x01(\v2\x16.baton.wire.v1.CallReqR\x04call\x12\x17\n" +
+	"\apass_to\x18\x02 \x01(\tR\x06passTo\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\tR\x04from\"\xb3\x02\n" +
 	"\bNodeCall\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
@@ -5235,7 +5297,7 @@ const file_wire_peer_proto_rawDesc = "" +
 	"\rVERDICT_DEFER\x10\x02B.Z,github.com/baton-cluster/baton/internal/wireb\x06proto3"
 
 var file_wire_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_wire_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_wire_peer_proto_goTypes = []any{
 	(Verdict)(0),            // 0: baton.wire.v1.Verdict
 	(*PeerHello)(nil),       // 1: baton.wire.v1.PeerHello
@@ -5309,89 +5371,91 @@ var file_wire_peer_proto_goTypes = []any{
 	(*LevelReq)(nil),        // 69: baton.wire.v1.LevelReq
 	(*LevelResp)(nil),       // 70: baton.wire.v1.LevelResp
 	(*CallReq)(nil),         // 71: baton.wire.v1.CallReq
-	(*NodeCall)(nil),        // 72: baton.wire.v1.NodeCall
-	(*ExternalCaller)(nil),  // 73: baton.wire.v1.ExternalCaller
-	(*CallResp)(nil),        // 74: baton.wire.v1.CallResp
-	(Code)(0),               // 75: baton.wire.v1.Code
-	(*Command)(nil),         // 76: baton.wire.v1.Command
-	(*Result)(nil),          // 77: baton.wire.v1.Result
-	(*Migration)(nil),       // 78: baton.wire.v1.Migration
-	(*PlannedMove)(nil),     // 79: baton.wire.v1.PlannedMove
-	(*Endpoint)(nil),        // 80: baton.wire.v1.Endpoint
-	(*MoveIdle)(nil),        // 81: baton.wire.v1.MoveIdle
-	(*AttemptRef)(nil),      // 82: baton.wire.v1.AttemptRef
-	(*Location)(nil),        // 83: baton.wire.v1.Location
-	(Permission)(0),         // 84: baton.wire.v1.Permission
-	(*Login)(nil),           // 85: baton.wire.v1.Login
-	(*BatchedPivot)(nil),    // 86: baton.wire.v1.BatchedPivot
-	(*Owner)(nil),           // 87: baton.wire.v1.Owner
-	(Reason)(0),             // 88: baton.wire.v1.Reason
-	(*Succession)(nil),      // 89: baton.wire.v1.Succession
-	(*ReadMarker)(nil),      // 90: baton.wire.v1.ReadMarker
-	(*KeyOp)(nil),           // 91: baton.wire.v1.KeyOp
-	(*KeyAnswer)(nil),       // 92: baton.wire.v1.KeyAnswer
-	(*Grant)(nil),           // 93: baton.wire.v1.Grant
-	(*Reply)(nil),           // 94: baton.wire.v1.Reply
+	(*DetourReq)(nil),       // 72: baton.wire.v1.DetourReq
+	(*NodeCall)(nil),        // 73: baton.wire.v1.NodeCall
+	(*ExternalCaller)(nil),  // 74: baton.wire.v1.ExternalCaller
+	(*CallResp)(nil),        // 75: baton.wire.v1.CallResp
+	(Code)(0),               // 76: baton.wire.v1.Code
+	(*Command)(nil),         // 77: baton.wire.v1.Command
+	(*Result)(nil),          // 78: baton.wire.v1.Result
+	(*Migration)(nil),       // 79: baton.wire.v1.Migration
+	(*PlannedMove)(nil),     // 80: baton.wire.v1.PlannedMove
+	(*Endpoint)(nil),        // 81: baton.wire.v1.Endpoint
+	(*MoveIdle)(nil),        // 82: baton.wire.v1.MoveIdle
+	(*AttemptRef)(nil),      // 83: baton.wire.v1.AttemptRef
+	(*Location)(nil),        // 84: baton.wire.v1.Location
+	(Permission)(0),         // 85: baton.wire.v1.Permission
+	(*Login)(nil),           // 86: baton.wire.v1.Login
+	(*BatchedPivot)(nil),    // 87: baton.wire.v1.BatchedPivot
+	(*Owner)(nil),           // 88: baton.wire.v1.Owner
+	(Reason)(0),             // 89: baton.wire.v1.Reason
+	(*Succession)(nil),      // 90: baton.wire.v1.Succession
+	(*ReadMarker)(nil),      // 91: baton.wire.v1.ReadMarker
+	(*KeyOp)(nil),           // 92: baton.wire.v1.KeyOp
+	(*KeyAnswer)(nil),       // 93: baton.wire.v1.KeyAnswer
+	(*Grant)(nil),           // 94: baton.wire.v1.Grant
+	(*Reply)(nil),           // 95: baton.wire.v1.Reply
 }
 var file_wire_peer_proto_depIdxs = []int32{
-	75, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
+	76, // 0: baton.wire.v1.PeerHello.refused:type_name -> baton.wire.v1.Code
 	3,  // 1: baton.wire.v1.PeerFrame.call:type_name -> baton.wire.v1.PeerCall
 	4,  // 2: baton.wire.v1.PeerFrame.answer:type_name -> baton.wire.v1.PeerAnswer
 	5,  // 3: baton.wire.v1.PeerFrame.cancel:type_name -> baton.wire.v1.PeerCancel
-	75, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
-	76, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
-	77, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
-	76, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
-	78, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
-	79, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
-	78, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
-	80, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
-	79, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
-	78, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
-	79, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
-	78, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
+	76, // 4: baton.wire.v1.PeerAnswer.code:type_name -> baton.wire.v1.Code
+	77, // 5: baton.wire.v1.ProposeReq.commands:type_name -> baton.wire.v1.Command
+	78, // 6: baton.wire.v1.ProposeResp.results:type_name -> baton.wire.v1.Result
+	77, // 7: baton.wire.v1.AddCellResp.commands:type_name -> baton.wire.v1.Command
+	79, // 8: baton.wire.v1.PrepareReq.migration:type_name -> baton.wire.v1.Migration
+	80, // 9: baton.wire.v1.PrepareReq.batch:type_name -> baton.wire.v1.PlannedMove
+	79, // 10: baton.wire.v1.InviteReq.migration:type_name -> baton.wire.v1.Migration
+	81, // 11: baton.wire.v1.InviteReq.endpoint:type_name -> baton.wire.v1.Endpoint
+	80, // 12: baton.wire.v1.InviteReq.batch:type_name -> baton.wire.v1.PlannedMove
+	79, // 13: baton.wire.v1.SendSessionReq.migration:type_name -> baton.wire.v1.Migration
+	80, // 14: baton.wire.v1.SendSessionReq.batch:type_name -> baton.wire.v1.PlannedMove
+	79, // 15: baton.wire.v1.SendSessionResp.migration:type_name -> baton.wire.v1.Migration
 	40, // 16: baton.wire.v1.SendSessionResp.connections:type_name -> baton.wire.v1.Connection
-	78, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
-	75, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
-	81, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
-	82, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
-	83, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
-	84, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
-	83, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
-	85, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
+	79, // 17: baton.wire.v1.TransferResp.migration:type_name -> baton.wire.v1.Migration
+	76, // 18: baton.wire.v1.TransferResp.code:type_name -> baton.wire.v1.Code
+	82, // 19: baton.wire.v1.MoveIdleReq.batch:type_name -> baton.wire.v1.MoveIdle
+	83, // 20: baton.wire.v1.LocateReq.attempt:type_name -> baton.wire.v1.AttemptRef
+	84, // 21: baton.wire.v1.LocateResp.location:type_name -> baton.wire.v1.Location
+	85, // 22: baton.wire.v1.LoginReq.needs:type_name -> baton.wire.v1.Permission
+	84, // 23: baton.wire.v1.LoginResp.location:type_name -> baton.wire.v1.Location
+	86, // 24: baton.wire.v1.LoginResp.login:type_name -> baton.wire.v1.Login
 	41, // 25: baton.wire.v1.ConnectionState.cursors:type_name -> baton.wire.v1.Cursor
 	42, // 26: baton.wire.v1.ConnectionState.streams:type_name -> baton.wire.v1.StreamState
 	40, // 27: baton.wire.v1.ConnectionState.connections:type_name -> baton.wire.v1.Connection
 	39, // 28: baton.wire.v1.ConnectionState.batch:type_name -> baton.wire.v1.BatchedState
-	86, // 29: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
+	87, // 29: baton.wire.v1.BatchedState.pivot:type_name -> baton.wire.v1.BatchedPivot
 	43, // 30: baton.wire.v1.Connection.transport:type_name -> baton.wire.v1.Transport
-	75, // 31: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
-	87, // 32: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
-	87, // 33: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
-	88, // 34: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
+	76, // 31: baton.wire.v1.StreamState.code:type_name -> baton.wire.v1.Code
+	88, // 32: baton.wire.v1.MoveOffer.source:type_name -> baton.wire.v1.Owner
+	88, // 33: baton.wire.v1.MoveOffer.target:type_name -> baton.wire.v1.Owner
+	89, // 34: baton.wire.v1.MoveOffer.reason:type_name -> baton.wire.v1.Reason
 	0,  // 35: baton.wire.v1.MoveAnswer.verdict:type_name -> baton.wire.v1.Verdict
 	46, // 36: baton.wire.v1.ConfirmReq.offers:type_name -> baton.wire.v1.MoveOffer
 	47, // 37: baton.wire.v1.ConfirmResp.answers:type_name -> baton.wire.v1.MoveAnswer
-	75, // 38: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
-	75, // 39: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
-	89, // 40: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
-	90, // 41: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
-	77, // 42: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
+	76, // 38: baton.wire.v1.RenewResp.code:type_name -> baton.wire.v1.Code
+	76, // 39: baton.wire.v1.EnrolResp.code:type_name -> baton.wire.v1.Code
+	90, // 40: baton.wire.v1.EnrolResp.succession:type_name -> baton.wire.v1.Succession
+	91, // 41: baton.wire.v1.MarkerReq.marker:type_name -> baton.wire.v1.ReadMarker
+	78, // 42: baton.wire.v1.MarkerResp.result:type_name -> baton.wire.v1.Result
 	66, // 43: baton.wire.v1.KeyQueryReq.queries:type_name -> baton.wire.v1.KeyQuery
-	91, // 44: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
-	92, // 45: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
-	92, // 46: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
-	72, // 47: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
-	72, // 48: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
-	73, // 49: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
-	93, // 50: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
-	94, // 51: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
-	94, // 52: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
-	53, // [53:53] is the sub-list for method output_type
-	53, // [53:53] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	92, // 44: baton.wire.v1.KeyQuery.ops:type_name -> baton.wire.v1.KeyOp
+	93, // 45: baton.wire.v1.AgentAnswer.answer:type_name -> baton.wire.v1.KeyAnswer
+	93, // 46: baton.wire.v1.KeyQueryResp.answers:type_name -> baton.wire.v1.KeyAnswer
+	73, // 47: baton.wire.v1.CallReq.calls:type_name -> baton.wire.v1.NodeCall
+	73, // 48: baton.wire.v1.CallReq.query:type_name -> baton.wire.v1.NodeCall
+	71, // 49: baton.wire.v1.DetourReq.call:type_name -> baton.wire.v1.CallReq
+	74, // 50: baton.wire.v1.NodeCall.caller:type_name -> baton.wire.v1.ExternalCaller
+	94, // 51: baton.wire.v1.ExternalCaller.grant:type_name -> baton.wire.v1.Grant
+	95, // 52: baton.wire.v1.CallResp.replies:type_name -> baton.wire.v1.Reply
+	95, // 53: baton.wire.v1.CallResp.refusal:type_name -> baton.wire.v1.Reply
+	54, // [54:54] is the sub-list for method output_type
+	54, // [54:54] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_wire_peer_proto_init() }
@@ -5414,7 +5478,7 @@ func file_wire_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_peer_proto_rawDesc), len(file_wire_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   74,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

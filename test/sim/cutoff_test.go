@@ -238,6 +238,33 @@ func TestTunnel(t *testing.T) {
 	})
 }
 
+// Two followers cannot connect to each other, and both keep their sessions. The calls of a back end on one of them reach
+// the sessions of the other through the leader.
+func TestBackEndBehindABrokenLink(t *testing.T) {
+	const noticedWithin = 10 * time.Second // as documented
+	for _, newOnly := range []bool{false, true} {
+		t.Run(fmt.Sprint("newOnly=", newOnly), func(t *testing.T) {
+			sceneOfVoters(t, 3, func(s *stage) {
+				j := s.seatedJury()
+				caller, owner := s.followers()[0], s.followers()[1]
+				before := s.status()
+				s.block(blockage{node: caller, other: owner, dir: bothWays, ports: bothPorts, newOnly: newOnly})
+				if newOnly { // no connection is open, as when one of the nodes has just joined
+					s.net.resetStreams(caller.ip, owner.ip)
+				}
+				backEnd, wit := pathsVia(caller)[1], j.witnesses[slices.Index(s.machines, owner)]
+				rig.Must(t, backEnd.write(s.c.within(s.serviceTime()+noticedWithin), wit))
+				s.expectService(j, caller)
+				s.net.heal()
+				s.healthy()
+				if fenced := listFenced(before, s.status()); len(fenced) > 0 {
+					t.Errorf("%v were fenced", fenced)
+				}
+			})
+		})
+	}
+}
+
 // The pushes of a node whose user port is closed still reach its clients. That is no sign that their calls arrive.
 func TestClientLeavesANodeThatOnlySends(t *testing.T) {
 	scene(t, func(s *stage) {

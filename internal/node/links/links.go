@@ -4,7 +4,8 @@
 // Most firewalls block only new connections. A node behind such a rule still takes part in the log, so it keeps its
 // sessions. Requests reach those sessions only if the connections for them were opened before.
 //
-// A broken link decides nothing: package contact does. It is reported to the operator.
+// A broken link costs no node its sessions: package contact decides that. It is reported to the operator, and calls
+// to sessions take a detour around it.
 package links
 
 import (
@@ -111,4 +112,11 @@ func (k *Keeper) Broken() (ids []string) {
 	}
 	slices.Sort(ids)
 	return ids
+}
+
+// IsBroken reports whether Broken lists the node with the given id.
+func (k *Keeper) IsBroken(id string) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.failing[id].isBroken
 }
