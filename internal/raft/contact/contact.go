@@ -128,7 +128,8 @@ type Tracker struct {
 	pings map[string]received[Ping]
 	pongs map[string]received[Pong]
 
-	heardRound int // the last round before which a leader was heard
+	heardRound int  // the last round before which a leader was heard
+	hasPinged  bool // the last ping had recipients
 	// lostRounds counts the consecutive rounds in which a direction was silent, and starvedRounds those in which
 	// committed entries were missing and none arrived.
 	lostRounds, starvedRounds int
@@ -201,7 +202,9 @@ func (t *Tracker) NextPing() (ping Ping, to []string) {
 		to = append(to, t.facts.Voters...)
 	}
 	slices.Sort(to)
-	return ping, slices.DeleteFunc(slices.Compact(to), func(id string) bool { return id == "" || id == t.self })
+	to = slices.DeleteFunc(slices.Compact(to), func(id string) bool { return id == "" || id == t.self })
+	t.hasPinged = len(to) > 0
+	return ping, to
 }
 
 func (t *Tracker) judgeLeader() Status {
@@ -255,6 +258,9 @@ func (t *Tracker) judgeFollower(hasStored bool) Status {
 
 // assignBlame adds a strike if this follower's lost link is its own fault, by rule 2.
 func (t *Tracker) assignBlame() {
+	if !t.hasPinged { // a server that has just started or joined lacks responses only because it has not asked
+		return
+	}
 	if term := t.reportedSoundTerm(); term != 0 {
 		t.addStrike(term)
 	} else if t.hearsLeader() && !t.formsMajority(t.responds) {

@@ -162,3 +162,17 @@ func TestEachTermHasItsOwnPatience(t *testing.T) {
 		}
 	}
 }
+
+// A server has just started and heard the leader, which stops before it has responded to a ping. The other voter still
+// reports a sound leader for some rounds.
+func TestLeaderStopsBeforeTheFirstPing(t *testing.T) {
+	c := newCell("abc")
+	c.trackers["b"] = NewTracker("b")
+	c.down = []string{"a"}
+	for round := range 2 * PatienceRounds {
+		c.play(1)
+		if got := c.verdict(); got != noVerdict {
+			t.Fatalf("in round %d: %s", round, got)
+		}
+	}
+}
