@@ -13,9 +13,9 @@ const (
 	// BatchedLiveBytesMax is the most live state that a session may have to move in a batch, which is one migration for
 	// many sessions. A session with more live state moves alone.
 	BatchedLiveBytesMax = 16 << 10
-	// BatchedClientsMax is the most clients, attached or not, that a session may have to move in a batch, which is one
-	// migration for many sessions. The limit keeps the batch's pivot within one log entry, and the pivot's result
-	// within one frame.
+	// BatchedClientsMax bounds the clients, attached or not, of a session in a batch, which is one migration for many
+	// sessions. A single command changes the owner of all those sessions. The limit keeps that command within one log
+	// entry, and its result within one frame.
 	BatchedClientsMax = 16
 
 	purposeSessionToken = "baton migration token 1: session of a batch"

@@ -11,8 +11,9 @@ import (
 const (
 	// checkTimeout bounds the first step of a move, in which the director checks the request against its replica.
 	checkTimeout = time.Second
-	// verifyTimeout is how long the director still waits for the source's response after it has seen the pivot in the
-	// log. The response only tells how long the session was paused, so the move can complete without it.
+	// verifyTimeout bounds the last step of a move, which begins when the log shows the change of owner. The director
+	// then still waits for the former owner's response to SendSession. That response only tells how long the session was
+	// paused, so the move can complete without it.
 	verifyTimeout = time.Second
 	// outcomeRetry is the delay before a failed proposal of AbortMigration or EndMigration is retried.
 	outcomeRetry = time.Second

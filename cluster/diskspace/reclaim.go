@@ -57,7 +57,7 @@ var ErrOlderReaders = errors.New("a backup, an audit, another node or a running 
 // The replicas must stay equal, so only commands can remove rows. The [Sweeper] proposes them, on a goroutine that runs
 // while its node leads. The progress is replicated too, so the next leader continues the work.
 //
-//  1. BeginErasure starts an erasure, twice within the limit or when an operator runs `baton erase`.
+//  1. BeginErasure starts an erasure, each time half of the limit has passed or when an operator runs `baton erase`.
 //  2. The sweep, a series of SweepErasure commands, removes the stored replies and pushes that may repeat deleted data.
 //     Without the sweep they would be live rows, which every compaction keeps. Each command does a bounded amount of
 //     work, because all other commands wait while it is applied. The last command records its log index.
@@ -70,7 +70,7 @@ var ErrOlderReaders = errors.New("a backup, an audit, another node or a running 
 //  1. It calls that callback, for the files outside log and database, such as the journal that names sessions.
 //  2. It commits a no-op, and takes a snapshot. The snapshot writes the deletions from memory to pebble's files; a
 //     compaction would otherwise not see them. The no-op is needed because Raft takes no snapshot unless it has applied
-//     an entry since the start.
+//     an entry since this process started.
 //  3. It waits for the readers of older states, such as a backup. Pebble keeps each value that a reader can see, so the
 //     compaction would copy the deleted data into its new files.
 //  4. It compacts the database in place, at a limited rate, until no file holds a deleted key or value.

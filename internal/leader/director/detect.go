@@ -77,13 +77,13 @@ type firstSeen struct {
 //
 //  1. Suspicion (updateSuspicions). The worker's renewals have not reached the leader for T/2, or gossip, the restarted
 //     node or an operator reports it dead. After missed renewals the director dials the worker's machine (overdue.go).
-//     A kernel accepts connections even for a stalled process, so silence suggests a lost machine. Without this probe,
-//     a lost machine would get the long wait of step 2. A suspicion alone changes nothing.
+//     A kernel accepts connections even for a stalled process, so a dial without a response suggests a lost machine.
+//     Without this probe, a lost machine would get the long wait of step 2. A suspicion alone changes nothing.
 //  2. Poll (stepPoll, lease.Poll). The director asks all voters how long their promises still run, until a majority has
 //     none left. A worker that still renews with a majority never gets past this step. If missed renewals are the only
 //     evidence, the director then waits at least another second, or every stall would cost a failover. Without the
-//     poll, a voter that alone has lost its link to a healthy worker would withdraw in step 3, and a single withdrawal
-//     makes the worker end its incarnation.
+//     poll, a voter that alone has lost its link to a healthy worker would withdraw in step 3. A withdrawal is
+//     final, so a worker that learns of even one ends its incarnation, and gives up its sessions.
 //  3. Withdrawal (lease.Server). Each voter whose promise has expired refuses all later renewals of the incarnation,
 //     and syncs that decision before it responds. Any two majorities share a voter, so once a majority has withdrawn,
 //     the lease is over and cannot be renewed. Without this step, the worker could wake up after the poll, renew with

@@ -9,8 +9,8 @@ import (
 	"github.com/baton-cluster/baton/internal/worker/handler"
 )
 
-// Authorize implements handler.Authorizer. It asks the node's own application first, and asks an app only if the node
-// has no authorization hook for the session.
+// Authorize implements handler.Authorizer. It first asks the Go handlers that are compiled into the node. Only if they
+// have no authorization hook for the session, it asks an app, which is a separate process that serves the session's type.
 func (r Router) Authorize(v *handler.View, s handler.SessionInfo) (wire.Permission, error) {
 	permission, err := r.Application.Authorize(v, s)
 	if err != handler.ErrNoAuthorizer || !r.isServedByApps(v.Session()) {

@@ -62,7 +62,8 @@ func New(ctx context.Context, cfg Config) *Table {
 	return &Table{cfg: cfg, ctx: ctx, held: map[string]*holding{}}
 }
 
-// State is a session's live state during a move.
+// State is a session's live state: what the application keeps for the session in memory only, and not in the log. A
+// move carries it, encoded, to the next owner.
 type State struct {
 	Data    []byte
 	Present bool // false if the application had no live state to hand over, or if the state was lost
