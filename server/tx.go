@@ -126,6 +126,9 @@ func (tx *Tx) SetRecurringAlarm(name string, first time.Time, period time.Durati
 //
 // Up to 256 messages of 1 MiB together wait for one receiver from one sender, and 8192 of 16 MiB from
 // all senders. Beyond that the commit is refused: the call fails with INBOX_FULL, and changes nothing.
+//
+// Send fails with BAD_PAYLOAD if an app would get the message, and the payload is not JSON, is nested more than 100
+// levels deep, or has an integer that JavaScript would round.
 func (tx *Tx) Send(session, method string, payload []byte) error {
 	return tx.tx.Send(session, method, payload)
 }

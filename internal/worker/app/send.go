@@ -47,6 +47,20 @@ func (c changes) applyMessages(list []byte) error {
 	return nil
 }
 
+// CheckMessage fails with BAD_PAYLOAD if a message would go to an app, and checkInput would refuse its payload on
+// delivery. So the handler that sends such a message fails, in whatever language it is written. A message to one of the
+// node's own methods may have any payload.
+func (r Router) CheckMessage(to, method string, payload []byte) error {
+	m := r.Application.Method(method)
+	if m.Kind != 0 && !(yieldsToApps(method, m) && r.mayBeOfApp(to, method)) {
+		return nil
+	}
+	if err := checkInput(payload); err != nil && r.isServedByApps(to) {
+		return wire.Errorf(wire.Code_BAD_PAYLOAD, "cannot send the message %q to %q: %s", method, to, wire.AsError(err).Message)
+	}
+	return nil
+}
+
 // options converts n to the form that the log stores with the message, or returns nil if n is nil. A TTL that is not a
 // number, "never" or nil becomes 0, which the transaction then refuses.
 func (n *newSession) options(token *wire.APIToken) *wire.MessageOpen {

@@ -24,6 +24,17 @@ func (g *Guard) RecoverPanic(name string, err *error) {
 	}
 }
 
+// CheckMessage returns an error if a message could never be passed to its receiver's handler. It calls the method
+// CheckMessage of the wrapped Application, and accepts every message if the Application lacks that optional method.
+func (g *Guard) CheckMessage(to, method string, payload []byte) error {
+	if apps, ok := g.Application.(interface {
+		CheckMessage(to, method string, payload []byte) error
+	}); ok {
+		return apps.CheckMessage(to, method, payload)
+	}
+	return nil
+}
+
 // CallStreamHandler runs the application's handler for a byte stream. A panic is returned as HANDLER_PANIC.
 func (g *Guard) CallStreamHandler(st Stream) (err error) {
 	defer g.RecoverPanic(st.Method(), &err)

@@ -253,7 +253,8 @@ func (tx *Tx) push(recipient string, payload []byte) error {
 }
 
 // Send sends a message to a session when this handler's Write commits. It fails with BAD_SESSION_ID,
-// BAD_REQUEST, VALUE_TOO_LARGE, or INBOX_FULL if this handler's messages alone exceed the limits.
+// BAD_REQUEST, VALUE_TOO_LARGE, INBOX_FULL if this handler's messages alone exceed the limits, or BAD_PAYLOAD if the
+// message is for an app and no app can take the payload.
 func (tx *Tx) Send(to, method string, payload []byte) error {
 	return tx.SendOpening(to, method, payload, nil)
 }
@@ -293,6 +294,9 @@ func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageO
 		return wire.ErrBadTTL
 	case len(open.GetIdentity()) > wire.IdentityBytesMax || !utf8.ValidString(open.GetIdentity()):
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an identity has at most %d bytes of UTF-8", wire.IdentityBytesMax)
+	}
+	if err := tx.over.guard.CheckMessage(to, method, payload); err != nil {
+		return err
 	}
 	tx.sent += len(payload)
 	tx.sends = append(
