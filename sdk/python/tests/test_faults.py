@@ -45,8 +45,8 @@ def test_lost_responses(cluster, connect, lossy_node, session_id):
 
 
 def test_retry_of_a_close_spares_the_next_session(cluster, session_id):
-    with baton.BackEnd(cluster.urls, cluster.token) as client:
-        session, http = client.session(session_id), client._connections.acquire()
+    with baton.BackEnd(cluster.urls, cluster.token) as client, client._connections.borrow() as http:
+        session = client.session(session_id)
 
         def send(request):
             client._cluster.access.authorize(request)

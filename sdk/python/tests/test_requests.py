@@ -1,7 +1,9 @@
+import asyncio
 import os
 import pickle
 import re
 import secrets
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -115,9 +117,45 @@ def test_settings(cluster, monkeypatch, session_id):
             baton.BackEnd(**settings)
 
 
+def test_async_client_serves_one_event_loop_after_another(cluster, session_id):
+    client = baton.AsyncBackEnd(cluster.urls[0], cluster.token)
+    session = client.session(session_id)
+
+    async def job():
+        count = await session.call("add", 1, open=True)
+        async with client._connections.borrow() as http:
+            response = await http.get(cluster.urls[0] + "/v1/openapi.json")
+        return count, response.extensions["network_stream"].get_extra_info("socket")
+
+    async def closing_job():
+        async with client:
+            result = await job()
+        with pytest.raises(RuntimeError, match="closed"):
+            await job()
+        return result
+
+    counts, sockets = zip(*[asyncio.run(run()) for run in (job, job, closing_job, closing_job, job)])
+    assert counts == (1, 2, 3, 4, 5)
+    assert [socket.fileno() for socket in sockets] == [-1] * 5  # each loop has closed its connection
+    assert len(client._connections._by_loop) == 1
+
+
+def test_async_client_serves_the_event_loops_of_several_threads(cluster, session_id):
+    session = baton.AsyncBackEnd(cluster.urls, cluster.token).session(session_id)
+    asyncio.run(session.open())
+
+    async def job():
+        return [await session.call("add", 1) for _ in range(5)]
+
+    with ThreadPoolExecutor(4) as threads:
+        counts = threads.map(lambda _: asyncio.run(job()), range(8))
+        assert sorted(count for some in counts for count in some) == list(range(1, 41))
+
+
 def test_forked_process_has_its_own_connections(cluster, session_id):
     def local_port(client):
-        response = client._connections.acquire().get(cluster.urls[0] + "/v1/openapi.json")
+        with client._connections.borrow() as http:
+            response = http.get(cluster.urls[0] + "/v1/openapi.json")
         return response.extensions["network_stream"].get_extra_info("client_addr")[1]
 
     with baton.BackEnd(cluster.urls[0], cluster.token) as client:

@@ -13,24 +13,25 @@ import httpx
 
 from ._access import NOT_GIVEN, Access, Credentials, TokenAccess, UserAccess
 from ._cluster import Cluster, Operation, Outcome
-from ._connections import HTTP, Connections, borrow, borrow_async
+from ._connections import AsyncConnections, Connections
 from ._errors import BatonError, error_from_response
 from ._operations import Revoked, SessionOperations, list_page, revoke
 from ._pushes import Gap, Position, Push, PushReader, is_event_stream
 
 P = ParamSpec("P")
 T = TypeVar("T")
+C = TypeVar("C", Connections, AsyncConnections)
 
 
-class _ClientBase(Generic[HTTP]):
-    _http_class: type[HTTP]
+class _ClientBase(Generic[C]):
+    _connections_class: type[C]
 
     def __init__(self, cluster: Cluster, verify: ssl.SSLContext | bool) -> None:
         self._cluster = cluster
-        self._connections: Connections[HTTP] = Connections(self._http_class, verify)
+        self._connections: C = self._connections_class(verify)
 
 
-class _User(_ClientBase[HTTP]):
+class _User(_ClientBase[C]):
     def __init__(
         self,
         nodes: str | Sequence[str] = "",
@@ -56,7 +57,7 @@ class _User(_ClientBase[HTTP]):
         super().__init__(Cluster(nodes, UserAccess(credentials), timeout, attempt_timeout), verify)
 
 
-class _BackEnd(_ClientBase[HTTP]):
+class _BackEnd(_ClientBase[C]):
     def __init__(
         self,
         nodes: str | Sequence[str] | None = None,
@@ -81,10 +82,10 @@ class _BackEnd(_ClientBase[HTTP]):
         super().__init__(Cluster(nodes, TokenAccess(token), timeout, attempt_timeout), verify)
 
 
-class _SessionBase(Generic[HTTP]):
-    def __init__(self, connections: Connections[HTTP], cluster: Cluster, id: str) -> None:
+class _SessionBase(Generic[C]):
+    def __init__(self, connections: C, cluster: Cluster, id: str) -> None:
         self.id = id
-        self._connections: Connections[HTTP] = connections
+        self._connections: C = connections
         self._operations = SessionOperations(cluster, id)
 
     @contextmanager
@@ -94,7 +95,7 @@ class _SessionBase(Generic[HTTP]):
             yield PushReader(cluster, self._operations.path, after, self._operations.headers, started)
 
 
-def _run(connections: Connections[httpx.Client], access: Access, operation: Operation[T]) -> T:
+def _run(connections: Connections, access: Access, operation: Operation[T]) -> T:
     try:
         delay, request = next(operation)
         while True:
@@ -102,7 +103,7 @@ def _run(connections: Connections[httpx.Client], access: Access, operation: Oper
                 time.sleep(delay)
             try:
                 access.authorize(request)
-                with borrow(connections) as http:
+                with connections.borrow() as http:
                     outcome: Outcome = http.send(request)
             except (BatonError, httpx.RequestError) as error:
                 outcome = error
@@ -112,7 +113,7 @@ def _run(connections: Connections[httpx.Client], access: Access, operation: Oper
         return result
 
 
-async def _run_async(connections: Connections[httpx.AsyncClient], access: Access, operation: Operation[T]) -> T:
+async def _run_async(connections: AsyncConnections, access: Access, operation: Operation[T]) -> T:
     try:
         delay, request = next(operation)
         while True:
@@ -120,7 +121,7 @@ async def _run_async(connections: Connections[httpx.AsyncClient], access: Access
                 await asyncio.sleep(delay)
             try:
                 await access.authorize_async(request)
-                async with borrow_async(connections) as http:
+                async with connections.borrow() as http:
                     outcome: Outcome = await http.send(request)
             except (BatonError, httpx.RequestError) as error:
                 outcome = error
@@ -158,7 +159,7 @@ def _awaitable(
     return run
 
 
-class Session(_SessionBase[httpx.Client]):
+class Session(_SessionBase[Connections]):
     """A handle of one session. Its methods raise BatonError, and ValueError or TypeError for an invalid argument."""
 
     open = _blocking(SessionOperations.open)
@@ -190,7 +191,7 @@ class Session(_SessionBase[httpx.Client]):
                 try:
                     request = reader.begin_connection()
                     self._operations.cluster.access.authorize(request)
-                    with borrow(self._connections) as http, closing(http.send(request, stream=True)) as response:
+                    with self._connections.borrow() as http, closing(http.send(request, stream=True)) as response:
                         if not is_event_stream(response):
                             response.read()
                             raise error_from_response(response)
@@ -205,7 +206,7 @@ class Session(_SessionBase[httpx.Client]):
                     delay = reader.end_connection(None)
 
 
-class AsyncSession(_SessionBase[httpx.AsyncClient]):
+class AsyncSession(_SessionBase[AsyncConnections]):
     """Is Session for asyncio. A cancelled write may still take effect; pass your own idempotency key to repeat it."""
 
     open = _awaitable(SessionOperations.open)
@@ -232,7 +233,7 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
                     request = reader.begin_connection()
                     await self._operations.cluster.access.authorize_async(request)
                     async with (
-                        borrow_async(self._connections) as http,
+                        self._connections.borrow() as http,
                         aclosing(await http.send(request, stream=True)) as response,
                     ):
                         if not is_event_stream(response):
@@ -248,8 +249,8 @@ class AsyncSession(_SessionBase[httpx.AsyncClient]):
                     delay = reader.end_connection(None)
 
 
-class _Blocking(_ClientBase[httpx.Client]):
-    _http_class = httpx.Client
+class _Blocking(_ClientBase[Connections]):
+    _connections_class = Connections
 
     def session(self, id: str) -> Session:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
@@ -272,8 +273,7 @@ class _Blocking(_ClientBase[httpx.Client]):
 
     def close(self) -> None:
         """Closes the connections. Sessions are not affected."""
-        for http in self._connections.all():
-            http.close()
+        self._connections.close()
 
     def __enter__(self: T) -> T:
         return self
@@ -282,8 +282,8 @@ class _Blocking(_ClientBase[httpx.Client]):
         self.close()
 
 
-class _Async(_ClientBase[httpx.AsyncClient]):
-    _http_class = httpx.AsyncClient
+class _Async(_ClientBase[AsyncConnections]):
+    _connections_class = AsyncConnections
 
     def session(self, id: str) -> AsyncSession:
         """Returns a handle of a session, without a request. An id has up to 128 bytes of printable UTF-8."""
@@ -303,9 +303,8 @@ class _Async(_ClientBase[httpx.AsyncClient]):
                 return
 
     async def aclose(self) -> None:
-        """Closes the connections. Sessions are not affected."""
-        for http in self._connections.all():
-            await http.aclose()
+        """Closes the client in the current event loop. Sessions are not affected."""
+        await self._connections.aclose()
 
     async def __aenter__(self: T) -> T:
         return self
@@ -314,18 +313,18 @@ class _Async(_ClientBase[httpx.AsyncClient]):
         await self.aclose()
 
 
-class Client(_User[httpx.Client], _Blocking):
+class Client(_User[Connections], _Blocking):
     """The client of one user. The `authorize` of a session's type decides what it may do, and `authorize_open` what it opens.
 
     Threads may share it, and a forked process opens its own connections.
     """
 
 
-class AsyncClient(_User[httpx.AsyncClient], _Async):
-    """Is Client for asyncio. The tasks of one event loop may share it, and its function for credentials may be async."""
+class AsyncClient(_User[AsyncConnections], _Async):
+    """Is Client for asyncio. Tasks and event loops may share it, and its function for credentials may be async."""
 
 
-class BackEnd(_BackEnd[httpx.Client], _Blocking):
+class BackEnd(_BackEnd[Connections], _Blocking):
     """A client with the rights of an API token. Threads may share it, and a forked process opens its own connections."""
 
     def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
@@ -337,8 +336,8 @@ class BackEnd(_BackEnd[httpx.Client], _Blocking):
         return _run(self._connections, self._cluster.access, revoke(self._cluster, "/v1", identity, duration, timeout))
 
 
-class AsyncBackEnd(_BackEnd[httpx.AsyncClient], _Async):
-    """Is BackEnd for asyncio. The tasks of one event loop may share it."""
+class AsyncBackEnd(_BackEnd[AsyncConnections], _Async):
+    """Is BackEnd for asyncio. Tasks and event loops may share it. Each loop has its own connections."""
 
     async def revoke(self, identity: str, *, duration: int | None = None, timeout: float | None = None) -> Revoked:
         """Is BackEnd.revoke for asyncio."""

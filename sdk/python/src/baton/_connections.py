@@ -1,10 +1,11 @@
 """The pools of connections of a client."""
 
+import asyncio
 import functools
 import os
 import ssl
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Generic, TypeVar
 
@@ -20,92 +21,145 @@ _POOL_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=64, 
 _BROKEN = (httpx.ReadTimeout, httpx.WriteTimeout, httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
 
 
-class _ProcessPools(Generic[HTTP]):
-    """The pool for new requests, and the former pools that requests still use."""
-
-    def __init__(self, http: HTTP) -> None:
-        self.pid = os.getpid()
-        self.lock = threading.RLock()  # the garbage collector may end a stream while its thread holds the lock
-        self.current: HTTP = http
-        self.users: dict[HTTP, int] = {http: 0}
-
-
-class Connections(Generic[HTTP]):
-    """Holds the connections of the current process.
+class _Pools(Generic[HTTP]):
+    """The pool for new requests, and the former pools that requests still use.
 
     When a connection breaks, its whole pool is replaced: a NAT or a firewall that has forgotten one
     connection has probably forgotten the idle ones too, and each would cost a retry its timeout.
+    """
+
+    def __init__(self, create: Callable[[], HTTP], first: HTTP) -> None:
+        self.pid = os.getpid()
+        self.current: HTTP = first
+        self._create: Callable[[], HTTP] = create
+        self._lock = threading.RLock()  # the garbage collector may end a stream while its thread holds the lock
+        self._users: dict[HTTP, int] = {first: 0}
+
+    def has(self, http: HTTP) -> bool:
+        return http in self._users
+
+    def all(self) -> list[HTTP]:
+        """Returns the pools, the current one first."""
+        with self._lock:
+            return list(reversed(self._users))
+
+    def acquire(self) -> HTTP:
+        """Returns the pool for a request. Call release afterwards."""
+        with self._lock:
+            self._users[self.current] += 1
+            return self.current
+
+    def release(self, http: HTTP, broken: bool) -> bool:
+        """Ends a request, and returns whether the caller must close the pool."""
+        if self.pid != os.getpid():  # closing an inherited pool could end the parent's connections
+            return False
+        with self._lock:
+            if broken and http is self.current and not http.is_closed:
+                self.current = self._create()
+                self._users[self.current] = 0
+            self._users[http] -= 1
+            if http is self.current or self._users[http]:
+                return False
+            del self._users[http]
+            return True
+
+
+def _factory(http_class: type[HTTP], verify: ssl.SSLContext | bool) -> Callable[[], HTTP]:
+    context = httpx.create_ssl_context(verify=verify)  # slow, so all pools share it
+    return functools.partial(http_class, verify=context, limits=_POOL_LIMITS)
+
+
+class Connections:
+    """Holds the connections of a blocking client in the current process.
 
     A forked child inherits its parent's sockets. If both used them, each could read the other's responses.
     """
 
-    def __init__(self, http_class: type[HTTP], verify: ssl.SSLContext | bool) -> None:
-        context = httpx.create_ssl_context(verify=verify)  # slow, so all pools share it
-        self._create: Callable[[], HTTP] = functools.partial(http_class, verify=context, limits=_POOL_LIMITS)
-        self._pools: _ProcessPools[HTTP] = _ProcessPools(self._create())
+    def __init__(self, verify: ssl.SSLContext | bool) -> None:
+        self._create = _factory(httpx.Client, verify)
+        self._pools = _Pools(self._create, self._create())
 
-    def _own_pools(self) -> _ProcessPools[HTTP]:
-        pools = self._pools
-        if pools.pid != os.getpid():  # closing the inherited pools could end the parent's connections
-            pools = self._pools = _ProcessPools(pools.current if pools.current.is_closed else self._create())
-        return pools
+    @contextmanager
+    def borrow(self) -> Iterator[httpx.Client]:
+        """Lends the pool for one request."""
+        pools = self._own_pools()
+        http = pools.acquire()
+        broken = False
+        try:
+            yield http
+        except _BROKEN:
+            broken = True
+            raise
+        finally:
+            if pools.release(http, broken):
+                http.close()
 
-    def has(self, http: HTTP) -> bool:
+    def has(self, http: httpx.Client) -> bool:
         """Returns whether a pool in use belongs to this process."""
-        return http in self._own_pools().users
+        return self._own_pools().has(http)
 
-    def all(self) -> list[HTTP]:
-        """Returns the pools, the current one first."""
-        pools = self._own_pools()
-        with pools.lock:
-            return list(reversed(pools.users))
-
-    def acquire(self) -> HTTP:
-        """Returns the pool for a request. Call release afterwards."""
-        pools = self._own_pools()
-        with pools.lock:
-            pools.users[pools.current] += 1
-            return pools.current
-
-    def release(self, http: HTTP, broken: bool) -> bool:
-        """Ends a request, and returns whether the caller must close the pool."""
-        pools = self._own_pools()
-        with pools.lock:
-            if http not in pools.users:
-                return False
-            if broken and http is pools.current and not http.is_closed:
-                pools.current = self._create()
-                pools.users[pools.current] = 0
-            pools.users[http] -= 1
-            if http is pools.current or pools.users[http]:
-                return False
-            del pools.users[http]
-            return True
-
-
-@contextmanager
-def borrow(connections: Connections[httpx.Client]) -> Iterator[httpx.Client]:
-    """Lends the pool for one request."""
-    http, broken = connections.acquire(), False
-    try:
-        yield http
-    except _BROKEN:
-        broken = True
-        raise
-    finally:
-        if connections.release(http, broken):
+    def close(self) -> None:
+        for http in self._own_pools().all():
             http.close()
 
+    def _own_pools(self) -> _Pools[httpx.Client]:
+        pools = self._pools
+        if pools.pid != os.getpid():
+            pools = self._pools = _Pools(self._create, pools.current if pools.current.is_closed else self._create())
+        return pools
 
-@asynccontextmanager
-async def borrow_async(connections: Connections[httpx.AsyncClient]) -> AsyncIterator[httpx.AsyncClient]:
-    """Is borrow for asyncio."""
-    http, broken = connections.acquire(), False
+
+class AsyncConnections:
+    """Holds the connections of an asyncio client for each event loop, because only its own loop can use a connection."""
+
+    def __init__(self, verify: ssl.SSLContext | bool) -> None:
+        self._create = _factory(httpx.AsyncClient, verify)
+        self._by_loop: dict[
+            asyncio.AbstractEventLoop, tuple[_Pools[httpx.AsyncClient], AsyncGenerator[None, None]]
+        ] = {}
+
+    @asynccontextmanager
+    async def borrow(self) -> AsyncIterator[httpx.AsyncClient]:
+        """Lends the pool for one request."""
+        pools = await self._own_pools()
+        http = pools.acquire()
+        broken = False
+        try:
+            yield http
+        except _BROKEN:
+            broken = True
+            raise
+        finally:
+            if pools.release(http, broken):
+                await http.aclose()
+
+    async def aclose(self) -> None:
+        """Closes the connections of the current loop."""
+        await _close(await self._own_pools())
+
+    async def _own_pools(self) -> _Pools[httpx.AsyncClient]:
+        loop = asyncio.get_running_loop()
+        if (entry := self._by_loop.get(loop)) and entry[0].pid == os.getpid():
+            return entry[0]
+        for other in self._by_loop.copy():  # other threads may change it
+            if other.is_closed():
+                self._by_loop.pop(other, None)
+        pools = _Pools(self._create, self._create())
+        closer = _close_with_loop(pools)
+        self._by_loop[loop] = pools, closer
+        await anext(closer)
+        return pools
+
+
+async def _close_with_loop(pools: _Pools[httpx.AsyncClient]) -> AsyncGenerator[None, None]:
+    """Once it has been started, it closes the pools when its loop ends, because asyncio.run closes all open generators."""
     try:
-        yield http
-    except _BROKEN:
-        broken = True
-        raise
+        yield
     finally:
-        if connections.release(http, broken):
-            await http.aclose()
+        if pools.pid == os.getpid():
+            await _close(pools)
+
+
+async def _close(pools: _Pools[httpx.AsyncClient]) -> None:
+    for http in pools.all():
+        await http.aclose()
