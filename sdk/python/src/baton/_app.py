@@ -7,7 +7,7 @@ import signal
 import ssl
 import uuid
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,7 @@ from ._dispatcher import Runtime
 from ._json import encode_plain
 from ._pool import Pool
 from ._session_type import SessionType
+from ._signals import observe_stop_signals
 
 
 def encode_hello(types: Sequence[SessionType[Any]], name: str, version: str) -> bytes:
@@ -56,6 +57,8 @@ class App:
         self._types, self._nodes, self._token, self._verify = types, nodes, token, verify
         self._name, self._version, self._grace, self._cache_bytes = name, version, grace, cache_bytes
         self._pool: Pool | None = None
+        self._leaving: asyncio.Task[None] | None = None
+        self._signals = ExitStack()
 
     def run(self) -> None:
         """Serves until SIGTERM or SIGINT, and then leaves. A second SIGINT ends the process at once."""
@@ -71,7 +74,11 @@ class App:
             yield
 
     async def __aenter__(self) -> "App":
-        """Begins to connect, and does not wait for the nodes. Raises ValueError if a setting is invalid."""
+        """Begins to connect, and does not wait for the nodes. Raises ValueError if a setting is invalid.
+
+        The app begins to leave as soon as the process handles SIGTERM or SIGINT. It does not wait for the end of the
+        block, because a web server ends its lifespan only when all its connections have ended.
+        """
         if self._pool:
             raise RuntimeError("the app is running already")
         if self._nodes is None and not os.environ.get("BATON_NODES"):
@@ -80,20 +87,28 @@ class App:
         token = read_token(self._token, "BATON_APP_TOKEN", "baton token create NAME --role app")
         hello = encode_hello(self._types, self._name or Path.cwd().name, self._version)
         self._pool = Pool(Runtime(self._types, self._cache_bytes), seeds, token, hello, self._verify)
+        self._signals.enter_context(observe_stop_signals(self._begin_leaving))
         return self
 
     async def __aexit__(self, *exc_info: object) -> None:
         """Accepts no more runs, lets the current runs and tasks finish within the grace period, and disconnects."""
-        pool, self._pool = self._pool, None
-        if pool:
-            log.info("leaving")
-            await pool.close(self._grace)
+        self._signals.close()
+        self._begin_leaving()
+        leaving = self._leaving
+        self._pool = self._leaving = None
+        if leaving:
+            await leaving
 
     async def connected(self) -> None:
         """Returns when the first node has accepted the running app."""
         if not self._pool:
             raise RuntimeError("the app is not running")
         await self._pool.accepted.wait()
+
+    def _begin_leaving(self) -> None:
+        if self._pool and not self._leaving:
+            log.info("leaving")
+            self._leaving = asyncio.create_task(self._pool.close(self._grace))
 
     async def _serve_until_signal(self) -> None:
         loop, stopped = asyncio.get_running_loop(), asyncio.Event()
