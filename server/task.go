@@ -28,6 +28,9 @@ type TypedTask[In any] struct {
 // or the loss of its node, until an attempt succeeds or the attempts are used up. A node that shuts
 // down lets its attempts finish for Config.TaskGrace.
 //
+// run is not retried if its error is [Permanent], or is or wraps a refusal that another attempt would meet again, such
+// as [baton.CodeValueTooLarge]. docs/reference/errors.md lists those codes.
+//
 // done is a handler that gets run's result, or the last attempt's error, with the code and text but
 // not the type. It takes effect exactly once, unless the task is cancelled. If done fails, it is
 // retried and then reported like an alarm; see [Mux.OnAlarm].

@@ -222,6 +222,63 @@ func TestTaskFailures(t *testing.T) {
 	}
 }
 
+func TestPermanentRefusalEndsATask(t *testing.T) {
+	tooLarge := strings.Repeat("x", wire.ValueBytesMax)
+	largest := tooLarge[len(`""`):]
+	emit := func(t *server.TaskCtx) error { return t.Emit(tooLarge) }
+	call := func(method string, payload []byte) func(*server.TaskCtx) error {
+		return func(t *server.TaskCtx) error {
+			_, err := t.Call(t, method, payload)
+			return err
+		}
+	}
+	refusedCall := func(code baton.Code) func(*server.TaskCtx) error {
+		return func(*server.TaskCtx) error { return &baton.Error{Code: code} }
+	}
+	for name, c := range map[string]struct {
+		work     func(*server.TaskCtx) error
+		attempts int
+		code     string
+	}{
+		"large output":     {emit, 1, "value_too_large"},
+		"largest output":   {func(t *server.TaskCtx) error { return t.Emit(largest) }, 1, "ok"},
+		"invalid output":   {func(t *server.TaskCtx) error { return t.Emit(func() {}) }, 1, "bad_payload"},
+		"large checkpoint": {func(t *server.TaskCtx) error { return t.Checkpoint(tooLarge) }, 1, "value_too_large"},
+		"full state":       {call("fill", []byte(largest)), 1, "state_too_large"},
+		"wrapped":          {func(t *server.TaskCtx) error { return fmt.Errorf("step 2: %w", emit(t)) }, 1, "value_too_large"},
+		"joined":           {func(t *server.TaskCtx) error { return errors.Join(baton.AppError("no", ""), emit(t)) }, 1, "application_error"},
+		"client's error":   {refusedCall(baton.CodeBadSessionID), 1, "bad_session_id"},
+
+		"only quoted":     {func(t *server.TaskCtx) error { return errors.New(emit(t).Error()) }, 3, "handler_error"},
+		"own code":        {func(*server.TaskCtx) error { return baton.AppError("bad_request", "") }, 3, "application_error"},
+		"unknown method":  {call("of the next version", nil), 3, "unknown_method"},
+		"unknown session": {refusedCall(baton.CodeUnknownSession), 3, "unknown_session"},
+		"full disk":       {refusedCall(baton.CodeBudgetExceeded), 3, "budget_exceeded"},
+		"quota":           {refusedCall(baton.CodeQuotaExceeded), 3, "quota_exceeded"},
+		"rate limit":      {refusedCall(baton.CodeTooMany), 3, "too_many"},
+		"lost owner":      {refusedCall(baton.Code(wire.Code_NO_OWNER)), 3, "no_owner"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var app1 counter
+			work := func(t *server.TaskCtx, _ int) (string, error) { return "", c.work(t) }
+			register := func(mux *server.Mux) {
+				app1.register(work, server.TaskAttempts(3))(mux)
+				mux.Handle("fill", func(tx *server.Tx, value []byte) ([]byte, error) {
+					return nil, errors.Join(tx.Put("a", value), tx.Put("b", value))
+				})
+			}
+			run(t, register, func(t *testing.T, a *app) {
+				a.do(a.open("s"), app1.start(0))
+				a.Advance(time.Minute)
+				a.wantJournal("s", " "+c.code)
+				if len(app1.keys) != c.attempts {
+					t.Errorf("%d attempts, want %d", len(app1.keys), c.attempts)
+				}
+			})
+		})
+	}
+}
+
 func TestTasksWithKeysRunTogether(t *testing.T) {
 	var c counter
 	run(t, c.register(count), func(t *testing.T, a *app) {

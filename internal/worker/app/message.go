@@ -139,6 +139,8 @@ type failure struct {
 	Code      string `json:"code"`
 	Message   string `json:"message"`
 	Permanent bool   `json:"permanent,omitempty"`
+	// Causes has the codes of the errors that an app's error wraps. It is an array so that decoding drops further codes.
+	Causes [8]string `json:"causes,omitzero"`
 }
 
 // failureOf converts an error to its JSON form for an app. An error that an application has defined keeps the
@@ -248,9 +250,9 @@ func measureJSON(data []byte) (depthMax, members int) {
 	return depthMax, members + 1
 }
 
-// checkInput checks that the payload of a call, query or signal can be passed to an app. The payload must be empty, or
-// valid JSON that is nested at most inputDepthMax deep and has no integer that JavaScript would round. Otherwise the
-// error is BAD_PAYLOAD.
+// checkInput checks that the payload of a call, query, message or signal can be passed to an app. The payload must be
+// empty, or valid JSON that is nested at most inputDepthMax deep and has no integer that JavaScript would round.
+// Otherwise the error is BAD_PAYLOAD.
 func checkInput(input []byte) error {
 	if len(input) > 0 && !(json.Valid(input) && utf8.Valid(input)) {
 		return wire.Errorf(wire.Code_BAD_PAYLOAD, "the request must be JSON in UTF-8")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -121,10 +122,20 @@ func (p *Pool) relayTask(a *task.Attempt, req *request, x *exchange) ([]byte, er
 		case m.Type != "result":
 			return nil, x.conn.reportInvalid(req, wire.Errorf(wire.Code_BAD_REQUEST, "expected a result, not %q", m.Type))
 		case m.Error != nil:
-			return nil, m.Error.asError()
+			return nil, m.Error.asTaskError()
 		default:
 			return orNull(m.Reply), nil
 		}
 		x.conn.notify(notice{Type: "ack", ID: x.id, Error: failureOf(err)})
 	}
+}
+
+// asTaskError is asError for the error of a task. To an app, a refusal by Baton is an error with a code like any other,
+// so the task's error is permanent if it or one of its causes has the name of a permanent refusal as its code.
+func (f *failure) asTaskError() error {
+	isRefusal := func(c wire.Code) bool { return f.Code == c.Label() || slices.Contains(f.Causes[:], c.Label()) }
+	if slices.ContainsFunc(task.PermanentRefusals, isRefusal) {
+		return handler.PermanentError{Err: f.asError()}
+	}
+	return f.asError()
 }

@@ -251,7 +251,7 @@ func planRetry(a *handler.TaskAttempt, policy handler.TaskPolicy, err error) *wi
 	if lost, ok := errors.AsType[LostError](err); ok {
 		report.Losses, losses, after = lost.Losses, lost.Losses, lost.After
 	}
-	if used := a.Number - losses.GetExcused(); err != nil && used < policy.Attempts && !errors.As(err, new(handler.PermanentError)) {
+	if used := a.Number - losses.GetExcused(); err != nil && used < policy.Attempts && !isPermanent(err) {
 		report.RetryUs = uint64(max(cmp.Or(after, handler.Backoff(policy.Backoff, used, a.Session)).Microseconds(), 1))
 	}
 	return report

@@ -21,13 +21,20 @@ export interface TaskLink {
 
 const maxValueBytes = 1008 << 10
 
+function encodeValue(value: unknown, subject: string): string {
+  const text = encode(value, subject) ?? 'null'
+  if (Buffer.byteLength(text) > maxValueBytes)
+    throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
+  return text
+}
+
 /** Runs one attempt of a task, and returns its result as JSON text, after all of its reports have ended. */
 export async function runAttempt(
   type: SessionType | undefined,
   message: TaskMessage,
   cancellation: Cancellation,
   link: TaskLink,
-): Promise<string | undefined> {
+): Promise<string> {
   const task = type?.tasks.get(message.name)
   if (!type || !task) throw unknownHandler(message)
 
@@ -44,13 +51,6 @@ export async function runAttempt(
     })
     lastRequest = sent.catch(() => {})
     return sent
-  }
-
-  function encodeValue(value: unknown, subject: string): string {
-    const text = encode(value, subject) ?? 'null'
-    if (Buffer.byteLength(text) > maxValueBytes)
-      throw new AppError('value_too_large', `${subject} exceeds ${maxValueBytes} bytes`)
-    return text
   }
 
   function report(kind: 'emit' | 'checkpoint', value: unknown): Promise<void> {
@@ -97,8 +97,8 @@ export async function runAttempt(
     await lastRequest
   }
   try {
-    return encode(result, "the task's result")
+    return encodeValue(result, "the task's result")
   } catch (cause) {
-    throw new PermanentError((cause as Error).message, { cause })
+    throw cause instanceof AppError ? cause : new PermanentError((cause as Error).message, { cause })
   }
 }

@@ -164,7 +164,7 @@ export class Dispatcher {
       fetch: this.#fetchFor(id, cancellation),
     }
     await runAttempt(this.#typeOf(message), message, cancellation, link).then(
-      reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply ?? null}}`),
+      reply => this.#succeed(message, `{"type":"result","id":${id},"reply":${reply}}`),
       thrown => this.#fail(message, thrown),
     )
   }

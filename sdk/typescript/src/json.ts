@@ -1,6 +1,11 @@
 // The node closes the connection if it cannot parse a message, which happens at 10,000 levels.
 const maxDepth = 1000
 
+/** Refuses a value that JSON would change. Its code is the one with which a node refuses such a value in Go. */
+export class InvalidValueError extends TypeError {
+  readonly code = 'bad_payload'
+}
+
 /**
  * Returns the JSON text of a value, or undefined for undefined. It throws a TypeError that names `subject` unless the value
  * would come back as it is. That holds for null, booleans, strings, finite numbers, and arrays and plain objects of those, up
@@ -20,7 +25,7 @@ function encodeChecked(value: unknown, subject: string, isStored: boolean): stri
   hasNegativeZero = false
   const loss = findLoss(value, 0, isStored)
   if (loss)
-    throw new TypeError(
+    throw new InvalidValueError(
       `${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`,
     )
   return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)

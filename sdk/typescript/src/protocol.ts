@@ -8,6 +8,8 @@ export interface Failure {
   code: string
   message: string
   permanent?: boolean
+  /** The codes of the errors that this error wraps. */
+  causes?: string[]
 }
 
 export interface TaskEntry {

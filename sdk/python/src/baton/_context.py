@@ -11,7 +11,7 @@ from ._codec import Codec, dump_input, encode_public
 from ._exchange import Exchange
 from ._handlers import OMITTED, Async, Definition, Function, handler_of
 from ._json import encode_plain
-from ._protocol import AppError, Caller, Member, Message, check_name, identity_of, member_of
+from ._protocol import AppError, Caller, InvalidValueError, Member, Message, check_name, identity_of, member_of
 from ._shape import Draft
 from ._state import Changes, State, to_state
 from ._unknown import UnknownFields
@@ -427,13 +427,15 @@ class Task(Reader, Generic[S]):
         return state
 
     async def _emit(self, value: object) -> None:
-        await self._exchange.ask(b"emit", b'"value":' + _bounded(encode_public(value, "output"), "an output"))
+        text = encode_for_task("an output", lambda: encode_public(value, "output"))
+        await self._exchange.ask(b"emit", b'"value":' + text)
 
     async def _checkpoint(self, value: object) -> None:
-        await self._exchange.ask(b"checkpoint", b'"value":' + _bounded(_CHECKPOINT.encode(value), "a checkpoint"))
+        text = encode_for_task("a checkpoint", lambda: _CHECKPOINT.encode(value))
+        await self._exchange.ask(b"checkpoint", b'"value":' + text)
 
     async def _call(self, call: Function | str, input: object) -> Any:
-        text = _bounded(_encode_input(call, input, reveals=True), "the input of a call")
+        text = encode_for_task("the input of a call", lambda: _encode_input(call, input, reveals=True))
         response = await self._exchange.ask(b"call", b'"name":"%b","value":%b' % (_name_of(call).encode(), text))
         return (
             response.get("reply")
@@ -523,7 +525,12 @@ def _milliseconds(seconds: float | None) -> int | None:
     return None if seconds is None else max(0, math.ceil(round(seconds * 1000, 3)))
 
 
-def _bounded(text: bytes, subject: str) -> bytes:
+def encode_for_task(subject: str, encode: Callable[[], bytes]) -> bytes:
+    """Returns the JSON of a value that a task sends. Its errors have codes, by which the node ends the task."""
+    try:
+        text = encode()
+    except ValueError as error:
+        raise InvalidValueError(str(error)) from None
     if len(text) > _VALUE_BYTES_MAX:
         raise AppError("value_too_large", f"{subject} has at most {_VALUE_BYTES_MAX} bytes, not {len(text)}")
     return text

@@ -7,10 +7,12 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ._errors import BatonError
 from ._refusals import describe_invalid
 
 SUBPROTOCOL = "baton-app.1"
 MESSAGE_BYTES_MAX = 8 << 20
+_CAUSES_MAX = 8
 
 #: A decoded message of a node.
 Message = dict[str, Any]
@@ -44,6 +46,12 @@ class PermanentError(Exception):
     """Fails an alarm or a task without a retry. Its code is `handler_error`."""
 
 
+class InvalidValueError(ValueError):
+    """Refuses a value of a task that has no exact JSON. Its code is the one with which a node refuses such a value in Go."""
+
+    code = "bad_payload"
+
+
 def leaves(raised: BaseException) -> list[BaseException]:
     """Returns the exceptions within an exception group, or else the exception itself."""
     if not any(
@@ -68,9 +76,26 @@ def quotes_input(raised: BaseException) -> bool:
     return False
 
 
+def _codes_in(raised: BaseException) -> list[str]:
+    """Returns the codes of Baton's errors in an exception, in its group, and in what it was raised `from`.
+
+    An exception that was only being handled does not count, because the handler may have failed for another reason.
+    """
+    waiting = [raised]
+    seen: dict[int, BaseException] = {}
+    while waiting:
+        error = waiting.pop()
+        if id(error) not in seen:
+            seen[id(error)] = error
+            waiting += [*leaves(error), error.__cause__] if error.__cause__ else leaves(error)
+    # The code of a BatonError may come from a proxy, and be any JSON.
+    return sorted({str(e.code) for e in seen.values() if isinstance(e, (AppError, BatonError, InvalidValueError))})
+
+
 def error_of(raised: BaseException) -> Message:
     """Converts an exception for the node. The traceback stays in the app. In a group, the first AppError counts."""
     inner = leaves(raised)
+    codes = _codes_in(raised)
     raised = next((leaf for kind in (AppError, PermanentError) for leaf in inner if isinstance(leaf, kind)), inner[0])
     if isinstance(raised, AppError):
         code, message, permanent = raised.code, str(raised.message), raised.permanent
@@ -83,6 +108,8 @@ def error_of(raised: BaseException) -> Message:
             isinstance(raised, PermanentError),
         )
     error: Message = {"code": code, "message": message[:1000].encode(errors="replace").decode()}
+    if causes := [other for other in codes if other != code]:
+        error["causes"] = causes[:_CAUSES_MAX]
     return {**error, "permanent": True} if permanent else error
 
 

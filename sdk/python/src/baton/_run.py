@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of
+from ._context import Applicant, Login, StateNeeded, Task, Tx, View, claims_of, encode_for_task
 from ._exchange import Exchange
 from ._handlers import Definition, Error, Failure, Outcome
 from ._json import encode_plain
@@ -84,11 +84,12 @@ async def run_attempt(definition: Definition, task: Message, exchange: Exchange)
     """Returns the message result."""
     handler = definition.find("task", task["name"])
     result = await handler.start(Task(definition, task, exchange), task.get("input"), is_stored=True)
-    exchange.check_awaited()
     try:
-        return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, handler.reply.encode(result))
-    except ValueError as error:
+        exchange.check_awaited()
+        reply = encode_for_task("the result of a task", lambda: handler.reply.encode(result))
+    except (RuntimeError, ValueError) as error:
         raise PermanentError(str(error)) from error
+    return b'{"type":"result","id":%d,"reply":%b}' % (exchange.id, reply)
 
 
 async def run_login(definition: Definition, run: Message, exchange: Exchange) -> bytes:

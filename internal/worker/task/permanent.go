@@ -1,0 +1,37 @@
+package task
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/baton-cluster/baton/internal/wire"
+	"github.com/baton-cluster/baton/internal/worker/handler"
+)
+
+// PermanentRefusals lists the codes that end a task without a further attempt. Each says that the request itself is
+// wrong or too large, so the next attempt would repeat the task's work only to be refused again.
+//
+// A code is not listed if time, an operator or a deploy can remove its cause, as with a quota, a full disk, a lost owner,
+// an unknown method or a session that does not exist. That includes COLLECTIONS_FULL, whose limit is a setting, but not
+// STATE_TOO_LARGE, whose limit is fixed.
+var PermanentRefusals = []wire.Code{
+	wire.Code_BAD_KEY,
+	wire.Code_BAD_PAYLOAD,
+	wire.Code_BAD_REQUEST,
+	wire.Code_BAD_SESSION_ID,
+	wire.Code_BLOCKING_CALL,
+	wire.Code_FRAME_TOO_LARGE,
+	wire.Code_IDEMPOTENCY_KEY_REUSED,
+	wire.Code_NOT_READ_ONLY,
+	wire.Code_REPLY_TOO_LARGE,
+	wire.Code_REQUEST_TOO_LARGE,
+	wire.Code_STATE_TOO_LARGE,
+	wire.Code_TOO_MANY_ITEMS,
+	wire.Code_VALUE_TOO_LARGE,
+}
+
+// isPermanent reports whether an attempt's error is or wraps a handler.PermanentError or a permanent refusal.
+func isPermanent(err error) bool {
+	isRefusal := func(c wire.Code) bool { return errors.Is(err, &wire.Error{Code: c}) }
+	return errors.As(err, new(handler.PermanentError)) || slices.ContainsFunc(PermanentRefusals, isRefusal)
+}
