@@ -80,10 +80,8 @@ func typed(v any, kind byte) error {
 
 func TestShape(t *testing.T) {
 	var v any
-	if err := json.Unmarshal(
-		[]byte(`{"s":"x","i":3,"n":1.5,"b":true,"t":"2026-01-02T03:04:05Z","l":[{"s":"y"}],"o":{"i":1,"o":{"i":2}},"none":[]}`),
-		&v,
-	); err != nil {
+	data := []byte(`{"s":"x","i":3,"n":1.5,"b":true,"t":"2026-01-02T03:04:05Z","l":[{"s":"y"}],"o":{"i":1,"o":{"i":2}},"none":[]}`)
+	if err := json.Unmarshal(data, &v); err != nil {
 		t.Fatal(err)
 	}
 	for _, good := range []string{"s:s i:i n:n b:b t:t l:l o:o", "l(s:s) o(i:i o(i:i)) s:s"} {
@@ -201,11 +199,8 @@ func TestContract(t *testing.T) {
 	check("ok:b lost:i duplicated:i", "verify", "--ledger", ledger)
 
 	refused := runBaton(env, "", "session", "show", "nobody", "--json")
-	if err := shape(
-		map[string]any(refused.fields(t)),
-		"error(code:s message:s retryable:b leader:s)",
-	); err != nil ||
-		refused.code != exitRefused {
+	fields := map[string]any(refused.fields(t))
+	if err := shape(fields, "error(code:s message:s retryable:b leader:s)"); err != nil || refused.code != exitRefused {
 		t.Errorf("an error: exit code %d, %v", refused.code, err)
 	}
 }

@@ -64,17 +64,8 @@ func TestFirstCluster(t *testing.T) {
 	nextField(t, out, "mgmt_addr")
 	words := strings.Fields(nextField(t, out, "join_command"))
 	variable, token, _ := strings.Cut(words[0], "=")
-	if r := runBaton(
-		first,
-		"",
-		"status",
-		"--wait-healthy",
-		"60s",
-		"--nodes",
-		"1",
-		"--json",
-	); r.code != exitOK ||
-		r.fields(t)["nodes_missing"] != 2.0 {
+	r := runBaton(first, "", "status", "--wait-healthy", "60s", "--nodes", "1", "--json")
+	if r.code != exitOK || r.fields(t)["nodes_missing"] != 2.0 {
 		t.Fatalf("status of one node: %+v", r)
 	}
 	if r := runBaton(first, "", "status", "--wait-healthy", "300ms"); r.code == exitOK {

@@ -27,11 +27,8 @@ func TestJoinTokenCommands(t *testing.T) {
 		return r
 	}
 	created := run(exitOK, "join-token", "create", "--name", "n4", "--ttl", "5m", "--json").fields(t)
-	if ends, err := time.Parse(
-		time.RFC3339,
-		created["expires_at"].(string),
-	); err != nil || created["state"] != "pending" || created["name"] != "n4" ||
-		created["expires_in_us"].(float64) > 300e6 ||
+	ends, err := time.Parse(time.RFC3339, created["expires_at"].(string))
+	if err != nil || created["state"] != "pending" || created["name"] != "n4" || created["expires_in_us"].(float64) > 300e6 ||
 		ends.After(time.Now().Add(6*time.Minute)) {
 		t.Errorf("created %v: %v", created, err)
 	}
@@ -77,13 +74,8 @@ func TestJoinTokenCommands(t *testing.T) {
 	}
 	f.Nodes = append(f.Nodes, n)
 	awaitNode(t, f, "n4", "it has joined", serves)
-	if list := run(
-		exitOK,
-		"join-token",
-		"list",
-		"--json",
-	).fields(t); list["state"] != "used" || list["used_by"] != "n4" ||
-		list["id"] != created["id"] {
+	list := run(exitOK, "join-token", "list", "--json").fields(t)
+	if list["state"] != "used" || list["used_by"] != "n4" || list["id"] != created["id"] {
 		t.Errorf("listed %v", list)
 	}
 	if r := run(exitOK, "join-token", "list"); strings.Contains(r.stdout, created["token"].(string)) {

@@ -399,10 +399,8 @@ func TestSettingsLayers(t *testing.T) {
 		t.Errorf("all typing mistakes must be named: %s", got)
 	}
 	write("timeout: soon\n")
-	if got := addr(
-		map[string]string{"BATON_WATCH": "perhaps"},
-	); !strings.Contains(got, "timeout") ||
-		!strings.Contains(got, "BATON_WATCH") {
+	got := addr(map[string]string{"BATON_WATCH": "perhaps"})
+	if !strings.Contains(got, "timeout") || !strings.Contains(got, "BATON_WATCH") {
 		t.Errorf("all faults must be named: %s", got)
 	}
 }

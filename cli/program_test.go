@@ -92,11 +92,8 @@ func TestUnwrittenResult(t *testing.T) {
 	for err, want := range map[error]int{syscall.ENOSPC: exitFailed, syscall.EPIPE: exitOK} {
 		var errs bytes.Buffer
 		p := &program{console: console{Stdout: failing{err}, Stderr: &errs, Env: os.LookupEnv}}
-		if code := p.Run(
-			t.Context(),
-			[]string{"version"},
-		); code != want ||
-			want != exitOK && !strings.Contains(errs.String(), err.Error()) {
+		code := p.Run(t.Context(), []string{"version"})
+		if code != want || want != exitOK && !strings.Contains(errs.String(), err.Error()) {
 			t.Errorf("%v: exit code %d, %s", err, code, &errs)
 		}
 	}

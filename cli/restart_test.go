@@ -106,22 +106,15 @@ func TestCopyBesideItsOriginal(t *testing.T) {
 		t.Errorf("the copy's last words: %s", said)
 	}
 	// It is found before it speaks to anybody in the original's name.
-	if said := c.Process.Tail(
-		20,
-	); !strings.Contains(said, "looking for its original") ||
-		strings.Contains(said, "waiting until it is fenced") {
+	said := c.Process.Tail(20)
+	if !strings.Contains(said, "looking for its original") || strings.Contains(said, "waiting until it is fenced") {
 		t.Errorf("the copy did not look for its original first: %s", said)
 	}
 	if code := c.Process.ExitCode(); code != exitRefused {
 		t.Errorf("the copy ended with %d", code)
 	}
-	if s := awaitNode(
-		t,
-		f,
-		n.Name,
-		"active",
-		func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" },
-	); s.Incarnation != before {
+	isActive := func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" }
+	if s := awaitNode(t, f, n.Name, "active", isActive); s.Incarnation != before {
 		t.Errorf("the original is incarnation %d, it was %d", s.Incarnation, before)
 	}
 	if n.Process.Ended() {
@@ -151,10 +144,8 @@ func TestCopyAfterItsOriginal(t *testing.T) {
 	after := awaitNode(t, f, n.Name, "the copy serves", func(s admin.NodeStatus) bool {
 		return s.Incarnation > before && s.Reachable && s.State == "active" && localcluster.HostPort(s.Endpoint.MgmtPort) == c.Mgmt
 	})
-	if log := c.Process.Tail(
-		50,
-	); !strings.Contains(log, "waiting until it is fenced") &&
-		!strings.Contains(log, "looking for its original") {
+	log := c.Process.Tail(50)
+	if !strings.Contains(log, "waiting until it is fenced") && !strings.Contains(log, "looking for its original") {
 		t.Errorf("the copy did not wait: %s", log)
 	}
 	if err := n.Process.Signal(syscall.SIGCONT); err != nil {
@@ -168,13 +159,8 @@ func TestCopyAfterItsOriginal(t *testing.T) {
 	if said := n.Process.Tail(5); !strings.Contains(said, "copied") && !strings.Contains(said, "copy") {
 		t.Errorf("the original's last words: %s", said)
 	}
-	if s := awaitNode(
-		t,
-		f,
-		n.Name,
-		"active",
-		func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" },
-	); s.Incarnation != after.Incarnation {
+	isActive := func(s admin.NodeStatus) bool { return s.Reachable && s.State == "active" }
+	if s := awaitNode(t, f, n.Name, "active", isActive); s.Incarnation != after.Incarnation {
 		t.Errorf("the copy is incarnation %d, it was %d", s.Incarnation, after.Incarnation)
 	}
 }

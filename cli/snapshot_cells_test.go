@@ -29,10 +29,8 @@ func TestRestoreChoosesACell(t *testing.T) {
 		var file bytes.Buffer
 		part := s.Snapshot().Part()
 		info := backup.Info{Time: time.Unix(at, 0), ClusterID: hex.EncodeToString(id), Index: s.Index(), Cell: part.Cell, Sum: part.Sum}
-		if err := errors.Join(
-			fsm.WriteSnapshot(&file, s.Snapshot()),
-			os.WriteFile(filepath.Join(dir, info.Name()), file.Bytes(), 0o600),
-		); err != nil {
+		err := errors.Join(fsm.WriteSnapshot(&file, s.Snapshot()), os.WriteFile(filepath.Join(dir, info.Name()), file.Bytes(), 0o600))
+		if err != nil {
 			t.Fatal(err)
 		}
 		info.Bytes = int64(file.Len())

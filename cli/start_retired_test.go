@@ -32,10 +32,8 @@ func TestRetiredFlags(t *testing.T) {
 		rig.Must(t, f.Parse(strings.Fields("--backup-to=d "+flags)))
 		got, err := s.backup.config()
 		rig.Must(t, err)
-		if warnings := retiredFlagWarnings(
-			f,
-		); got.Interval != want.interval || got.Retain != want.retain ||
-			len(warnings) != want.warnings {
+		warnings := retiredFlagWarnings(f)
+		if got.Interval != want.interval || got.Retain != want.retain || len(warnings) != want.warnings {
 			t.Errorf("%q: %+v with the warnings %q, want %+v", flags, got, warnings, want)
 		}
 	}

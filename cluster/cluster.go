@@ -295,9 +295,8 @@ func (c *Cluster) recordVoters(events []store.Event) {
 		if e.Kind == store.EventVoters && len(voters) > 1 {
 			c.group.GoUnlessClosing(c.recordPeers)
 		}
-		if err := c.record.RaiseVoters(
-			min(group.OddVoters(len(voters)), VotersMin),
-		); err != nil { // syncs only when the cluster reaches a new size
+		size := min(group.OddVoters(len(voters)), VotersMin)
+		if err := c.record.RaiseVoters(size); err != nil { // syncs only when the cluster reaches a new size
 			c.group.StopOnFatalError(err)
 		}
 	}

@@ -359,10 +359,8 @@ func selectFounders(cfg Config, answers []*wire.FindResp, silent []string) ([]ra
 				cfg.Name,
 			)
 		}
-		servers = append(
-			servers,
-			raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(a.GetNode()), Address: raft.ServerAddress(a.GetAddr())},
-		)
+		voter := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(a.GetNode()), Address: raft.ServerAddress(a.GetAddr())}
+		servers = append(servers, voter)
 	}
 	if len(servers) < cfg.Expect {
 		return nil, wire.Errorf(wire.Code_UNAVAILABLE, "%d of %d expected nodes are here; missing: %s",

@@ -131,10 +131,9 @@ func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 				name,
 			)
 		}
-		if err := cmp.Or(
-			checkBuild("node "+name, resp.GetLevel(), wire.FeatureLevel),
-			checkBuild("node "+l.cfg.Name, wire.FeatureLevel, resp.GetLevel()),
-		); err != nil {
+		peerTooOld := checkBuild("node "+name, resp.GetLevel(), wire.FeatureLevel)
+		selfTooOld := checkBuild("node "+l.cfg.Name, wire.FeatureLevel, resp.GetLevel())
+		if err := cmp.Or(peerTooOld, selfTooOld); err != nil {
 			return err
 		}
 	}

@@ -51,11 +51,8 @@ func TestWithdrawalsSurviveARestart(t *testing.T) {
 	if code := c.promises.server.GrantRenewal(0, r, lease.Facts{Current: true, CaughtUp: true}); code != wire.Code_LEASE_WITHDRAWN {
 		t.Errorf("a renewal is answered %v", code)
 	}
-	if p, err := c.ReportOrWithdrawPromise(
-		8,
-		true,
-	); err != nil || p.Withdrawn || !p.Quiet || p.Left > lease.TMax ||
-		p.Left < lease.TMax-time.Minute {
+	p, err := c.ReportOrWithdrawPromise(8, true)
+	if err != nil || p.Withdrawn || !p.Quiet || p.Left > lease.TMax || p.Left < lease.TMax-time.Minute {
 		t.Errorf("right after a restart: %+v, %v", p, err)
 	}
 }

@@ -159,22 +159,9 @@ func TestShortCellLogsNoLargeWrites(t *testing.T) {
 	if code := w.put(t, n, epoch, 3, "large", randomBytes(large)); code != wire.Code_BUDGET_EXCEEDED || n.c.Stats().LogBytes > before+1000 {
 		t.Fatalf("a large overwrite: %v, and %d bytes of log", code, n.c.Stats().LogBytes-before)
 	}
-	if small, deletion := w.put(
-		t,
-		n,
-		epoch,
-		3,
-		"small",
-		randomBytes(10),
-	), w.put(
-		t,
-		n,
-		epoch,
-		4,
-		"large",
-		nil,
-	); small != wire.Code_OK ||
-		deletion != wire.Code_OK {
+	small := w.put(t, n, epoch, 3, "small", randomBytes(10))
+	deletion := w.put(t, n, epoch, 4, "large", nil)
+	if small != wire.Code_OK || deletion != wire.Code_OK {
 		t.Errorf("a small overwrite: %v; a deletion: %v", small, deletion)
 	}
 }

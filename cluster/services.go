@@ -233,8 +233,8 @@ func (c *Cluster) removeReplacedServer(ctx context.Context, req *wire.JoinReq) e
 		}
 		if gone {
 			c.cfg.Log.Warn("removing a server that another node replaces", "id", s.ID, "addr", s.Addr, "by", req.GetNode())
-			if err := c.group.Voters().
-				CommitChange(ctx, func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }); err != nil {
+			remove := func() raft.Future { return c.group.Raft().RemoveServer(raft.ServerID(s.ID), 0, c.cfg.Timings.Call) }
+			if err := c.group.Voters().CommitChange(ctx, remove); err != nil {
 				return err
 			}
 		}

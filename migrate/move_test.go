@@ -299,10 +299,8 @@ func TestMoveCallFails(t *testing.T) {
 	}
 	newScript(t).begun().in(Input{Kind: InPrepared}).in(Input{Kind: InInvited, Clients: oneClient}).in(Input{Kind: InWarm}).committed().
 		expect(Aborted, wire.Code_CLIENT_CANNOT_REACH, toBegin+" prepare invite warm abort finish")
-	newScript(
-		t,
-	).sendingSession().
-		in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_BEGUN}}}).
+	script := newScript(t).sendingSession()
+	script.in(Input{Kind: InSessionSent, Sent: &wire.SendSessionResp{Migration: &wire.Migration{Phase: wire.Phase_PHASE_BEGUN}}}).
 		committed().
 		expect(Aborted, wire.Code_RETRY, toSendSession+" abort finish")
 }

@@ -92,12 +92,8 @@ func TestRelayedAttachThatWaitsHoldsUpNobody(t *testing.T) {
 		rig.ShortTimeout.Eventually(t, "the attach arrives at the owner", func() bool { return len(waiting) > 0 })
 		<-waiting
 	}
-	if frames := rawStream(
-		t,
-		rawConn(t, cl.nodes[0]),
-		relayedAttachBytes(t, "other"),
-	); len(frames) != 1 ||
-		frames[0].GetBye().GetCode() != wire.Code_UNKNOWN_SESSION {
+	frames := rawStream(t, rawConn(t, cl.nodes[0]), relayedAttachBytes(t, "other"))
+	if len(frames) != 1 || frames[0].GetBye().GetCode() != wire.Code_UNKNOWN_SESSION {
 		t.Errorf("another client got %v", frames)
 	}
 }

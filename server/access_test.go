@@ -86,11 +86,8 @@ func TestRevocationLasts(t *testing.T) {
 		t.Fatalf("Eve's clients are %q", got)
 	}
 
-	if out, err := op.Disconnect(
-		ctx,
-		admin.DisconnectRequest{Session: "room", Client: list.Clients[2].Client},
-	); err != nil ||
-		out.Clients != 2 {
+	disconnect := admin.DisconnectRequest{Session: "room", Client: list.Clients[2].Client}
+	if out, err := op.Disconnect(ctx, disconnect); err != nil || out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
 	endsWith(ctx, t, member, baton.ErrRevoked)

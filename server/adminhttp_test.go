@@ -57,14 +57,8 @@ func TestDrainWithPlainHTTP(t *testing.T) {
 		t.Errorf("from a web page: %d, %+v", status, failure)
 	}
 	for _, addr := range c.Mgmt { // two of the nodes forward to the leader
-		if status := post(
-			addr,
-			"/v1/drain",
-			`{"node": "none"}`,
-			"",
-			&failure,
-		); status != http.StatusNotFound ||
-			failure.Code != "unknown_worker" {
+		status := post(addr, "/v1/drain", `{"node": "none"}`, "", &failure)
+		if status != http.StatusNotFound || failure.Code != "unknown_worker" {
 			t.Errorf("an unknown node: %d, %+v", status, failure)
 		}
 	}

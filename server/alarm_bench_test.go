@@ -93,11 +93,8 @@ func BenchmarkAlarms(b *testing.B) {
 			}
 			all[i] = s
 			first := start.Add(time.Duration(i) * span / time.Duration(each*sessions))
-			if _, err = s.Call(
-				ctx,
-				"set",
-				fmt.Append(nil, min(each, b.N-i*each), " ", first.UnixNano(), " ", int64(span/each)),
-			); err != nil {
+			alarms := fmt.Append(nil, min(each, b.N-i*each), " ", first.UnixNano(), " ", int64(span/each))
+			if _, err = s.Call(ctx, "set", alarms); err != nil {
 				return err
 			}
 			return s.Detach(ctx)

@@ -109,10 +109,8 @@ func (c *settingsTest) checkTokensAndLimits() {
 	if limits, err := c.inNext.Limits(c.ctx); err != nil || limits.ByteBudget.Limit != 1<<28 || limits.Identity.Sessions != 50 {
 		t.Errorf("the second cell's limits are %+v, %v", limits, err)
 	}
-	if u, err := c.inNext.FinalizeUpgrade(
-		c.ctx,
-	); wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY &&
-		(err != nil || u.From != server.FeatureLevel || u.To != u.From) {
+	u, err := c.inNext.FinalizeUpgrade(c.ctx)
+	if wire.CodeOf(err) != wire.Code_CHANGE_UNDER_WAY && (err != nil || u.From != server.FeatureLevel || u.To != u.From) {
 		t.Errorf("finalize: %+v, %v", u, err)
 	}
 }
@@ -141,11 +139,8 @@ func (c *settingsTest) checkRevocations(room *baton.Session) {
 	if out, err := c.Nodes[3].Access().Disconnect(c.ctx, admin.DisconnectRequest{Identity: "eve"}); err != nil || out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
-	if out, err := c.inFirst.Disconnect(
-		c.ctx,
-		admin.DisconnectRequest{Session: room.ID(), Identity: "bob"},
-	); err != nil ||
-		out.Clients != 2 {
+	disconnect := admin.DisconnectRequest{Session: room.ID(), Identity: "bob"}
+	if out, err := c.inFirst.Disconnect(c.ctx, disconnect); err != nil || out.Clients != 2 {
 		t.Fatalf("disconnected %+v, %v", out, err)
 	}
 	c.refuses(c.ctx, "at once", "eve", room, baton.ErrRevoked)

@@ -25,8 +25,7 @@ func watchClock(ctx context.Context, members *membership.Members, clock env.Cloc
 		case ahead != 0 && !wrong:
 			log.Warn(
 				"this machine's clock differs from those of most nodes: set it right, for example with NTP",
-				"ahead",
-				ahead.Round(time.Second),
+				"ahead", ahead.Round(time.Second),
 			)
 		case ahead == 0 && wrong:
 			log.Info("this machine's clock is right again")

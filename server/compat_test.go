@@ -92,12 +92,8 @@ func TestOpensFormerData(t *testing.T) {
 			if len(pushed) != 1 || pushed[0] != "unread" {
 				t.Errorf("pushes that were never read: %q", pushed)
 			}
-			if _, err := client.Resume(
-				ctx,
-				"closed",
-				formerSecret,
-			); baton.CodeOf(err) != baton.ErrUnknownSession.Code &&
-				baton.CodeOf(err) != baton.ErrSessionClosed.Code {
+			_, err = client.Resume(ctx, "closed", formerSecret)
+			if baton.CodeOf(err) != baton.ErrUnknownSession.Code && baton.CodeOf(err) != baton.ErrSessionClosed.Code {
 				t.Errorf("a session that was closed: %v", err)
 			}
 			// The keys were rotated once: both generations open.

@@ -142,21 +142,12 @@ func TestConnectionMovesInPart(t *testing.T) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	var typed *baton.Error
-	if _, err := a.MigrateConnection(
-		ctx,
-		"n2",
-		1<<40,
-		admin.MigrateRequest{To: "n1"},
-	); !errors.As(err, &typed) ||
-		typed.Code.String() != "bad_request" {
+	_, err = a.MigrateConnection(ctx, "n2", 1<<40, admin.MigrateRequest{To: "n1"})
+	if !errors.As(err, &typed) || typed.Code.String() != "bad_request" {
 		t.Errorf("a connection that is not there: %v", err)
 	}
-	if _, err := a.Connections(
-		context.WithoutCancel(ctx),
-		admin.ConnectionFilter{Node: "n9"},
-	); baton.CodeOf(err).
-		String() !=
-		"unknown_worker" {
+	_, err = a.Connections(context.WithoutCancel(ctx), admin.ConnectionFilter{Node: "n9"})
+	if baton.CodeOf(err).String() != "unknown_worker" {
 		t.Errorf("a node that is not there: %v", err)
 	}
 }

@@ -95,13 +95,8 @@ func TestDashboard(t *testing.T) {
 	})
 	t.Run("no changes and no values", func(t *testing.T) {
 		for _, path := range reads {
-			if body := expect(
-				t,
-				http.StatusOK,
-				token,
-				"GET api/"+path,
-			); strings.Contains(body, "confidential") ||
-				strings.Contains(body, "Y29uZmlkZW50aWFs") {
+			body := expect(t, http.StatusOK, token, "GET api/"+path)
+			if strings.Contains(body, "confidential") || strings.Contains(body, "Y29uZmlkZW50aWFs") {
 				t.Errorf("%s returns a value: %s", path, body)
 			}
 		}

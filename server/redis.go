@@ -101,10 +101,8 @@ func (n *Node) redisLogin(user, password string) (prefix string, err error) {
 	if strings.ContainsAny(prefix, `*?[]\`) {
 		n.cfg.Log.Error(
 			"Config.RedisLogin returned a prefix with a character that patterns use: the client was refused",
-			"user",
-			user,
-			"prefix",
-			prefix,
+			"user", user,
+			"prefix", prefix,
 		)
 		return "", errors.New("the prefix cannot be used")
 	}

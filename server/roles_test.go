@@ -54,13 +54,8 @@ func TestOperatorsEnd(t *testing.T) {
 	ctx, clock := rig.Context(t), &laterClock{}
 	c := startSingleNode(t, func(_ int, cfg *server.Config) { cfg.Clock = clock })
 	builtIn := c.Admin()
-	ann, bob := c.adminWith(
-		c.newOperator(builtIn, "ann", pki.RoleAdmin),
-		c.Mgmt[0],
-	), c.adminWith(
-		c.newOperator(builtIn, "bob", pki.RoleReadOnly),
-		c.Mgmt[0],
-	)
+	ann := c.adminWith(c.newOperator(builtIn, "ann", pki.RoleAdmin), c.Mgmt[0])
+	bob := c.adminWith(c.newOperator(builtIn, "bob", pki.RoleReadOnly), c.Mgmt[0])
 	ends := func(a *admin.Client, end func()) {
 		t.Helper()
 		_, err := a.Members(ctx) // its connection stays open
@@ -160,9 +155,8 @@ func TestRevocationReachesARequestWhoseBodyIsLate(t *testing.T) {
 		rig.Must(t, err)
 		return resp.StatusCode
 	}
-	if status := send(
-		"POST /v1/backup HTTP/1.1\r\nHost: node\r\nContent-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n",
-	); status != http.StatusContinue {
+	headers := "POST /v1/backup HTTP/1.1\r\nHost: node\r\nContent-Type: application/json\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n"
+	if status := send(headers); status != http.StatusContinue {
 		t.Fatalf("the request was not admitted: status %d", status)
 	}
 	_, err = op.RevokeOperator(ctx, "mallory")

@@ -192,10 +192,8 @@ func decideClaims(reports []*wire.CellReport) (claims *state.Claims, running map
 	}
 	slices.SortStableFunc(outgoing, func(a, b *wire.Handoff) int { return cmp.Compare(b.GetGeneration(), a.GetGeneration()) })
 	for _, h := range outgoing {
-		if !slices.ContainsFunc(
-			claims[h.GetFirst():][:h.GetCount()],
-			func(c state.Claim) bool { return c.Generation >= h.GetGeneration() },
-		) {
+		isCurrent := func(c state.Claim) bool { return c.Generation >= h.GetGeneration() }
+		if !slices.ContainsFunc(claims[h.GetFirst():][:h.GetCount()], isCurrent) {
 			claims.Add(h.GetSource(), h.GetFirst(), h.GetCount(), h.GetGeneration()-1)
 			running[h.GetSource()] = h
 		}

@@ -421,17 +421,15 @@ func TestRestoredTargetDetachesTheClientsOfAParcel(t *testing.T) {
 	for _, step := range c.handoffSteps(h, nil)[:2] {
 		step()
 	}
-	m := c.must(
-		0,
-		&wire.BeginMigration{
-			Nonce:       []byte("n"),
-			Session:     "s",
-			SourceEpoch: r.Epoch,
-			Source:      r.Owner,
-			Target:      c.worker(1),
-			DeadlineUs:  second,
-		},
-	).Migration
+	begin := &wire.BeginMigration{
+		Nonce:       []byte("n"),
+		Session:     "s",
+		SourceEpoch: r.Epoch,
+		Source:      r.Owner,
+		Target:      c.worker(1),
+		DeadlineUs:  second,
+	}
+	m := c.must(0, begin).Migration
 	c.must(0, &wire.CommitPivot{Migration: m.Id, Change: r.Change, Attested: m.Id})
 	c.recover(1)
 	c.reconcile(nil)

@@ -148,16 +148,9 @@ func (w *world) auditRow(c *testCell, id string, cmd *wire.Command) (err error) 
 	r, h := c.s.Row(id), c.s.Header(id)
 	now := *e
 	now.in, now.parcelIn, now.exists, now.row, now.ownerValid = c, nil, true, r, c.s.IsValid(h.Owner)
-	now.expiresUS, now.alarmUS, now.alarmLeftUS = w.realTime(
-		c,
-		c.s.ExpiryOf(h),
-	), w.realTime(
-		c,
-		h.DueUS(),
-	), state.TimeLeft(
-		h.DueUS(),
-		c.s.TimeUS(),
-	)
+	now.expiresUS = w.realTime(c, c.s.ExpiryOf(h))
+	now.alarmUS = w.realTime(c, h.DueUS())
+	now.alarmLeftUS = state.TimeLeft(h.DueUS(), c.s.TimeUS())
 	now.inbox = c.s.Inbox(id, 0, 1)
 	if c.s.IsExpiryAnnounced(h) { // the TTL has ended, so no jump extends it
 		now.expiresUS = w.realTime(c, h.ExpiresUS)

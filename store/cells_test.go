@@ -148,10 +148,8 @@ func TestOutgoingMessagesOfOneSenderAreBounded(t *testing.T) {
 		Seen:    r.Change,
 		Sends:   []*wire.Message{{To: "s1", Method: "m"}},
 	}
-	if results, _ := w.from.s.Apply(
-		w.from.s.Index()+1,
-		&wire.Entry{Commands: []*wire.Command{commandOf(send)}},
-	); results[0].Code != wire.Code_INBOX_FULL {
+	entry := &wire.Entry{Commands: []*wire.Command{commandOf(send)}}
+	if results, _ := w.from.s.Apply(w.from.s.Index()+1, entry); results[0].Code != wire.Code_INBOX_FULL {
 		t.Errorf("one more message, for an empty inbox: %v", results[0].Code)
 	}
 }
@@ -300,10 +298,15 @@ func TestSessionLargerThanACommandChangesCells(t *testing.T) {
 		step()
 	}
 	before := c.cells[0].Row("s")
-	m := c.must(
-		0,
-		&wire.BeginMigration{Nonce: []byte("n"), Session: "s", SourceEpoch: r.Epoch, Source: r.Owner, Target: c.worker(1), DeadlineUs: ttl},
-	).Migration
+	begin := &wire.BeginMigration{
+		Nonce:       []byte("n"),
+		Session:     "s",
+		SourceEpoch: r.Epoch,
+		Source:      r.Owner,
+		Target:      c.worker(1),
+		DeadlineUs:  ttl,
+	}
+	m := c.must(0, begin).Migration
 	c.must(0, &wire.CommitPivot{Migration: m.Id, Attested: m.Id, Change: before.Change})
 
 	pages := readParcels(c.cells[0], h, 1<<20, "s")

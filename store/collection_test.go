@@ -110,10 +110,8 @@ func TestCommandsReadNoItem(t *testing.T) {
 		changeItems("l", 4, deleteItem(wire.ListKey(1), "1"), setItem(wire.ListKey(4), "4")),
 		changeItems("m", 0, &wire.ItemChange{Key: "a", Value: []byte("y"), Replaced: state.Replacing([]byte("x"))}),
 	))
-	if row := both(
-		h.claimCmd("s"),
-	).GetRow(); row.GetPartial() || len(row.GetCollections()) != 2 ||
-		s.Header("s").Collection("l").GetLast() != 4 {
+	row := both(h.claimCmd("s")).GetRow()
+	if row.GetPartial() || len(row.GetCollections()) != 2 || s.Header("s").Collection("l").GetLast() != 4 {
 		t.Errorf("the row is %v", row)
 	}
 	both(h.collectionsCmd(&wire.CollectionChange{Name: "m", Clear: true}))

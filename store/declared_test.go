@@ -167,11 +167,8 @@ func TestReopenedStoreReadsOnlyWhatItServes(t *testing.T) {
 		engine = engine.Reopen()
 		s := mustOpen(engine)
 		write := writeTo(7, 2, s.Header(sessionID(7)).Change, put("key3", "value"))
-		if res, _ := s.Apply(
-			s.Index()+1,
-			&wire.Entry{Commands: []*wire.Command{write}},
-		); res[0].Code != wire.Code_OK ||
-			s.Counts().Sessions != sessions {
+		res, _ := s.Apply(s.Index()+1, &wire.Entry{Commands: []*wire.Command{write}})
+		if res[0].Code != wire.Code_OK || s.Counts().Sessions != sessions {
 			t.Fatalf("the write has the result %v, and there are %d of %d sessions", res[0], s.Counts().Sessions, sessions)
 		}
 		return engine.Reads()

@@ -71,10 +71,8 @@ func TestSweepErasesEndedSessions(t *testing.T) {
 	if h.holds("text of closed") || h.holds("text of reopened") {
 		t.Error("an ended session's text is left")
 	}
-	if got := h.duplicate(
-		h.backendCall("reopened", "k", ""),
-	).Reply; got.Code != wire.Code_SESSION_CLOSED ||
-		got.Message != state.MessageErased {
+	got := h.duplicate(h.backendCall("reopened", "k", "")).Reply
+	if got.Code != wire.Code_SESSION_CLOSED || got.Message != state.MessageErased {
 		t.Errorf("the retry of an erased call got %v", got)
 	}
 	if got := h.duplicate(h.backendCall("open", "k", "")).Reply; string(got.Payload) != "text of open" {

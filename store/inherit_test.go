@@ -53,10 +53,8 @@ func TestInheritKeepsClientsAttached(t *testing.T) {
 	late := h.writeCmd("s", "c", 1, 0, put("k", "former"))
 	h.ok(fenceCmd(h.owner("w1")))
 	h.ok(h.inheritCmd("w2", "s"))
-	if r := h.row(
-		"s",
-	); r.Owner.Worker != "w2" || r.ExpiresUs != 0 || len(r.Attachments) != 1 ||
-		!wire.IsInherited(r.Attachments[0].Number) {
+	r := h.row("s")
+	if r.Owner.Worker != "w2" || r.ExpiresUs != 0 || len(r.Attachments) != 1 || !wire.IsInherited(r.Attachments[0].Number) {
 		t.Fatalf("%v", r)
 	}
 	h.refuse(wire.Code_STALE_EPOCH, late)

@@ -122,9 +122,8 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 	if r.Closing || len(r.Members) > 0 {
 		dueUS = state.DueAlwaysUS
 	}
-	if sum, _ := s.Session(
-		r.Id,
-	); h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.KeptFailures != kept ||
+	sum, _ := s.Session(r.Id)
+	if h.StateBytes() != stateBytes || h.Timers() != len(r.Timers) || h.Members() != len(r.Members) || sum.KeptFailures != kept ||
 		sum.DueUS != dueUS {
 		t.Fatalf("session %s: its header does not describe its keys, timers and members", r.Id)
 	}
@@ -147,12 +146,8 @@ func checkHeader(t fataler, s *testStore, r *wire.SessionRow) {
 	if outbox != h.Pushes.Outbox || outbox.Exceeds(wire.OutboxMax, wire.OutboxBytesMax) {
 		t.Fatalf("session %s: its outbox has the size %v, and its header says %v", r.Id, outbox, h.Pushes.Outbox)
 	}
-	if log, next := s.PushesAfter(
-		r.Id,
-		0,
-		math.MaxInt,
-	); len(log) > 0 &&
-		(log[len(log)-1].Seq != next-1 || log[0].Seq != next-uint64(len(log))) {
+	log, next := s.PushesAfter(r.Id, 0, math.MaxInt)
+	if len(log) > 0 && (log[len(log)-1].Seq != next-1 || log[0].Seq != next-uint64(len(log))) {
 		t.Fatalf("session %s: its pushes are not consecutive up to the last one", r.Id)
 	}
 }

@@ -186,10 +186,8 @@ func TestCopySlowsItsWriterWhileItMakesProgress(t *testing.T) {
 func TestExpectSlotsReservesDiskBudget(t *testing.T) {
 	w := newTwoCells(t, "s0")
 	to, h := w.addCell(), &wire.Handoff{Generation: 2, Target: 2, Count: 1}
-	if res := w.apply(
-		to,
-		commandOf(&wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1}),
-	); res.Code != wire.Code_BUDGET_EXCEEDED {
+	tooLarge := commandOf(&wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault + 1})
+	if res := w.apply(to, tooLarge); res.Code != wire.Code_BUDGET_EXCEEDED {
 		t.Fatal(res.Code)
 	}
 	w.mustApply(to, &wire.ExpectSlots{Handoff: h, DiskBytes: wire.DiskBudgetDefault})

@@ -256,11 +256,8 @@ func countPauses(tx *state.Tx, id, us uint64, sessions int) {
 	}
 	updateJob(tx, id, func(j *wire.Job) {
 		j.PauseMaxUs = max(j.PauseMaxUs, us)
-		at, found := slices.BinarySearchFunc(
-			j.Pauses,
-			wire.PauseIndex(us),
-			func(b *wire.PauseBucket, index uint32) int { return cmp.Compare(b.Index, index) },
-		)
+		compareIndex := func(b *wire.PauseBucket, index uint32) int { return cmp.Compare(b.Index, index) }
+		at, found := slices.BinarySearchFunc(j.Pauses, wire.PauseIndex(us), compareIndex)
 		if !found {
 			j.Pauses = slices.Insert(j.Pauses, at, &wire.PauseBucket{Index: wire.PauseIndex(us)})
 		}

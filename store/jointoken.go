@@ -32,9 +32,7 @@ func applyMakeJoinToken(tx *state.Tx, c *wire.MakeJoinToken, res *wire.Result) {
 		res.Code = wire.Code_TOO_MANY
 	default:
 		state.JoinTokens.Put(tx, &wire.JoinToken{
-			MadeBy: truncateNote(
-				c.GetMaker().GetId(),
-			),
+			MadeBy:     truncateNote(c.GetMaker().GetId()),
 			Id:         c.GetId(),
 			SecretHash: c.GetSecretHash(),
 			ExpiresUs:  state.SaturatingAdd(tx.TimeUS(), c.GetLifeUs()),
@@ -98,8 +96,6 @@ func isNameTaken(tx *state.Tx, t *wire.JoinToken, name string) bool {
 	if !slices.ContainsFunc(workers, func(w *wire.WorkerRow) bool { return w.Name == name }) {
 		return slices.ContainsFunc(t.Uses, func(u *wire.JoinTokenUse) bool { return u.Name == name })
 	}
-	return slices.ContainsFunc(
-		workers,
-		func(w *wire.WorkerRow) bool { return w.Name == name && w.State != wire.WorkerState_WORKER_STATE_FENCED },
-	)
+	usesName := func(w *wire.WorkerRow) bool { return w.Name == name && w.State != wire.WorkerState_WORKER_STATE_FENCED }
+	return slices.ContainsFunc(workers, usesName)
 }

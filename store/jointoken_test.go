@@ -157,10 +157,8 @@ func TestJoinTokensInASnapshot(t *testing.T) {
 		t.Fatalf("%v: hash %x, was %x", err, s.Hash(), h.s.Hash())
 	}
 	s.Apply(h.index+1, &wire.Entry{Commands: []*wire.Command{useTokenCmd(2, "n5", 'k')}})
-	if res, _ := s.Apply(
-		h.index+2,
-		&wire.Entry{Commands: []*wire.Command{useTokenCmd(1, "n6", 'k')}},
-	); res[0].Code != wire.Code_TOKEN_USED {
+	entry := &wire.Entry{Commands: []*wire.Command{useTokenCmd(1, "n6", 'k')}}
+	if res, _ := s.Apply(h.index+2, entry); res[0].Code != wire.Code_TOKEN_USED {
 		t.Fatalf("after a snapshot: %v", res)
 	}
 	for name, change := range map[string]func(l []*wire.JoinToken){

@@ -23,8 +23,6 @@ func applyKeyWrite(tx *state.Tx, c *wire.KeyWrite, res *wire.Result) {
 // publishes reports whether the KeyWrite in c contains a Redis PUBLISH. Followers must then learn of the commit at
 // once, because every node may have subscribers.
 func publishes(c *wire.Command, _ bool) bool {
-	return slices.ContainsFunc(
-		c.GetKeyWrite().GetOps(),
-		func(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH },
-	)
+	isPublish := func(op *wire.KeyOp) bool { return op.GetKind() == wire.KeyOpKind_KEY_OP_KIND_PUBLISH }
+	return slices.ContainsFunc(c.GetKeyWrite().GetOps(), isPublish)
 }

@@ -27,12 +27,8 @@ func TestMembersAndClosingKeepSessionDue(t *testing.T) {
 	h.open("s", "w1")
 	wantDue := func(want ...string) {
 		t.Helper()
-		if got := h.s.DueSessions(
-			h.owner("w1"),
-			0,
-			state.DueAlwaysUS,
-		); !slices.Equal(got, want) ||
-			(h.row("s").ExpiresUs == 0) != (len(want) > 0) {
+		got := h.s.DueSessions(h.owner("w1"), 0, state.DueAlwaysUS)
+		if !slices.Equal(got, want) || (h.row("s").ExpiresUs == 0) != (len(want) > 0) {
 			t.Fatalf("due: %v, want %v; the TTL ends at %d", got, want, h.row("s").ExpiresUs)
 		}
 	}

@@ -65,12 +65,8 @@ func TestMessageBeyondAQuotaReturnsFromAnotherCell(t *testing.T) {
 		},
 	)
 	c.deliver(c.sendFromB(from, opening(to, "app")))
-	if returned := c.cells[1].Inbox(
-		from,
-		0,
-		-1,
-	); c.cells[0].HasSession(to) || len(returned) != 1 ||
-		returned[0].Failure != wire.Code_QUOTA_EXCEEDED {
+	returned := c.cells[1].Inbox(from, 0, -1)
+	if c.cells[0].HasSession(to) || len(returned) != 1 || returned[0].Failure != wire.Code_QUOTA_EXCEEDED {
 		t.Errorf("these messages have returned: %v", returned)
 	}
 }

@@ -74,14 +74,12 @@ func addMigration(tx *state.Tx, c *wire.BeginMigration) *wire.Migration {
 		Phase:       wire.Phase_PHASE_BEGUN,
 		Reason:      c.GetReason(),
 		Priority:    c.GetPriority(),
-		By: truncateNote(
-			c.GetBy(),
-		),
-		BegunUs:  tx.TimeUS(),
-		WallUs:   tx.WallUS(),
-		Job:      c.GetJob(),
-		Metadata: c.GetMetadata(),
-		Sessions: c.GetSessions(),
+		By:          truncateNote(c.GetBy()),
+		BegunUs:     tx.TimeUS(),
+		WallUs:      tx.WallUS(),
+		Job:         c.GetJob(),
+		Metadata:    c.GetMetadata(),
+		Sessions:    c.GetSessions(),
 	}
 	state.Migrations.Put(tx, m)
 	return m

@@ -70,13 +70,8 @@ func pivotBatch(tx *state.Tx, m *wire.Migration, c *wire.CommitPivot, res *wire.
 		if code == wire.Code_OK {
 			moved++
 			before := s.Change
-			giveToTarget(
-				tx,
-				s,
-				state.OwnerOf(m.Target),
-				&wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id},
-				p.GetWarm(),
-			)
+			change := &wire.OwnerChange{Reason: state.ReasonLabel(m.Reason), By: m.By, Migration: m.Id}
+			giveToTarget(tx, s, state.OwnerOf(m.Target), change, p.GetWarm())
 			s.Change = tx.Position()
 			reportMovedSession(tx, s, before, res)
 		} else {

@@ -144,10 +144,8 @@ func useReservation(tx *state.Tx, before uint64) {
 func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 	arrives := func(session string) bool { return c.GetHandoff().Contains(wire.SlotOf(session)) }
 	areValid := func(rows []*wire.Row, inSpace bool) bool {
-		return !slices.ContainsFunc(
-			rows,
-			func(r *wire.Row) bool { return table.Row{Key: r.GetKey(), Value: r.GetValue()}.Check(inSpace) != nil },
-		)
+		isInvalid := func(r *wire.Row) bool { return table.Row{Key: r.GetKey(), Value: r.GetValue()}.Check(inSpace) != nil }
+		return !slices.ContainsFunc(rows, isInvalid)
 	}
 	for _, p := range c.GetParcels() {
 		s, err := state.HeaderOf(p)
@@ -156,12 +154,10 @@ func checkImport(c *wire.ImportSessions) (headers []*state.Session, ok bool) {
 		}
 		headers = append(headers, s)
 	}
+	isBadPiece := func(p *wire.ItemPiece) bool { return !arrives(p.GetSession()) || !state.IsValidPiece(p) }
+	isBadPage := func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) }
 	return headers, (!c.GetLive() || len(headers) <= 1) && areValid(c.GetRows(), false) &&
-		!slices.ContainsFunc(c.GetPieces(), func(p *wire.ItemPiece) bool { return !arrives(p.GetSession()) || !state.IsValidPiece(p) }) &&
-		!slices.ContainsFunc(
-			c.GetPages(),
-			func(p *wire.ParcelPage) bool { return !arrives(p.GetSession()) || !areValid(p.GetRows(), true) },
-		)
+		!slices.ContainsFunc(c.GetPieces(), isBadPiece) && !slices.ContainsFunc(c.GetPages(), isBadPage)
 }
 
 // reportImported reports whether a session has come from another cell by a move, and still has the owner and epoch that

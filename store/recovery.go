@@ -76,13 +76,9 @@ func (s *Store) RecoverAsNewCluster(b Recovery) error {
 	tx := s.machine.Begin(b.Index, b.WallUS)
 	tx.RaiseEpochs(next + state.EpochLeap)
 	tx.UpdateCluster(func(row *wire.ClusterRow) {
-		row.ClusterId, row.ByteBudget, row.DiskBudget = b.ClusterID, cmp.Or(
-			b.ByteBudget,
-			row.ByteBudget,
-		), cmp.Or(
-			b.DiskBudget,
-			row.DiskBudget,
-		)
+		row.ClusterId = b.ClusterID
+		row.ByteBudget = cmp.Or(b.ByteBudget, row.ByteBudget)
+		row.DiskBudget = cmp.Or(b.DiskBudget, row.DiskBudget)
 		row.VoterConfig, row.Voters, row.AssignAfterUs = b.Index, []string{b.Voter}, state.SaturatingAdd(tx.TimeUS(), leaseWaitUS)
 		if newCluster {
 			row.Keys = []*wire.KeyGeneration{

@@ -209,10 +209,8 @@ func applyEndRestore(tx *state.Tx, c *wire.EndRestore, res *wire.Result) {
 	case tx.AwaitsFormerClusterLeases():
 		res.Code = wire.Code_RETRY
 	default:
-		if res.Code = cmp.Or(
-			checkRestoredSession(tx, v, v.Draft.Bytes()),
-			checkRestoredRevocations(tx, c.GetRevocations()),
-		); res.Code == wire.Code_OK {
+		res.Code = cmp.Or(checkRestoredSession(tx, v, v.Draft.Bytes()), checkRestoredRevocations(tx, c.GetRevocations()))
+		if res.Code == wire.Code_OK {
 			addRestoredSession(tx, tx.TakeDraft(v), c)
 			applyNoteAct(tx, &wire.NoteAct{Session: id, Act: "restore", By: c.GetBy()}, res)
 		}

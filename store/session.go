@@ -135,11 +135,8 @@ type assignCause interface {
 // pivot could take the session from the new owner.
 func reassign(tx *state.Tx, s *state.Session, to state.Owner, c assignCause) {
 	abortMigrationOf(tx, s, "session reassigned")
-	tx.AssignOwner(
-		s,
-		to,
-		&wire.OwnerChange{Reason: truncateNote(c.GetReason()), By: truncateNote(c.GetBy()), ProcessEnded: c.GetProcessEnded()},
-	)
+	change := &wire.OwnerChange{Reason: truncateNote(c.GetReason()), By: truncateNote(c.GetBy()), ProcessEnded: c.GetProcessEnded()}
+	tx.AssignOwner(s, to, change)
 }
 
 // applyNoteRun records which handlers the owner is running that are suspected of crashing the process. If the owner

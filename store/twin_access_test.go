@@ -65,10 +65,8 @@ func (w *twin) replaceIdle(c *wire.OpenSession) (fits bool, toCheck []string) {
 	}
 	var idle, gone []*wire.SessionRow
 	for _, r := range w.sessions {
-		if token := w.tokenNamed(
-			c.Token,
-		); c.Token != "" && (token == nil || !strings.HasPrefix(r.Id, token.Prefix)) ||
-			c.Checked && !slices.Contains(c.Unused, r.Id) {
+		token := w.tokenNamed(c.Token)
+		if c.Token != "" && (token == nil || !strings.HasPrefix(r.Id, token.Prefix)) || c.Checked && !slices.Contains(c.Unused, r.Id) {
 			continue
 		}
 		if r.Disposable && r.Identity == c.Identity && !r.Shared && r.ExpiresUs != 0 && r.TtlUs != wire.TTLNeverUS &&

@@ -629,9 +629,8 @@ func (w *twin) attach(r *wire.SessionRow, c *wire.Attach) *wire.Result {
 			}
 		}
 	}
-	if own := (*twinRow)(
-		r,
-	).window(c.Client); own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) ||
+	own := (*twinRow)(r).window(c.Client)
+	if own != nil && (own.Identity != c.Identity || own.Tab != c.Tab) ||
 		!r.Shared && r.Identity != "" && c.Identity != r.Identity && c.Login == nil {
 		return code(wire.Code_NOT_AUTHORISED)
 	}

@@ -156,10 +156,8 @@ func applyReportDisk(tx *state.Tx, c *wire.ReportDisk, res *wire.Result) {
 		res.Duplicate = true
 	default:
 		tx.UpdateCluster(func(row *wire.ClusterRow) {
-			row.LowDisks = slices.DeleteFunc(
-				row.LowDisks,
-				func(old *wire.Owner) bool { return old.GetWorker() == o.GetWorker() || !tx.IsValidOwner(old) },
-			)
+			isStale := func(old *wire.Owner) bool { return old.GetWorker() == o.GetWorker() || !tx.IsValidOwner(old) }
+			row.LowDisks = slices.DeleteFunc(row.LowDisks, isStale)
 			if c.GetLow() {
 				row.LowDisks = append(row.LowDisks, o)
 			}

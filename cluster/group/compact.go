@@ -196,13 +196,9 @@ func (g *Group) TakeSnapshot() error {
 // most the two newest files of the log, plus the entries that other servers or the continuous backup still need.
 func (g *Group) ShortenLog() error {
 	return g.snapshotAndTrim(func(files raftlog.Segments) (oldest, needed uint64) {
-		return max(
-				g.oldestKept(files, false),
-				files.OldestWithin(files.Bytes),
-			), min(
-				g.oldestNeeded(files, false),
-				g.oldestForArchive(files),
-			)
+		oldest = max(g.oldestKept(files, false), files.OldestWithin(files.Bytes))
+		needed = min(g.oldestNeeded(files, false), g.oldestForArchive(files))
+		return oldest, needed
 	})
 }
 

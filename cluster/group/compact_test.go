@@ -20,16 +20,9 @@ func TestSnapshotIsDue(t *testing.T) {
 		{b: Backlog{Entries: 1, Bytes: 1, Work: backlogWorkMax}, due: true},
 		{b: Backlog{Entries: 1, Bytes: snapshotBytes / quietDivisor}, quiet: true, due: true, last: true},
 	} {
-		if due, last := defaultLogLimits.snapshotDue(
-			c.b,
-			c.quiet,
-			0,
-		), defaultLogLimits.snapshotDue(
-			c.b,
-			c.quiet,
-			snapshotTurns-1,
-		); due != c.due ||
-			last != c.last {
+		due := defaultLogLimits.snapshotDue(c.b, c.quiet, 0)
+		last := defaultLogLimits.snapshotDue(c.b, c.quiet, snapshotTurns-1)
+		if due != c.due || last != c.last {
 			t.Errorf("%+v: due is %v, %v", c.b, due, last)
 		}
 	}
@@ -46,14 +39,9 @@ func TestEntriesKept(t *testing.T) {
 		{Backlog{Entries: 100, Bytes: 100 << 20}, 128, 512},
 		{Backlog{Entries: 100, Bytes: 100 << 20, Snapshot: 10 << 30}, 1024, 10240},
 	} {
-		if got, needed := defaultLogLimits.entriesKept(
-			c.backlog,
-			false,
-		), defaultLogLimits.entriesKept(
-			c.backlog,
-			true,
-		); got != c.want ||
-			needed != c.ifNeeded {
+		got := defaultLogLimits.entriesKept(c.backlog, false)
+		needed := defaultLogLimits.entriesKept(c.backlog, true)
+		if got != c.want || needed != c.ifNeeded {
 			t.Errorf("%d or %d entries stay after %+v, want %d or %d", got, needed, c.backlog, c.want, c.ifNeeded)
 		}
 	}

@@ -310,8 +310,7 @@ func (g *Group) setIsolated(on bool) {
 	if on {
 		g.cfg.Log.Warn(
 			"a write to the disk hangs: this node is silent until it ends, so that the others can elect",
-			"after",
-			g.cfg.Timings.IsolateAfter,
+			"after", g.cfg.Timings.IsolateAfter,
 		)
 	}
 	g.trans.SetIsolated(on)

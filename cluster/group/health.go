@@ -153,8 +153,7 @@ func (g *Group) sleepAndDetectPause(ctx context.Context, d time.Duration) error 
 	if late := env.BootTime(g.cfg.Clock) - begun - d; late > g.cfg.Timings.IsolateAfter {
 		g.cfg.Log.Warn(
 			"this process did not run: was it or its machine paused, or were the processors taken?",
-			"for",
-			late.Round(time.Millisecond),
+			"for", late.Round(time.Millisecond),
 		)
 	}
 	return err

@@ -73,10 +73,8 @@ func (v *Voters) serveSecureQuorum(ctx context.Context, _ *wire.VotesReq) (*wire
 		}
 		v.g.cfg.Log.Warn(
 			"a spare got the vote of a node that is down or stopping, because another voter stops too",
-			"from",
-			lost,
-			"heir",
-			heir,
+			"from", lost,
+			"heir", heir,
 		)
 	}
 	return &wire.VotesResp{}, nil

@@ -80,14 +80,10 @@ func (a *autopilot) spreadVotes(ctx context.Context, v *Voters) error {
 	a.next = cfg.Clock.Now() + cfg.Timings.VoterPace
 	cfg.Log.Warn(
 		"a zone had too many votes, and has lost one",
-		"from",
-		move.from,
-		"zone",
-		cfg.Zone(move.from),
-		"heir",
-		move.to,
-		"heir_zone",
-		cfg.Zone(move.to),
+		"from", move.from,
+		"zone", cfg.Zone(move.from),
+		"heir", move.to,
+		"heir_zone", cfg.Zone(move.to),
 	)
 	return nil
 }

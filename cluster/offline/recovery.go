@@ -334,13 +334,8 @@ func (o *Dir) replaceDamagedFiles(s *Survivor, now time.Time) error {
 	}
 	snaps, err := raftlog.OpenSnapshots(dir)
 	if err == nil {
-		err = writeRecoverySnapshot(
-			snaps,
-			s.Index,
-			s.Term,
-			raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)},
-			s.fsm,
-		)
+		voter := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(s.id.ID), Address: raft.ServerAddress(s.addr)}
+		err = writeRecoverySnapshot(snaps, s.Index, s.Term, voter, s.fsm)
 	}
 	if err != nil {
 		return wire.Errorf(wire.Code_INTERNAL, "the state that was read cannot be written: %w", err)
@@ -398,13 +393,8 @@ func (o *Dir) writeRecovered(f *fsm.FSM, index, term uint64, id datadir.Identity
 		return err
 	}
 	if write {
-		err = writeRecoverySnapshot(
-			snaps,
-			index,
-			term,
-			raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)},
-			f,
-		)
+		voter := raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id.ID), Address: raft.ServerAddress(addr)}
+		err = writeRecoverySnapshot(snaps, index, term, voter, f)
 	}
 	if err == nil {
 		err = clearLog(logs, stable, term)

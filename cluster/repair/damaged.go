@@ -118,9 +118,8 @@ func NewDamaged(cfg DamagedConfig) (*Damaged, error) {
 // AloneError returns the error for a damaged node that has no other node to repair from. It adds to cause, which wraps
 // raftlog.ErrDamaged, the advice to restore a backup or to run `baton recover` on the data directory dir.
 func AloneError(cause error, dir string) error {
-	return wire.Errorf(wire.CodeOf(cause), "%s; no other node has the data: restore a backup, or keep what can be read with `baton recover --data %s`",
-		wire.AsError(cause).Message, dir).
-		WithCause(cause)
+	const advice = "no other node has the data: restore a backup, or keep what can be read with `baton recover --data %s`"
+	return wire.Errorf(wire.CodeOf(cause), "%s; "+advice, wire.AsError(cause).Message, dir).WithCause(cause)
 }
 
 // ClusterID returns the id of the node's cluster, or nil if it is unknown.
@@ -176,8 +175,7 @@ func (d *Damaged) AwaitRepair(ctx context.Context, peers *peer.Peers) (keptLog b
 	if d.keepsLog {
 		d.cfg.Log.Error(
 			"this node's database is damaged: it fetches that of another node, and keeps its log and its vote",
-			"err",
-			d.cfg.Cause,
+			"err", d.cfg.Cause,
 		)
 	} else {
 		d.cfg.Log.Error("this node's files are damaged: it waits for a leader, and then joins as a new server", "err", d.cfg.Cause)

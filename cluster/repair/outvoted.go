@@ -37,8 +37,7 @@ func (r *repairer) replaceOutvoted(ctx context.Context, sources []group.Server) 
 	}
 	r.cfg.Log.Warn(
 		"most voters have another state, so this node's database was set aside: keep it until you know which is right",
-		"files",
-		aside,
+		"files", aside,
 	)
 	// Give the sources time to apply the entries up to the new snapshot.
 	if err := env.Sleep(ctx, r.cfg.Clock, repairPoll); err != nil {

@@ -56,11 +56,8 @@ func (o *Operator) readSession(ctx context.Context, req admin.ReadRequest) (admi
 		if detail == "" {
 			detail = req.Prefix + "*"
 		}
-		if _, err := CommitAuditRecord(
-			ctx,
-			o.cfg.Group,
-			&wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By},
-		); err != nil {
+		note := &wire.NoteAct{Session: req.ID, Act: "read", Detail: detail, By: req.By}
+		if _, err := CommitAuditRecord(ctx, o.cfg.Group, note); err != nil {
 			return admin.SessionContent{}, err
 		}
 	}

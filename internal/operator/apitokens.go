@@ -72,10 +72,8 @@ func (a apiTokens) revoke(ctx context.Context, req admin.APITokenRef) (out admin
 	if hash == nil {
 		return out, wire.Errorf(wire.Code_TOKEN_UNKNOWN, "no token has the name %q: `baton token list` lists them", req.Name)
 	}
-	if out.Unreachable, _, err = a.commit(
-		ctx,
-		&wire.Command{Kind: &wire.Command_RevokeApiToken{RevokeApiToken: &wire.RevokeAPIToken{Hash: hash}}},
-	); err == nil {
+	revoke := &wire.Command{Kind: &wire.Command_RevokeApiToken{RevokeApiToken: &wire.RevokeAPIToken{Hash: hash}}}
+	if out.Unreachable, _, err = a.commit(ctx, revoke); err == nil {
 		a.cfg.Log.Info("an API token was revoked", "name", req.Name)
 	}
 	return out, err

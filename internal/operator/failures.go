@@ -65,11 +65,8 @@ func (o *Operator) resolveFailures(
 		case len(selected) == 0:
 			return outcomes, nil
 		}
-		if _, err := CommitAuditRecord(
-			ctx,
-			o.cfg.Group,
-			&wire.NoteAct{Session: req.ID, Act: act, Detail: req.Failure, By: req.By},
-		); err != nil {
+		note := &wire.NoteAct{Session: req.ID, Act: act, Detail: req.Failure, By: req.By}
+		if _, err := CommitAuditRecord(ctx, o.cfg.Group, note); err != nil {
 			return nil, err
 		}
 		for _, k := range selected {
@@ -82,16 +79,11 @@ func (o *Operator) resolveFailures(
 			}
 			o.cfg.Log.Info(
 				"an operator resolves a kept failure",
-				"session",
-				req.ID,
-				"alarm",
-				k.Timer.Label(),
-				"act",
-				act,
-				"outcome",
-				out.Outcome,
-				"by",
-				req.By,
+				"session", req.ID,
+				"alarm", k.Timer.Label(),
+				"act", act,
+				"outcome", out.Outcome,
+				"by", req.By,
 			)
 			outcomes = append(outcomes, out)
 		}

@@ -45,11 +45,8 @@ func (o *Operator) setLimits(ctx context.Context, c admin.LimitsChange) (admin.L
 	}
 	if c.LeaseUS > 0 {
 		set := &wire.SetLease{LeaseUs: uint64(c.LeaseUS), By: c.By}
-		if err := o.proposeOne(
-			ctx,
-			&wire.Command{Kind: &wire.Command_SetLease{SetLease: set}},
-			fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax),
-		); err != nil {
+		cmd := &wire.Command{Kind: &wire.Command_SetLease{SetLease: set}}
+		if err := o.proposeOne(ctx, cmd, fmt.Sprintf("a lease lasts %v to %v", lease.TMin, lease.TMax)); err != nil {
 			return admin.Limits{}, err
 		}
 	}

@@ -68,11 +68,8 @@ func (r restores) begin(ctx context.Context, req admin.RestoreRequest) (admin.Re
 func (r restores) stage(ctx context.Context, req admin.RestorePage) (struct{}, error) {
 	page := &wire.RestorePage{}
 	// An unknown field in the log would stop all nodes. Here it makes the sizes differ.
-	if err := (proto.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(
-		req.Content,
-		page,
-	); err != nil ||
-		proto.Size(page) != len(req.Content) {
+	known := proto.UnmarshalOptions{DiscardUnknown: true}
+	if err := known.Unmarshal(req.Content, page); err != nil || proto.Size(page) != len(req.Content) {
 		return struct{}{}, wire.Errorf(wire.Code_BAD_REQUEST, "this node cannot read the page: use a command of the node's version")
 	}
 	if code := store.CheckRestorePage(page); code != wire.Code_OK {

@@ -149,11 +149,12 @@ func TestRefreshKeepsWhatWorks(t *testing.T) {
 func TestReplaceFollowsLinks(t *testing.T) {
 	dir, target := t.TempDir(), filepath.Join(t.TempDir(), "kept-elsewhere")
 	link := filepath.Join(dir, "n1.crt")
-	if err := errors.Join(
+	err := errors.Join(
 		os.WriteFile(target, []byte("old"), 0o600),
 		os.Symlink(target, link),
 		replaceFile(dir, newFile{"n1.crt", []byte("new"), 0o600}),
-	); err != nil {
+	)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if data, err := os.ReadFile(target); err != nil || string(data) != "new" {

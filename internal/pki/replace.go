@@ -52,10 +52,8 @@ func replaceAuthorityAt(dir string, now time.Time) error {
 	if err := replaceFile(dir, append(secrets{secret}, old...).encodeAsFile()); err != nil {
 		return err
 	}
-	if err := replaceFile(
-		dir,
-		newFile{caName + certSuffix, slices.Concat(encodeCert(next.cert.Raw), encodeCert(former.cert.Raw)), 0o644},
-	); err != nil {
+	bothCerts := slices.Concat(encodeCert(next.cert.Raw), encodeCert(former.cert.Raw))
+	if err := replaceFile(dir, newFile{caName + certSuffix, bothCerts, 0o644}); err != nil {
 		return err
 	}
 	return replaceFile(dir, newFile{caName + keySuffix, key, 0o600})

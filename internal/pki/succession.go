@@ -85,10 +85,8 @@ func (id *Identity) Authority() string { return hex.EncodeToString(id.Fingerprin
 
 // Accepts reports whether a handshake accepts the certificate with the given Holder.ID and Holder.Authority.
 func (id *Identity) Accepts(credential, authority string) bool {
-	return slices.ContainsFunc(
-		id.current.Load().trusts,
-		func(ca *x509.Certificate) bool { return wire.Fingerprint(ca.Raw) == authority },
-	) ||
+	isAuthority := func(ca *x509.Certificate) bool { return wire.Fingerprint(ca.Raw) == authority }
+	return slices.ContainsFunc(id.current.Load().trusts, isAuthority) ||
 		slices.Contains(id.Succession().GetKept(), credential)
 }
 

@@ -77,9 +77,10 @@ func (r *request) aimAtAlarm(a *wire.Timer, state *wire.TimerState, failure *wir
 		r.origin, r.method, r.event.err, r.event.result = handler.FromAlarmFailure, id.Label(), handler.ReplyError(failure), result
 		return "failure of " + id.Label()
 	case id.IsTask():
-		r.origin, r.payload, r.event.peer, r.event.err = handler.FromTaskResult, result.GetPayload(), id.GetKey(), handler.ReplyError(
-			result,
-		)
+		r.origin = handler.FromTaskResult
+		r.payload = result.GetPayload()
+		r.event.peer = id.GetKey()
+		r.event.err = handler.ReplyError(result)
 	}
 	return "alarm " + id.Label()
 }
@@ -94,16 +95,11 @@ func (run *alarmRun) scheduleNext(s *session, r *request, reply *wire.Reply) *wi
 			w.ctx,
 			outcome.logLevel(),
 			text,
-			"session",
-			s.id,
-			"alarm",
-			id.Label(),
-			"attempt",
-			state.GetFailures(),
-			"code",
-			reply.GetCode().Label(),
-			"err",
-			reply.GetMessage(),
+			"session", s.id,
+			"alarm", id.Label(),
+			"attempt", state.GetFailures(),
+			"code", reply.GetCode().Label(),
+			"err", reply.GetMessage(),
 		)
 		run.committed = func(*wire.Result) { w.counters.add(outcome) }
 	}

@@ -62,13 +62,8 @@ func TestRepeatedOpenGoesToTheOwner(t *testing.T) {
 	c.attached()
 	c.hangUp()
 	c.serve("b", open)
-	if f := c.until(
-		"redirect",
-		func(f *wire.ServerFrame) bool { return f.GetRedirect() != nil },
-	); f.GetRedirect().
-		GetOwner().
-		GetId() !=
-		"a" {
+	f := c.until("redirect", func(f *wire.ServerFrame) bool { return f.GetRedirect() != nil })
+	if f.GetRedirect().GetOwner().GetId() != "a" {
 		t.Fatalf("%v", f)
 	}
 	c.bye(wire.Code_NOT_OWNER)

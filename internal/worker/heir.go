@@ -116,12 +116,8 @@ func detachAbsentOp() op {
 			in = s.inheritance(self)
 			absent = s.absentOf(in)
 			for _, a := range absent {
-				cmds = append(
-					cmds,
-					&wire.Command{
-						Kind: &wire.Command_Detach{Detach: &wire.Detach{Session: s.id, Epoch: in.Epoch, Owner: self, Number: a.Number}},
-					},
-				)
+				detach := &wire.Detach{Session: s.id, Epoch: in.Epoch, Owner: self, Number: a.Number}
+				cmds = append(cmds, &wire.Command{Kind: &wire.Command_Detach{Detach: detach}})
 			}
 			return cmds
 		},

@@ -103,12 +103,9 @@ func TestItemsOfAWriteWithoutAResult(t *testing.T) {
 		x.rest()
 		reader.silent()
 		held.Answer()
-		if written, read := writer.response(
-			write,
-		), reader.response(
-			query,
-		); string(read.GetPayload()) != "1=a 2=b" ||
-			read.GetChange() != written.GetChange() {
+		written := writer.response(write)
+		read := reader.response(query)
+		if string(read.GetPayload()) != "1=a 2=b" || read.GetChange() != written.GetChange() {
 			t.Errorf("the query returned %v after the write's %v", read, written)
 		}
 	})

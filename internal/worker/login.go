@@ -125,10 +125,8 @@ func (h loginHooks) Authorize(ctx context.Context, session string, user login.Us
 		Change:     row.GetChange(),
 	}
 	return a, h.run(ctx, row, contents{Ordered: replica.keys(), replica: replica}, user.Name, func(v *handler.View) error {
-		permission, err := h.w.app.Authorize(
-			v,
-			handler.SessionInfo{Opener: row.GetIdentity(), StateVersion: row.GetStateVersion(), Claims: []byte(user.Claims)},
-		)
+		info := handler.SessionInfo{Opener: row.GetIdentity(), StateVersion: row.GetStateVersion(), Claims: []byte(user.Claims)}
+		permission, err := h.w.app.Authorize(v, info)
 		if err == nil && permission > wire.Permission_PERMISSION_CLOSE {
 			return wire.Errorf(wire.Code_BAD_REQUEST, "a login gives at most the permission close")
 		}
@@ -138,22 +136,14 @@ func (h loginHooks) Authorize(ctx context.Context, session string, user login.Us
 }
 
 func (h loginHooks) AuthorizeOpen(ctx context.Context, session string, user login.User) (ttl time.Duration, err error) {
-	err = h.run(
-		ctx,
-		&wire.SessionRow{Id: session, PushNext: 1},
-		contents{Ordered: state.Empty{}},
-		user.Name,
-		func(v *handler.View) (err error) {
-			if ttl, err = h.w.app.AuthorizeOpen(
-				v,
-				[]byte(user.Claims),
-			); err == nil && ttl != 0 &&
-				!wire.IsValidTTL(uint64(ttl/time.Microsecond)) {
-				return wire.ErrBadTTL
-			}
-			return err
-		},
-	)
+	authorize := func(v *handler.View) (err error) {
+		ttl, err = h.w.app.AuthorizeOpen(v, []byte(user.Claims))
+		if err == nil && ttl != 0 && !wire.IsValidTTL(uint64(ttl/time.Microsecond)) {
+			return wire.ErrBadTTL
+		}
+		return err
+	}
+	err = h.run(ctx, &wire.SessionRow{Id: session, PushNext: 1}, contents{Ordered: state.Empty{}}, user.Name, authorize)
 	return ttl, err
 }
 

@@ -148,23 +148,17 @@ func (w *Worker) recordDelivery(session string, m *wire.Message, reply *wire.Rep
 	case m.GetFailure() != wire.Code_OK && isMissingHook(reply):
 		w.cfg.Logger.Error(
 			"a message has returned, and the application has neither Mux.OnUndeliverable nor onFailure",
-			"session",
-			session,
-			"to",
-			m.GetTo(),
-			"method",
-			m.GetMethod(),
+			"session", session,
+			"to", m.GetTo(),
+			"method", m.GetMethod(),
 		)
 	case m.GetFailure() != wire.Code_OK && failed:
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error(
 			"the hook for undeliverable messages failed",
-			"session",
-			session,
-			"code",
-			reply.GetCode().Label(),
-			"err",
-			reply.GetMessage(),
+			"session", session,
+			"code", reply.GetCode().Label(),
+			"err", reply.GetMessage(),
 		)
 	case m.GetExpiresUs() != 0 || m.GetFailure() != wire.Code_OK:
 	case failed:
@@ -183,16 +177,11 @@ func (w *Worker) reportDroppedMessage(e store.Event) {
 		w.counters.add(MessageDropped)
 		w.cfg.Logger.Error(
 			"an undeliverable message is dropped",
-			"from",
-			m.GetFrom(),
-			"to",
-			m.GetTo(),
-			"method",
-			m.GetMethod(),
-			"code",
-			m.GetFailure().Label(),
-			"err",
-			m.GetFailureText(),
+			"from", m.GetFrom(),
+			"to", m.GetTo(),
+			"method", m.GetMethod(),
+			"code", m.GetFailure().Label(),
+			"err", m.GetFailureText(),
 		)
 	}
 }

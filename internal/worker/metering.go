@@ -105,16 +105,14 @@ func (b *batch) recordCutOff(code wire.Code) {
 }
 
 func recordCutOff(cfg *Config, f handler.Fence, method meter.Method, began time.Duration, why string) {
-	cfg.Meter.RecordCutOff(
-		meter.CutOff{
-			At:       cfg.Clock.Wall(),
-			Session:  f.Session,
-			Identity: f.Identity,
-			Method:   method,
-			Ran:      cfg.Clock.Now() - began,
-			Why:      why,
-		},
-	)
+	cfg.Meter.RecordCutOff(meter.CutOff{
+		At:       cfg.Clock.Wall(),
+		Session:  f.Session,
+		Identity: f.Identity,
+		Method:   method,
+		Ran:      cfg.Clock.Now() - began,
+		Why:      why,
+	})
 }
 
 // recordRun counts a query whose handler has returned.

@@ -108,11 +108,8 @@ func (mv *move) moved(ch chan handed) {
 	if h.err != nil || h.resp.GetMigration().GetPhase() != wire.Phase_PHASE_PIVOTED {
 		mv.t.Fatalf("%v %v", h.resp, h.err)
 	}
-	if res := mv.w.must(
-		&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{Migration: mv.m.GetId()}}},
-	); res.GetMigration().
-		GetPhase() !=
-		wire.Phase_PHASE_COMPLETED {
+	res := mv.w.must(&wire.Command{Kind: &wire.Command_End{End: &wire.EndMigration{Migration: mv.m.GetId()}}})
+	if res.GetMigration().GetPhase() != wire.Phase_PHASE_COMPLETED {
 		mv.t.Fatalf("%v", res)
 	}
 }

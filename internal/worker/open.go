@@ -93,11 +93,8 @@ func (w *Worker) handleOpen(link Link, f *wire.OpenReq, who Admission) (att *att
 			// whose first response was lost, and the session has or had an owner.
 			return w.handleAttach(link, req)
 		}
-		return w.attachLocally(
-			link,
-			req,
-			&wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true},
-		)
+		here := &wire.Location{Found: true, SecretHash: row.GetSecretHash(), Owner: row.GetOwner(), Epoch: row.GetEpoch(), Valid: true}
+		return w.attachLocally(link, req, here)
 	case wire.Code_STALE_INCARNATION:
 		w.fenceIfIncarnationEnded(w.Incarnation())
 	}

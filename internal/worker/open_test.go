@@ -20,10 +20,8 @@ func TestOpenAtADrainingNode(t *testing.T) {
 		Session: "s", Secret: c.secret, Nonce: fresh(16), Instance: c.instance,
 	}}})
 	to := c.next().GetRedirect()
-	if row := w.row(
-		"s",
-	); to.GetOwner().GetId() != "b" || row.GetOwner().GetWorker() != "b" || to.GetEpoch() != row.GetEpoch() ||
-		row.GetEpoch() == 0 {
+	row := w.row("s")
+	if to.GetOwner().GetId() != "b" || row.GetOwner().GetWorker() != "b" || to.GetEpoch() != row.GetEpoch() || row.GetEpoch() == 0 {
 		t.Fatalf("sent to %v; the session is %v", to, row)
 	}
 	c.attach("b", true)

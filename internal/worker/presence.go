@@ -187,10 +187,8 @@ func (s *session) updateMissingMembers(attached []handler.Member) {
 // key derives. A member whose join hook has failed is removed without a leave hook.
 func (p *presence) markPendingHooks(recorded *committed, attached []handler.Member) (changes []*wire.MemberChange) {
 	mark := func(m handler.Member, joining bool) {
-		changes = append(
-			changes,
-			&wire.MemberChange{Member: &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}},
-		)
+		member := &wire.Member{Id: m.ID, Identity: m.Identity, Cause: handler.NewCause(), Joining: joining}
+		changes = append(changes, &wire.MemberChange{Member: member})
 	}
 	for _, e := range recorded.members {
 		switch m := handler.MemberOf(e); {
@@ -252,16 +250,11 @@ func (memberChanges) finish(b *batch, r *request, _ *wire.Result, err error) {
 		w.counters.add(HookFailed)
 		w.cfg.Logger.Error(
 			"a hook failed",
-			"hook",
-			r.method,
-			"session",
-			b.s.id,
-			"member",
-			r.event.member.ID,
-			"code",
-			r.reply.GetCode().Label(),
-			"err",
-			r.reply.GetMessage(),
+			"hook", r.method,
+			"session", b.s.id,
+			"member", r.event.member.ID,
+			"code", r.reply.GetCode().Label(),
+			"err", r.reply.GetMessage(),
 		)
 	}
 }

@@ -94,11 +94,14 @@ func (s *session) newRead(q *queue, r *request) *read {
 	att := q.att
 	r.att = att
 	rd := &read{s: s, act: s.act, att: att, req: r, refusal: s.upgrade.refusal(s)}
-	rd.bind(
-		s.w,
-		c,
-		handler.Fence{Session: s.id, Epoch: s.act.epoch, Client: att.name[:len(att.client)], Seq: r.seq, Identity: att.grant.GetIdentity()},
-	)
+	fence := handler.Fence{
+		Session:  s.id,
+		Epoch:    s.act.epoch,
+		Client:   att.name[:len(att.client)],
+		Seq:      r.seq,
+		Identity: att.grant.GetIdentity(),
+	}
+	rd.bind(s.w, c, fence)
 	rd.resp.Seq, rd.resp.Attempt, rd.resp.Epoch = r.seq, r.attempt, s.act.epoch
 	rd.resp.Change, rd.resp.Settled = s.act.change, true
 	if att.guest {

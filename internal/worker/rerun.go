@@ -97,10 +97,8 @@ func (s *session) guardFor(row *wire.SessionRow) *crashGuard {
 func (g *crashGuard) beginRun(ctx context.Context, f handler.Fence, old bool) *wire.Suspects_Run {
 	run := &wire.Suspects_Run{Cause: xxhash.Sum64(binary.BigEndian.AppendUint64([]byte(f.Client), f.Seq)), Epoch: g.epoch, Last: old}
 	g.mu.Lock()
-	if i := slices.IndexFunc(
-		g.runs,
-		func(r *wire.Suspects_Run) bool { return r.GetCause() == run.GetCause() && r.GetEpoch() != g.epoch },
-	); i >= 0 {
+	ranAtFormerOwner := func(r *wire.Suspects_Run) bool { return r.GetCause() == run.GetCause() && r.GetEpoch() != g.epoch }
+	if i := slices.IndexFunc(g.runs, ranAtFormerOwner); i >= 0 {
 		if g.runs[i].GetLast() {
 			g.mu.Unlock()
 			return nil

@@ -85,12 +85,9 @@ func (s *session) waitsForRoom(r *request, code wire.Code) bool {
 		t.waits, t.roomSince = true, now
 		s.w.cfg.Logger.Error(
 			"the writes of a handler were refused; it runs again until there is room",
-			"session",
-			s.id,
-			"method",
-			r.method,
-			"why",
-			refusalMessage(code),
+			"session", s.id,
+			"method", r.method,
+			"why", refusalMessage(code),
 		)
 	}
 	return now-t.roomSince < r.policy.roomWait

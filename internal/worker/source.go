@@ -370,12 +370,8 @@ func (s *session) connections() []*wire.Connection {
 // pivot won (H3). Until then the session stays frozen. It returns the
 // migration, or nil if the node is stopping.
 func (src *Source) abortMove(s *session, f *freeze, m *wire.Migration, why string) *wire.Migration {
-	return src.resumeOrDrop(
-		s,
-		f,
-		m,
-		&wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}},
-	)
+	abort := &wire.Command{Kind: &wire.Command_Abort{Abort: &wire.AbortMigration{Migration: m.GetId(), Reason: why}}}
+	return src.resumeOrDrop(s, f, m, abort)
 }
 
 // resumeOrDrop ends a freeze as the log decides. It proposes the optional abort command, followed by a Claim. If the

@@ -48,11 +48,8 @@ func (src *Source) inviteToBatch(req *wire.InviteReq) *wire.InviteResp {
 	for _, planned := range req.GetBatch() {
 		id := planned.GetSession()
 		token := migrate.SessionToken(req.GetToken(), id)
-		clients, _ := src.inviteClients(
-			migrate.PartOf(req.GetMigration(), id, planned.GetEpoch()),
-			target,
-			token[:],
-		) // a session of another epoch stays
+		part := migrate.PartOf(req.GetMigration(), id, planned.GetEpoch())
+		clients, _ := src.inviteClients(part, target, token[:]) // a session of another epoch stays
 		for _, instance := range clients {
 			resp.Clients = append(resp.Clients, migrate.BatchClient(instance, id))
 		}

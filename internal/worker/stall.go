@@ -31,10 +31,8 @@ func (w *Worker) watchProgress() {
 			sent, _ := w.sendClientsAway((*session).owesResponse)
 			w.cfg.Logger.Warn(
 				"the log does not answer: sending the clients that wait to other nodes",
-				"limit",
-				w.cfg.StallAfter,
-				"clients",
-				sent,
+				"limit", w.cfg.StallAfter,
+				"clients", sent,
 			)
 		}
 		if w.progress.needsProbe() {

@@ -286,13 +286,8 @@ func TestClientsAreToldOfTheirSuccessor(t *testing.T) {
 	again := w.register(first, was)
 	told(first, 0)
 	w.moved(first, again.GetEpoch(), "elsewhere")
-	if f := c.until(
-		"Successor",
-		func(f *wire.ServerFrame) bool { return f.GetSuccessor() != nil },
-	); f.GetSuccessor().
-		GetNode().
-		GetHost() !=
-		"elsewhere" {
+	f := c.until("Successor", func(f *wire.ServerFrame) bool { return f.GetSuccessor() != nil })
+	if f.GetSuccessor().GetNode().GetHost() != "elsewhere" {
 		t.Errorf("told %v", f)
 	}
 	spread.Store(int64(time.Second))

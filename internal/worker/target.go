@@ -337,10 +337,8 @@ func (t *Target) AwaitWarm(ctx context.Context, req *wire.WarmReq) (*wire.WarmRe
 	}
 	for {
 		changed := in.changed.nextWake()
-		if clients, all := in.listWarmClients(
-			req.GetClients(),
-		); all || in.isClosed() ||
-			late.Load() && in.isAnyClientWarm(req.GetClients()) {
+		clients, all := in.listWarmClients(req.GetClients())
+		if all || in.isClosed() || late.Load() && in.isAnyClientWarm(req.GetClients()) {
 			return &wire.WarmResp{Clients: clients}, nil
 		}
 		select {

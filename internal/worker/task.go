@@ -59,14 +59,10 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 			w.counters.add(TaskLost)
 			w.cfg.Logger.Warn(
 				"an attempt of a task timed out, or its node was lost",
-				"session",
-				b.s.id,
-				"task",
-				name,
-				"key",
-				key,
-				"runner",
-				run.alarm.GetAttempt().GetRunner().GetWorker(),
+				"session", b.s.id,
+				"task", name,
+				"key", key,
+				"runner", run.alarm.GetAttempt().GetRunner().GetWorker(),
 			)
 		}
 	}

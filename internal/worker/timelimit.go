@@ -55,12 +55,9 @@ func (l timeLimit) recordExcess() {
 	recordCutOff(&w.cfg, *l.fence, meter.Method{Kind: kind.String(), Name: name}, l.began, meter.TimeLimit)
 	w.cfg.Logger.Error(
 		"a handler exceeded its time limit; the session waits until it returns",
-		"session",
-		l.fence.Session,
-		"method",
-		l.r.method,
-		"limit",
-		w.cfg.HandlerTimeout,
+		"session", l.fence.Session,
+		"method", l.r.method,
+		"limit", w.cfg.HandlerTimeout,
 	)
 }
 

@@ -129,10 +129,8 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 		)
 		s.w.cfg.Logger.Error(
 			"the migrate of an app failed; the session's handlers do not run until it succeeds",
-			"session",
-			s.id,
-			"err",
-			err,
+			"session", s.id,
+			"err", err,
 		)
 	default:
 		u.failure = wire.Errorf(
@@ -143,14 +141,10 @@ func (u *upgrade) finish(b *batch, r *request, _ *wire.Result, err error) {
 		)
 		s.w.cfg.Logger.Error(
 			"the upgrade hook failed; the session's handlers do not run until it succeeds",
-			"session",
-			s.id,
-			"from",
-			b.act.stateVersion,
-			"to",
-			s.w.stateVersion,
-			"err",
-			err,
+			"session", s.id,
+			"from", b.act.stateVersion,
+			"to", s.w.stateVersion,
+			"err", err,
 		)
 	}
 	s.w.counters.add(HookFailed)

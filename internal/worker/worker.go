@@ -287,17 +287,15 @@ func New(cfg Config) *Worker {
 		Rand:         cfg.Rand,
 		Spawn:        w.spawn,
 	})
-	w.logins = login.New(
-		login.Config{
-			Self:   cfg.ID,
-			View:   cfg.View,
-			Router: w.router,
-			Hooks:  loginHooks{w},
-			Peers:  cfg.Logins,
-			Open:   w.openForLogin,
-			Clock:  cfg.Clock,
-		},
-	)
+	w.logins = login.New(login.Config{
+		Self:   cfg.ID,
+		View:   cfg.View,
+		Router: w.router,
+		Hooks:  loginHooks{w},
+		Peers:  cfg.Logins,
+		Open:   w.openForLogin,
+		Clock:  cfg.Clock,
+	})
 	w.live = live.New(w.ctx, live.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.streams = streams.New(w.ctx, streams.Config{App: w.app, View: cfg.View, Clock: cfg.Clock, Incarnation: w.Incarnation, Spawn: w.spawn})
 	w.rooms = room.Config{Handlers: cmp.Or[room.Handlers](cfg.Signals, noSignalHandlers{}), Clock: cfg.Clock, Spawn: w.spawn}

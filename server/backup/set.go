@@ -30,9 +30,8 @@ func WriteArchive(w io.Writer, set Set, open func(Info) (io.ReadCloser, error)) 
 		if err != nil {
 			return err
 		}
-		if err = archive.WriteHeader(
-			&tar.Header{Name: b.Name(), Size: b.Bytes, Mode: 0o600, ModTime: b.Time, Format: tar.FormatGNU},
-		); err == nil {
+		header := &tar.Header{Name: b.Name(), Size: b.Bytes, Mode: 0o600, ModTime: b.Time, Format: tar.FormatGNU}
+		if err = archive.WriteHeader(header); err == nil {
 			_, err = io.Copy(archive, r)
 		}
 		_ = r.Close()
@@ -49,10 +48,8 @@ func WriteArchive(w io.Writer, set Set, open func(Info) (io.ReadCloser, error)) 
 func ReadArchive(r io.Reader, visit func(Info, io.Reader) error) error {
 	const magicAt, magic = 257, "ustar" // in a tar header (POSIX.1-2017, pax)
 	buffered := bufio.NewReader(r)
-	if head, _ := buffered.Peek(
-		magicAt + len(magic),
-	); len(head) < magicAt || string(head[magicAt:]) != magic ||
-		string(head[:len("BATON")]) == "BATON" {
+	head, _ := buffered.Peek(magicAt + len(magic))
+	if len(head) < magicAt || string(head[magicAt:]) != magic || string(head[:len("BATON")]) == "BATON" {
 		return visit(Info{}, buffered)
 	}
 	for archive := tar.NewReader(buffered); ; {

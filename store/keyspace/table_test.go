@@ -115,12 +115,8 @@ func TestARepeatedWriteTakesEffectOnce(t *testing.T) {
 	}
 	w.want(op(get, "n"), value("7"))
 
-	if _, code := w.t.Apply(
-		&wire.KeyWrite{Writer: 1, Seq: 3, Ack: 3, Ops: []*wire.KeyOp{op(del, "x")}},
-		5,
-		w.now,
-		room,
-	); code != wire.Code_OK {
+	deletion := &wire.KeyWrite{Writer: 1, Seq: 3, Ack: 3, Ops: []*wire.KeyOp{op(del, "x")}}
+	if _, code := w.t.Apply(deletion, 5, w.now, room); code != wire.Code_OK {
 		t.Fatal(code)
 	}
 	if _, code := w.t.Apply(first, 6, w.now, room); code != wire.Code_REPLY_GONE {
@@ -211,12 +207,8 @@ func TestAnswersOfUsersAreBounded(t *testing.T) {
 	const shops = 10
 	seq := func(writer, seq uint64, user string, ops ...*wire.KeyOp) {
 		w.pos++
-		if _, code := w.t.Apply(
-			&wire.KeyWrite{Writer: writer, Seq: seq, Ops: ops, User: []byte(user)},
-			w.pos,
-			w.now,
-			room,
-		); code != wire.Code_OK {
+		keyWrite := &wire.KeyWrite{Writer: writer, Seq: seq, Ops: ops, User: []byte(user)}
+		if _, code := w.t.Apply(keyWrite, w.pos, w.now, room); code != wire.Code_OK {
 			t.Fatal(code)
 		}
 	}
@@ -659,10 +651,8 @@ func TestDrafts(t *testing.T) {
 	}
 	late := draft()
 	do(late, op(set, "none", "x"))
-	if replies, ok := d.StripConditionReplies(
-		w.write(d.Write(nil)...),
-	); !ok || len(replies) != d.Len() ||
-		!proto.Equal(replies[1], numberReply(3)) {
+	replies, ok := d.StripConditionReplies(w.write(d.Write(nil)...))
+	if !ok || len(replies) != d.Len() || !proto.Equal(replies[1], numberReply(3)) {
 		t.Fatalf("nothing changed, but the answers are %v", replies)
 	}
 	w.want(op(get, "a"), value("3"))

@@ -53,10 +53,8 @@ func ClampLease(us uint64) uint64 {
 // AuditRecords returns the records of operators' accesses to a session, oldest first. With an empty id it returns the
 // records of all sessions.
 func (r *Reader) AuditRecords(session string) []*wire.OperatorAct {
-	return slices.DeleteFunc(
-		slices.Clone(r.cluster.GetActs()),
-		func(a *wire.OperatorAct) bool { return session != "" && a.GetSession() != session },
-	)
+	isOfOtherSession := func(a *wire.OperatorAct) bool { return session != "" && a.GetSession() != session }
+	return slices.DeleteFunc(slices.Clone(r.cluster.GetActs()), isOfOtherSession)
 }
 
 // WallClock returns how log time relates to the voters' wall clocks, and the recent jumps by which log time has caught

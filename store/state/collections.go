@@ -156,11 +156,8 @@ func CollectionsAfter(all []*wire.Collection, changes []*wire.CollectionChange) 
 	all = slices.Clone(all)
 	for _, c := range changes {
 		var old *wire.Collection
-		i, found := slices.BinarySearchFunc(
-			all,
-			c.GetName(),
-			func(l *wire.Collection, name string) int { return strings.Compare(l.GetName(), name) },
-		)
+		compareName := func(l *wire.Collection, name string) int { return strings.Compare(l.GetName(), name) }
+		i, found := slices.BinarySearchFunc(all, c.GetName(), compareName)
 		if found {
 			old = all[i]
 			all = slices.Delete(all, i, i+1)

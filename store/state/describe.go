@@ -154,9 +154,7 @@ func describeHeader(r table.Readable, s *Session) *wire.SessionRow {
 	}
 	for _, w := range s.Windows {
 		p.Clients = append(p.Clients, &wire.ClientWindow{
-			Client: []byte(
-				w.Client,
-			),
+			Client:   []byte(w.Client),
 			Last:     w.Last,
 			Ack:      w.Ack,
 			PushAck:  w.PushAck,

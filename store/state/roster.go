@@ -200,10 +200,8 @@ func IsValidHandoff(h *wire.Handoff) bool {
 // handoffs are within bounds, and its settings, if any, are valid. A nil record is valid.
 func IsValidRecord(r *wire.CellRecord) bool {
 	settings := r.GetSettings()
-	return !slices.ContainsFunc(
-		slices.Concat(r.GetSlots(), r.GetGiven()),
-		func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) },
-	) &&
+	isInvalid := func(run *wire.SlotRange) bool { return !isValidRun(run.GetFirst(), run.GetCount()) }
+	return !slices.ContainsFunc(slices.Concat(r.GetSlots(), r.GetGiven()), isInvalid) &&
 		(r.GetOutgoing() == nil || IsValidHandoff(r.GetOutgoing())) &&
 		(r.GetIncoming() == nil || IsValidHandoff(r.GetIncoming())) &&
 		(settings == nil || IsValidKeyring(settings.GetKeys()) && AreValidAPITokens(settings.GetApiTokens()) && IsValidTrust(settings.GetTrust()) &&

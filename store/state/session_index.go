@@ -40,14 +40,8 @@ var (
 	}}
 
 	sessionsOfOwner = &table.Sum[Session]{ID: 16, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
-		return k.Text(s.Owner.Worker).
-				Uint(s.Owner.Incarnation).
-				Uint(uint64(s.StateVersion)),
-			table.Counts{
-				1,
-				one(s.HasAttachedClient()),
-				int64(s.kept),
-			}
+		k = k.Text(s.Owner.Worker).Uint(s.Owner.Incarnation).Uint(uint64(s.StateVersion))
+		return k, table.Counts{1, one(s.HasAttachedClient()), int64(s.kept)}
 	}}
 	sessionsInSlot = &table.Sum[Session]{ID: 17, Term: func(k table.Key, s *Session) (table.Key, table.Counts) {
 		return k.Uint(uint64(wire.SlotOf(s.ID))), table.Counts{1}

@@ -92,11 +92,8 @@ func (p *Snapshot) WriteRecords(write func(record []byte) error) (err error) {
 		key.Key = k
 		return emit(record)
 	})
-	emit(
-		&wire.SnapshotRecord{
-			Kind: &wire.SnapshotRecord_End{End: &wire.SnapshotEnd{Records: records, StateHash: p.hash, LastSpace: p.tables.LastSpace()}},
-		},
-	)
+	end := &wire.SnapshotEnd{Records: records, StateHash: p.hash, LastSpace: p.tables.LastSpace()}
+	emit(&wire.SnapshotRecord{Kind: &wire.SnapshotRecord_End{End: end}})
 	return err
 }
 

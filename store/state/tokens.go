@@ -109,11 +109,8 @@ func (r *Reader) APITokenByHash(hash []byte) *wire.APIToken { return r.apiTokens
 // APITokenByName returns the token with the given name, or nil if it is unknown, revoked or expired.
 func (r *Reader) APITokenByName(name string) *wire.APIToken {
 	list := r.apiTokens.list
-	if i, ok := slices.BinarySearchFunc(
-		list,
-		name,
-		func(t *wire.APIToken, name string) int { return strings.Compare(t.GetName(), name) },
-	); ok {
+	compareName := func(t *wire.APIToken, name string) int { return strings.Compare(t.GetName(), name) }
+	if i, ok := slices.BinarySearchFunc(list, name, compareName); ok {
 		return list[i]
 	}
 	return nil

@@ -34,25 +34,21 @@ type Tables struct {
 // Dump reads all rows of the tables, and sorts them. The messages must not be modified.
 func Dump(r *state.Reader) *Tables {
 	t := &Tables{
-		Position: r.Position(),
-		TimeUS:   r.TimeUS(),
-		Epochs:   r.Epochs(),
-		Bytes:    r.RowBytes(),
-		Cluster:  r.Cluster(),
-		Workers:  r.Workers(),
-		Migrations: r.Migrations(
-			math.MaxInt,
-		),
+		Position:    r.Position(),
+		TimeUS:      r.TimeUS(),
+		Epochs:      r.Epochs(),
+		Bytes:       r.RowBytes(),
+		Cluster:     r.Cluster(),
+		Workers:     r.Workers(),
+		Migrations:  r.Migrations(math.MaxInt),
 		Closed:      slices.Collect(state.Closed.All(r)),
 		Revocations: slices.Collect(state.Revocations.All(r)),
-		Messages: slices.Collect(
-			state.Messages.All(r),
-		),
-		Outgoing:   slices.Collect(state.Outgoing.All(r)),
-		Records:    slices.Collect(state.Records.All(r)),
-		JoinTokens: r.JoinTokens(),
-		APITokens:  r.APITokens(),
-		Trust:      r.Trust(),
+		Messages:    slices.Collect(state.Messages.All(r)),
+		Outgoing:    slices.Collect(state.Outgoing.All(r)),
+		Records:     slices.Collect(state.Records.All(r)),
+		JoinTokens:  r.JoinTokens(),
+		APITokens:   r.APITokens(),
+		Trust:       r.Trust(),
 	}
 	for s := range state.Sessions.All(r) {
 		t.Sessions = append(t.Sessions, r.Row(s.ID))

@@ -144,13 +144,8 @@ func (s *Space) Page(r Readable, after []byte, maxBytes int) (rows []Row, more b
 func (s *Space) RowsAfter(r Readable, after []byte) iter.Seq[Row] {
 	return func(yield func(Row) bool) {
 		if s.id != 0 {
-			Range{
-				From: Key(after).Next(),
-			}.scan(
-				r.reader().src,
-				s.prefix(nil),
-				func(key Key, value []byte) bool { return yield(Row{key, value}) },
-			)
+			rest := Range{From: Key(after).Next()}
+			rest.scan(r.reader().src, s.prefix(nil), func(key Key, value []byte) bool { return yield(Row{key, value}) })
 		}
 	}
 }

@@ -42,11 +42,8 @@ func sayToAll(text string) func(*server.Tx) error {
 // wantSaid checks a client's pushes, and that it has missed none.
 func wantSaid(t *testing.T, s *batontest.Session, want ...string) {
 	t.Helper()
-	if got := batontest.Received(
-		s,
-		said,
-	); !slices.Equal(got, want) ||
-		slices.ContainsFunc(s.Pushes(), func(p baton.Push) bool { return p.Missed > 0 }) {
+	got := batontest.Received(s, said)
+	if !slices.Equal(got, want) || slices.ContainsFunc(s.Pushes(), func(p baton.Push) bool { return p.Missed > 0 }) {
 		t.Errorf("the client has got %+v, want %q", s.Pushes(), want)
 	}
 }
@@ -84,11 +81,8 @@ func TestManyPushesForOthersAreNoGap(t *testing.T) {
 	run(t, registerWho, func(t *testing.T, a *app) {
 		ada := a.open("room")
 		bob := a.Join("bob", ada)
-		slow, many := a.action(
-			func(*server.Tx) error { time.Sleep(10 * time.Millisecond); return nil },
-		), a.action(
-			sayTo("eve", "x", wire.OutboxMax),
-		)
+		slow := a.action(func(*server.Tx) error { time.Sleep(10 * time.Millisecond); return nil })
+		many := a.action(sayTo("eve", "x", wire.OutboxMax))
 		var wg sync.WaitGroup
 		for _, action := range []int{slow, many, many, many} {
 			wg.Go(func() { _, _ = runAction.Call(t.Context(), ada, action) })

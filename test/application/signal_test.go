@@ -62,11 +62,8 @@ func TestSignals(t *testing.T) {
 		bob := a.Join("bob", ada)
 		adas, bobs := watch(ada), watch(bob)
 		a.Settle()
-		if err := errors.Join(
-			ada.SendSignal("cursor", []byte("1")),
-			ada.SendSignal("ping", []byte("2")),
-			ada.SendSignal("pong", nil),
-		); err != nil {
+		err := errors.Join(ada.SendSignal("cursor", []byte("1")), ada.SendSignal("ping", []byte("2")), ada.SendSignal("pong", nil))
+		if err != nil {
 			t.Fatal(err)
 		}
 		a.wantSeen(adas, &adas.signals, " pong 2")

@@ -96,11 +96,8 @@ func TestTaskResumesFromItsCheckpoint(t *testing.T) {
 		a.Advance(5500 * time.Millisecond)
 		a.do(s, func(tx *server.Tx) error {
 			var next int
-			if p, err := c.task.Progress(
-				tx,
-				&next,
-			); err != nil || next != 3 ||
-				p != (server.TaskProgress{Running: true, Attempts: 1, Outputs: 3}) {
+			p, err := c.task.Progress(tx, &next)
+			if err != nil || next != 3 || p != (server.TaskProgress{Running: true, Attempts: 1, Outputs: 3}) {
 				t.Errorf("progress %+v, checkpoint %d, %v", p, next, err)
 			}
 			return nil

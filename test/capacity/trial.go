@@ -262,18 +262,8 @@ func (t *trial) restore(ctx context.Context) error {
 		return err
 	}
 	n := t.nodes.Nodes[0]
-	if err := t.command(
-		ctx,
-		"snapshot",
-		"restore",
-		file,
-		"--data",
-		filepath.Join(t.nodes.Dir, n.Name),
-		"--name",
-		n.Name,
-		"--mgmt-addr",
-		n.Mgmt,
-	); err != nil {
+	args := []string{"snapshot", "restore", file, "--data", filepath.Join(t.nodes.Dir, n.Name), "--name", n.Name, "--mgmt-addr", n.Mgmt}
+	if err := t.command(ctx, args...); err != nil {
 		return err
 	}
 	logf("the backup is restored; two empty nodes join")

@@ -283,10 +283,8 @@ func (k *keyLoad) receive(c *resp.Conn, op history.Op) (string, error) {
 		op.Ret = reply
 	}
 	k.rec.Add(op)
-	if refusal := resp.Error(
-		"",
-	); errors.As(err, &refusal) &&
-		!k.isOutage(op, refusal) { // otherwise the gateway holds its reply, or disconnects
+	refusal := resp.Error("")
+	if errors.As(err, &refusal) && !k.isOutage(op, refusal) { // otherwise the gateway holds its reply, or disconnects
 		k.complain("redis", op.Session, fmt.Sprintf("%s at %s: %v", op.Kind, op.Node, err))
 	}
 	return reply, err

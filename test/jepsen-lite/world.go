@@ -129,10 +129,8 @@ func (c *cluster) Start(i int) error {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		// A node refuses to start once its cell has been removed.
-		if why := causeOfEnd(
-			c.logPath(i),
-		); c.procs[i] == p && !c.expected[i] &&
-			!strings.Contains(why, "has been removed from its cluster") {
+		why := causeOfEnd(c.logPath(i))
+		if c.procs[i] == p && !c.expected[i] && !strings.Contains(why, "has been removed from its cluster") {
 			c.deaths = append(c.deaths, fmt.Sprintf("%s ended by itself: %s", mesh.Node(i), why))
 		}
 	}()

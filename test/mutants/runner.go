@@ -70,10 +70,8 @@ func (r *Runner) Test(m Mutant, pkg string, env []string, args ...string) (failu
 	if out, err = cmd.CombinedOutput(); err == nil {
 		return "", out, nil
 	}
-	if line := failureLine.Find(
-		out,
-	); line != nil &&
-		!bytes.HasPrefix(line, []byte("panic: test timed out")) { // a slow machine catches nothing
+	line := failureLine.Find(out)
+	if line != nil && !bytes.HasPrefix(line, []byte("panic: test timed out")) { // a slow machine catches nothing
 		return string(line), out, nil
 	}
 	return "", out, fmt.Errorf("the tests of mutant %s did not run to their end: %w\n%s", m.Name, err, out)

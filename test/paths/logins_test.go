@@ -41,16 +41,8 @@ func handleLogins(mux *server.Mux) {
 			return nil, err
 		}
 		n, err := tx.Incr("n", 1)
-		return fmt.Appendf(
-				nil,
-				`{"n":%d}`,
-				n,
-			), errors.Join(
-				err,
-				tx.Put("user/"+in.User, []byte(in.Permission)),
-				tx.Expel(in.User),
-				counted.Push(tx, int(n)),
-			)
+		err = errors.Join(err, tx.Put("user/"+in.User, []byte(in.Permission)), tx.Expel(in.User), counted.Push(tx, int(n)))
+		return fmt.Appendf(nil, `{"n":%d}`, n), err
 	})
 }
 

@@ -86,11 +86,8 @@ func TestNodeThatGetsOnlyHeartbeats(t *testing.T) {
 		_, err := j.witnesses[0].session.Put(s.c.within(patience), "large", make([]byte, 10_000))
 		rig.Must(t, err)
 		s.expectService(j, leader)
-		if fenced := listFenced(
-			before,
-			s.statusAt(observer),
-		); !slices.Equal(fenced, []string{victim.name}) ||
-			!hasFault(victim, "cut_off") {
+		fenced := listFenced(before, s.statusAt(observer))
+		if !slices.Equal(fenced, []string{victim.name}) || !hasFault(victim, "cut_off") {
 			t.Errorf("%v were fenced, and %s has the faults %v", fenced, victim.name, victim.running().Faults())
 		}
 		s.net.heal()
@@ -168,11 +165,8 @@ func TestLeaderWithTooFewCallersHandsOver(t *testing.T) {
 		observer := s.adminOf(m[3])
 		defer func() { _ = observer.Close() }()
 		after := s.statusAt(observer)
-		if fenced := listFenced(
-			before,
-			after,
-		); after.Leader == m[0].name || slices.Contains(fenced, m[1].name) ||
-			slices.Contains(fenced, m[2].name) {
+		fenced := listFenced(before, after)
+		if after.Leader == m[0].name || slices.Contains(fenced, m[1].name) || slices.Contains(fenced, m[2].name) {
 			t.Errorf("%s leads, and %v were fenced", after.Leader, fenced)
 		}
 	})

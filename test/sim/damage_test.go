@@ -188,9 +188,8 @@ func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damag
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		_, err := s.admin.Status(ctx)
 		cancel()
-		if said := fmt.Sprint(
-			err,
-		); !strings.Contains(said, "waits for a majority of intact voters: ") &&
+		said := fmt.Sprint(err)
+		if !strings.Contains(said, "waits for a majority of intact voters: ") &&
 			!strings.Contains(said, "is lost: start "+roles[rune(order[2])].mgmt()) {
 			s.violation("without a leader, status says: %s", said)
 		}
@@ -199,10 +198,8 @@ func (s *stage) restartDamaged(roles map[rune]*machine, order string, file damag
 		}
 	}
 	s.healthy()
-	if after := raftFiles(
-		s.t,
-		dir,
-	); strings.HasPrefix(path, filepath.Join(dir, "state")) &&
+	after := raftFiles(s.t, dir)
+	if strings.HasPrefix(path, filepath.Join(dir, "state")) &&
 		after[filepath.Join(dir, "node.json")] != before[filepath.Join(dir, "node.json")] {
 		s.violation("the node has given up its id, although its log and its vote were intact")
 	}
@@ -290,11 +287,8 @@ func TestFilesVanishUnderARunningNode(t *testing.T) {
 			s.healthy()
 		}
 		st := s.status()
-		if advice := strings.Join(
-			st.Advice(),
-			"\n",
-		); !strings.Contains(advice, "n3 had damaged files") ||
-			len(datadir.SetAsideDirs(filepath.Join(s.dir, "n3"))) != 1 {
+		advice := strings.Join(st.Advice(), "\n")
+		if !strings.Contains(advice, "n3 had damaged files") || len(datadir.SetAsideDirs(filepath.Join(s.dir, "n3"))) != 1 {
 			s.violation("status advises: %s", advice)
 		}
 	})

@@ -90,12 +90,8 @@ func testDamagedSnapshotOfTheLeader(t *testing.T, images crashImages) {
 		rig.Must(s.t, damage.Ways[len(damage.Ways)-1].Apply(paths[0]))
 		fresh.boot()
 		for begun := time.Now(); fresh.running() == nil; time.Sleep(time.Second) {
-			if _, err = session.Put(
-				s.c.within(patience),
-				"k",
-				bytes.Repeat([]byte{1}, 10),
-			); err != nil ||
-				time.Since(begun) > 45*time.Second {
+			_, err = session.Put(s.c.within(patience), "k", bytes.Repeat([]byte{1}, 10))
+			if err != nil || time.Since(begun) > 45*time.Second {
 				s.t.Fatalf("%s has not joined before the scrub's first pass: %v", fresh.name, err)
 			}
 		}

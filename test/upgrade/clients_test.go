@@ -94,10 +94,8 @@ func (c *cluster) incrWithKey(n int, repeat bool) {
 		body, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
 		rig.Must(c.t, err)
-		if replayed := resp.Header.Get(
-			"Idempotent-Replayed",
-		) == "true"; strings.TrimSpace(string(body)) != fmt.Sprint(n) ||
-			replayed != repeat {
+		replayed := resp.Header.Get("Idempotent-Replayed") == "true"
+		if strings.TrimSpace(string(body)) != fmt.Sprint(n) || replayed != repeat {
 			c.t.Fatalf("call %d of %s returned %s; replayed: %v, want %v", n, keyedSession(i), body, replayed, repeat)
 		}
 	}

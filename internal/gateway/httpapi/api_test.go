@@ -151,12 +151,9 @@ func testOrigins(t *testing.T, b client) {
 	if h := page.expect("404", "POST cors/calls/add", "").header; h.Get("Access-Control-Allow-Origin") != allowedOrigin {
 		t.Errorf("a page cannot read an error: %v", h)
 	}
-	if h := b.with("Origin", "https://evil.example").
-		expect("403 permission_denied", "PUT cors", "").
-		header; h.Get(
-		"Access-Control-Allow-Origin",
-	) != "" {
-		t.Errorf("another origin may read the response: %v", h)
+	foreign := b.with("Origin", "https://evil.example").expect("403 permission_denied", "PUT cors", "").header
+	if foreign.Get("Access-Control-Allow-Origin") != "" {
+		t.Errorf("another origin may read the response: %v", foreign)
 	}
 	b.with("Origin", "http://localhost:3000").expect("201", "PUT cors", "")
 }

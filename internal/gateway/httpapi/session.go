@@ -153,13 +153,8 @@ func (x *exchange) withSession(use func() error) error {
 	if !x.open || !isGone(err) {
 		return err
 	}
-	if _, _, err := x.api.cfg.Sessions.OpenSessionFor(
-		x.ctx,
-		backend.SessionOptions{ID: x.session},
-		&worker.Admission{Token: x.who.token},
-		nil,
-	); err != nil &&
-		wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
+	_, _, err = x.api.cfg.Sessions.OpenSessionFor(x.ctx, backend.SessionOptions{ID: x.session}, &worker.Admission{Token: x.who.token}, nil)
+	if err != nil && wire.CodeOf(err) != wire.Code_SESSION_EXISTS {
 		return err
 	}
 	return use()

@@ -103,12 +103,8 @@ func TestRights(t *testing.T) {
 					_, node := startNode(t, newMemory(), Config{Password: "pw", Login: newDirectory().login})
 					blog := connect(t, node, "blog", false)
 					blog.talk("SET blog:k secret => +OK\nEVAL " + script + " 0 => :7")
-					connect(
-						t,
-						node,
-						"blog",
-						false,
-					).talk("SUBSCRIBE blog:news => *[subscribe blog:news :1]\nPSUBSCRIBE blog:* => *[psubscribe blog:* :2]")
+					subscriber := connect(t, node, "blog", false)
+					subscriber.talk("SUBSCRIBE blog:news => *[subscribe blog:news :1]\nPSUBSCRIBE blog:* => *[psubscribe blog:* :2]")
 					c, got := connect(t, node, user, throughAgent), ""
 					for command := range strings.SplitSeq(right.commands, "|") {
 						got = c.do(strings.Fields(command)...)

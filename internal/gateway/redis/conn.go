@@ -204,10 +204,13 @@ const getBytesMax = 32 << 10
 // tryFastGet is the fast path for GET, the most common command of session stores: it replies from
 // memory without a task. It reports false if the command needs a task.
 func (c *conn) tryFastGet(args [][]byte) bool {
-	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) || c.user == nil || c.tx.open || c.tracking.caching ||
-		len(
-			c.pending,
-		) > 0 || c.sub.isLimitedToPubSub(c.resp3) || !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.isReserved(args[1]) {
+	if len(args) != 2 || !bytes.EqualFold(args[0], []byte("get")) {
+		return false
+	}
+	if c.user == nil || c.tx.open || c.tracking.caching || len(c.pending) > 0 || c.sub.isLimitedToPubSub(c.resp3) {
+		return false
+	}
+	if !bytes.HasPrefix(args[1], []byte(c.user.prefix)) || c.db.isReserved(args[1]) {
 		return false
 	}
 	c.mu.Lock()

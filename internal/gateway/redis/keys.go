@@ -196,10 +196,8 @@ func (c *conn) perKeyTask(kind wire.KeyOpKind, keys [][]byte, reply func(*writer
 		reply(w, func(yield func(*wire.KeyReply) bool) {
 			for some := range slices.Chunk(keys, keysAtOnceMax) {
 				var r []*wire.KeyReply
-				if r, err = c.runStepOps(
-					opsFor(some),
-				); err != nil ||
-					slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
+				r, err = c.runStepOps(opsFor(some))
+				if err != nil || slices.ContainsFunc(r, func(one *wire.KeyReply) bool { return !yield(one) }) {
 					return
 				}
 			}

@@ -155,10 +155,8 @@ func TestCheck(t *testing.T) {
 	_, closed := start(t, Config{Backend: newMemory(), Password: "pw"})
 	_, open := start(t, Config{Backend: newMemory()})
 	err := CheckLogin(t.Context(), []Remote{{Addr: closed, PasswordIn: "PASSWORD"}, {Addr: "127.0.0.1:1"}})
-	if why := refusal(
-		"",
-	); !errors.As(err, &why) ||
-		!strings.HasSuffix(err.Error(), "NOAUTH Authentication required. (set its password in PASSWORD)") {
+	why := refusal("")
+	if !errors.As(err, &why) || !strings.HasSuffix(err.Error(), "NOAUTH Authentication required. (set its password in PASSWORD)") {
 		t.Errorf("without a password: %v", err)
 	}
 	for _, nodes := range [][]Remote{{{Addr: closed}, {Addr: open}}, {{Addr: closed, Password: "pw"}}, {{Addr: "127.0.0.1:1"}}} {

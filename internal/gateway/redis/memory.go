@@ -81,10 +81,8 @@ func (s *Server) evictLargestConns(caller *conn) {
 		s.wg.Go(func() { // in the background, because logging and closing a TLS connection may block
 			s.cfg.Log.Warn(
 				"clients of the Redis port hold too much memory: the one with the most was disconnected",
-				"client",
-				c.RemoteAddr(),
-				"bytes",
-				held,
+				"client", c.RemoteAddr(),
+				"bytes", held,
 			)
 			if c != caller {
 				_ = c.Close()

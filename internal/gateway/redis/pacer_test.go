@@ -39,9 +39,8 @@ func TestAUserIsHeldToItsShare(t *testing.T) {
 				s := New(Config{Backend: m, Contended: func(string) bool { return contended }})
 				users := map[string]*user{"": s.user(""), "blog:": s.user("blog:"), "shop:": s.user("shop:")}
 				write := func(prefix string, op *wire.KeyOp) {
-					if _, err := users[prefix].runRequest(
-						request{ops: []*wire.KeyOp{op}, deadline: time.Now().Add(time.Hour)},
-					); err != nil {
+					req := request{ops: []*wire.KeyOp{op}, deadline: time.Now().Add(time.Hour)}
+					if _, err := users[prefix].runRequest(req); err != nil {
 						t.Error(err)
 					}
 				}

@@ -257,10 +257,8 @@ func (p *Port) acceptsClients(ctx context.Context, addr string) bool {
 	if err != nil {
 		p.cfg.Log.Warn(
 			"Redis clients cannot go to a node whose address is not in its certificate: set --advertise-redis-addr",
-			"addr",
-			addr,
-			"err",
-			err,
+			"addr", addr,
+			"err", err,
 		)
 	}
 	return err == nil

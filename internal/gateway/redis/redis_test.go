@@ -1228,12 +1228,10 @@ func TestClientList(t *testing.T) {
 	dial(t, addr).talk("CLIENT SETINFO LIB-NAME jedis => +OK")
 	c := dial(t, addr)
 	c.talk("HELLO 2 SETNAME operator => " + c.do("HELLO", "2"))
-	if got := c.do(
-		"CLIENT",
-		"LIST",
-	); strings.Count(got, "\n") != 2 || !strings.Contains(got, " lib-name=jedis ") ||
-		!strings.Contains(got, "addr="+c.LocalAddr().String()+" name=operator ") {
-		t.Error(got)
+	list := c.do("CLIENT", "LIST")
+	if strings.Count(list, "\n") != 2 || !strings.Contains(list, " lib-name=jedis ") ||
+		!strings.Contains(list, "addr="+c.LocalAddr().String()+" name=operator ") {
+		t.Error(list)
 	}
 }
 

@@ -206,8 +206,7 @@ func (s *Server) warnHTTP(c *conn) {
 	s.warnedHTTP.Do(func() {
 		s.cfg.Log.Warn(
 			"a client sent HTTP to the Redis port and was disconnected: a web page may be attacking the port",
-			"client",
-			c.RemoteAddr(),
+			"client", c.RemoteAddr(),
 		)
 	})
 }

@@ -25,10 +25,10 @@ PING hi => *[pong hi]`)
 	d.talk(
 		"HELLO 3 => %[server redis version 7.2.0 proto :3 id :1 mode standalone role master modules *[]]\nSUBSCRIBE news => >[subscribe news :1]\nGET k => null",
 	)
-	dial(
-		t,
-		one,
-	).talk("PUBLISH news first => :2\nPUBLISH other second => :0\nMULTI => +OK\nPUBLISH news third => +QUEUED\nSUBSCRIBE news => -ERR SUBSCRIBE is not allowed after MULTI\nPUBSUB NUMSUB news => -ERR PUBSUB is not allowed after MULTI\nDISCARD => +OK")
+	publisher := dial(t, one)
+	publisher.talk(
+		"PUBLISH news first => :2\nPUBLISH other second => :0\nMULTI => +OK\nPUBLISH news third => +QUEUED\nSUBSCRIBE news => -ERR SUBSCRIBE is not allowed after MULTI\nPUBSUB NUMSUB news => -ERR PUBSUB is not allowed after MULTI\nDISCARD => +OK",
+	)
 	dial(t, other).talk("PUBLISH news fourth => :1\nPUBSUB NUMSUB news x => *[news :1 x :0]")
 	for _, text := range []string{"first", "fourth"} {
 		for _, want := range []string{"*[message news " + text + "]", "*[pmessage n?ws news " + text + "]"} {

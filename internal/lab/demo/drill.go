@@ -151,12 +151,8 @@ func (d *DrillOptions) killAndMeasure(ctx context.Context, v *workload.Survivors
 		}
 	}
 	out.Verify, err = a.Verify(request)
-	out.Verify.Hashes, out.Verify.Violations, out.Verify.Unreachable = nonNil(
-		out.Verify.Hashes,
-	), nonNil(
-		out.Verify.Violations,
-	), nonNil(
-		out.Verify.Unreachable,
-	)
+	out.Verify.Hashes = nonNil(out.Verify.Hashes)
+	out.Verify.Violations = nonNil(out.Verify.Violations)
+	out.Verify.Unreachable = nonNil(out.Verify.Unreachable)
 	return out, err
 }

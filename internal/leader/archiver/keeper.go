@@ -121,11 +121,8 @@ func (k *keeper) removeExpired(ctx context.Context, v view, chain *archive.Chain
 		return nil
 	}
 	for _, f := range chain.Expired(archive.TimeOf(v.nowUS - int64(v.policy.GetRetainUs()))) {
-		if err := k.to.call(
-			ctx,
-			v.policy,
-			func(ctx context.Context, t backup.Target) error { return t.Remove(ctx, f.Name()) },
-		); err != nil {
+		remove := func(ctx context.Context, t backup.Target) error { return t.Remove(ctx, f.Name()) }
+		if err := k.to.call(ctx, v.policy, remove); err != nil {
 			return err
 		}
 	}

@@ -152,11 +152,8 @@ func (c *courier) deliver(ctx context.Context, cell uint32, batch *wire.DeliverM
 		return err
 	}
 	settle := &wire.SettleMessages{Cell: cell, Number: batch.GetNumber(), Receipts: res.GetReceipts()}
-	if _, err := c.client.commit(
-		ctx,
-		batch.GetSource(),
-		&wire.Command{Kind: &wire.Command_SettleMessages{SettleMessages: settle}},
-	); err != nil {
+	cmd := &wire.Command{Kind: &wire.Command_SettleMessages{SettleMessages: settle}}
+	if _, err := c.client.commit(ctx, batch.GetSource(), cmd); err != nil {
 		return err
 	}
 	var inboxes []string

@@ -203,11 +203,8 @@ func (e *exchange) call(ctx context.Context, cell uint32, req *wire.RosterReq) (
 
 func (e *exchange) serve(ctx context.Context, req *wire.RosterReq) (*wire.RosterResp, error) {
 	if req.GetClockUs() > e.openClockUS()+clockLagUSMax {
-		if _, err := e.client.Propose(
-			ctx,
-			e.client.ID(),
-			&wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{ClockUs: req.GetClockUs()}}},
-		); err != nil {
+		cmd := &wire.Command{Kind: &wire.Command_CopyRoster{CopyRoster: &wire.CopyRoster{ClockUs: req.GetClockUs()}}}
+		if _, err := e.client.Propose(ctx, e.client.ID(), cmd); err != nil {
 			return nil, err
 		}
 	}

@@ -107,11 +107,8 @@ func (h *handoff) checkTarget(ctx context.Context) error {
 	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
 		return err
 	}
-	if _, err := h.client.commit(
-		ctx,
-		h.id.GetTarget(),
-		&wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}},
-	); err != nil {
+	expect := &wire.Command{Kind: &wire.Command_ExpectSlots{ExpectSlots: &wire.ExpectSlots{Handoff: h.id}}}
+	if _, err := h.client.commit(ctx, h.id.GetTarget(), expect); err != nil {
 		return h.explainRefusal(h.id, err)
 	}
 	return h.importAll(ctx)
@@ -146,24 +143,17 @@ func (h *handoff) finish(ctx context.Context, ceded *wire.OwnSlots) error {
 	if err := h.exchange.sync(ctx, h.id.GetTarget()); err != nil {
 		return err
 	}
-	if _, err := h.client.commit(
-		ctx,
-		h.id.GetSource(),
-		&wire.Command{Kind: &wire.Command_ForgetSlots{ForgetSlots: &wire.ForgetSlots{Handoff: h.id}}},
-	); err != nil {
+	forget := &wire.Command{Kind: &wire.Command_ForgetSlots{ForgetSlots: &wire.ForgetSlots{Handoff: h.id}}}
+	if _, err := h.client.commit(ctx, h.id.GetSource(), forget); err != nil {
 		return err
 	}
 	h.handoffs.Add(1)
 	h.client.cfg.Logger.Info(
 		"slots have moved to another cell",
-		"cell",
-		h.client.Name(h.id.GetTarget()),
-		"first",
-		h.id.GetFirst(),
-		"count",
-		h.id.GetCount(),
-		"sessions",
-		ceded.GetExported(),
+		"cell", h.client.Name(h.id.GetTarget()),
+		"first", h.id.GetFirst(),
+		"count", h.id.GetCount(),
+		"sessions", ceded.GetExported(),
 	)
 	return nil
 }

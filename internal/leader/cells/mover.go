@@ -190,12 +190,9 @@ func (m *mover) offer(ctx context.Context, h *wire.Handoff) error {
 	if err == nil {
 		m.client.cfg.Logger.Info(
 			"slots begin to move to another cell",
-			"cell",
-			m.client.Name(h.GetTarget()),
-			"first",
-			h.GetFirst(),
-			"count",
-			h.GetCount(),
+			"cell", m.client.Name(h.GetTarget()),
+			"first", h.GetFirst(),
+			"count", h.GetCount(),
 		)
 	}
 	return err

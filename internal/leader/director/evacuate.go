@@ -82,12 +82,9 @@ func (e *evacuator) evacuate(ctx context.Context, l lack) (isEmpty bool) {
 		if len(sessions) > 0 {
 			e.d.cfg.Log.Info(
 				"sessions leave a node that has no app for them",
-				"worker",
-				l.worker,
-				"prefix",
-				l.prefix,
-				"sessions",
-				len(sessions),
+				"worker", l.worker,
+				"prefix", l.prefix,
+				"sessions", len(sessions),
 			)
 			e.move(ctx, sessions, targets)
 		}

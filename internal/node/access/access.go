@@ -128,16 +128,11 @@ func (s *Service) Disconnect(ctx context.Context, req admin.DisconnectRequest) (
 	}
 	s.cfg.Log.Info(
 		"clients were disconnected",
-		"session",
-		f.Session,
-		"identity",
-		f.Identity,
-		"clients",
-		out.Clients,
-		"revoked",
-		out.Revoked,
-		"by",
-		req.By,
+		"session", f.Session,
+		"identity", f.Identity,
+		"clients", out.Clients,
+		"revoked", out.Revoked,
+		"by", req.By,
 	)
 	var lagging []string
 	if f.Session == "" {

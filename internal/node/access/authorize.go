@@ -287,12 +287,9 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 		if p := recover(); p != nil {
 			a.cfg.Log.Error(
 				"Config.Authorize panicked: the client was refused",
-				"panic",
-				p,
-				"session",
-				r.Session,
-				"stack",
-				string(debug.Stack()),
+				"panic", p,
+				"session", r.Session,
+				"stack", string(debug.Stack()),
 			)
 			err = errAuthorizeFailed
 		}
@@ -311,19 +308,15 @@ func (a *Authorizer) callAuthorize(ctx context.Context, r AuthRequest) (_ *wire.
 	case !ValidIdentity(id.Name) || id.Permission > baton.PermitInternal:
 		a.cfg.Log.Error(
 			"Config.Authorize returned an invalid name or permission: the client was refused",
-			"session",
-			r.Session,
-			"max_bytes",
-			wire.IdentityBytesMax,
+			"session", r.Session,
+			"max_bytes", wire.IdentityBytesMax,
 		)
 		return nil, errAuthorizeFailed
 	case len(id.Claims) > 0 && !validClaims(id.Claims):
 		a.cfg.Log.Error(
 			"Config.Authorize returned claims that are too large, or no JSON object: the client was refused",
-			"session",
-			r.Session,
-			"max_bytes",
-			wire.CredentialsBytesMax,
+			"session", r.Session,
+			"max_bytes", wire.CredentialsBytesMax,
 		)
 		return nil, errAuthorizeFailed
 	case !id.Expires.IsZero() && !id.Expires.After(a.cfg.Wall()):

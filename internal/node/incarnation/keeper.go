@@ -192,8 +192,7 @@ func (k *Keeper) registerAsSuccessor(ctx context.Context, predecessor uint64, an
 			if !waiting {
 				k.cfg.Log.Warn(
 					"nothing proves that the former incarnation has ended: waiting until it is fenced",
-					"incarnation",
-					predecessor,
+					"incarnation", predecessor,
 				)
 				waiting = true
 			}

@@ -67,8 +67,7 @@ func (k *Keeper) logSupervisorChange(last supervise.State) supervise.State {
 	case state.Failure != "":
 		k.cfg.Log.Warn(
 			"the supervisor has ended and has no replacement: a failover of this node will wait for its lease",
-			"err",
-			state.Failure,
+			"err", state.Failure,
 		)
 	default:
 		k.cfg.Log.Warn("the supervisor had ended, and was replaced", "replacements", state.Replaced)

@@ -111,8 +111,7 @@ func (w *certWatcher) refreshAndWarn() {
 	if leaf.Sub(wall) < certWarning {
 		w.log.Warn(
 			"the node's certificate ends: run `baton pki renew` where the authority's key is, and copy "+w.name+".crt here",
-			"at",
-			leaf,
+			"at", leaf,
 		)
 		w.warnedAt = now
 	}

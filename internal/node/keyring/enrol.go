@@ -89,12 +89,9 @@ func (k *Keyring) enrol(ctx context.Context, req *wire.EnrolReq) (*wire.EnrolRes
 	}
 	k.cfg.Logger.Info(
 		"a node got its certificate by a join token",
-		"name",
-		req.GetName(),
-		"host",
-		req.GetHost(),
-		"again",
-		res[0].GetDuplicate(),
+		"name", req.GetName(),
+		"host", req.GetHost(),
+		"again", res[0].GetDuplicate(),
 	)
 	return resp, nil
 }

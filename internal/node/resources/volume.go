@@ -231,8 +231,7 @@ func (v *Volume) FitsCatchUp(snapshotBytes uint64) bool {
 	if v.setStranded(!fits) && !fits {
 		v.cfg.Log.Error(
 			"this node needs a snapshot to catch up, and the disk has no room for it beside the database",
-			"snapshot_bytes",
-			snapshotBytes,
+			"snapshot_bytes", snapshotBytes,
 		)
 	}
 	return fits

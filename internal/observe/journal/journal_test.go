@@ -99,13 +99,8 @@ func TestFailoverOfTwoLeadersIsReportedOnce(t *testing.T) {
 	a, b := startJournal(t.TempDir(), "v1", &first), startJournal(t.TempDir(), "v1", &second)
 	reportOf(t, time.Hour, a)
 	first[1].Sessions = 2
-	if f := reportOf(
-		t,
-		time.Hour,
-		a,
-		b,
-	).Failovers; len(f) != 1 || f[0].Sessions != 6 || f[0].TookUS != 3e6 ||
-		a.Stats().Failovers.Count() != 1 {
+	f := reportOf(t, time.Hour, a, b).Failovers
+	if len(f) != 1 || f[0].Sessions != 6 || f[0].TookUS != 3e6 || a.Stats().Failovers.Count() != 1 {
 		t.Errorf("%+v", f)
 	}
 }

@@ -31,13 +31,8 @@ func backUp(t *testing.T, began time.Time, pages []*wire.RestorePage) []byte {
 		},
 	)
 	apply(&wire.Command{Kind: &wire.Command_SyncTime{SyncTime: &wire.SyncTime{OffsetUs: began.UnixMicro()}}})
-	n := apply(
-		&wire.Command{
-			Kind: &wire.Command_BeginRestore{
-				BeginRestore: &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS},
-			},
-		},
-	).Current
+	begin := &wire.BeginRestore{Session: "s", Nonce: id, SecretHash: id, TtlUs: wire.TTLNeverUS}
+	n := apply(&wire.Command{Kind: &wire.Command_BeginRestore{BeginRestore: begin}}).Current
 	for i, page := range pages {
 		apply(
 			&wire.Command{

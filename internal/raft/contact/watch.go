@@ -106,8 +106,7 @@ func (w *Watch) publish(now Status) {
 	case now.CutOff && !before.CutOff:
 		w.cfg.Log.Warn(
 			"this node is cut off from a working majority: it gives up its sessions, and refuses clients",
-			"why",
-			now.Loss.String(),
+			"why", now.Loss.String(),
 		)
 	case before.Loss != 0 && now.Loss == 0:
 		w.cfg.Log.Info("this node takes part in the log again")

@@ -202,10 +202,8 @@ func (s *streamLayer) offerPreamble(c net.Conn, a Members, id, addr string, appe
 	if err := c.SetDeadline(env.DeadlineAfter(s.timeout)); err != nil {
 		return err
 	}
-	if err := writePreamble(
-		c,
-		&wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: appendStream},
-	); err != nil {
+	hello := &wire.PeerHello{Version: wire.Version, ClusterId: a.ClusterID, Node: a.Self, AppendStream: appendStream}
+	if err := writePreamble(c, hello); err != nil {
 		return err
 	}
 	theirs, err := readPreamble(c)

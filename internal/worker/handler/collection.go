@@ -209,12 +209,8 @@ func (tx *Tx) Trim(list string, upTo uint64) (more bool, err error) {
 				return wire.Errorf(wire.Code_INTERNAL, "the list %q lacks some of its items", list)
 			}
 			for _, item := range page.Items {
-				deletes, size = append(
-					deletes,
-					&wire.ItemChange{Key: item.Key, Delete: true, Replaced: state.Replacing(item.Value)},
-				), size+len(
-					item.Value,
-				)
+				deletes = append(deletes, &wire.ItemChange{Key: item.Key, Delete: true, Replaced: state.Replacing(item.Value)})
+				size += len(item.Value)
 			}
 		}
 		more = l.First()+uint64(len(deletes)) <= upTo

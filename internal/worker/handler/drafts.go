@@ -146,10 +146,8 @@ func (d *drafts) ownChanges() (changes []*wire.CollectionChange) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.own)) {
 		dr := d.own[name]
-		changes = append(
-			changes,
-			&wire.CollectionChange{Name: name, List: dr.after.List, Clear: dr.cleared, Last: dr.after.Last, Items: dr.items.Values()},
-		)
+		change := &wire.CollectionChange{Name: name, List: dr.after.List, Clear: dr.cleared, Last: dr.after.Last, Items: dr.items.Values()}
+		changes = append(changes, change)
 	}
 	return changes
 }

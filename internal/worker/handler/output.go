@@ -66,9 +66,8 @@ type OutputPage struct {
 // ReadOutput returns a page of the values that the task with the given name and key has emitted. The parameter after is
 // the number of outputs to skip. ReadOutput fails like View.Read.
 func ReadOutput(from Reader, task, key string, after uint64) (OutputPage, error) {
-	page, err := from.Read(
-		&wire.Read{Collection: wire.OutputList(task, key), List: true, After: wire.ListKey(after), Limit: wire.PageItemsMax},
-	)
+	read := &wire.Read{Collection: wire.OutputList(task, key), List: true, After: wire.ListKey(after), Limit: wire.PageItemsMax}
+	page, err := from.Read(read)
 	out := OutputPage{Outputs: []json.RawMessage{}, Next: after + uint64(len(page.GetItems())), More: page.GetMore()}
 	for _, item := range page.GetItems() {
 		out.Outputs = append(out.Outputs, item.GetValue())

@@ -299,10 +299,8 @@ func (tx *Tx) SendOpening(to, method string, payload []byte, open *wire.MessageO
 		return err
 	}
 	tx.sent += len(payload)
-	tx.sends = append(
-		tx.sends,
-		&wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent(), Open: open},
-	)
+	message := &wire.Message{To: to, Method: method, Payload: bytes.Clone(payload), Traceparent: tx.req.Caller.Traceparent(), Open: open}
+	tx.sends = append(tx.sends, message)
 	return nil
 }
 

@@ -168,22 +168,15 @@ func TestDroppedEffectsAreInvisible(t *testing.T) {
 	} {
 		over := newOverlay(&handlertest.Session{})
 		tx := over.Begin(handlertest.Request())
-		if err := cmp.Or(
-			tx.Put("k", large),
-			tx.Push(large),
-			tx.Send("other", "m", large),
-			tx.SetAlarm("a", 0, 0, large),
-			tx.Close(),
-		); err != nil {
+		err := cmp.Or(tx.Put("k", large), tx.Push(large), tx.Send("other", "m", large), tx.SetAlarm("a", 0, 0, large), tx.Close())
+		if err != nil {
 			t.Fatal(err)
 		}
 		tx.End()
 		drop(tx)
 		next := over.Begin(handlertest.Request())
-		if _, has := next.Get(
-			"k",
-		); has || next.Timer(&wire.TimerID{Name: "a"}) != nil || over.IsClosing() || over.Label() != 1 ||
-			next.Put("l", large) != nil {
+		_, has := next.Get("k")
+		if has || next.Timer(&wire.TimerID{Name: "a"}) != nil || over.IsClosing() || over.Label() != 1 || next.Put("l", large) != nil {
 			t.Errorf("%s: the next handler sees its effects", name)
 		}
 	}

@@ -72,12 +72,8 @@ func (r *Router) CloseUnowned(ctx context.Context, session string, epoch uint64)
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	defer r.cache.forget(session)
-	cmd, res := &wire.Command{
-		Kind: &wire.Command_CloseUnowned{CloseUnowned: &wire.CloseUnowned{Session: session, Epoch: epoch}},
-	}, make(
-		[]*wire.Result,
-		1,
-	)
+	cmd := &wire.Command{Kind: &wire.Command_CloseUnowned{CloseUnowned: &wire.CloseUnowned{Session: session, Epoch: epoch}}}
+	res := make([]*wire.Result, 1)
 	if r.cfg.Cells != nil {
 		res[0], err = r.cfg.Cells.ProposeForSession(ctx, cmd)
 	} else {

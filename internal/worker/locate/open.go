@@ -139,10 +139,8 @@ func (r *Router) proposeOpen(ctx context.Context, o *wire.OpenSession, forwarded
 func (r *Router) chooseFirstOwner(session string, forwarded bool) *wire.Owner {
 	owner := r.cfg.Self()
 	r.cfg.View(func(st *store.Reader) {
-		if self := st.Worker(
-			owner.GetWorker(),
-		); !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING &&
-			!st.LacksApp(self, session) {
+		self := st.Worker(owner.GetWorker())
+		if !forwarded && self.GetState() != wire.WorkerState_WORKER_STATE_DRAINING && !st.LacksApp(self, session) {
 			return
 		}
 		candidates := migrate.Candidates(st.Workers())

@@ -210,11 +210,8 @@ func (r *reporter) sendResult(report *wire.TaskReport, result []byte, failure er
 	}
 	err := r.sendAfterOutputs(report)
 	if wire.CodeOf(err) == wire.Code_STATE_TOO_LARGE {
-		return r.sendAfterOutputs(
-			&wire.TaskReport{
-				Result: &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"},
-			},
-		)
+		tooLarge := &wire.Reply{Code: wire.Code_STATE_TOO_LARGE, Message: "the result of the task does not fit the session's state"}
+		return r.sendAfterOutputs(&wire.TaskReport{Result: tooLarge})
 	}
 	return err
 }

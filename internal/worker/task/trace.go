@@ -22,10 +22,7 @@ func startSpan(ctx context.Context, tracer trace.Tracer, a *handler.TaskAttempt)
 		"task "+a.Name,
 		trace.WithSpanKind(trace.SpanKindConsumer),
 		trace.WithAttributes(
-			attribute.String(
-				"baton.session",
-				a.Session,
-			),
+			attribute.String("baton.session", a.Session),
 			attribute.String("baton.task.key", a.Key),
 			attribute.Int("baton.task.attempt", int(a.Number)),
 		),

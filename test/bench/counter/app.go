@@ -33,7 +33,7 @@ func Bundle(ctx context.Context, root, source, dir string) (script string, err e
 		return "", err
 	}
 	script = filepath.Join(dir, "app.mjs")
-	out, err := exec.CommandContext(
+	bundle := exec.CommandContext(
 		ctx,
 		esbuild,
 		filepath.Join(root, "test/bench/counter/app.ts"),
@@ -43,7 +43,8 @@ func Bundle(ctx context.Context, root, source, dir string) (script string, err e
 		"--external:ws",
 		"--alias:baton-sdk="+filepath.Join(source, "sdk/typescript/src/index.ts"),
 		"--outfile="+script,
-	).CombinedOutput()
+	)
+	out, err := bundle.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("esbuild: %w: %s", err, out)
 	}

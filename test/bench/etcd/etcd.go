@@ -48,10 +48,11 @@ func (e *etcdSide) start(ctx context.Context, dir string) error {
 	}
 	for i := range clusterSize {
 		name, peer, _ := strings.Cut(cluster[i], "=")
-		if _, err := e.Start(filepath.Join(dir, name+".log"), nil,
+		args := []string{
 			bin, memberArg, "-name", name, "-dir", filepath.Join(dir, name),
 			"-client", e.clientURLs[i], "-peer", peer, "-cluster", strings.Join(cluster, ","),
-		); err != nil {
+		}
+		if _, err := e.Start(filepath.Join(dir, name+".log"), nil, args...); err != nil {
 			return err
 		}
 	}

@@ -49,14 +49,8 @@ func (r *restateSystem) start(ctx context.Context, dir string) error {
 		}
 	}
 	// By default the SDK logs each call.
-	if r.app, err = counter.StartScript(
-		ctx,
-		&r.programs,
-		filepath.Join(dir, "app.log"),
-		"restate.ts",
-		"PORT="+strconv.Itoa(appPort),
-		"RESTATE_LOGGING=WARN",
-	); err != nil {
+	settings := []string{"PORT=" + strconv.Itoa(appPort), "RESTATE_LOGGING=WARN"}
+	if r.app, err = counter.StartScript(ctx, &r.programs, filepath.Join(dir, "app.log"), "restate.ts", settings...); err != nil {
 		return err
 	}
 	return harness.Retry(ctx, 250*time.Millisecond, func(ctx context.Context) error {

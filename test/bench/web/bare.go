@@ -78,10 +78,8 @@ func (r *bareRoom) enter(ctx context.Context, c *quic.Conn) error {
 			defer r.mu.Unlock()
 			r.streams = append(r.streams, s)
 		}
-		if _, err := s.Write(
-			frame(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}}),
-		); err != nil ||
-			f.GetAttach() != nil {
+		attached := frame(&wire.ServerFrame{Kind: &wire.ServerFrame_Attached{Attached: &wire.Attached{}}})
+		if _, err := s.Write(attached); err != nil || f.GetAttach() != nil {
 			return err
 		}
 	}
