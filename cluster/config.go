@@ -25,13 +25,13 @@ const (
 	ReplaceAfterDefault = 5 * time.Minute
 )
 
-// Room reports the disk's free space. The log and the database ask it before they write.
-type Room interface {
-	group.Room
-	database.Room
-	// AwaitRoomForRepair makes the disk count as full until it has free space for a snapshot of the given size. That
+// DiskSpace reports the disk's free space. The log and the database ask it before they write.
+type DiskSpace interface {
+	group.DiskSpace
+	database.DiskSpace
+	// AwaitSpaceForRepair makes the disk count as full until it has free space for a snapshot of the given size. That
 	// keeps a node with a wrong state from serving while its repair waits for space. The call returns at once.
-	AwaitRoomForRepair(bytes uint64)
+	AwaitSpaceForRepair(bytes uint64)
 }
 
 // Config configures Open.
@@ -84,9 +84,9 @@ type Config struct {
 	Probe func(ctx context.Context, addr string) probe.Finding
 	// Where returns the address that gossip has for the live node with the given id, or "" if gossip has none. Where is
 	// nil if there is no gossip.
-	Where func(id string) string
-	Disk  raftlog.Disk // nil: raftlog.WALDisk{}
-	Room  Room         // nil: the disk never counts as low or full
+	Where     func(id string) string
+	Disk      raftlog.Disk // nil: raftlog.WALDisk{}
+	DiskSpace DiskSpace    // nil: the disk never counts as low or full
 	// ByteBudget and DiskBudget limit how many bytes of data each node holds in memory and on disk. They apply only to
 	// a new cluster, whose first leader commits them. The defaults are wire.ByteBudgetDefault and
 	// wire.DiskBudgetDefault.

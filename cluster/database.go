@@ -24,11 +24,17 @@ func (d diskWithDatabase) Open(dir string) (raft.LogStore, raft.StableStore, raf
 	if err != nil {
 		return nil, nil, nil, nil, err
 	}
-	cfg := database.Config{CacheBytes: c.cfg.CacheBytes, Room: c.cfg.Room, Clock: c.cfg.Clock, Log: c.cfg.Log, OnFailure: func(err error) {
-		c.group.StopOnFatalError(
-			wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err),
-		)
-	}}
+	cfg := database.Config{
+		CacheBytes: c.cfg.CacheBytes,
+		DiskSpace:  c.cfg.DiskSpace,
+		Clock:      c.cfg.Clock,
+		Log:        c.cfg.Log,
+		OnFailure: func(err error) {
+			c.group.StopOnFatalError(
+				wire.Errorf(wire.Code_INTERNAL, "the database cannot be written: %v; this node stops: check the disk", err),
+			)
+		},
+	}
 	if c.snapshots, err = statedb.Open(c.fsm, c.cfg.Disk, dir, cfg, snaps, c.Scrub.CheckNow); err == nil {
 		if err = c.fsm.CheckCheckpoint(false); err != nil {
 			err = raftlog.BadSnapshotError("in "+dir, err)

@@ -267,7 +267,7 @@ func TestFailedSnapshotIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := ill.c.TakeSnapshot(); err == nil {
-		t.Error("a snapshot without room")
+		t.Error("a snapshot without space")
 	}
 	if !hasFault(ill, group.FaultSnapshot) {
 		t.Errorf("it is not reported: %v", ill.c.Faults())

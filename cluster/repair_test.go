@@ -71,10 +71,10 @@ func (n *testNode) damageDatabase() {
 
 // replaceSnapshotFrom repairs the directory of a node that is closed.
 func (n *testNode) replaceSnapshotFrom(others ...*testNode) error {
-	return n.replaceSnapshotWithin(new(testRoom), others...)
+	return n.replaceSnapshotWithin(new(testSpace), others...)
 }
 
-func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) error {
+func (n *testNode) replaceSnapshotWithin(space *testSpace, others ...*testNode) error {
 	record, err := datadir.OpenRecord(n.dir)
 	rig.Must(n.t, err)
 	peers := peer.New(peer.Config{
@@ -86,12 +86,12 @@ func (n *testNode) replaceSnapshotWithin(room *testRoom, others ...*testNode) er
 	for _, o := range others {
 		addrs = append(addrs, o.addr)
 	}
-	_, err = repair.ReplaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, room, n.dir, peers, addrs)
+	_, err = repair.ReplaceSnapshot(testCtx(n.t), raftlog.WALDisk{}, space, n.dir, peers, addrs)
 	return err
 }
 
-// TestRepairNeedsRoom: a repair fetches no snapshot that would fill the disk, and succeeds when there is room.
-func TestRepairNeedsRoom(t *testing.T) {
+// TestRepairNeedsSpace: a repair fetches no snapshot that would fill the disk, and succeeds when there is space.
+func TestRepairNeedsSpace(t *testing.T) {
 	t.Parallel()
 	nodes := newCluster(t, 3, withoutOwnSnapshots)
 	damaged, source := nodes[0], nodes[1]
@@ -100,13 +100,13 @@ func TestRepairNeedsRoom(t *testing.T) {
 	closeAll(nodes[:1])
 	damaged.damageDatabase()
 	commitEntries(t, nodes[1:], 3)
-	room := new(testRoom)
-	room.set(wire.DiskFull)
-	if err := damaged.replaceSnapshotWithin(room, source); !errors.Is(err, database.ErrNoRoom) {
+	space := new(testSpace)
+	space.set(wire.DiskFull)
+	if err := damaged.replaceSnapshotWithin(space, source); !errors.Is(err, database.ErrNoSpace) {
 		t.Errorf("on a full disk the repair returns %v", err)
 	}
-	room.set(wire.DiskOK)
-	rig.Must(t, damaged.replaceSnapshotWithin(room, source))
+	space.set(wire.DiskOK)
+	rig.Must(t, damaged.replaceSnapshotWithin(space, source))
 }
 
 // readOffline returns the index and the hash of the state that recover finds in dir.

@@ -19,10 +19,10 @@ const spareBytesTimeout = time.Second
 var methodSpareBytes = peer.Method[struct{}, uint64]{Name: "cluster.spare-bytes", ServedBy: peer.NodeOfOwnCell}
 
 func (c *Cluster) serveSpareBytes(context.Context, struct{}) (uint64, error) {
-	if c.cfg.Room == nil {
+	if c.cfg.DiskSpace == nil {
 		return math.MaxUint64, nil
 	}
-	return c.cfg.Room.SpareBytes(), nil
+	return c.cfg.DiskSpace.SpareBytes(), nil
 }
 
 // SpareBytes asks the voters how much free disk space they have beyond the reserve that each node keeps, and returns

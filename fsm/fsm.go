@@ -94,7 +94,7 @@ func (f *FSM) applyLog(l *raft.Log, apply applyFunc) []*wire.Result {
 		return nil
 	}
 	if f.db != nil {
-		f.db.AwaitRoom() // before readers are locked out
+		f.db.AwaitWriteBack() // before readers are locked out
 	}
 	began := f.now()
 	results, events, keys := f.applyEntry(l.Index, e, apply)

@@ -167,7 +167,7 @@ func (f *FSM) Replay(e *wire.SegmentEntry, decoded *wire.Entry) {
 	f.changing.Lock()
 	defer f.changing.Unlock()
 	if f.db != nil {
-		f.db.AwaitRoom()
+		f.db.AwaitWriteBack()
 	}
 	f.applyEntry(e.GetIndex(), decoded, func(s *store.Store, index uint64, _ *wire.Entry) ([]*wire.Result, []store.Event) {
 		if decoded == nil {

@@ -16,7 +16,7 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	if f.db == nil {
 		return nil, errors.New("the state is not on disk")
 	}
-	f.db.AwaitRoom()
+	f.db.AwaitWriteBack()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return &snapshot{

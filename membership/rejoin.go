@@ -98,15 +98,15 @@ func (m *Members) announceClusterID() {
 // its predecessor for some seconds.
 func (m *Members) resolveUnresponsive() {
 	var wg sync.WaitGroup
-	room := make(chan struct{}, rejoinAtOnce)
+	slots := make(chan struct{}, rejoinAtOnce)
 	for _, member := range m.table.list() {
 		host, port, err := splitAddr(member.Addr)
 		if err != nil || member.State == Alive || net.ParseIP(host) != nil {
 			continue
 		}
-		room <- struct{}{}
+		slots <- struct{}{}
 		wg.Go(func() {
-			defer func() { <-room }()
+			defer func() { <-slots }()
 			if ips, err := m.cfg.resolveHost(m.ctx, host); err == nil && len(ips) > 0 {
 				addrs := make([]string, len(ips))
 				for i, ip := range ips {
@@ -130,18 +130,18 @@ func (m *Members) redialMissingPeers() {
 	present := m.aliveAddrs()
 	before := len(present)
 	var wg sync.WaitGroup
-	room := make(chan struct{}, rejoinAtOnce)
+	slots := make(chan struct{}, rejoinAtOnce)
 	for _, addr := range peers() {
 		if present[addr] {
 			continue
 		}
 		present[addr] = true // dial each address once
-		room <- struct{}{}
+		slots <- struct{}{}
 		if m.ctx.Err() != nil {
 			break
 		}
 		wg.Go(func() {
-			defer func() { <-room }()
+			defer func() { <-slots }()
 			if err := m.join(addr); err != nil {
 				m.cfg.Log.Debug("a peer is still missing from gossip", "addr", addr, "err", err)
 			}

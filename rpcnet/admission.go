@@ -147,7 +147,7 @@ func (s *Server) admitBeforeHandshake(ctx context.Context, info *quic.ClientInfo
 	if !ok {
 		s.slots.Release(slot)
 		s.counts.refused.Add(1)
-		return nil, connlimit.ErrNoRoom
+		return nil, connlimit.ErrNoSpace
 	}
 	s.countConn(ip, 1)
 	if info.AddrVerified {

@@ -20,9 +20,9 @@ const (
 	relayBytes         = 12 << 10 // in addition, for a stream that this node relays
 )
 
-// shedConn closes a connection for which the budget has no room.
+// shedConn closes a connection for which the budget has no space.
 func shedConn(mc MuxConn) {
-	_ = mc.CloseWithError(quic.ApplicationErrorCode(connlimit.ErrNoRoom.Code), connlimit.ErrNoRoom.Message)
+	_ = mc.CloseWithError(quic.ApplicationErrorCode(connlimit.ErrNoSpace.Code), connlimit.ErrNoSpace.Message)
 }
 
 // CountMemory adds bytes to what the node holds for the stream's client, or takes them away if they are negative. It is

@@ -235,7 +235,7 @@ func cancelStream(qs MuxStream) {
 	qs.CancelWrite(quic.StreamErrorCode(wire.Code_CANCELLED))
 }
 
-// openLocked opens a stream on a live connection that has room.
+// openLocked opens a stream on a live connection that has space.
 func (p *ConnPool) openLocked(addr string) (MuxStream, *PooledConn) {
 	alive := p.conns[addr][:0]
 	for _, pc := range p.conns[addr] {

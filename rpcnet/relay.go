@@ -142,8 +142,8 @@ func relayToOwner(st *Stream, up *SendQueue, beforeSend func()) {
 		frame = binary.BigEndian.AppendUint32(frame[:0], uint32(len(b)))
 		frame = append(frame, b...)
 		buffer.Set(st.holding, cap(frame))
-		if room := up.BacklogDrained(); room != nil {
-			<-room
+		if drained := up.BacklogDrained(); drained != nil {
+			<-drained
 		}
 		beforeSend()
 		if up.sendRaw(frame, false) != nil {
@@ -182,7 +182,7 @@ func relayToClient(ctx context.Context, qs io.Reader, st *Stream, retry bool) er
 		frame = append(frame, b...)
 		last := endsStream(b)
 		if !last && !st.MarkAuthenticated() {
-			return connlimit.ErrNoRoom
+			return connlimit.ErrNoSpace
 		}
 		switch kind := frameKindField(b); {
 		case kind == serverFieldAttached:

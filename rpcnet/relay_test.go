@@ -10,7 +10,7 @@ import (
 )
 
 // TestRelayedClientThatDoesNotReadHoldsUpNobody: the sessions that are relayed between two
-// nodes share a connection, of which one client that takes nothing must not take all room.
+// nodes share a connection, of which one client that takes nothing must not take all space.
 func TestRelayedClientThatDoesNotReadHoldsUpNobody(t *testing.T) {
 	var nodes atomic.Pointer[fakeCluster]
 	sent := make(chan struct{}, 8)

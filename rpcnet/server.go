@@ -243,7 +243,7 @@ func closeConn(mc MuxConn) {
 	_ = mc.CloseWithError(quic.ApplicationErrorCode(wire.Code_SHUTTING_DOWN), "shutting down")
 }
 
-// addStream wraps a connection's stream in a Stream and registers it. If the budget has no room for the stream, it closes the
+// addStream wraps a connection's stream in a Stream and registers it. If the budget has no space for the stream, it closes the
 // connection and returns nil. That cannot happen to a relay.
 func (s *Server) addStream(c *serverConn, qs MuxStream, w writer) *Stream {
 	st, ok := newStream(s, c, c.unread.track(qs), w)

@@ -57,7 +57,7 @@ type Stream struct {
 	lingering bool // Serve has returned
 }
 
-// newStream reports false if the budget has no room for the stream.
+// newStream reports false if the budget has no space for the stream.
 func newStream(s *Server, c *serverConn, qs MuxStream, w writer) (st *Stream, ok bool) {
 	st = &Stream{srv: s, conn: c, qs: qs, r: qs}
 	if _, ok := qs.(io.ByteReader); !ok { // an io.ByteReader has its own buffer
@@ -72,9 +72,9 @@ func newStream(s *Server, c *serverConn, qs MuxStream, w writer) (st *Stream, ok
 	return st, ok
 }
 
-// evict ends a stream for which the budget has no more room.
+// evict ends a stream for which the budget has no more space.
 func (st *Stream) evict() {
-	st.Reset(connlimit.ErrNoRoom.Code)
+	st.Reset(connlimit.ErrNoSpace.Code)
 	st.cancel()
 }
 
@@ -180,7 +180,7 @@ func (st *Stream) recvRaw() ([]byte, error) {
 func (st *Stream) Send(f *wire.ServerFrame) error {
 	last := isLastFrame(f)
 	if !last && f.GetAckWanted() == nil && !st.MarkAuthenticated() { // strangers get heartbeats too
-		return connlimit.ErrNoRoom
+		return connlimit.ErrNoSpace
 	}
 	if f.GetAttached() != nil {
 		st.markAttached()

@@ -219,7 +219,7 @@ func checkSessionIdentifiers(session string, instance, cluster []byte) *wire.Err
 	return checkCluster(cluster)
 }
 
-// traceparentBytesMax leaves room for later versions of W3C Trace Context.
+// traceparentBytesMax leaves space for later versions of W3C Trace Context.
 const traceparentBytesMax = 256
 
 func checkRequest(r *wire.Request) *wire.Error {

@@ -26,14 +26,14 @@ func isAccessDenied(code wire.Code) bool {
 
 // MarkAuthenticated records that the client has logged in. From then on its stream and its connection are no strangers in
 // the budget, and refusals throttle the connection only a little: see delayAfterRefusals. Any frame to the client that does
-// not end the stream has the same effect. If the budget has no room for the client, MarkAuthenticated ends the stream with
+// not end the stream has the same effect. If the budget has no space for the client, MarkAuthenticated ends the stream with
 // OVERLOADED and reports false.
 func (st *Stream) MarkAuthenticated() bool {
 	if st.isAuthenticated.Load() {
 		return true
 	}
 	if !st.holding.LogIn(st.grant) {
-		st.Bye(connlimit.ErrNoRoom.Code, connlimit.ErrNoRoom.Message)
+		st.Bye(connlimit.ErrNoSpace.Code, connlimit.ErrNoSpace.Message)
 		return false
 	}
 	st.isAuthenticated.Store(true)

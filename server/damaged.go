@@ -24,7 +24,7 @@ func repairDamagedNode(ctx context.Context, cfg Config, cause error) (keptLog bo
 		Profile:   cluster.Profile(cfg.profile()),
 		Advertise: func(bound net.Addr) string { return advertisedAddr(cfg.AdvertiseMgmt, cfg.AdvertiseHost, bound) },
 		Disk:      cfg.Disk,
-		Room:      cfg.newVolume(),
+		DiskSpace: cfg.newVolume(),
 		Network:   cfg.Network,
 		Clock:     cfg.Clock,
 		Log:       cfg.Log,

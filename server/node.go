@@ -191,7 +191,7 @@ func openNode(ctx context.Context, cfg Config, embedded *embedding) (*Node, erro
 // start starts the node's parts, each after its dependencies.
 func (n *Node) start(ctx context.Context) error {
 	steps := []func(context.Context) error{
-		n.openVolume,      // room for all that follows
+		n.openVolume,      // space for all that follows
 		n.openIdentity,    // certificate, key, data directory, id
 		n.openMonitor,     // health checks work from here on
 		n.openManagement,  // bind the management port before it is advertised
@@ -386,7 +386,7 @@ func (n *Node) openCluster(ctx context.Context) (err error) {
 		Voter: !n.cfg.NonVoter, Profile: cluster.Profile(n.cfg.profile()), Network: n.cfg.Network, Clock: n.cfg.Clock,
 		Mgmt: n.mgmt, Peers: n.peers, Services: n.services, RaftDial: tlsDialer(n.cfg.Network, n.guard, n.identity, rpcnet.ALPNRaft),
 		Alive: n.members.Alive, Where: n.members.AddrIfAlive, Probe: n.addressProbe(),
-		Disk: n.cfg.Disk, Room: n.volume, CacheBytes: n.cfg.memory().CacheBytes(),
+		Disk: n.cfg.Disk, DiskSpace: n.volume, CacheBytes: n.cfg.memory().CacheBytes(),
 		ByteBudget: cmp.Or(n.cfg.ByteBudget, n.cfg.memory().ByteBudget()), DiskBudget: cmp.Or(n.cfg.DiskBudget, n.cfg.disk().Budget()),
 		Lease: n.cfg.leaseDuration(), ConfirmedReads: n.cfg.ConfirmedReads,
 		Birth: func(id []byte) ([]*wire.Command, error) { return keyring.FirstGeneration(n.identity, id) },

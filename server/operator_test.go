@@ -79,9 +79,9 @@ func TestOperatorWithoutASecret(t *testing.T) {
 	}
 }
 
-// TestFullClusterMakesRoom fills a cluster. The operator closes a session, raises the
+// TestFullClusterMakesSpace fills a cluster. The operator closes a session, raises the
 // budget, and a node that is started again with another budget changes it.
-func TestFullClusterMakesRoom(t *testing.T) {
+func TestFullClusterMakesSpace(t *testing.T) {
 	t.Parallel()
 	budget := uint64(20_000)
 	c := startCluster(t, testcluster.Options{Edit: func(_ int, cfg *server.Config) { cfg.ByteBudget = budget }})

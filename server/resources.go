@@ -14,7 +14,7 @@ import (
 func (c *Config) memory() resources.Memory { return resources.Memory(c.MemoryLimit) }
 func (c *Config) disk() resources.Disk     { return resources.Disk(raftlog.DiskBytes(c.Data)) }
 
-// openVolume measures the disk. It comes before the first write, because a start on a full disk needs the room of the ballast.
+// openVolume measures the disk. It comes before the first write, because a start on a full disk needs the space of the ballast.
 func (n *Node) openVolume(context.Context) error {
 	n.volume = n.cfg.newVolume()
 	return nil
@@ -42,7 +42,7 @@ func (c *Config) measureDisk() (resources.Disk, uint64, error) {
 	return c.disk(), free, err
 }
 
-// watchDisk begins before the node has joined its cluster, because a node whose disk is full waits there for room.
+// watchDisk begins before the node has joined its cluster, because a node whose disk is full waits there for space.
 func (n *Node) watchDisk(context.Context) error {
 	watch := &resources.DiskWatch{
 		ID:             n.id,

@@ -82,27 +82,27 @@ func TestDeletionOverdrawsForItsRecord(t *testing.T) {
 	h.ok(deletion("s", "ada", 0, replyBytes))
 }
 
-// TestWithoutRoom: the command that replaces a write is small, is refused, and still finds an earlier copy.
-func TestWithoutRoom(t *testing.T) {
+// TestStripData: the command that replaces a write is small, is refused, and still finds an earlier copy.
+func TestStripData(t *testing.T) {
 	h := newHarness(t).attached()
 	large := strings.Repeat("v", 100_000)
 	set := &wire.KeyOp{Kind: wire.KeyOpKind_KEY_OP_KIND_SET, Key: []byte("k"), Args: [][]byte{[]byte(large)}}
 	first, second := h.writeCmd("s", "c", 1, 0, put("k", large)), h.writeCmd("s", "c", 2, 1, put("k", large))
 	for _, c := range []*wire.Command{first, keyWriteCmd(1, set)} {
-		if StoredBytes(c) < len(large) || proto.Size(WithoutRoom(c)) > 100 {
-			t.Errorf("a command that stores %d bytes is replaced by %v", StoredBytes(c), WithoutRoom(c))
+		if StoredBytes(c) < len(large) || proto.Size(StripData(c)) > 100 {
+			t.Errorf("a command that stores %d bytes is replaced by %v", StoredBytes(c), StripData(c))
 		}
 	}
 	applied := h.ok(first)
-	if again := h.duplicate(WithoutRoom(first)); !bytes.Equal(again.Reply.Payload, applied.Reply.Payload) {
+	if again := h.duplicate(StripData(first)); !bytes.Equal(again.Reply.Payload, applied.Reply.Payload) {
 		t.Errorf("the copy got %v", again.Reply)
 	}
-	h.refuse(wire.Code_BUDGET_EXCEEDED, WithoutRoom(second))
+	h.refuse(wire.Code_BUDGET_EXCEEDED, StripData(second))
 
 	h.ok(keyWriteCmd(0))
 	h.ok(keyWriteCmd(1, set))
 	for seq, want := range map[uint64]wire.Code{1: wire.Code_OK, 2: wire.Code_BUDGET_EXCEEDED} {
-		if got := h.ok(WithoutRoom(keyWriteCmd(seq, set))).Keys.Replies[0].Code; got != want {
+		if got := h.ok(StripData(keyWriteCmd(seq, set))).Keys.Replies[0].Code; got != want {
 			t.Errorf("the Redis write %d: %v, want %v", seq, got, want)
 		}
 	}

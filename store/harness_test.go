@@ -117,8 +117,8 @@ func (h *harness) edit(change func(tx *state.Tx)) {
 	h.s.edit(change)
 }
 
-// useUpBudget leaves room for the given bytes in the byte budget.
-func (h *harness) useUpBudget(room uint64) { h.ok(limitsCmd(h.s.RowBytes() + room)) }
+// useUpBudget leaves space for the given bytes in the byte budget.
+func (h *harness) useUpBudget(spare uint64) { h.ok(limitsCmd(h.s.RowBytes() + spare)) }
 
 func (h *harness) tick(us uint64) {
 	h.t.Helper()

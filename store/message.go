@@ -28,12 +28,12 @@ func checkSends(sends []*wire.Message) wire.Code {
 	return wire.Code_OK
 }
 
-// hasRoomToSend reports whether the given session may send the messages without exceeding a limit on waiting messages.
+// hasCapacityToSend reports whether the given session may send the messages without exceeding a limit on waiting messages.
 // Each receiver's inbox is limited. So are the sender's failed messages that have come back and that it has not handled
 // yet; the store never refuses such a return, so it stops further sends instead. The sender's messages that wait for
 // other cells are limited in total, because it could otherwise fill a queue for each of countless ids in a cell that is
 // down (P9).
-func hasRoomToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
+func hasCapacityToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
 	if len(sends) == 0 {
 		return true
 	}
@@ -41,7 +41,7 @@ func hasRoomToSend(tx *state.Tx, from string, sends []*wire.Message) bool {
 	for _, m := range sends {
 		to := m.GetTo()
 		added[to] = added[to].Plus(state.MessageSize(m))
-		if !tx.WaitingQueues(from, to).Plus(cells.OutgoingQueues(from, to)).HasRoom(added[to]) {
+		if !tx.WaitingQueues(from, to).Plus(cells.OutgoingQueues(from, to)).HasCapacity(added[to]) {
 			return false
 		}
 	}

@@ -46,7 +46,7 @@ func TestPagesGoOn(t *testing.T) {
 	}
 }
 
-// TestByteBudgetChanges fills a cluster, and makes room by raising the budget.
+// TestByteBudgetChanges fills a cluster, and makes space by raising the budget.
 func TestByteBudgetChanges(t *testing.T) {
 	h := newHarness(t)
 	h.open("s", "w1")

@@ -166,7 +166,7 @@ func acceptMessage(tx *state.Tx, m *wire.Message) *wire.Receipt {
 		}
 	case sent.IsBefore(s.Opened) && !isMeantFor(s, m):
 		return &wire.Receipt{Code: wire.Code_UNKNOWN_SESSION}
-	case !tx.WaitingQueues(m.GetFrom(), inbox).HasRoom(state.MessageSize(m)):
+	case !tx.WaitingQueues(m.GetFrom(), inbox).HasCapacity(state.MessageSize(m)):
 		return &wire.Receipt{Code: wire.Code_INBOX_FULL}
 	case tx.WouldExceedBudget(state.MessageCharge(m)):
 		return &wire.Receipt{Code: wire.Code_BUDGET_EXCEEDED}

@@ -61,7 +61,7 @@ func TestPushHistoryIsBoundedAndHasNoHoles(t *testing.T) {
 	}
 }
 
-func TestLargePushMakesRoomAtOnce(t *testing.T) {
+func TestLargePushMakesSpaceAtOnce(t *testing.T) {
 	h := newHarness(t)
 	for _, id := range []string{"a", "b"} {
 		h.open(id, "w1")

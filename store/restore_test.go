@@ -163,7 +163,7 @@ func TestRestoreKeepsLimits(t *testing.T) {
 	h.refuse(wire.Code_QUOTA_EXCEEDED, r.end(false))
 	h.ok(commandOf(&wire.SetLimits{DiskBudget: 1 << 30, IdentityQuota: &wire.Quota{Sessions: 1, Bytes: size}}))
 	h.ok(r.end(false))
-	r.begin.Nonce = []byte("second") // the replaced session makes room
+	r.begin.Nonce = []byte("second") // the replaced session makes space
 	h.stageAll(r)
 	h.ok(r.end(false))
 	for i := range wire.RestoresMax {

@@ -52,8 +52,8 @@ func TestSessionWithoutOwnerIsClosed(t *testing.T) {
 	h.refuse(wire.Code_SESSION_CLOSED, commandOf(&wire.CloseUnowned{Session: "s", Epoch: epoch}))
 }
 
-// S13: a session without room can still be upgraded, because only then can its handlers delete from it.
-func TestUpgradeNeedsNoRoom(t *testing.T) {
+// S13: a session without space can still be upgraded, because only then can its handlers delete from it.
+func TestUpgradeNeedsNoSpace(t *testing.T) {
 	h := newHarness(t)
 	h.ok(with(h.openCmd("s", "w1"), func(c *wire.Command) { c.GetOpen().Identity = "ada" }))
 	write := func(isUpgrade bool, key string, bytes int) *wire.Command {

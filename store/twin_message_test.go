@@ -51,7 +51,7 @@ func (w *twin) openFor(sender *wire.SessionRow, m *wire.Message) wire.Code {
 	size := 2048 + len(m.To) + len(o.Identity)
 	w.account()
 	switch {
-	case w.lacksRoom(uint64(size + len(m.Payload) + 1024)):
+	case w.lacksSpace(uint64(size + len(m.Payload) + 1024)):
 		return wire.Code_BUDGET_EXCEEDED
 	case w.overQuota(o.Identity, nil, o.Token, 1, size, o.Shared):
 		return wire.Code_QUOTA_EXCEEDED

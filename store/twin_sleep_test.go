@@ -42,8 +42,8 @@ func twinColdBytes(r *wire.SessionRow) uint64 {
 	return twinItemBytes(r)
 }
 
-// lacksRoom reports whether n more bytes that are not cold exceed a budget.
-func (w *twin) lacksRoom(n uint64) bool {
+// lacksSpace reports whether n more bytes that are not cold exceed a budget.
+func (w *twin) lacksSpace(n uint64) bool {
 	used := w.cluster.BytesUsed + n
 	return used > w.cluster.DiskBudget || used-w.cluster.ColdBytes > w.cluster.ByteBudget
 }

@@ -539,7 +539,7 @@ func (w *twin) open(c *wire.OpenSession) *wire.Result {
 		return code(wire.Code_STALE_INCARNATION)
 	case w.revoked(c.Session, c.Identity, c.IssuedUs):
 		return code(wire.Code_REVOKED)
-	case w.lacksRoom(2048 + uint64(len(c.Session)+len(c.Identity)+len(c.Address))):
+	case w.lacksSpace(2048 + uint64(len(c.Session)+len(c.Identity)+len(c.Address))):
 		return refuse(wire.Code_BUDGET_EXCEEDED)
 	}
 	switch fits, toCheck := w.replaceIdle(c); {
@@ -857,9 +857,9 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	case len((*twinRow)(r).window(client).GetReplies()) > wire.RepliesMax && replies:
 		return undo(wire.Code_REPLY_CACHE_FULL)
 	}
-	if why := w.checkRoom(r, c, oldUsed, deletes); why != wire.Code_OK {
+	if why := w.checkSpace(r, c, oldUsed, deletes); why != wire.Code_OK {
 		r.Outbox = r.Outbox[len(r.Outbox)-len(c.Pushes):]
-		if len(receivers(r)) > 0 || w.checkRoom(r, c, oldUsed, deletes) != wire.Code_OK {
+		if len(receivers(r)) > 0 || w.checkSpace(r, c, oldUsed, deletes) != wire.Code_OK {
 			return undo(why)
 		}
 	}
@@ -877,8 +877,8 @@ func (w *twin) write(r *wire.SessionRow, c *wire.Write) *wire.Result {
 	return res
 }
 
-// checkRoom checks the byte budget and the quotas after the changes of a Write.
-func (w *twin) checkRoom(r *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
+// checkSpace checks the byte budget and the quotas after the changes of a Write.
+func (w *twin) checkSpace(r *wire.SessionRow, c *wire.Write, old twinCluster, deletes bool) wire.Code {
 	w.account()
 	node, used := c.GetNode(), w.cluster.BytesUsed
 	for _, m := range c.Sends {

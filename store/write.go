@@ -79,7 +79,7 @@ func applyTimerWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Re
 func applyUnattendedWrite(tx *state.Tx, s *state.Session, c *wire.Write, res *wire.Result) bool {
 	p, code := planWrite(tx, s, c, pushesReceived(s, "", 0))
 	if code == wire.Code_OK {
-		code = p.checkRoom(tx, s, c)
+		code = p.checkSpace(tx, s, c)
 	}
 	res.Code = code
 	if code != wire.Code_OK {
@@ -138,7 +138,7 @@ func sawState(tx *state.Tx, s *state.Session, c *wire.Write) bool {
 // planWrite checks a Write against the session's limits, and computes its effects on keys, timers, collections and held
 // pushes, without changing anything. floor is the number of the last push that all attached clients have acknowledged.
 // planWrite returns OK, or the code that refuses the Write. The caller checks budgets and quotas afterwards, with
-// checkRoom.
+// checkSpace.
 func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p writePlan, code wire.Code) {
 	if code := checkWrite(c); code != wire.Code_OK {
 		return p, code
@@ -152,7 +152,7 @@ func planWrite(tx *state.Tx, s *state.Session, c *wire.Write, floor uint64) (p w
 	if code := checkMembers(tx, s, c.GetMembers()); code != wire.Code_OK {
 		return p, code
 	}
-	if !hasRoomToSend(tx, s.ID, c.GetSends()) {
+	if !hasCapacityToSend(tx, s.ID, c.GetSends()) {
 		return p, wire.Code_INBOX_FULL
 	}
 	// Add up the growth of keys and timers, which share one limit. A Write that adds no bytes passes even above it.
@@ -207,11 +207,11 @@ func (p *writePlan) planOutbox(tx *state.Tx, s *state.Session, c *wire.Write, fl
 	return wire.Code_OK
 }
 
-// checkRoom returns BUDGET_EXCEEDED or QUOTA_EXCEEDED if the planned Write would exceed a budget of the cluster or a
+// checkSpace returns BUDGET_EXCEEDED or QUOTA_EXCEEDED if the planned Write would exceed a budget of the cluster or a
 // quota, and otherwise OK. It may change the plan to make the Write fit: if no client is attached, it gives up the
 // pushes that the session holds for the next client, and it lets the idempotency record of a deletion exceed the
 // budgets.
-func (p *writePlan) checkRoom(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
+func (p *writePlan) checkSpace(tx *state.Tx, s *state.Session, c *wire.Write) wire.Code {
 	code := p.checkBudgetAndQuota(tx, s, c, p.grown)
 	if code != wire.Code_OK && p.makeExact(tx, s) {
 		code = p.checkBudgetAndQuota(tx, s, c, p.grown)

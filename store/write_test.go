@@ -183,7 +183,7 @@ func TestReplyCacheFull(t *testing.T) {
 	next := h.writeCmd("s", "c", wire.RepliesMax+1, wire.RepliesMax)
 	h.refuse(wire.Code_REPLY_CACHE_FULL, next)
 	h.duplicate(h.writeCmd("s", "c", 1, 0))
-	// Cancel has room where a Write has none.
+	// Cancel has space where a Write has none.
 	h.ok(h.cancelCmd("s", "c", wire.RepliesMax+1, wire.RepliesMax))
 	h.refuse(wire.Code_REPLY_CACHE_FULL, h.writeCmd("s", "c", wire.RepliesMax+2, wire.RepliesMax+1))
 	h.refuse(wire.Code_REPLY_CACHE_FULL, with(h.writeCmd("s", "c", wire.RepliesMax+2, wire.RepliesMax+1),

@@ -44,7 +44,7 @@ func (r *Ration) Screen(cmds []*wire.Command) {
 	now := time.Unix(0, int64(r.clock.Now()))
 	for i, c := range cmds {
 		if n := store.StoredBytes(c); n > rationCommandBytes || n > 0 && !r.bytes.AllowN(now, n) {
-			cmds[i] = store.WithoutRoom(c)
+			cmds[i] = store.StripData(c)
 		}
 	}
 }

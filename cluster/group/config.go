@@ -31,8 +31,8 @@ type Config struct {
 	Timings   Timings
 	// LogLimits decides when a snapshot is taken, and how much log is kept. The zero value selects the defaults.
 	LogLimits LogLimits
-	// Room reports the free space of the disk. If Room is nil, the disk never counts as low or full.
-	Room Room
+	// DiskSpace reports the free space of the disk. If DiskSpace is nil, the disk never counts as low or full.
+	DiskSpace DiskSpace
 
 	// TargetVoters is the number of voters that this server maintains while it leads. If the leader finds more voters
 	// than that, it maintains the higher (odd) number instead, unless TargetFixed is set.
@@ -105,8 +105,8 @@ func (cfg Config) withDefaults() Config {
 	if cfg.LogLimits == (LogLimits{}) {
 		cfg.LogLimits = defaultLogLimits
 	}
-	if cfg.Room == nil {
-		cfg.Room = ampleRoom{}
+	if cfg.DiskSpace == nil {
+		cfg.DiskSpace = ampleSpace{}
 	}
 	if cfg.Screen == nil {
 		cfg.Screen = func([]*wire.Command) {}

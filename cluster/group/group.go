@@ -207,7 +207,7 @@ func (g *Group) startRaft(stable raft.StableStore, snaps raft.SnapshotStore) err
 		Refused: func(err error) { g.cfg.Log.Debug("raft connection refused", "err", err) },
 		Synced:  g.log.WaitUntilSynced, Leads: g.replicatesTo, Voters: g.latestVoters,
 		Applied: g.appliedIndex, Compacted: func() uint64 { return g.boundary.Position().Index },
-		PauseSnapshots: g.compactor.pause, Room: g.cfg.Room, Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
+		PauseSnapshots: g.compactor.pause, DiskSpace: g.cfg.DiskSpace, Clock: g.cfg.Clock, RPC: t.RPC, Heartbeat: t.Heartbeat, Log: logger,
 	})
 	// Raft's main loop blocks on this channel; the buffer only saves a goroutine
 	// switch.

@@ -179,14 +179,14 @@ func (g *Group) LeaderTerm() *Term {
 
 // commitBatch appends a batch to this leader's log as one entry, and returns the results of its commands once they are
 // applied. It appends nothing, and fails, if this node no longer leads in the term in which the batch was taken from
-// the queue (NOT_LEADER), or if the disk lacks the free space (transport.ErrNoRoom).
+// the queue (NOT_LEADER), or if the disk lacks the free space (transport.ErrNoSpace).
 func (g *Group) commitBatch(b *batch) ([]*wire.Result, error) {
 	r := g.LeaderTerm()
 	if r == nil || r.term != b.term {
 		return nil, ErrNotLeader("")
 	}
-	if !g.cfg.Room.FitsEntries(uint64(b.bytes)) {
-		return nil, transport.ErrNoRoom // the proposer tries again
+	if !g.cfg.DiskSpace.FitsEntries(uint64(b.bytes)) {
+		return nil, transport.ErrNoSpace // the proposer tries again
 	}
 	cmds := b.commandList()
 	g.cfg.Screen(cmds)

@@ -100,7 +100,7 @@ func TestForwardedBatchesDoNotWait(t *testing.T) {
 		l.expect(t, "with as many under way as may be")
 		l.release <- struct{}{}
 		synctest.Wait()
-		l.expect(t, "with room for one", 3)
+		l.expect(t, "with space for one", 3)
 		close(l.release)
 		l.prop.wait()
 		if len(l.order) != forwardsMax+3 {

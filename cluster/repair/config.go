@@ -23,11 +23,11 @@ type Config struct {
 	// RaftLog returns this node's Raft log. It is a function because the log is opened after the Scrub is created. It
 	// is not called before Scrub.Run.
 	RaftLog func() Log
-	// AwaitRoom makes the disk count as full until it has free space for a snapshot of the given size. A node with a
-	// full disk serves nothing, so the Scrub calls AwaitRoom when the node's state is wrong and the replacement does
-	// not fit. AwaitRoom returns at once.
-	AwaitRoom func(bytes uint64)
-	Peers     *peer.Peers
+	// AwaitSpace makes the disk count as full until it has free space for a snapshot of the given size. A node with a
+	// full disk serves nothing, so the Scrub calls AwaitSpace when the node's state is wrong and the replacement does
+	// not fit. AwaitSpace returns at once.
+	AwaitSpace func(bytes uint64)
+	Peers      *peer.Peers
 	// CallTimeout limits each request to another node for its state hash or for the progress of its audit.
 	CallTimeout time.Duration
 	Clock       env.Clock

@@ -37,14 +37,14 @@ type DamagedConfig struct {
 	// Name is the node's name, and Advertise the address at which other nodes reach its management port.
 	Name, Advertise string
 	// Cell is the cell's name from the node's configuration, or empty. A name in the data directory takes precedence.
-	Cell    string
-	Join    []string
-	Timings group.Timings
-	Disk    raftlog.Disk
-	Room    database.Room
-	Network env.Network
-	Clock   env.Clock
-	Log     *slog.Logger
+	Cell      string
+	Join      []string
+	Timings   group.Timings
+	Disk      raftlog.Disk
+	DiskSpace database.DiskSpace
+	Network   env.Network
+	Clock     env.Clock
+	Log       *slog.Logger
 }
 
 // Damaged runs in place of a node that cannot start because its files are damaged, until the files are replaced. It
@@ -211,7 +211,7 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 		return false
 	}
 	d.hasTried = true
-	from, err := ReplaceSnapshot(ctx, d.cfg.Disk, d.cfg.Room, d.cfg.Lock.Dir(), peers, addrs)
+	from, err := ReplaceSnapshot(ctx, d.cfg.Disk, d.cfg.DiskSpace, d.cfg.Lock.Dir(), peers, addrs)
 	switch {
 	case err == nil:
 		d.cfg.Log.Info("fetched the snapshot", "from", from)
@@ -220,7 +220,7 @@ func (d *Damaged) replaceDatabase(ctx context.Context, peers *peer.Peers, hasLea
 	case errors.Is(err, fsm.ErrOtherState):
 		d.cfg.Log.Error("the database could not be rebuilt: start the other nodes", "err", err, "again_after", rebuildPause)
 		_ = env.Sleep(ctx, d.cfg.Clock, rebuildPause) // the caller notices the end of ctx
-	case errors.Is(err, database.ErrNoRoom):
+	case errors.Is(err, database.ErrNoSpace):
 		d.setWaiting("its disk has no room for a second database beside the damaged one: enlarge the disk, or delete other files there")
 	case hasLeader:
 		d.setWaiting(err.Error())

@@ -95,7 +95,7 @@ func (s *testServer) listen() (addr string) {
 		FSM:         s.fsm,
 		Group:       s,
 		RaftLog:     func() Log { return s },
-		AwaitRoom:   func(uint64) { s.t.Error("the disk is reported as full") },
+		AwaitSpace:  func(uint64) { s.t.Error("the disk is reported as full") },
 		Peers:       s.peers,
 		CallTimeout: time.Minute,
 		Clock:       impatientClock{},

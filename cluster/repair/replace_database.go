@@ -114,18 +114,18 @@ func (r *repairer) replaceDatabase(ctx context.Context, sources []group.Server) 
 	return from, r.cfg.Group.TakeSnapshot() // the former snapshot still links to the damaged files
 }
 
-// noRoomError reports that the disk has too little free space for another node's snapshot. The field bytes is the
+// noSpaceError reports that the disk has too little free space for another node's snapshot. The field bytes is the
 // snapshot's size.
-type noRoomError struct {
+type noSpaceError struct {
 	error
 	bytes uint64
 }
 
-// stepAsideIfNoRoom takes the error of a repair on a node whose state is wrong. If the repair has failed for lack of
+// stepAsideIfNoSpace takes the error of a repair on a node whose state is wrong. If the repair has failed for lack of
 // free space, it makes the node stop serving until the replacement fits the disk. It ignores all other errors.
-func (r *repairer) stepAsideIfNoRoom(err error) {
-	if noRoom, ok := errors.AsType[noRoomError](err); ok {
-		r.cfg.AwaitRoom(noRoom.bytes)
+func (r *repairer) stepAsideIfNoSpace(err error) {
+	if noSpace, ok := errors.AsType[noSpaceError](err); ok {
+		r.cfg.AwaitSpace(noSpace.bytes)
 	}
 }
 
@@ -137,8 +137,8 @@ func (r *repairer) replaceFrom(ctx context.Context, addr string) error {
 		return err
 	}
 	next, err := r.cfg.FSM.ReceiveReplacement(in, in.meta.Index)
-	if errors.Is(err, database.ErrNoRoom) {
-		return noRoomError{err, uint64(in.meta.Size)}
+	if errors.Is(err, database.ErrNoSpace) {
+		return noSpaceError{err, uint64(in.meta.Size)}
 	}
 	if err != nil {
 		return err

@@ -25,7 +25,7 @@ import (
 func ReplaceSnapshot(
 	ctx context.Context,
 	disk raftlog.Disk,
-	room database.Room,
+	space database.DiskSpace,
 	dir string,
 	peers *peer.Peers,
 	addrs []string,
@@ -40,7 +40,7 @@ func ReplaceSnapshot(
 	term, _ := stable.GetUint64([]byte(raftlog.TermKey))
 	listed, err := snaps.List()
 	if err == nil {
-		snaps, err = statedb.Open(f, disk, dir, database.Config{Room: room}, snaps, func() {})
+		snaps, err = statedb.Open(f, disk, dir, database.Config{DiskSpace: space}, snaps, func() {})
 	}
 	if err == nil && (term == 0 || len(listed) == 0) {
 		err = raftlog.DamagedFileError(dir, "its vote or its snapshot is missing")
@@ -65,8 +65,8 @@ func ReplaceSnapshot(
 		errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 	}
 	// No node has sent such a snapshot, so recompute the damaged snapshot.
-	if !room.FitsSnapshot(uint64(listed[0].Size)) {
-		return "", database.ErrNoRoom
+	if !space.FitsSnapshot(uint64(listed[0].Size)) {
+		return "", database.ErrNoSpace
 	}
 	r, err := newRebuilder(f, snaps, logs, peers)
 	if err != nil {

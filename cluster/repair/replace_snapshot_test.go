@@ -10,14 +10,14 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// ampleRoom is a disk with free space for everything.
-type ampleRoom struct{}
+// ampleSpace is a disk with free space for everything.
+type ampleSpace struct{}
 
-func (ampleRoom) IsLow() bool                { return false }
-func (ampleRoom) SpareBytes() uint64         { return math.MaxUint64 }
-func (ampleRoom) FitsWriteBack(uint64) bool  { return true }
-func (ampleRoom) FitsCompaction(uint64) bool { return true }
-func (ampleRoom) FitsSnapshot(uint64) bool   { return true }
+func (ampleSpace) IsLow() bool                { return false }
+func (ampleSpace) SpareBytes() uint64         { return math.MaxUint64 }
+func (ampleSpace) FitsWriteBack(uint64) bool  { return true }
+func (ampleSpace) FitsCompaction(uint64) bool { return true }
+func (ampleSpace) FitsSnapshot(uint64) bool   { return true }
 
 // replaceSnapshotFrom stops the server, damages its snapshot, and repairs the snapshot with the help of sources.
 func (s *testServer) replaceSnapshotFrom(sources ...*testServer) (from string, err error) {
@@ -27,7 +27,7 @@ func (s *testServer) replaceSnapshotFrom(sources ...*testServer) (from string, e
 	for _, source := range sources {
 		addrs = append(addrs, source.addr())
 	}
-	return ReplaceSnapshot(rig.Context(s.t), raftlog.WALDisk{}, ampleRoom{}, s.dir, s.peers, addrs)
+	return ReplaceSnapshot(rig.Context(s.t), raftlog.WALDisk{}, ampleSpace{}, s.dir, s.peers, addrs)
 }
 
 func TestDamagedSnapshotIsFetched(t *testing.T) {

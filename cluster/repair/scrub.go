@@ -325,13 +325,13 @@ func (s *Scrub) handle(ctx context.Context, problem error, inUse bool, sources [
 			return
 		}
 		from, err = s.repair.replaceDatabase(ctx, sources)
-		s.repair.stepAsideIfNoRoom(err)
+		s.repair.stepAsideIfNoSpace(err)
 	case sources == nil: // a file of the live database is damaged
 		s.fsm.RequireFullCheck() // so that a restart before the repair finds the damage too
 		from, err = s.repair.replaceDatabase(ctx, s.repair.otherServers())
 	default: // most voters have another state hash
 		from, err = s.repair.replaceOutvoted(ctx, sources)
-		s.repair.stepAsideIfNoRoom(err)
+		s.repair.stepAsideIfNoSpace(err)
 	}
 	if err == nil {
 		s.NoteRepair(from)

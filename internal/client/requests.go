@@ -146,7 +146,7 @@ func (m *sessionMachine) submit(now time.Duration, p *call) {
 	m.admitCalls(now)
 }
 
-// admitCalls moves queued calls into the table while it has room, and sends
+// admitCalls moves queued calls into the table while it has space, and sends
 // them.
 func (m *sessionMachine) admitCalls(now time.Duration) {
 	for len(m.calls.waitWrite) > 0 && m.calls.writes < WritesInFlightMax {

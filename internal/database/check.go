@@ -96,11 +96,11 @@ func (d *Dir) CheckAtStart(c *Checkpoint, all bool) error {
 	if _, err := d.fs.Stat(d.path(fullCheckFile)); err == nil {
 		all = true
 	}
-	room := int64(startCheckBytes)
+	spare := int64(startCheckBytes)
 	for _, f := range slices.Backward(c.Files) {
 		var pace Pace
-		if all || !f.isImmutable() || f.Bytes <= room {
-			pace, room = Unpaced, room-f.Bytes
+		if all || !f.isImmutable() || f.Bytes <= spare {
+			pace, spare = Unpaced, spare-f.Bytes
 		}
 		if err := d.checkFile(d.path(c.Name, f.Name), f, pace); err != nil {
 			return err

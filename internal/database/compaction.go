@@ -56,7 +56,7 @@ func (db *DB) Erased() uint64 { return db.newest.Load().erased }
 func (c *Compaction) Close() { c.on.release() }
 
 // Reclaim merges each deletion with the value that it has replaced, one range of keys after the other. Pebble then
-// deletes or rewrites the files of separated values that are mostly unused. Reclaim returns ErrNoRoom if a step does
+// deletes or rewrites the files of separated values that are mostly unused. Reclaim returns ErrNoSpace if a step does
 // not fit the disk.
 func (c *Compaction) Reclaim(ctx context.Context, progress Progress) error {
 	ends, err := c.rangeEnds()
@@ -141,20 +141,20 @@ func (c *Compaction) Erase(ctx context.Context, mark uint64, waiting func() erro
 
 // removeUnusedValues removes the separated values that no table refers to.
 //
-// Pebble can rewrite one file of values at a time, which needs little room. But it chooses the file, so new garbage may
-// keep it from the old. Copying the values of all tables always ends, but may need room for a second database.
+// Pebble can rewrite one file of values at a time, which needs little space. But it chooses the file, so new garbage may
+// keep it from the old. Copying the values of all tables always ends, but may need space for a second database.
 func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) error {
 	first := c.unusedValueBytes()
 	setbacksMax := setbacksBeforeCopy + int(c.on.Metrics().BlobFiles.LiveCount)
 	setbacks := 0
 	for unused := first; unused > 0; {
-		if setbacks >= setbacksBeforeCopy && c.hasRoomForAllValues() {
+		if setbacks >= setbacksBeforeCopy && c.hasSpaceForAllValues() {
 			return c.rewriteTables(ctx, newValueSuspects, copyAllValues, progress)
 		}
 		if setbacks >= setbacksMax {
 			return fmt.Errorf(
 				"values are overwritten faster than their files are rewritten, and a copy of all values does not fit: %w",
-				ErrNoRoom,
+				ErrNoSpace,
 			)
 		}
 		if err := c.rewriteValueFile(ctx); err != nil {
@@ -172,9 +172,9 @@ func (c *Compaction) removeUnusedValues(ctx context.Context, progress Progress) 
 	return nil
 }
 
-// hasRoomForAllValues reports whether a copy of all separated values leaves the disk's reserve. One table may refer to them all.
-func (c *Compaction) hasRoomForAllValues() bool {
-	return c.db.dir.cfg.Room.SpareBytes() >= c.on.Metrics().BlobFiles.ReferencedValueSize
+// hasSpaceForAllValues reports whether a copy of all separated values leaves the disk's reserve. One table may refer to them all.
+func (c *Compaction) hasSpaceForAllValues() bool {
+	return c.db.dir.cfg.DiskSpace.SpareBytes() >= c.on.Metrics().BlobFiles.ReferencedValueSize
 }
 
 // unusedValueBytes is exact unless a table is virtual, for which pebble estimates the values that it uses.
@@ -224,8 +224,8 @@ func (c *Compaction) rewriteTables(ctx context.Context, find func([]pebble.SSTab
 		if len(tables) == 0 {
 			return nil
 		}
-		if copying == copyAllValues && c.db.dir.cfg.Room.IsLow() {
-			return ErrNoRoom
+		if copying == copyAllValues && c.db.dir.cfg.DiskSpace.IsLow() {
+			return ErrNoSpace
 		}
 		total = max(total, len(tables))
 		if err := c.rewrite(ctx, tables[0], copying); err != nil {

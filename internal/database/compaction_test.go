@@ -218,11 +218,11 @@ func TestSecondErasureWritesNothing(t *testing.T) {
 	})
 }
 
-// lowRoom is a low disk that takes all writes.
-type lowRoom struct{ ampleRoom }
+// lowSpace is a low disk that takes all writes.
+type lowSpace struct{ ampleSpace }
 
-func (lowRoom) IsLow() bool        { return true }
-func (lowRoom) SpareBytes() uint64 { return 0 }
+func (lowSpace) IsLow() bool        { return true }
+func (lowSpace) SpareBytes() uint64 { return 0 }
 
 // fillAndDeleteSome writes rows with separated values to many files, and deletes a row of every fifth file. It returns
 // the beginnings of the deleted values.
@@ -250,12 +250,12 @@ func expectNoTrace(t *testing.T, fs vfs.FS, deleted [][]byte) {
 	}
 }
 
-// TestEraseNeedsLittleRoom: on a low disk an erasure writes only the files that have deleted values, one in each step.
-func TestEraseNeedsLittleRoom(t *testing.T) {
+// TestEraseNeedsLittleSpace: on a low disk an erasure writes only the files that have deleted values, one in each step.
+func TestEraseNeedsLittleSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const files, fileBytes = 20, 50 * 4000
 		fs := vfs.NewMem()
-		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: lowRoom{}}), nil)}
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, DiskSpace: lowSpace{}}), nil)}
 		deleted := s.fillAndDeleteSome(rand.New(rand.NewPCG(1, 1)), files)
 		var total, most uint64
 		err := s.run(func(c *Compaction) error {
@@ -309,11 +309,11 @@ func TestEraseBesideNewGarbage(t *testing.T) {
 	})
 }
 
-// TestEraseCopiesOnlyWhatFits: without room for all values, an erasure outlasts new garbage file by file.
+// TestEraseCopiesOnlyWhatFits: without space for all values, an erasure outlasts new garbage file by file.
 func TestEraseCopiesOnlyWhatFits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, rng := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
-		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: lowRoom{}}), nil)}
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, DiskSpace: lowSpace{}}), nil)}
 		deleted := s.fillAndDeleteSome(rng, 20)
 		most, err := s.eraseBesideGarbage(rng, 2*setbacksBeforeCopy)
 		if err != nil || most > 1<<20 {
@@ -323,20 +323,20 @@ func TestEraseCopiesOnlyWhatFits(t *testing.T) {
 	})
 }
 
-// tightRoom has room for nothing while full is set.
-type tightRoom struct{ full atomic.Bool }
+// tightSpace has space for nothing while full is set.
+type tightSpace struct{ full atomic.Bool }
 
-func (r *tightRoom) IsLow() bool                { return r.full.Load() }
-func (r *tightRoom) SpareBytes() uint64         { return 0 }
-func (r *tightRoom) FitsWriteBack(uint64) bool  { return !r.full.Load() }
-func (r *tightRoom) FitsCompaction(uint64) bool { return !r.full.Load() }
-func (r *tightRoom) FitsSnapshot(uint64) bool   { return !r.full.Load() }
+func (r *tightSpace) IsLow() bool                { return r.full.Load() }
+func (r *tightSpace) SpareBytes() uint64         { return 0 }
+func (r *tightSpace) FitsWriteBack(uint64) bool  { return !r.full.Load() }
+func (r *tightSpace) FitsCompaction(uint64) bool { return !r.full.Load() }
+func (r *tightSpace) FitsSnapshot(uint64) bool   { return !r.full.Load() }
 
-// TestFullDiskIsNoFailure: write-backs wait, compactions and snapshots are refused, and all go on when there is room.
+// TestFullDiskIsNoFailure: write-backs wait, compactions and snapshots are refused, and all go on when there is space.
 func TestFullDiskIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		room := &tightRoom{}
-		d := openDir(t, Config{FS: vfs.NewMem(), Room: room})
+		space := &tightSpace{}
+		d := openDir(t, Config{FS: vfs.NewMem(), DiskSpace: space})
 		s := snapshotter{db: open(t, d, nil)}
 		for seed := range uint64(2) {
 			fill(s.db, rand.New(rand.NewPCG(seed, 1)), 100, 200)
@@ -344,22 +344,22 @@ func TestFullDiskIsNoFailure(t *testing.T) {
 		}
 		s.db.Delete([]byte("k00007"))
 		s.take()
-		room.full.Store(true)
+		space.full.Store(true)
 		c := s.db.NewCompaction()
-		if err := c.Reclaim(context.Background(), unpaced); !errors.Is(err, ErrNoRoom) {
+		if err := c.Reclaim(context.Background(), unpaced); !errors.Is(err, ErrNoSpace) {
 			t.Errorf("a compaction: %v", err)
 		}
 		c.Close()
-		if _, err := d.NewReceiver(s.newest); !errors.Is(err, ErrNoRoom) {
+		if _, err := d.NewReceiver(s.newest); !errors.Is(err, ErrNoSpace) {
 			t.Errorf("a snapshot: %v", err)
 		}
 		before := s.db.Stats().WriteBacks
 		pending := s.db.Checkpoint()
 		time.Sleep(time.Minute)
 		if s.db.Stats().WriteBacks != before {
-			t.Error("a layer was written without room")
+			t.Error("a layer was written without space")
 		}
-		room.full.Store(false)
+		space.full.Store(false)
 		d.Release(must(pending.Wait()))
 		if err := s.reclaim(); err != nil {
 			t.Error(err)
@@ -391,7 +391,7 @@ func TestFailedRewriteOfValuesStopsTheDatabase(t *testing.T) {
 		s := snapshotter{
 			db: open(
 				t,
-				openDir(t, Config{FS: fs, Room: lowRoom{}, OnFailure: func(err error) { failure.Store(errors.Is(err, errRewrite)) }}),
+				openDir(t, Config{FS: fs, DiskSpace: lowSpace{}, OnFailure: func(err error) { failure.Store(errors.Is(err, errRewrite)) }}),
 				nil,
 			),
 		}
@@ -411,8 +411,8 @@ func TestFailedRewriteOfValuesStopsTheDatabase(t *testing.T) {
 // TestFullDiskTakesTheEndOfAValueFile: of the writes to a real file of values, only the last is never refused.
 func TestFullDiskTakesTheEndOfAValueFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs, room := vfs.NewMem(), &tightRoom{}
-		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, Room: room}), nil)}
+		fs, space := vfs.NewMem(), &tightSpace{}
+		s := snapshotter{db: open(t, openDir(t, Config{FS: fs, DiskSpace: space}), nil)}
 		s.fillAndDeleteSome(rand.New(rand.NewPCG(1, 1)), 1)
 		var values []byte
 		for path, content := range contents(fs) {
@@ -420,9 +420,9 @@ func TestFullDiskTakesTheEndOfAValueFile(t *testing.T) {
 				values = content
 			}
 		}
-		room.full.Store(true)
+		space.full.Store(true)
 		out := compactionFile{must(fs.Create("copy", vfs.WriteCategoryUnspecified)), s.db}
-		if _, err := out.Write(values[:4096]); !errors.Is(err, ErrNoRoom) {
+		if _, err := out.Write(values[:4096]); !errors.Is(err, ErrNoSpace) {
 			t.Errorf("the first write: %v", err)
 		}
 		for _, size := range []int{1, 7, 8, 4096} {

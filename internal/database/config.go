@@ -35,9 +35,9 @@ type Config struct {
 	// on (D7). The default ends the process.
 	Abort func(error)
 
-	Room  Room      // nil: the disk always has room
-	Clock env.Clock // nil: the operating system's
-	Log   *slog.Logger
+	DiskSpace DiskSpace // nil: the disk always has space
+	Clock     env.Clock // nil: the operating system's
+	Log       *slog.Logger
 }
 
 func (c Config) withDefaults() Config {
@@ -52,8 +52,8 @@ func (c Config) withDefaults() Config {
 	if c.Abort == nil {
 		c.Abort = endProcess
 	}
-	if c.Room == nil {
-		c.Room = ampleRoom{}
+	if c.DiskSpace == nil {
+		c.DiskSpace = ampleSpace{}
 	}
 	if c.Clock == nil {
 		c.Clock = env.OSClock{}
@@ -117,7 +117,7 @@ func (db *DB) pebbleOptions() *pebble.Options {
 
 // checkBackgroundWork stops the database if a flush or compaction has failed. Pebble would try again for ever, without a pause.
 func (db *DB) checkBackgroundWork(err error) {
-	if err != nil && !errors.Is(err, pebble.ErrCancelledCompaction) && !errors.Is(err, ErrNoRoom) {
+	if err != nil && !errors.Is(err, pebble.ErrCancelledCompaction) && !errors.Is(err, ErrNoSpace) {
 		db.fail(err)
 	}
 }
@@ -137,7 +137,7 @@ func (db *DB) valueSeparationPolicy() pebble.ValueSeparationPolicy {
 		// may be deleted as soon as it was written.
 		TargetGarbageRatio: 1. / 3, RewriteMinimumAge: 0,
 	}
-	low := db.dir.cfg.Room.IsLow()
+	low := db.dir.cfg.DiskSpace.IsLow()
 	if low {
 		p.TargetGarbageRatio = 1. / 20
 	}

@@ -55,9 +55,9 @@ func (l *layer) fill(at *table.Slot, key []byte, tag byte, value []byte) {
 	if !at.Exists {
 		l.bytes += len(key) + rowOverheadBytes
 	}
-	room := l.rows.Fill(at, key, 1+len(value))
-	room[0] = tag
-	copy(room[1:], value)
+	buf := l.rows.Fill(at, key, 1+len(value))
+	buf[0] = tag
+	copy(buf[1:], value)
 }
 
 func (l *layer) discard(prefix []byte) {

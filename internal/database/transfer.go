@@ -52,7 +52,7 @@ type Receiver struct {
 	left       int64 // of that file
 }
 
-// NewReceiver returns a receiver for another node's checkpoint. The caller closes it. It returns ErrNoRoom if the files
+// NewReceiver returns a receiver for another node's checkpoint. The caller closes it. It returns ErrNoSpace if the files
 // would fill the disk.
 func (d *Dir) NewReceiver(from *Checkpoint) (*Receiver, error) {
 	for _, f := range from.Files {
@@ -60,8 +60,8 @@ func (d *Dir) NewReceiver(from *Checkpoint) (*Receiver, error) {
 			return nil, fmt.Errorf("a checkpoint cannot have a file %q of %d bytes", f.Name, f.Bytes)
 		}
 	}
-	if !d.cfg.Room.FitsSnapshot(uint64(from.Bytes())) {
-		return nil, fmt.Errorf("a snapshot of %d MB: %w", from.Bytes()/1e6, ErrNoRoom)
+	if !d.cfg.DiskSpace.FitsSnapshot(uint64(from.Bytes())) {
+		return nil, fmt.Errorf("a snapshot of %d MB: %w", from.Bytes()/1e6, ErrNoSpace)
 	}
 	r := &Receiver{dir: d, checkpoint: &Checkpoint{Name: d.newName("checkpoint"), Files: from.Files, Erased: from.Erased}}
 	d.setErased(r.checkpoint.Name, from.Erased)

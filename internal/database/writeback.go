@@ -52,9 +52,9 @@ func (db *DB) freeze(checkpoint *PendingCheckpoint) {
 	}
 }
 
-// AwaitRoom waits while the disk lags far behind the changes, which would otherwise wait themselves. It counts as a
+// AwaitWriteBack waits while the disk lags far behind the changes, which would otherwise wait themselves. It counts as a
 // read, but needs no lock on the goroutine that makes the changes.
-func (db *DB) AwaitRoom() { db.awaitFewerLayers(frozenMax - 1) }
+func (db *DB) AwaitWriteBack() { db.awaitFewerLayers(frozenMax - 1) }
 
 // awaitFewerLayers waits until fewer than n frozen layers are not written.
 func (db *DB) awaitFewerLayers(n int) {
@@ -115,7 +115,7 @@ func (db *DB) writeBackLayers() {
 
 // writeBack writes a layer to pebble's files, as one batch (D2).
 func (db *DB) writeBack(l *layer) error {
-	if err := db.awaitRoomFor(l); err != nil {
+	if err := db.awaitSpaceFor(l); err != nil {
 		return err
 	}
 	db.writing.Lock()

@@ -21,11 +21,11 @@ import (
 // fullDisk refuses every write.
 type fullDisk struct{}
 
-func (fullDisk) Write([]byte) (int, error) { return 0, wire.Errorf(wire.Code_UNAVAILABLE, "no room") }
+func (fullDisk) Write([]byte) (int, error) { return 0, wire.Errorf(wire.Code_UNAVAILABLE, "no space") }
 
 func fillDisk(c *Config) { c.KeepReserve = func(io.Writer, string) io.Writer { return fullDisk{} } }
 
-func TestBackupNeedsNoRoom(t *testing.T) {
+func TestBackupNeedsNoSpace(t *testing.T) {
 	_, client := startOperators(t, func(log *testLog, c *Config) {
 		fillDisk(c)
 		log.backup = func(w io.Writer) error {

@@ -2,7 +2,7 @@ package wire
 
 import "time"
 
-// DiskState says how much room a node's disk has. A higher state is worse.
+// DiskState says how much space a node's disk has. A higher state is worse.
 type DiskState uint32
 
 const (

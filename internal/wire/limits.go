@@ -31,7 +31,7 @@ const (
 	IdentityBytesMax = 256
 	// AddressBytesMax bounds a client's address: IPv4, or the /64 prefix of IPv6.
 	AddressBytesMax = 8
-	// ValueBytesMax bounds a value. It leaves room in a frame for the other fields.
+	// ValueBytesMax bounds a value. It leaves space in a frame for the other fields.
 	ValueBytesMax = FrameBytesMax - 16<<10
 	// QueryReplyBytesMax bounds the reply of a query. It fits the largest value plus
 	// some data added by the handler.
@@ -58,7 +58,7 @@ const (
 	OutboxBytesMax = 1 << 20
 	// AlarmsMax bounds the timers of a session. Their bytes count towards StateBytesMax.
 	AlarmsMax = 256
-	// MembersMax bounds the recorded members of a session. Besides those that are attached, it leaves room for those
+	// MembersMax bounds the recorded members of a session. Besides those that are attached, it leaves space for those
 	// that may return after a failover, and those whose leave hook waits.
 	MembersMax = 32 * ClientWindowsMax
 	// SendsMax and SendBytesMax bound the messages of one Write, and also the messages of one

@@ -6,10 +6,10 @@ import "github.com/baton-cluster/baton/internal/wire"
 // PushAck frame. The last replies of an idle client therefore stay in its share
 // of the reply cache.
 
-// hasReplyRoom reports whether a client's deduplication window has space for the reply to one more request. The slice
+// hasSpaceForReply reports whether a client's deduplication window has space for the reply to one more request. The slice
 // holds the client's requests that are already in the batch, whose replies will need space too. Replies that the new
 // request acknowledges do not count. s.mu is held.
-func (s *session) hasReplyRoom(q *queue, batched []*request, r *request) bool {
+func (s *session) hasSpaceForReply(q *queue, batched []*request, r *request) bool {
 	replies := s.act.windows[q.att.name].replies
 	if s.isHosted() && !r.cancel && bytesFrom(replies, r.ack) > hostedReplyBytesMax {
 		return false

@@ -21,7 +21,7 @@ import (
 // until there is space, however long that takes. Any other refusal, such as a receiver's full inbox, counts as a
 // failure of the handler.
 var timerPolicy = policy{
-	roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED}, roomWait: math.MaxInt64,
+	noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED}, spaceWait: math.MaxInt64,
 	recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
 }
 

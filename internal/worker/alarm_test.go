@@ -245,10 +245,10 @@ func TestAlarms(t *testing.T) {
 		w.must(&wire.Command{Kind: &wire.Command_SetLimits{SetLimits: &wire.SetLimits{ByteBudget: 1 << 30}}})
 		w.run(workRetryMax)
 		if got := w.state("s", "ran again"); got != "1" {
-			t.Errorf("when there was room it took effect %s times", got)
+			t.Errorf("when there was space it took effect %s times", got)
 		}
 	}))
-	t.Run("no room in the log", inBubble(func(t *testing.T) {
+	t.Run("no space in the log", inBubble(func(t *testing.T) {
 		w := newAlarmWorld(t, "w1")
 		c := w.open("w1", "s", false)
 		c.ok(c.write("alarm", "a 10s"), "")

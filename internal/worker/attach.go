@@ -222,7 +222,7 @@ func (w *Worker) attachLocally(link Link, f *wire.AttachReq, loc *wire.Location)
 	o.att = att
 	w.withSession(f.GetSession(), func(s *session) {
 		if att.fresh && !att.listens {
-			s.makeRoomFor(att)
+			s.detachAbsenteesFor(att)
 		}
 		s.enqueueOp(o)
 	})

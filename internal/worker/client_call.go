@@ -52,7 +52,7 @@ func (q *queue) offer(b *batch, prev uint64) {
 		if r.cancel = r.cancel || r.giveUp; r.cancel && others > 0 { // a Cancel cannot set Follows
 			return
 		}
-		if !b.s.hasReplyRoom(q, b.reqs[others:], r) {
+		if !b.s.hasSpaceForReply(q, b.reqs[others:], r) {
 			if len(b.reqs) == others { // otherwise r stays queued: this batch may free space in the reply cache
 				q.remove(r)
 				b.s.refuseCacheFull(q, r)

@@ -352,7 +352,7 @@ func TestStallSendsClientsElsewhere(t *testing.T) {
 	})
 }
 
-// TestStallEndsWhenNothingIsUnderWay: the log had no room for the last of it.
+// TestStallEndsWhenNothingIsUnderWay: the log had no space for the last of it.
 func TestStallEndsWhenNothingIsUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "a")

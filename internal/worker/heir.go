@@ -91,10 +91,10 @@ func (s *session) inheritance(self *wire.Owner) (in state.Inheritance) {
 	return in
 }
 
-// makeRoomFor queues the Detach of clients that have not reconnected after a failover or an outage, ahead of a new
+// detachAbsenteesFor queues the Detach of clients that have not reconnected after a failover or an outage, ahead of a new
 // client's Attach. The log cannot tell absent clients from connected ones. So it might otherwise refuse the new client,
 // or evict a connected one. s.mu is held.
-func (s *session) makeRoomFor(att *attachment) {
+func (s *session) detachAbsenteesFor(att *attachment) {
 	s.detachAwaitedIfFull()
 	if len(s.absentOf(s.inheritance(s.w.selfAsOwner()))) > 0 {
 		o := detachAbsentOp()

@@ -46,7 +46,7 @@ func (src messageSource) offer(b *batch) {
 	for _, m := range messages {
 		r := s.w.newMessageRequest(s.id, m, m.GetExpiresUs() == sum.ExpiresUS && len(s.act.numbers) == 0)
 		r.again, r.old = m.GetId() < s.act.epoch, s.act.guard.precedesEpoch(m.GetId()) // ids and epochs come from one counter
-		// A hook cannot return its message, so it waits for room.
+		// A hook cannot return its message, so it waits for space.
 		r.work, r.lane, r.policy = (delivery{m}), src, &messagePolicy
 		if r.origin != handler.FromMessage && r.outcome == nil {
 			r.policy = &hookPolicy

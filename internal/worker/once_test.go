@@ -85,7 +85,7 @@ func TestRepliesAreKeptUntilAcknowledged(t *testing.T) {
 }
 
 // TestFullReplyCacheRefusesBeforeExecuting, asks for acknowledgements, and has
-// room when they come.
+// space when they come.
 func TestFullReplyCacheRefusesBeforeExecuting(t *testing.T) {
 	w := newWorld(t, "a")
 	var runs int
@@ -112,7 +112,7 @@ func TestFullReplyCacheRefusesBeforeExecuting(t *testing.T) {
 	if runs != wire.RepliesMax+1 {
 		t.Fatalf("it ran %d times", runs)
 	}
-	// What a request itself acknowledges makes room for it.
+	// What a request itself acknowledges makes space for it.
 	for range wire.RepliesMax - 4 {
 		c.ok(c.write("run", ""), "")
 	}
@@ -185,7 +185,7 @@ func TestReopenedSession(t *testing.T) {
 	}
 }
 
-// A client whose acknowledgement frees no room is asked for another.
+// A client whose acknowledgement frees no space is asked for another.
 func TestClientIsAskedAgain(t *testing.T) {
 	w := newWorld(t, "a")
 	c := w.open("a", "s", true)
@@ -231,14 +231,14 @@ func TestFullOutboxAsks(t *testing.T) {
 		t.Fatalf("%v", r)
 	}
 	first.send(&wire.ClientFrame{Kind: &wire.ClientFrame_PushAck{PushAck: &wire.PushAck{Seq: wire.OutboxMax, Ack: 1}}})
-	rig.ShortTimeout.Eventually(t, "room", func() bool { return len(w.row("s").GetOutbox()) < wire.OutboxMax })
+	rig.ShortTimeout.Eventually(t, "space", func() bool { return len(w.row("s").GetOutbox()) < wire.OutboxMax })
 	w.idle("a", "s")
 	push(wire.OutboxMax + 1)
 	first.ok(wire.OutboxMax+1, "")
 }
 
 // TestQueriesBehindARefusedWrite: a query that waits for an earlier write goes on when
-// that is refused for want of room.
+// that is refused for want of space.
 func TestQueriesBehindARefusedWrite(t *testing.T) {
 	w := newWorld(t, "a")
 	first := w.open("a", "s", true)

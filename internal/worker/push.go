@@ -43,7 +43,7 @@ func (s *session) sendPush(att *attachment, p *wire.Push) bool {
 		att.hide(p.GetSeq(), 1)
 		return true
 	}
-	if !s.sendHiddenRun(att) || !att.hasRoomFor(att.sent, p.GetSeq()) {
+	if !s.sendHiddenRun(att) || !att.hasCapacityFor(att.sent, p.GetSeq()) {
 		return false
 	}
 	att.sent = p.GetSeq()
@@ -60,7 +60,7 @@ func (s *session) sendHiddenRun(att *attachment) bool {
 	if run.count == 0 {
 		return true
 	}
-	if !att.hasRoomFor(h.unsentAfter, run.first) {
+	if !att.hasCapacityFor(h.unsentAfter, run.first) {
 		return false
 	}
 	h.unsent = (hiddenRun{})
@@ -73,10 +73,10 @@ func (s *session) sendHiddenRun(att *attachment) bool {
 	return true
 }
 
-// hasRoomFor reports whether flow control allows another frame of pushes to the client. The arguments are the seq with
+// hasCapacityFor reports whether flow control allows another frame of pushes to the client. The arguments are the seq with
 // which the last frame ended, and the seq with which the new frame begins. If the client has acknowledged everything,
 // the pushes between the two are lost, and no longer count as in flight.
-func (att *attachment) hasRoomFor(previous, first uint64) bool {
+func (att *attachment) hasCapacityFor(previous, first uint64) bool {
 	if att.pushAcked >= previous { // no frame is in flight
 		att.pushAcked = first - 1
 	}

@@ -22,9 +22,9 @@ type wholeSession struct{}
 type retry struct {
 	at    time.Duration // when the requests may run again, on the worker's clock
 	pause time.Duration // the length of the last pause
-	// roomSince is the time at which the log first refused the request for lack of space. It is valid if waits is set.
-	roomSince time.Duration
-	waits     bool
+	// noSpaceSince is the time at which the log first refused the request for lack of space. It is valid if waits is set.
+	noSpaceSince time.Duration
+	waits        bool
 	// refusal, if not nil, is the log's refusal of the request whose seq it names. That request's next run commits the
 	// refusal as its reply, instead of running the handler.
 	refusal *wire.Reply
@@ -74,15 +74,15 @@ func (s *session) backOff(r *request, limit time.Duration) {
 	s.pauseFor(r.lane, t.pause)
 }
 
-// waitsForRoom reports whether a refused request should run again later, because the code means a lack of space, and
+// waitsForSpace reports whether a refused request should run again later, because the code means a lack of space, and
 // the request's policy allows it to wait for longer. It logs the first such refusal. s.mu is held.
-func (s *session) waitsForRoom(r *request, code wire.Code) bool {
-	if !slices.Contains(r.policy.roomCodes, code) {
+func (s *session) waitsForSpace(r *request, code wire.Code) bool {
+	if !slices.Contains(r.policy.noSpaceCodes, code) {
 		return false
 	}
 	t, now := s.retryOf(r.lane), s.w.cfg.Clock.Now()
 	if !t.waits {
-		t.waits, t.roomSince = true, now
+		t.waits, t.noSpaceSince = true, now
 		s.w.cfg.Logger.Error(
 			"the writes of a handler were refused; it runs again until there is room",
 			"session", s.id,
@@ -90,7 +90,7 @@ func (s *session) waitsForRoom(r *request, code wire.Code) bool {
 			"why", refusalMessage(code),
 		)
 	}
-	return now-t.roomSince < r.policy.roomWait
+	return now-t.noSpaceSince < r.policy.spaceWait
 }
 
 // wakeup is the timer that starts a session's actor for its next alarm or retry. A session has only one, which is set

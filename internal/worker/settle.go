@@ -143,7 +143,7 @@ func (b *batch) handleRefusal(r *request, res *wire.Result) {
 		s.pauseFor(r.lane, time.Duration(r.dueUS-res.GetTimeUs())*time.Microsecond)
 	case code == wire.Code_RETRY, code == wire.Code_SEQ_MISMATCH, code == wire.Code_REPLY_CACHE_FULL:
 		b.handleTemporaryFailure(r, refusal)
-	case s.waitsForRoom(r, code):
+	case s.waitsForSpace(r, code):
 		s.backOff(r, workRetryMax)
 	case r.policy.recordsRefusal && r.refusal == nil:
 		s.retryOf(r.lane).refusal = r.failWith(refusal).Reply

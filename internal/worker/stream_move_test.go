@@ -322,7 +322,7 @@ func TestStreamsEndWithTheirSession(t *testing.T) {
 	}
 }
 
-// TestStreamMessagesAreNotTorn by a move that comes while one waits for room.
+// TestStreamMessagesAreNotTorn by a move that comes while one waits for space.
 func TestStreamMessagesAreNotTorn(t *testing.T) {
 	const size, count = 60_000, 12 // four fit the window, and some of a fifth would
 	w := streamWorld(t, "a", "b")

@@ -80,7 +80,7 @@ func (run *alarmRun) advanceTask(b *batch, failure *wire.Reply) (*wire.Write, er
 		next.State, run.committed = state, countLoss
 		return write, nil
 	}
-	if !w.cfg.Tasks.HasRoom() {
+	if !w.cfg.Tasks.HasCapacity() {
 		return nil, errCannotStart
 	}
 	// Begin the next attempt. The timer is due again when that attempt times out.

@@ -302,13 +302,13 @@ func TestTransferToASilentTarget(t *testing.T) {
 	})
 }
 
-// TestTransferWaitsForRoom at the target, which holds no more than its bound.
-func TestTransferWaitsForRoom(t *testing.T) {
+// TestTransferWaitsForSpace at the target, which holds no more than its bound.
+func TestTransferWaitsForSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, app, _, warm, mv, live := large(t)
 		const others = arrivingBytesMax - largeLive/2
 		if !mv.to.target.arriving.reserve(others) {
-			t.Fatal("no room at all")
+			t.Fatal("no space at all")
 		}
 		var refused atomic.Int32
 		w.play(func(n int, next func() (*wire.TransferResp, error), _ *wire.TransferReq) (*wire.TransferResp, error) {
@@ -323,7 +323,7 @@ func TestTransferWaitsForRoom(t *testing.T) {
 		mv.moved(mv.settle(mv.sendSession(warm)))
 		mv.arrivedWhole(t, app, warm, live)
 		if refused.Load() == 0 {
-			t.Error("more came than there is room for")
+			t.Error("more came than there is space for")
 		}
 	})
 }
@@ -356,7 +356,7 @@ func TestTransferOfAnotherCapture(t *testing.T) {
 		app.mu.Lock()
 		defer app.mu.Unlock()
 		if app.live["s"] != live || mv.to.target.arriving.used.Load() != 0 {
-			t.Error("the live state did not come, or its room is still taken")
+			t.Error("the live state did not come, or its space is still taken")
 		}
 		if err := <-late; wire.CodeOf(err) != wire.Code_RETRY {
 			t.Errorf("a chunk of the first capture: %v", err)

@@ -61,10 +61,10 @@ type policy struct {
 	// reportsNotRun makes the request fail if its handler could not be run (handler.NotRunError). Otherwise the request
 	// runs again after a pause, except that a waiting caller is always told when no app is connected.
 	reportsNotRun bool
-	// roomCodes lists the refusals for lack of space, such as BUDGET_EXCEEDED, after which the request pauses and runs
-	// again. It stops waiting for space once roomWait has passed.
-	roomCodes []wire.Code
-	roomWait  time.Duration
+	// noSpaceCodes lists the refusals for lack of space, such as BUDGET_EXCEEDED, after which the request pauses and runs
+	// again. It stops waiting for space once spaceWait has passed.
+	noSpaceCodes []wire.Code
+	spaceWait    time.Duration
 	// recordsRefusal applies when the log refuses the request's Write and the request does not wait for space. If it is
 	// set, the actor commits a second Write that has no effects and has the refusal as its reply. That ends the work,
 	// and no other copy of the request can take effect later (R2). If it is not set, or if the second Write is refused
@@ -79,9 +79,9 @@ const (
 	// longest pause for a request whose app cannot be reached.
 	workRetry    = time.Second
 	workRetryMax = time.Minute
-	// hookRoomWait is how long a hook is retried while its Write is refused for lack of space. The wait is bounded,
+	// hookSpaceWait is how long a hook is retried while its Write is refused for lack of space. The wait is bounded,
 	// because the hooks of two sessions could each wait for space in the other's inbox.
-	hookRoomWait = 30 * time.Second
+	hookSpaceWait = 30 * time.Second
 )
 
 var (
@@ -89,16 +89,16 @@ var (
 	// the message goes back to its sender. If the whole cluster lacks space, the message waits, because the sender
 	// could not store the returned message either.
 	messagePolicy = policy{
-		roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED}, roomWait: math.MaxInt64,
+		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED}, spaceWait: math.MaxInt64,
 		recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetryMax,
 	}
 	// joinPolicy is the policy for join hooks, and for other changes to the record of members that a client's calls
 	// wait for. It never waits for free space, because that would block those calls.
 	joinPolicy = policy{comesFirst: true, recordsRefusal: true, pauseMin: workRetry, pauseMax: workRetry}
 	// hookPolicy is the policy for hooks that have nobody to report a refusal to, such as a leave hook. They are
-	// retried for up to hookRoomWait if space is lacking.
+	// retried for up to hookSpaceWait if space is lacking.
 	hookPolicy = policy{
-		roomCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_INBOX_FULL}, roomWait: hookRoomWait,
+		noSpaceCodes: []wire.Code{wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_INBOX_FULL}, spaceWait: hookSpaceWait,
 		recordsRefusal: true, pauseMin: workRetry, pauseMax: 5 * workRetry,
 	}
 )

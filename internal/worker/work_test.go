@@ -269,7 +269,7 @@ func TestEveryOriginThroughEveryFault(t *testing.T) {
 	}
 }
 
-// A member's calls follow its join hook, also if the log has had no room for the hook.
+// A member's calls follow its join hook, also if the log has had no space for the hook.
 func TestCallWaitsForOverloadedJoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorkWorld(t, handler.Hooks{Join: true})
@@ -285,8 +285,8 @@ func TestCallWaitsForOverloadedJoin(t *testing.T) {
 	})
 }
 
-// TestReturnedMessageWaitsForRoom: an application without a hook keeps the message, however long there was no room for that.
-func TestReturnedMessageWaitsForRoom(t *testing.T) {
+// TestReturnedMessageWaitsForSpace: an application without a hook keeps the message, however long there was no space for that.
+func TestReturnedMessageWaitsForSpace(t *testing.T) {
 	inBubble(func(t *testing.T) {
 		w := newWorkWorld(t, handler.Hooks{})
 		w.call("fill and send", "")

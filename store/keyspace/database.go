@@ -80,7 +80,7 @@ func (e *eval) runFlush(op *wire.KeyOp) *wire.KeyReply {
 		return needsWriteReply()
 	case op.GetFlags()&FlushDatabase == 0:
 		e.spendWork(flushWork)
-		e.room += int64(e.t.used)
+		e.spare += int64(e.t.used)
 		e.t.removeAllKeys()
 		e.flushed = true
 		return numberReply(0)

@@ -124,10 +124,10 @@ func (e *eval) chargeGrowth(d *edit, n int) wire.Code {
 	if d.replaces {
 		former = chargedBytesOf(d.row.rec)
 	}
-	if grown > 0 && (grown > e.room || e.t.wouldExceedQuota(d.key, int64(needs-former))) {
+	if grown > 0 && (grown > e.spare || e.t.wouldExceedQuota(d.key, int64(needs-former))) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
-	e.room -= grown
+	e.spare -= grown
 	d.size, d.charged, d.changed = d.size+n, needs, true
 	return wire.Code_OK
 }

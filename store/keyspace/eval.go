@@ -42,8 +42,8 @@ type eval struct {
 	clock uint64
 	// write is set if the operations come from the log, and may change the table.
 	write bool
-	// room is the number of bytes by which the keys may still grow within the byte budget.
-	room int64
+	// spare is the number of bytes by which the keys may still grow within the byte budget.
+	spare int64
 	// ended is set if an operation has read a key whose TTL ends after now, but no later than clock. The answer of a
 	// query would then be stale, so Query returns nil.
 	ended bool
@@ -206,10 +206,10 @@ func (e *eval) storeWithinLimits(i item, f found) wire.Code {
 	if f.replaces {
 		grown -= int64(chargedBytesOf(f.row.rec))
 	}
-	if grown > 0 && (grown > e.room || e.t.wouldExceedQuota(i.key, grown)) {
+	if grown > 0 && (grown > e.spare || e.t.wouldExceedQuota(i.key, grown)) {
 		return wire.Code_BUDGET_EXCEEDED
 	}
-	e.room -= grown
+	e.spare -= grown
 	e.storeItem(i, f)
 	return wire.Code_OK
 }

@@ -27,7 +27,7 @@ func TestEvents(t *testing.T) {
 		Ops:    []*wire.KeyOp{op(del, "k"), op(del, "k"), op(publish, "news", "text"), op(hdel, "h", "f"), op(srem, "s", "m")},
 	}
 	for range 2 {
-		if _, code := w.t.Apply(repeated, w.pos+1, w.now, room); code != wire.Code_OK {
+		if _, code := w.t.Apply(repeated, w.pos+1, w.now, spare); code != wire.Code_OK {
 			t.Fatal(code)
 		}
 	}

@@ -51,8 +51,8 @@ func (t *Table) undoJournal() {
 // runWrite runs the operations of a write. If they need too much work, or any of them exceeds the
 // budget, all are refused and their changes undone: a client that replaces a key with another
 // would otherwise lose both.
-func (t *Table) runWrite(c *wire.KeyWrite, now uint64, room int64) *wire.KeyAnswer {
-	e := eval{t: t, now: now, clock: now, write: true, room: room, meter: newMeter(c.GetWorkMax())}
+func (t *Table) runWrite(c *wire.KeyWrite, now uint64, spare int64) *wire.KeyAnswer {
+	e := eval{t: t, now: now, clock: now, write: true, spare: spare, meter: newMeter(c.GetWorkMax())}
 	if c.GetNoRoom() {
 		return e.refuseAll(c.GetOps(), wire.Code_BUDGET_EXCEEDED)
 	}

@@ -87,7 +87,7 @@ func TestAQuotaCountsManyKeys(t *testing.T) {
 		}
 		w.write(ops...)
 	}
-	w.t.SetQuota(&wire.KeyQuota{Prefix: "k", Bytes: room})
+	w.t.SetQuota(&wire.KeyQuota{Prefix: "k", Bytes: spare})
 	for i := range steps {
 		if list, _ := w.t.Quotas(); (list[0].GetNext() == 0) != (i == steps-1) {
 			t.Errorf("after step %d the quota is %v", i, list[0])

@@ -45,7 +45,7 @@ const (
 	zrange   = wire.KeyOpKind_KEY_OP_KIND_ZRANGE
 
 	second = 1_000_000
-	room   = 1 << 30
+	spare  = 1 << 30
 )
 
 // world is a table with a log in front of it.
@@ -60,7 +60,7 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	w := &world{T: t, mirror: mapMirror{}, now: second}
 	w.t, _ = Open(w.mirror)
-	if _, code := w.t.Apply(&wire.KeyWrite{Writer: 1}, 1, w.now, room); code != wire.Code_OK {
+	if _, code := w.t.Apply(&wire.KeyWrite{Writer: 1}, 1, w.now, spare); code != wire.Code_OK {
 		t.Fatal(code)
 	}
 	return w
@@ -81,7 +81,7 @@ func (w *world) write(ops ...*wire.KeyOp) []*wire.KeyReply {
 	w.seq++
 	w.pos++
 	w.t.RemoveExpired(w.now)
-	a, code := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: w.seq, Ack: w.seq, Ops: ops}, w.pos, w.now, room)
+	a, code := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: w.seq, Ack: w.seq, Ops: ops}, w.pos, w.now, spare)
 	if code != wire.Code_OK {
 		w.Fatal(code)
 	}
@@ -107,22 +107,22 @@ func TestARepeatedWriteTakesEffectOnce(t *testing.T) {
 	w := newWorld(t)
 	first := &wire.KeyWrite{Writer: 1, Seq: 1, Ops: []*wire.KeyOp{op(incr, "n")}}
 	first.Ops[0].Number = 1
-	a, _ := w.t.Apply(first, 2, w.now, room)
-	w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: 2, Ops: []*wire.KeyOp{op(set, "n", "7")}}, 3, w.now, room)
-	again, code := w.t.Apply(first, 4, w.now, room)
+	a, _ := w.t.Apply(first, 2, w.now, spare)
+	w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: 2, Ops: []*wire.KeyOp{op(set, "n", "7")}}, 3, w.now, spare)
+	again, code := w.t.Apply(first, 4, w.now, spare)
 	if code != wire.Code_OK || !proto.Equal(a, again) {
 		t.Fatalf("repeated: %v, %v; first %v", again, code, a)
 	}
 	w.want(op(get, "n"), value("7"))
 
 	deletion := &wire.KeyWrite{Writer: 1, Seq: 3, Ack: 3, Ops: []*wire.KeyOp{op(del, "x")}}
-	if _, code := w.t.Apply(deletion, 5, w.now, room); code != wire.Code_OK {
+	if _, code := w.t.Apply(deletion, 5, w.now, spare); code != wire.Code_OK {
 		t.Fatal(code)
 	}
-	if _, code := w.t.Apply(first, 6, w.now, room); code != wire.Code_REPLY_GONE {
+	if _, code := w.t.Apply(first, 6, w.now, spare); code != wire.Code_REPLY_GONE {
 		t.Fatalf("an acknowledged write is answered with %v", code)
 	}
-	if _, code := w.t.Apply(&wire.KeyWrite{Writer: 2, Seq: 1, Ops: first.Ops}, 7, w.now, room); code != wire.Code_CLIENT_GONE {
+	if _, code := w.t.Apply(&wire.KeyWrite{Writer: 2, Seq: 1, Ops: first.Ops}, 7, w.now, spare); code != wire.Code_CLIENT_GONE {
 		t.Fatalf("an unknown writer is answered with %v", code)
 	}
 }
@@ -134,7 +134,7 @@ func TestAWriterWithManyAnswersGoesOn(t *testing.T) {
 	large := op(set, "k", strings.Repeat("v", 1<<20-1<<15))
 	large.Flags = SetReturn
 	apply := func(seq, ack uint64) wire.Code {
-		_, code := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: seq, Ack: ack, Ops: []*wire.KeyOp{large}}, seq, w.now, room)
+		_, code := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: seq, Ack: ack, Ops: []*wire.KeyOp{large}}, seq, w.now, spare)
 		return code
 	}
 	seq := uint64(2)
@@ -154,7 +154,7 @@ func TestAWriterWithManyAnswersGoesOn(t *testing.T) {
 }
 
 // A transaction that replaces one key by another loses neither if the budget is used up.
-func TestAWriteWithoutRoomChangesNothing(t *testing.T) {
+func TestAWriteWithoutSpaceChangesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.write(lasting(op(set, "old", "v"), second), op(hset, "h", "f", "1"))
 	sum, used, at := w.t.Hash(), w.t.UsedBytes(), w.pos
@@ -190,13 +190,13 @@ func TestAWriteWithoutRoomChangesNothing(t *testing.T) {
 func TestWritersAreBounded(t *testing.T) {
 	w := newWorld(t)
 	for i := uint64(2); i < writersMax+10; i++ {
-		w.t.Apply(&wire.KeyWrite{Writer: i}, i, w.now, room)
+		w.t.Apply(&wire.KeyWrite{Writer: i}, i, w.now, spare)
 	}
 	if n := len(w.t.writers); n != writersMax {
 		t.Fatalf("%d writers", n)
 	}
 	if w.t.writers[1] != nil || w.t.writers[writersMax+9] == nil {
-		t.Fatal("the wrong one made room")
+		t.Fatal("the wrong one made space")
 	}
 }
 
@@ -208,7 +208,7 @@ func TestAnswersOfUsersAreBounded(t *testing.T) {
 	seq := func(writer, seq uint64, user string, ops ...*wire.KeyOp) {
 		w.pos++
 		keyWrite := &wire.KeyWrite{Writer: writer, Seq: seq, Ops: ops, User: []byte(user)}
-		if _, code := w.t.Apply(keyWrite, w.pos, w.now, room); code != wire.Code_OK {
+		if _, code := w.t.Apply(keyWrite, w.pos, w.now, spare); code != wire.Code_OK {
 			t.Fatal(code)
 		}
 	}
@@ -592,21 +592,21 @@ func TestSets(t *testing.T) {
 
 func TestBudgetAndSizes(t *testing.T) {
 	w := newWorld(t)
-	try := func(room int64, o *wire.KeyOp) wire.Code {
+	try := func(spare int64, o *wire.KeyOp) wire.Code {
 		w.seq++
-		a, _ := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: w.seq, Ack: w.seq, Ops: []*wire.KeyOp{o}}, w.seq, w.now, room)
+		a, _ := w.t.Apply(&wire.KeyWrite{Writer: 1, Seq: w.seq, Ack: w.seq, Ops: []*wire.KeyOp{o}}, w.seq, w.now, spare)
 		return a.GetReplies()[0].GetCode()
 	}
 	if c := try(10, op(set, "k", "v")); c != wire.Code_BUDGET_EXCEEDED {
 		t.Error(c)
 	}
-	if c := try(room, op(set, strings.Repeat("k", wire.KeyBytesMax+1), "v")); c != wire.Code_BAD_KEY {
+	if c := try(spare, op(set, strings.Repeat("k", wire.KeyBytesMax+1), "v")); c != wire.Code_BAD_KEY {
 		t.Error(c)
 	}
-	if c := try(room, op(set, "k", strings.Repeat("v", wire.ValueBytesMax+1))); c != wire.Code_VALUE_TOO_LARGE {
+	if c := try(spare, op(set, "k", strings.Repeat("v", wire.ValueBytesMax+1))); c != wire.Code_VALUE_TOO_LARGE {
 		t.Error(c)
 	}
-	try(room, op(set, "k", "long value"))
+	try(spare, op(set, "k", "long value"))
 	if c := try(-10, op(set, "k", "v")); c != wire.Code_OK {
 		t.Errorf("a smaller value is refused: %v", c)
 	}
@@ -721,8 +721,8 @@ func TestAWritePacksItsChangesOnce(t *testing.T) {
 	}
 	whole, parts := New(), New()
 	for now := range uint64(5000) {
-		a := eval{t: whole, now: now, clock: now, write: true, meter: newMeter(0), room: int64(rng.IntN(600))}
-		b := eval{t: parts, now: now, clock: now, write: true, meter: newMeter(0), room: a.room}
+		a := eval{t: whole, now: now, clock: now, write: true, meter: newMeter(0), spare: int64(rng.IntN(600))}
+		b := eval{t: parts, now: now, clock: now, write: true, meter: newMeter(0), spare: a.spare}
 		var ops []*wire.KeyOp
 		for range 1 + rng.IntN(12) {
 			o := op(kinds[rng.IntN(len(kinds))], pick("a", "a", "a", "b"))
@@ -750,7 +750,7 @@ func TestAWritePacksItsChangesOnce(t *testing.T) {
 				t.Fatalf("%v: operation %d answers %v, and by itself %v", ops, i, got.GetReplies()[i], want)
 			}
 		}
-		if whole.Hash() != parts.Hash() || whole.UsedBytes() != parts.UsedBytes() || a.room != b.room {
+		if whole.Hash() != parts.Hash() || whole.UsedBytes() != parts.UsedBytes() || a.spare != b.spare {
 			t.Fatalf("%v: the state differs", ops)
 		}
 		(&world{T: t, t: whole}).checkLoad()

@@ -116,7 +116,7 @@ func TestARepeatedWriteNeedsItsAllowance(t *testing.T) {
 	w.write(ops...)
 	for _, again := range []*wire.KeyWrite{{Ops: ops, WorkMax: 1000}, {Ops: ops[:1]}} {
 		again.Writer, again.Seq = 1, w.seq
-		if _, code := w.t.Apply(again, w.pos+1, w.now, room); code != wire.Code_BAD_REQUEST {
+		if _, code := w.t.Apply(again, w.pos+1, w.now, spare); code != wire.Code_BAD_REQUEST {
 			t.Errorf("the write is answered with %v", code)
 		}
 	}

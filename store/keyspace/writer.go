@@ -147,7 +147,7 @@ func appendReplies(b []byte, list []*wire.KeyReply) []byte {
 // Apply runs a write from the log, at the given log position and log time, and returns its answer. A retry gets the
 // first answer without running again. A write with sequence number 0 only registers its writer, and has no answer. The
 // last parameter is the number of bytes by which the keys may grow within the byte budget.
-func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire.KeyAnswer, wire.Code) {
+func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, spare int64) (*wire.KeyAnswer, wire.Code) {
 	if c.GetWriter() == 0 || len(c.GetOps()) > wire.EntryCommandsMax {
 		return nil, wire.Code_BAD_REQUEST
 	}
@@ -186,7 +186,7 @@ func (t *Table) Apply(c *wire.KeyWrite, position, now uint64, room int64) (*wire
 		return nil, wire.Code_TOO_MANY
 	}
 	// The operations may flush the table, which recomputes its sum from the writers.
-	a := t.runWrite(c, now, room)
+	a := t.runWrite(c, now, spare)
 	t.sum ^= w.hash()
 	w.keepAnswer(c.GetSeq(), a)
 	t.sum ^= w.hash()

@@ -85,9 +85,9 @@ func (q Queues) Plus(other Queues) Queues {
 	return Queues{q.OfSender.Plus(other.OfSender), q.OfAll.Plus(other.OfAll)}
 }
 
-// HasRoom reports whether the sender may add messages with the given count and bytes, without exceeding the limit for
+// HasCapacity reports whether the sender may add messages with the given count and bytes, without exceeding the limit for
 // one sender or the limit for the receiver's inbox.
-func (q Queues) HasRoom(added Size) bool {
+func (q Queues) HasCapacity(added Size) bool {
 	return !q.OfSender.Plus(added).Exceeds(wire.SendsMax, wire.SendBytesMax) &&
 		!q.OfAll.Plus(added).Exceeds(wire.InboxMax, wire.InboxBytesMax)
 }

@@ -328,10 +328,10 @@ func (c Cells) Parcel(session string) *wire.Parcel {
 	}
 	p, header := c.r.NewParcel(s), c.r.headerToExport(s)
 	p.Header = Sessions.Encode(&header)
-	room := wire.ParcelBytesMax - proto.Size(&wire.Parcel{Header: p.Header, Revocations: p.Revocations})
+	spare := wire.ParcelBytesMax - proto.Size(&wire.Parcel{Header: p.Header, Revocations: p.Revocations})
 	overflows := func(m *wire.Message) bool {
-		room -= MessageCharge(m)
-		return room < 0
+		spare -= MessageCharge(m)
+		return spare < 0
 	}
 	p.Inbox, p.Outgoing = slices.DeleteFunc(p.Inbox, overflows), slices.DeleteFunc(p.Outgoing, overflows)
 	return p

@@ -247,7 +247,7 @@ func (tx *Tx) keepLastPushes(s *Session) {
 // number.
 func (tx *Tx) sweepPushes() {
 	limit := tx.cluster.GetByteBudget() / wire.PushHistoryDivisor
-	for room := pushSweepMax + tx.pushedBytes/wire.PastPushOverheadBytes; room > 0; {
+	for spare := pushSweepMax + tx.pushedBytes/wire.PastPushOverheadBytes; spare > 0; {
 		bytes := tx.PushHistoryBytes()
 		if bytes == 0 {
 			return
@@ -264,9 +264,9 @@ func (tx *Tx) sweepPushes() {
 		}
 		// Delete that push, and the following pushes of the same session that have expired.
 		sweep := func(l *PushLog) {
-			for more := true; more; room-- {
+			for more := true; more; spare-- {
 				l.removeOldest(tx)
-				more = room > 1 && l.history().Count > 0 && l.oldestUS < tx.EntryTimeUS()
+				more = spare > 1 && l.history().Count > 0 && l.oldestUS < tx.EntryTimeUS()
 			}
 		}
 		_, id := key.CutUint()

@@ -204,13 +204,13 @@ func (c Cells) RevocationsDifferingFrom(sums []uint64, from uint64) *wire.CopyRo
 	if len(sums) != revocationBuckets || !c.HasRevocationsOfRoster() {
 		return nil
 	}
-	own, room := c.RevocationSums(), rangeRecordsMax
+	own, spare := c.RevocationSums(), rangeRecordsMax
 	out := &wire.CopyRoster{RevocationsVersion: c.Record(wire.FirstCell).GetVersion()}
-	for b := from / placesInBucket; b < revocationBuckets && len(out.Revocations) < rangesMax && room > 0; b++ {
+	for b := from / placesInBucket; b < revocationBuckets && len(out.Revocations) < rangesMax && spare > 0; b++ {
 		first := b * placesInBucket
 		if sums[b] != own[b] {
-			r := c.r.RevocationRange(max(first, from), first+(placesInBucket-1), room)
-			out.Revocations, room = append(out.Revocations, r), room-len(r.Revocations)
+			r := c.r.RevocationRange(max(first, from), first+(placesInBucket-1), spare)
+			out.Revocations, spare = append(out.Revocations, r), spare-len(r.Revocations)
 		}
 	}
 	return out

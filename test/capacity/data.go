@@ -42,9 +42,9 @@ func smallID(i int) string      { return fmt.Sprint("user-", i) }
 func largeID(i int) string      { return fmt.Sprint("chat-", i) }
 func secretOf(id string) []byte { return random(32, id, -1) }
 
-// untilRoom repeats fn while the cluster refuses it for a reason that passes: sessions must first fall asleep, or the
+// retryUntilAccepted repeats fn while the cluster refuses it for a reason that passes: sessions must first fall asleep, or the
 // disk must catch up.
-func untilRoom(ctx context.Context, fn func() error) error {
+func retryUntilAccepted(ctx context.Context, fn func() error) error {
 	for {
 		err := fn()
 		if code := baton.CodeOf(err); code != baton.CodeBudgetExceeded && code != baton.CodeOverloaded || ctx.Err() != nil {
@@ -55,7 +55,7 @@ func untilRoom(ctx context.Context, fn func() error) error {
 }
 
 func (t *trial) open(ctx context.Context, id string, node int) (s *baton.Session, err error) {
-	err = untilRoom(ctx, func() (err error) {
+	err = retryUntilAccepted(ctx, func() (err error) {
 		s, err = t.client.Open(ctx, baton.OpenOptions{ID: id, Secret: secretOf(id), TTL: ttl, Node: t.nodes.Nodes[node%3].Name})
 		return err
 	})
@@ -109,7 +109,7 @@ func (t *trial) writeSmall(ctx context.Context, node int, next *atomic.Int64) er
 func (t *trial) writeLarge(ctx context.Context, i int) error {
 	s, err := t.open(ctx, largeID(i), i)
 	for n := 1; n <= itemCount && err == nil; n++ {
-		err = untilRoom(ctx, func() error {
+		err = retryUntilAccepted(ctx, func() error {
 			reply, err := s.Call(ctx, "append", random(itemBytes, s.ID(), n))
 			if err == nil && string(reply.Payload) != strconv.Itoa(n) {
 				return fmt.Errorf("item %d of %s has got the number %s", n, s.ID(), reply.Payload)

@@ -51,14 +51,14 @@ func runBaton() {
 // openSmall opens and writes a small session as a back end does, which takes half the processor time of a client. It may
 // be repeated.
 func openSmall(ctx context.Context, node *server.Node, id string) error {
-	err := untilRoom(ctx, func() error {
+	err := retryUntilAccepted(ctx, func() error {
 		_, _, err := node.OpenSession(ctx, server.SessionOptions{ID: id, Secret: secretOf(id), TTL: ttl})
 		return err
 	})
 	if err != nil && baton.CodeOf(err) != baton.CodeSessionExists {
 		return err
 	}
-	return untilRoom(ctx, func() error {
+	return retryUntilAccepted(ctx, func() error {
 		_, err := node.Call(ctx, id, "set", random(valueBytes, id, 0))
 		return err
 	})

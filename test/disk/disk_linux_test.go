@@ -65,7 +65,7 @@ func TestOneSmallDisk(t *testing.T) {
 		return hasFault(n, "disk_full") && st.FailureTolerance == 0
 	})
 	if n := l.refusals.Load(); n > 0 {
-		t.Errorf("%d writes were refused, although two of three voters have room", n)
+		t.Errorf("%d writes were refused, although two of three voters have space", n)
 	}
 	l.remove(40)
 	c.awaitStatus(

@@ -20,7 +20,7 @@ import (
 const (
 	// clients is the number of sessions that are written at once.
 	clients = 6
-	// openPatience bounds an Open, which waits for room instead of failing with budget_exceeded.
+	// openPatience bounds an Open, which waits for space instead of failing with budget_exceeded.
 	openPatience = 2 * time.Second
 )
 
@@ -48,7 +48,7 @@ type load struct {
 	mu       sync.Mutex
 	docs     []*document
 	refusals atomic.Int64 // of writes
-	unopened atomic.Int64 // Opens that found no room in time
+	unopened atomic.Int64 // Opens that found no space in time
 	written  atomic.Int64 // bytes
 }
 

@@ -98,7 +98,7 @@ func (s *muxStream) Write(b []byte) (int, error) {
 		part := b[done:min(len(b), done+muxWindow/4)]
 		err := s.TryWriteAll(part)
 		if errors.Is(err, quic.ErrWouldBlock) {
-			s.peer.awaitRoom(s.c)
+			s.peer.awaitSpace(s.c)
 			continue
 		}
 		if err != nil {
@@ -109,8 +109,8 @@ func (s *muxStream) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// awaitRoom waits for the reader, or the writer's end.
-func (s *muxStream) awaitRoom(writer *muxConn) {
+// awaitSpace waits for the reader, or the writer's end.
+func (s *muxStream) awaitSpace(writer *muxConn) {
 	for {
 		s.mu.Lock()
 		full := s.held > muxWindow/2

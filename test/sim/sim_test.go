@@ -37,7 +37,7 @@ func simulate(t *testing.T, w *world, d time.Duration) result {
 		m.disk.shortLogs = true
 		m.disk.check = func(log raft.LogStore, entries []*raft.Log) {
 			book.checkAppend(m.name, log, entries)
-			if err := m.disk.checkRoom(entries); err != nil && m.disk.well() {
+			if err := m.disk.checkSpace(entries); err != nil && m.disk.well() {
 				w.violation("%s %v", m.name, err)
 			}
 		}

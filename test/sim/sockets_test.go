@@ -251,7 +251,7 @@ func (s *stream) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// send puts a segment on its way to the other end, once there is room.
+// send puts a segment on its way to the other end, once there is space.
 func (s *stream) send(seg segment) error {
 	d := s.n.transitStream(s.host, s.remote)
 	p := s.peer

@@ -50,8 +50,8 @@ func (s *space) leaveFree(free uint64) {
 
 func (s *space) freeAll() { s.leaveFree(uint64(volumeSize)) }
 
-// checkRoom returns an error if entries has commands although the node must know that its volume is full.
-func (s *space) checkRoom(entries []*raft.Log) error {
+// checkSpace returns an error if entries has commands although the node must know that its volume is full.
+func (s *space) checkSpace(entries []*raft.Log) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	hasCommands := slices.ContainsFunc(entries, func(e *raft.Log) bool { return e.Type == raft.LogCommand })

@@ -138,7 +138,7 @@ func (x *exchange) admit() error {
 	if x.who.token != nil {
 		x.holding.Exempt()
 	} else if !x.holding.LogIn(x.who.grant) {
-		return connlimit.ErrNoRoom
+		return connlimit.ErrNoSpace
 	}
 	x.caller = x.api.cfg.Gate.Admit(
 		admission.Credentials{

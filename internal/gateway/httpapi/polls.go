@@ -79,7 +79,7 @@ func (ps *polls) run(ctx context.Context, p *poll, last *wire.SessionPoll) {
 	}
 }
 
-// take returns the result of a poll that is done. The first stream that has room in its budget is charged for
+// take returns the result of a poll that is done. The first stream that has space in its budget is charged for
 // a large view, because slow readers keep it in memory.
 func (ps *polls) take(p *poll, who wire.CallerKey) (*wire.SessionView, error) {
 	ps.mu.Lock()

@@ -35,9 +35,9 @@ func patternWeight(pattern string) int {
 	return 1 + len(repeated)
 }
 
-// hasRoomForPatterns reports whether the user can add these pattern subscriptions without
+// hasCapacityForPatterns reports whether the user can add these pattern subscriptions without
 // exceeding patternWeightMax.
-func (a *audience) hasRoomForPatterns(patterns [][]byte) bool {
+func (a *audience) hasCapacityForPatterns(patterns [][]byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	weight := a.weight

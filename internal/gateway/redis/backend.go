@@ -64,18 +64,18 @@ func (n *sequencer) numberAndSend(w *wire.KeyWrite, done func(*wire.KeyAnswer, e
 }
 
 const (
-	// roomPause is the delay before a write is retried after TOO_MANY, which means that the cluster
-	// holds too many of this writer's answers. Retries end after roomTime, when clients have given
+	// noSpacePause is the delay before a write is retried after TOO_MANY, which means that the cluster
+	// holds too many of this writer's answers. Retries end after noSpaceTime, when clients have given
 	// up.
-	roomPause = 10 * time.Millisecond
-	roomTime  = 70 * time.Second
+	noSpacePause = 10 * time.Millisecond
+	noSpaceTime  = 70 * time.Second
 )
 
 func (n *sequencer) sendWithRetries(w *wire.KeyWrite, since time.Time, done func(*wire.KeyAnswer, error)) {
 	n.backend.Write(w, func(a *wire.KeyAnswer, err error) {
 		code := wire.CodeOf(err)
-		if code == wire.Code_TOO_MANY && time.Since(since) < roomTime {
-			time.AfterFunc(roomPause, func() { n.sendWithRetries(n.withCurrentAck(w), since, done) })
+		if code == wire.Code_TOO_MANY && time.Since(since) < noSpaceTime {
+			time.AfterFunc(noSpacePause, func() { n.sendWithRetries(n.withCurrentAck(w), since, done) })
 			return
 		}
 		n.recordAnswered(w.GetWriter(), w.GetSeq(), code)

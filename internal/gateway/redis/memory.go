@@ -27,7 +27,7 @@ const (
 
 var errEvicted = wire.Errorf(wire.Code_OVERLOADED, "the connection held too much memory")
 
-// countAsStranger counts a new connection in Config.Budget, if it must log in. It reports false if there is no room.
+// countAsStranger counts a new connection in Config.Budget, if it must log in. It reports false if there is no space.
 func (c *conn) countAsStranger() (ok bool) {
 	if c.s.cfg.needsNoPassword() {
 		return true

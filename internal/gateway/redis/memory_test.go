@@ -163,7 +163,7 @@ func TestNamesOfClientsAreBounded(t *testing.T) {
 		"more => -ERR Client names cannot have more than 256 bytes.\nCLIENT GETNAME => " + name)
 }
 
-// TestMemoryWithoutALeader: commands that wait for the cluster keep their room, and get their
+// TestMemoryWithoutALeader: commands that wait for the cluster keep their space, and get their
 // answers. Those that find none are refused.
 func TestMemoryWithoutALeader(t *testing.T) {
 	const limit, size, clients = 2 << 20, 400 << 10, 20
@@ -256,7 +256,7 @@ func TestSubscribersOfAnAgent(t *testing.T) {
 
 // P9: connections count among the node's strangers until they have logged in.
 func TestStrangersAreCounted(t *testing.T) {
-	limits := connlimit.Limits{Bytes: 2 * strangerBytes} // room for one
+	limits := connlimit.Limits{Bytes: 2 * strangerBytes} // space for one
 	budget := connlimit.NewBudget(
 		connlimit.Config{Strangers: limits, Users: limits, Clock: stoppedClock{}, Log: slog.New(slog.DiscardHandler)},
 	)

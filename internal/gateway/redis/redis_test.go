@@ -1043,7 +1043,7 @@ func TestLargeCommands(t *testing.T) {
 	c.talk("EXEC => -EXECABORT Transaction discarded because of previous errors.\nGET k => nil")
 }
 
-// Connections of a pool are idle most of the time. Their last commands take no room from others.
+// Connections of a pool are idle most of the time. Their last commands take no space from others.
 func TestIdleClientsHoldNoMemory(t *testing.T) {
 	s, addr := start(t, Config{Backend: newMemory(), HeldBytesMax: 1 << 20})
 	set := "SET k " + strings.Repeat("v", 300<<10) + " => +OK"

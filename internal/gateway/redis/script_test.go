@@ -335,9 +335,9 @@ func TestLargeScripts(t *testing.T) {
 	}
 }
 
-// The byte budget has no room for one of the scripts that share a write. The others do not see
+// The byte budget has no space for one of the scripts that share a write. The others do not see
 // what it wrote, and it changes nothing.
-func TestScriptsWithoutRoom(t *testing.T) {
+func TestScriptsWithoutSpace(t *testing.T) {
 	m := newMemory()
 	s, addr := start(t, Config{Backend: m})
 	c := dial(t, addr)

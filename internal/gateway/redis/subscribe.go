@@ -37,7 +37,7 @@ func handleSubscribe(c *conn, a [][]byte) (*task, error) {
 	switch {
 	case c.sub.subscriptionCount()+len(names) > subscriptionsMax:
 		return nil, unsupported("ERR too many subscriptions")
-	case kind == "psubscribe" && !c.user.audience.hasRoomForPatterns(names):
+	case kind == "psubscribe" && !c.user.audience.hasCapacityForPatterns(names):
 		return nil, unsupported("ERR the user has too many patterns, or too long ones")
 	}
 	for _, name := range names {

@@ -95,7 +95,7 @@ type http2Conn struct {
 	isClosed  bool
 }
 
-// Read fails if the budget has no room for a request.
+// Read fails if the budget has no space for a request.
 func (c *http2Conn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	for rest := b[:n]; len(rest) > 0; {
@@ -113,7 +113,7 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 			c.lastStream = stream
 			if !c.addRequest() {
 				c.socket.abort()
-				return 0, connlimit.ErrNoRoom
+				return 0, connlimit.ErrNoSpace
 			}
 		}
 		c.header = c.header[:0]
@@ -121,7 +121,7 @@ func (c *http2Conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// addRequest reports false if there is no room.
+// addRequest reports false if there is no space.
 func (c *http2Conn) addRequest() bool {
 	if !c.socket.holding.IsCounted() {
 		return true

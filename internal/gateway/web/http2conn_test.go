@@ -23,7 +23,7 @@ type inputConn struct {
 func (c inputConn) Read(b []byte) (int, error) { return c.input.Read(b) }
 func (c inputConn) Close() error               { return nil }
 
-// P9: the server gets no more headers than the budget has room for, although no handler has run.
+// P9: the server gets no more headers than the budget has space for, although no handler has run.
 func TestRequestsCountBeforeTheyAreDecoded(t *testing.T) {
 	const room = 3
 	frames := make([]byte, prefaceBytes)
@@ -48,7 +48,7 @@ func TestRequestsCountBeforeTheyAreDecoded(t *testing.T) {
 	}
 	c.startRequest()
 	n, err := io.Copy(io.Discard, c)
-	if got := int(n) / len(request); got != room || err != connlimit.ErrNoRoom {
+	if got := int(n) / len(request); got != room || err != connlimit.ErrNoSpace {
 		t.Errorf("%d further requests were read, and then came the error %v", got, err)
 	}
 	_ = c.Close()

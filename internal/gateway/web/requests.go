@@ -75,7 +75,7 @@ func (c requestCounter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.next.ServeHTTP(w, r)
 }
 
-// addRequest returns the holding of a request of the client at address. It reports false if there is no room.
+// addRequest returns the holding of a request of the client at address. It reports false if there is no space.
 //
 // The connection of a proxy serves many clients, so it is neither counted nor closed for any of them. Proxies take a node
 // whose connections break for failed. Each of its requests counts for its own client instead.
@@ -84,7 +84,7 @@ func (s *socket) addRequest(r *http.Request, address string, evict func()) (h *c
 		return s.holding.AddPart(sizeOfRequest(r), evict)
 	}
 	s.holding.Exempt()
-	h, _ = s.holding.AddPart(connBytes+sizeOfRequest(r), evict) // the part of an exempt holding needs no room
+	h, _ = s.holding.AddPart(connBytes+sizeOfRequest(r), evict) // the part of an exempt holding needs no space
 	return h, h.CountAsStranger(address)
 }
 
@@ -118,5 +118,5 @@ func refuseForMemory(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Type", "application/json")
 	h.Set("Retry-After", "1")
 	w.WriteHeader(http.StatusServiceUnavailable)
-	_, _ = fmt.Fprintf(w, `{"code":%q,"message":%q,"retryable":true}`, connlimit.ErrNoRoom.Code.Label(), connlimit.ErrNoRoom.Message)
+	_, _ = fmt.Fprintf(w, `{"code":%q,"message":%q,"retryable":true}`, connlimit.ErrNoSpace.Code.Label(), connlimit.ErrNoSpace.Message)
 }

@@ -73,8 +73,8 @@ func TestSlowClient(t *testing.T) {
 	dir := t.TempDir()
 	public := Config{CertFile: filepath.Join(dir, "crt"), KeyFile: filepath.Join(dir, "key")}
 	pkitest.WriteCert(t, public.CertFile, public.KeyFile, "node-1.example.com")
-	roomy := func(c *rpcnet.ServerConfig) { c.QueueBytesMax = 64 << 20 }
-	for scheme, n := range map[string]*node{"ws": startNode(t, roomy), "wss": startNodeWith(t, public, roomy)} {
+	largeQueue := func(c *rpcnet.ServerConfig) { c.QueueBytesMax = 64 << 20 }
+	for scheme, n := range map[string]*node{"ws": startNode(t, largeQueue), "wss": startNodeWith(t, public, largeQueue)} {
 		t.Run(scheme, func(t *testing.T) {
 			ctx := rig.Context(t)
 			pongs := make(chan struct{}, 1)

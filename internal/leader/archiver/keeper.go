@@ -76,7 +76,7 @@ func (k *keeper) run(term context.Context) {
 	}
 }
 
-// keep inspects the chain even if a base has failed: a full target gets room that way.
+// keep inspects the chain even if a base has failed: a full target gets space that way.
 func (k *keeper) keep(ctx context.Context, v view) (err error) {
 	if v.progress != nil && isBaseDue(v) {
 		err = (&baseUpload{cfg: k.cfg, to: k.to, isPaced: !k.hurries}).run(ctx)

@@ -19,7 +19,7 @@ import (
 const (
 	// idleShipEvery is the time between two segments while the log has no write.
 	idleShipEvery = time.Hour
-	// earlyShipBytes is the growth of the log that is shipped before the interval has passed. It leaves room in a segment
+	// earlyShipBytes is the growth of the log that is shipped before the interval has passed. It leaves space in a segment
 	// for what arrives until the next poll.
 	earlyShipBytes = fsm.SegmentBytes / 2
 	// shipRetry is the pause after a failure.

@@ -35,7 +35,7 @@ type copier struct {
 	err     error // of the last copy that has failed
 }
 
-// ensure begins or resumes the copy of a session's items, if there is room for another copy. That goes on until the
+// ensure begins or resumes the copy of a session's items, if there is space for another copy. That goes on until the
 // session has left, a command fails, or ctx ends. ensure reports whether the copy is complete, but for recent changes.
 func (c *copier) ensure(ctx context.Context, session string) (complete bool) {
 	c.client.read(func(cells store.Cells) {

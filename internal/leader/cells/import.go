@@ -13,7 +13,7 @@ import (
 )
 
 // pageBytes is the size from which an ImportSessions gets no further content. With one more row it
-// still leaves room for the largest parcel.
+// still leaves space for the largest parcel.
 const pageBytes = 128 << 10
 
 var (

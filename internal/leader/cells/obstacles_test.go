@@ -59,7 +59,7 @@ func TestHandoffWaitsForDisks(t *testing.T) {
 		first.setState(second, wire.CellState_CELL_STATE_ACTIVE)
 		time.Sleep(time.Minute)
 		if second.record().SlotCount() >= wire.Slots/2 {
-			t.Error("the cell without room has its share of the slots")
+			t.Error("the cell without space has its share of the slots")
 		}
 		second.takenBytes.Store(0)
 		first.await("the cells are balanced", second.hasHalf)

@@ -9,7 +9,7 @@ import (
 
 // drainPlan collects the sessions of a drain that begin to move together, by their targets.
 type drainPlan struct {
-	free     room
+	free     capacity
 	mayBatch bool
 	placed   map[string]bool
 	alone    []placement // each has one session
@@ -22,8 +22,8 @@ type placement struct {
 	sessions []store.Summary
 }
 
-// roomLeft returns how many more sessions the plan may take.
-func (p *drainPlan) roomLeft() int {
+// capacityLeft returns how many more sessions the plan may take.
+func (p *drainPlan) capacityLeft() int {
 	sessions, moves := p.free.sessions-len(p.placed), p.free.moves-len(p.alone)
 	if p.mayBatch && moves > 0 {
 		return sessions
@@ -50,7 +50,7 @@ func (p *drainPlan) add(sum *store.Summary, to *wire.Owner, movesAlone bool) {
 	p.together[i].sessions = append(p.together[i].sessions, *sum)
 }
 
-// makeDrainMoves returns the moves of a plan. If there is no room for all of them, the drain finds the other sessions again.
+// makeDrainMoves returns the moves of a plan. If there is no space for all of them, the drain finds the other sessions again.
 func (r *run) makeDrainMoves(plan *drainPlan, j *jobRun, nowUS uint64) []*move {
 	var batches, singles []*move
 	for _, p := range slices.Concat(plan.together, plan.alone) {

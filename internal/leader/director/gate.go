@@ -34,7 +34,7 @@ func (r *run) queueTransfer(m *move, a migrate.Action) {
 // startTransfers starts queued transfers while there are free slots.
 func (r *run) startTransfers() {
 	g := &r.gate
-	for len(g.queue) > 0 && g.hasRoomFor(g.queue[0].m, r.cfg.TransfersMax) {
+	for len(g.queue) > 0 && g.hasCapacityFor(g.queue[0].m, r.cfg.TransfersMax) {
 		q := g.queue[0]
 		g.queue = g.queue[1:]
 		if _, ok := r.moves[q.m]; !ok {
@@ -47,8 +47,8 @@ func (r *run) startTransfers() {
 	}
 }
 
-// hasRoomFor reports whether the transfer of m keeps the frozen sessions within most. A larger batch is frozen on its own.
-func (g *gate) hasRoomFor(m *move, most int) bool {
+// hasCapacityFor reports whether the transfer of m keeps the frozen sessions within most. A larger batch is frozen on its own.
+func (g *gate) hasCapacityFor(m *move, most int) bool {
 	frozen := m.sessionCount()
 	for other := range g.running {
 		frozen += other.sessionCount()

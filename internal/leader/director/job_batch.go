@@ -45,9 +45,9 @@ func (d *batchDrain) leaveAlone(session string) {
 	d.alone[session] = true
 }
 
-// awaitsRoomForBatches reports whether a drain should wait for one of its batches. If it refilled each slot at once, the
+// awaitsCapacityForBatches reports whether a drain should wait for one of its batches. If it refilled each slot at once, the
 // sessions would be split among the targets again and again, and the batches would shrink. busy of the window's slots are taken.
-func (j *jobRun) awaitsRoomForBatches(window, busy int) bool {
+func (j *jobRun) awaitsCapacityForBatches(window, busy int) bool {
 	own := int(j.row.GetPace().GetConcurrency())
 	return j.batches.pending > 0 && (2*busy > window || own > 0 && 2*j.busy > own)
 }

@@ -34,9 +34,9 @@ func (d *idleDrain) mayBeIdle(sum *store.Summary) bool {
 	return sum.Attached == 0 && !d.notIdle[sum.ID]
 }
 
-// startBatch starts a batch of up to room sessions of drain j, unless a batch is pending.
-func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Reader, p *placer, room int) {
-	if room <= 0 || d.pending > 0 || now < d.notBefore {
+// startBatch starts a batch of up to sessionsMax sessions of drain j, unless a batch is pending.
+func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Reader, p *placer, sessionsMax int) {
+	if sessionsMax <= 0 || d.pending > 0 || now < d.notBefore {
 		return
 	}
 	limit := wire.IdleBatchMax
@@ -50,7 +50,7 @@ func (d *idleDrain) startBatch(r *run, j *jobRun, now time.Duration, s *store.Re
 	}}
 	page := s.SessionsOf(source.GetId(), store.Page{After: d.cursor, Limit: limit})
 	examined := 0
-	for ; examined < len(page) && len(b.cmd.Moves) < room; examined++ {
+	for ; examined < len(page) && len(b.cmd.Moves) < sessionsMax; examined++ {
 		sum := &page[examined]
 		d.cursor = sum.ID
 		if !d.mayBeIdle(sum) || !r.mayDrainNow(sum, now) {

@@ -11,7 +11,7 @@ import (
 
 // planDrain returns moves off a draining worker that fit into free: first in the order that the
 // worker suggested, then by id the remaining sessions that are not idle.
-func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, free room) []*move {
+func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, free capacity) []*move {
 	plan := &drainPlan{free: free, mayBatch: j.batches.isAllowed(now)}
 	if left := r.placeInWorkerOrder(plan, j, now, s, p); !left {
 		r.placeInOrderOfID(plan, j, now, s, p)
@@ -24,12 +24,12 @@ func (r *run) planDrain(j *jobRun, now time.Duration, nowUS uint64, s *store.Rea
 func (r *run) placeInOrderOfID(plan *drainPlan, j *jobRun, now time.Duration, s *store.Reader, p *placer) {
 	id := j.row.GetWorker()
 	for looked := 0; looked < r.cfg.AssignBatch; {
-		want := min(r.cfg.AssignBatch-looked, max(2*plan.roomLeft(), drainPageMin))
+		want := min(r.cfg.AssignBatch-looked, max(2*plan.capacityLeft(), drainPageMin))
 		page := s.SessionsOf(id, store.Page{After: j.cursor, Limit: want})
 		looked += len(page)
 		for i := range page {
 			sum := &page[i]
-			if plan.roomLeft() == 0 {
+			if plan.capacityLeft() == 0 {
 				return
 			}
 			j.cursor = sum.ID
@@ -70,16 +70,16 @@ func (r *run) mayDrainNow(sum *store.Summary, now time.Duration) bool {
 // drainPageMin is the minimum page size when a drain lists sessions.
 const drainPageMin = 16
 
-// planRebalanceMoves returns up to room moves of a rebalance's plan, retries first. It skips a
+// planRebalanceMoves returns up to limit moves of a rebalance's plan, retries first. It skips a
 // session whose epoch differs from the planned epoch, because the session has moved
 // since. This is how a new leader finds the remaining steps, and why a plan never moves
 // a session twice.
-func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, room int) []*move {
+func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *store.Reader, p *placer, limit int) []*move {
 	var starts []*move
 	again := j.retries
 	j.retries = nil
 	for i, t := range again {
-		if len(starts) == room || t.at > now {
+		if len(starts) == limit || t.at > now {
 			j.retries = append(j.retries, again[i])
 			continue
 		}
@@ -87,7 +87,7 @@ func (r *run) planRebalanceMoves(j *jobRun, now time.Duration, nowUS uint64, s *
 			starts = append(starts, m)
 		}
 	}
-	for looked := 0; looked < r.cfg.AssignBatch && len(starts) < room && j.place < int(j.row.GetPlanned()); looked++ {
+	for looked := 0; looked < r.cfg.AssignBatch && len(starts) < limit && j.place < int(j.row.GetPlanned()); looked++ {
 		if m := r.planRebalanceMove(j, j.place, now, nowUS, s, p); m != nil {
 			starts = append(starts, m)
 		}

@@ -40,7 +40,7 @@ type drainOrder struct {
 func (r *run) placeInWorkerOrder(plan *drainPlan, j *jobRun, now time.Duration, s *store.Reader, p *placer) (left bool) {
 	o := &j.order
 	id := j.row.GetWorker()
-	for looked := 0; len(o.sessions) > 0 && plan.roomLeft() > 0 && looked < r.cfg.AssignBatch; looked++ {
+	for looked := 0; len(o.sessions) > 0 && plan.capacityLeft() > 0 && looked < r.cfg.AssignBatch; looked++ {
 		sum, ok := s.Session(o.sessions[0])
 		if !ok || sum.Owner.GetWorker() != id {
 			o.sessions = o.sessions[1:]

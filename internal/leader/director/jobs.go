@@ -110,7 +110,7 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move
 	d.applyPauseBudget(open)
 	p := newPlacer(s, r.cfg.Alive, func(id string) bool { return d.isWorkerAvoided(id, now) })
 	window := d.pacer.concurrencyLimit(now, max(r.cfg.DrainConcurrency, batchedMax))
-	free := room{sessions: window - d.busy, moves: min(r.cfg.DrainConcurrency-d.moving, r.cfg.MovesMax-len(r.moves))}
+	free := capacity{sessions: window - d.busy, moves: min(r.cfg.DrainConcurrency-d.moving, r.cfg.MovesMax-len(r.moves))}
 	var starts []*move
 	for _, j := range open {
 		if !r.endJobOrAllowMoves(j, now, nowUS, s, p) {
@@ -120,18 +120,18 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move
 		p.policy = cmp.Or(j.row.GetPlacement(), r.cfg.Placement)
 		drain := j.row.GetKind() == wire.JobKind_JOB_KIND_DRAIN
 		var more []*move
-		switch own := (room{min(allowed, free.sessions), free.moves}); {
+		switch own := (capacity{min(allowed, free.sessions), free.moves}); {
 		case own.sessions <= 0, own.moves <= 0:
 		case !drain:
 			more = r.planRebalanceMoves(j, now, nowUS, s, p, min(own.sessions, own.moves))
-		case !j.awaitsRoomForBatches(window, window-free.sessions):
+		case !j.awaitsCapacityForBatches(window, window-free.sessions):
 			more = r.planDrain(j, now, nowUS, s, p, own)
 		}
 		sessions := 0
 		for _, m := range more {
 			sessions += m.sessionCount()
 		}
-		free = room{free.sessions - sessions, free.moves - len(more)}
+		free = capacity{free.sessions - sessions, free.moves - len(more)}
 		j.rate.take(sessions)
 		starts = append(starts, more...)
 		if drain {
@@ -142,8 +142,8 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move
 	return starts
 }
 
-// room says how many more sessions may begin to move, and in how many migrations.
-type room struct{ sessions, moves int }
+// space says how many more sessions may begin to move, and in how many migrations.
+type capacity struct{ sessions, moves int }
 
 // movesAllowedByPace returns how many sessions the job's own rate and concurrency allow to move now.
 func (j *jobRun) movesAllowedByPace(now time.Duration) int {

@@ -709,7 +709,7 @@ func TestExpiryMidMove(t *testing.T) {
 
 // An assignment that the log refused for overload is retried at the next scan, not in a
 // busy loop.
-func TestReassignmentWaitsForRoom(t *testing.T) {
+func TestReassignmentWaitsForSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "n1", "n2", "n3")
 		w.open("s", "n2", true)
@@ -719,7 +719,7 @@ func TestReassignmentWaitsForRoom(t *testing.T) {
 				return nil
 			}
 			refused++
-			return wire.Errorf(wire.Code_OVERLOADED, "no room")
+			return wire.Errorf(wire.Code_OVERLOADED, "no space")
 		})
 		_, end := w.director()
 		defer end()

@@ -87,7 +87,7 @@ func TestPacerWithoutBudget(t *testing.T) {
 	p := &pacer{}
 	p.recordPause(0, time.Hour, stamp{})
 	if n := p.concurrencyLimit(0, 32); n != 32 {
-		t.Errorf("room %d", n)
+		t.Errorf("space %d", n)
 	}
 }
 

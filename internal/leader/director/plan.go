@@ -124,7 +124,7 @@ func (b *balancer) sessionsLeftOverQuota() (n int) {
 
 // planMoves plans moves off the workers that are above their quota (their fair share of
 // sessions). With preferredOnly it moves only sessions whose first choice is another worker
-// with room.
+// with space.
 func (b *balancer) planMoves(preferredOnly bool) {
 	for from := range b.p.workers {
 		w := &b.p.workers[from]

@@ -20,8 +20,8 @@ const (
 	warnEvery = time.Minute
 )
 
-// ErrNoRoom is the error for a client that a Budget has refused or evicted.
-var ErrNoRoom = wire.Errorf(wire.Code_OVERLOADED, "this node holds as much for its clients as it may: retry, or use another node")
+// ErrNoSpace is the error for a client that a Budget has refused or evicted.
+var ErrNoSpace = wire.Errorf(wire.Code_OVERLOADED, "this node holds as much for its clients as it may: retry, or use another node")
 
 // Limits bounds one pool of a Budget.
 type Limits struct {
@@ -45,7 +45,7 @@ type Config struct {
 //
 // Refusing all newcomers to a full pool would let one client shut out the others. Always closing the oldest connection
 // would fail in another way: when thousands of honest clients return at once, each would be closed before its login. So
-// a holder that needs room gets it in this order:
+// a holder that needs space gets it in this order:
 //
 //  1. The heaviest user, or else the heaviest address, loses its oldest holding, if it is not light and holds more than
 //     twice as much as the holder.
@@ -77,7 +77,7 @@ type Conn struct {
 	Evict func()
 }
 
-// Add returns the holding of a new connection, which is a stranger's. It reports false if there is no room. A nil
+// Add returns the holding of a new connection, which is a stranger's. It reports false if there is no space. A nil
 // Budget returns a nil Holding.
 func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 	if b == nil {
@@ -93,7 +93,7 @@ func (b *Budget) Add(c Conn) (h *Holding, ok bool) {
 // AddExempt returns a holding that is not counted, for a connection of another node. Its parts count from their logins.
 func (b *Budget) AddExempt() *Holding { return &Holding{budget: b, evict: func() {}} }
 
-// SetUserBytes changes the limit of the users' pool. If it holds more, its holders give way when the next one needs room.
+// SetUserBytes changes the limit of the users' pool. If it holds more, its holders give way when the next one needs space.
 func (b *Budget) SetUserBytes(bytes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -112,7 +112,7 @@ type PoolStats struct {
 	// Bytes is what the pool holds, and BytesMax its limit. If file descriptors are scarcer than memory, a connection with
 	// a descriptor counts its share of the limit instead of its bytes.
 	Bytes, BytesMax int
-	// Shed counts the connections, streams and requests that were refused or ended for lack of room.
+	// Shed counts the connections, streams and requests that were refused or ended for lack of space.
 	Shed uint64
 }
 

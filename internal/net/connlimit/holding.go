@@ -37,7 +37,7 @@ type Holding struct {
 }
 
 // AddPart returns the holding of a stream or request of the connection h, in the same pool. evict is as in Conn. AddPart
-// reports false if there is no room.
+// reports false if there is no space.
 func (h *Holding) AddPart(bytes int, evict func()) (part *Holding, ok bool) {
 	if h == nil {
 		return nil, true
@@ -74,12 +74,12 @@ func (h *Holding) Grow(bytes int) {
 	}
 	p.recount(h)
 	now := h.budget.clock.Now()
-	if bytes > 0 && !h.isEvicted && !p.makeRoom(h.holder, 0, p.limits.Bytes, now) && !h.isEvicted {
+	if bytes > 0 && !h.isEvicted && !p.evictFor(h.holder, 0, p.limits.Bytes, now) && !h.isEvicted {
 		p.evict(h, now)
 	}
 }
 
-// SetAddress records the proven address of a connection. It reports false if there is no room, and h must then be released.
+// SetAddress records the proven address of a connection. It reports false if there is no space, and h must then be released.
 func (h *Holding) SetAddress(address string) bool {
 	b := h.budget
 	b.mu.Lock()
@@ -107,7 +107,7 @@ func (h *Holding) CountAsStranger(address string) bool {
 }
 
 // LogIn moves h to the pool of users, and its connection too if that is a stranger's. A nil grant stands for an anonymous
-// client, and a grant with the permission internal makes both exempt. LogIn reports false if there is no room.
+// client, and a grant with the permission internal makes both exempt. LogIn reports false if there is no space.
 func (h *Holding) LogIn(g *wire.Grant) bool {
 	if h == nil {
 		return true
@@ -173,11 +173,11 @@ func (h *Holding) moveTo(p *pool, who holder, limit int) bool {
 		return true
 	}
 	now := h.budget.clock.Now()
-	if !p.makeRoom(who, p.weightOf(h, h.bytes.Load()), limit, now) {
+	if !p.evictFor(who, p.weightOf(h, h.bytes.Load()), limit, now) {
 		p.recordShed(who, now)
 		return false
 	}
-	if h.isEvicted { // it has made room for itself
+	if h.isEvicted { // it has made space for itself
 		return false
 	}
 	h.leavePool()

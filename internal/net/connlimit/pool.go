@@ -98,8 +98,8 @@ func (p *pool) count(h *Holding, bytes int) {
 	}
 }
 
-// makeRoom evicts holdings until the pool can take need bytes for who within limit. It reports false if who must give way.
-func (p *pool) makeRoom(who holder, need, limit int, now time.Duration) bool {
+// evictFor evicts holdings until the pool can take need bytes for who within limit. It reports false if who must give way.
+func (p *pool) evictFor(who holder, need, limit int, now time.Duration) bool {
 	if p.bytes+need > limit && p.byAddress.usageOf(who.address).leaving > 0 {
 		return false // otherwise one address could fill the pool with holdings that are slow to leave
 	}

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Set holds up to Max connections. It makes room for a new connection, as a refusal would let one
+// Set holds up to Max connections. It makes space for a new connection, as a refusal would let one
 // peer with idle connections shut out all others. Operations take time in proportion to Max.
 type Set struct {
 	Max int

@@ -58,7 +58,7 @@ const (
 type limit struct{ calls, bytes int }
 
 // laneLimits exceed the sums of a node's limits on the users of each lane, so that one user's slow requests cannot
-// fill a lane. TunnelLane has room for 32,768 tunnels. Config.CallsMax bounds ControlLane.
+// fill a lane. TunnelLane has space for 32,768 tunnels. Config.CallsMax bounds ControlLane.
 var laneLimits = map[Lane]limit{SessionLane: {1 << 15, 512 << 20}, GatewayLane: {1 << 16, 512 << 20}, TunnelLane: {1 << 16, 512 << 20}}
 
 // Register makes fn the handler of m in s, in place of any earlier handler.

@@ -362,7 +362,7 @@ func TestPeerCancel(t *testing.T) {
 	wantCode(t, err, wire.Code_DEADLINE_EXCEEDED)
 }
 
-// Past the cap a call is refused without being run; cancelling makes room.
+// Past the cap a call is refused without being run; cancelling makes space.
 func TestPeerOverload(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	p := newPeerPair(t, func(s, _ *Config) { s.CallsMax = 3 })

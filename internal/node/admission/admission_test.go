@@ -33,8 +33,8 @@ func TestOpensInASecond(t *testing.T) {
 	}
 }
 
-// P9: any number of callers that take all they can get leave room for a modest caller.
-func TestBudgetKeepsRoomForModestCallers(t *testing.T) {
+// P9: any number of callers that take all they can get leave space for a modest caller.
+func TestBudgetKeepsSpaceForModestCallers(t *testing.T) {
 	b := Budget{Limits: Limits{Page: Usage{16, 1600}, Pages: Usage{64, 6400}, All: Usage{128, 12800}}}
 	for i := range 100 {
 		err := b.Reserve(user(fmt.Sprint(i)), Usage{1, 1600})

@@ -30,7 +30,7 @@ type RepairConfig struct {
 	// ServeHealth opens a port that reports the damage to health checks.
 	ServeHealth func(*pki.Identity, *repair.Damaged) (closePort func(), err error)
 	Disk        raftlog.Disk
-	Room        database.Room
+	DiskSpace   database.DiskSpace
 	Network     env.Network
 	Clock       env.Clock
 	Log         *slog.Logger
@@ -71,7 +71,7 @@ func RepairDamagedNode(ctx context.Context, cfg RepairConfig, cause error) (kept
 		Join:      cfg.Join,
 		Timings:   timings,
 		Disk:      cfg.Disk,
-		Room:      cfg.Room,
+		DiskSpace: cfg.DiskSpace,
 		Network:   cfg.Network,
 		Clock:     cfg.Clock,
 		Log:       cfg.Log,

@@ -53,7 +53,7 @@ func TestFailedRestoreLeavesNothing(t *testing.T) {
 	}
 	failingStep := LastStep{Files: []string{"own.json"}, Run: func(lock *datadir.DirLock, _ *store.Store) error {
 		wantCode(t, lock.WriteFile("own.json", 1), wire.Code_OK)
-		return wire.Errorf(wire.Code_UNAVAILABLE, "no room")
+		return wire.Errorf(wire.Code_UNAVAILABLE, "no space")
 	}}
 	for _, c := range []struct {
 		name string

@@ -13,6 +13,6 @@ func TestDefaultBudgetFitsItsMemory(t *testing.T) {
 		}
 	}
 	if m := Memory(512 << 20); m.Needed(wire.ByteBudgetDefault) <= uint64(m) {
-		t.Error("a small node has room for the budget of a large one")
+		t.Error("a small node has space for the budget of a large one")
 	}
 }

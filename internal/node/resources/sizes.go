@@ -69,7 +69,7 @@ func (d Disk) Budget() uint64 {
 	return uint64(d/4) >> 20 << 20
 }
 
-// Floor returns the free space below which a node appends nothing to its log. It has room for a file of the log, and for
+// Floor returns the free space below which a node appends nothing to its log. It has space for a file of the log, and for
 // the changes that the database has yet to write.
 func (d Disk) Floor() uint64 { return min(d.Reserve()/4, 96<<20) }
 

@@ -13,7 +13,7 @@ import (
 const (
 	// measureEveryBytes is how much the node writes between two measurements of the free space.
 	measureEveryBytes = 1 << 20
-	// recoveryTime is how long a low disk must have had room before it counts as sound, because compactions make the
+	// recoveryTime is how long a low disk must have had space before it counts as sound, because compactions make the
 	// free space swing.
 	recoveryTime = 5 * time.Second
 )
@@ -47,7 +47,7 @@ type Volume struct {
 	crampedAt   time.Duration // when the free space was last too small to end the state low
 	needed      bool          // see Check
 	stranded    bool          // see FitsCatchUp
-	repairBytes uint64        // see AwaitRoomForRepair
+	repairBytes uint64        // see AwaitSpaceForRepair
 	freeing     bool          // see ExpectDeletions
 }
 
@@ -83,15 +83,15 @@ func (v *Volume) SpareBytes() uint64 {
 func (v *Volume) IsLow() bool { return v.State() != wire.DiskOK }
 
 // Check measures the free space, and creates or releases the ballast. needed says whether the cell depends on this node's
-// disk. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that room too.
+// disk. Otherwise a node whose disk is full keeps its ballast, because the growth of the cell would use up that space too.
 func (v *Volume) Check(needed bool) wire.DiskState {
 	v.mu.Lock()
 	v.needed = needed
 	v.measure()
 	bytes := v.size.Ballast()
-	hasRoom := v.State() == wire.DiskOK && v.free >= v.soundBytes()+bytes
+	hasSpace := v.State() == wire.DiskOK && v.free >= v.soundBytes()+bytes
 	v.mu.Unlock()
-	if v.cfg.KeepsBallast && hasRoom && v.cfg.Ballast.Bytes() < bytes {
+	if v.cfg.KeepsBallast && hasSpace && v.cfg.Ballast.Bytes() < bytes {
 		if err := v.cfg.Ballast.Create(bytes); err != nil {
 			v.cfg.Log.Debug("the ballast cannot be created", "err", err)
 		}
@@ -237,9 +237,9 @@ func (v *Volume) FitsCatchUp(snapshotBytes uint64) bool {
 	return fits
 }
 
-// AwaitRoomForRepair makes the disk count as full until a snapshot of the given size fits. It is for a node whose state is
+// AwaitSpaceForRepair makes the disk count as full until a snapshot of the given size fits. It is for a node whose state is
 // wrong, and which must not serve meanwhile.
-func (v *Volume) AwaitRoomForRepair(bytes uint64) {
+func (v *Volume) AwaitSpaceForRepair(bytes uint64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.repairBytes = bytes

@@ -90,7 +90,7 @@ func TestStartOnFullDiskReleasesBallast(t *testing.T) {
 }
 
 // TestWritersStopBeforeTheDiskIsFull: each writer stops by itself, without a Check in between. The log stops first, and
-// leaves room for the writes that free space.
+// leaves space for the writes that free space.
 func TestWritersStopBeforeTheDiskIsFull(t *testing.T) {
 	const piece = 100 << 10
 	d := newTestDisk(200*mib, 0)
@@ -116,7 +116,7 @@ func TestSnapshotTakesTheBallastOnlyIfThatHelps(t *testing.T) {
 		t.Error("a small snapshot is refused, a large one fits, or the ballast is gone")
 	}
 	if !v.FitsSnapshot(340*mib) || d.Bytes() != 0 {
-		t.Error("the ballast has made no room")
+		t.Error("the ballast has made no space")
 	}
 }
 
@@ -234,7 +234,7 @@ func TestFullNodeUsesBallastForDeletions(t *testing.T) {
 	})
 }
 
-func TestNodeWithoutRoomForItsSnapshotIsFull(t *testing.T) {
+func TestNodeWithoutSpaceForItsSnapshotIsFull(t *testing.T) {
 	v := newTestDisk(300*mib, 0).open()
 	if v.FitsSnapshot(400*mib) || v.Check(false) != wire.DiskOK {
 		t.Errorf("a repair that does not fit leaves the state %v", v.State())
@@ -261,12 +261,12 @@ func TestDeletionsMayUseAPartOfTheFloor(t *testing.T) {
 	}
 }
 
-func TestNodeWithoutRoomForItsRepairIsFull(t *testing.T) {
+func TestNodeWithoutSpaceForItsRepairIsFull(t *testing.T) {
 	d := newTestDisk(300*mib, 0)
 	v := d.open()
-	v.AwaitRoomForRepair(400 * mib)
+	v.AwaitSpaceForRepair(400 * mib)
 	if v.FitsEntries(1) || v.Check(false) != wire.DiskFull {
-		t.Errorf("without room the state is %v", v.State())
+		t.Errorf("without space the state is %v", v.State())
 	}
 	d.free.Store(500 * mib)
 	if v.Check(false) == wire.DiskFull {

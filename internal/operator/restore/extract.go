@@ -260,7 +260,7 @@ func (c *collector) Revocation(v *wire.Revocation) {
 	}
 }
 
-// reserve makes room in c.page.
+// reserve makes space in c.page.
 func (c *collector) reserve(charge int) {
 	if c.charge+charge > pageBytes {
 		c.flush()

@@ -247,7 +247,7 @@ func (walCodec) ID() uint64 { return walCodecID }
 
 func (c walCodec) Encode(l *raft.Log, w io.Writer) error {
 	if b, ok := w.(*bytes.Buffer); ok {
-		b.Grow(len(l.Data) + len(l.Extensions) + 64) // room for the record's other fields
+		b.Grow(len(l.Data) + len(l.Extensions) + 64) // space for the record's other fields
 	}
 	sum := xxhash.New()
 	if err := c.BinaryCodec.Encode(l, io.MultiWriter(w, sum)); err != nil {

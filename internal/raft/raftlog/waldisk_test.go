@@ -399,11 +399,11 @@ func TestWALFullSegmentAtCrash(t *testing.T) {
 	wholeLog(t, dir, 1, full)
 }
 
-// fullFiles have no room for another segment. As on ext4, as much of the file is made as
-// there is room for.
+// fullFiles have no space for another segment. As on ext4, as much of the file is made as
+// there is space for.
 type fullFiles struct {
 	types.VFS
-	room   int64
+	space  int64
 	killed bool // before what is left can be removed
 }
 
@@ -412,7 +412,7 @@ func (f fullFiles) Create(dir, name string, size uint64) (types.WritableFile, er
 	if err != nil {
 		return nil, err
 	}
-	return nil, errors.Join(w.Close(), os.Truncate(filepath.Join(dir, name), f.room), syscall.ENOSPC)
+	return nil, errors.Join(w.Close(), os.Truncate(filepath.Join(dir, name), f.space), syscall.ENOSPC)
 }
 
 func (f fullFiles) Delete(dir, name string) error {
@@ -422,14 +422,14 @@ func (f fullFiles) Delete(dir, name string) error {
 	return f.VFS.Delete(dir, name)
 }
 
-// TestWALFullDisk: a log that found no room for its next segment goes on when there is
+// TestWALFullDisk: a log that found no space for its next segment goes on when there is
 // some, whatever the file system and a kill left of it; until then it says what to do.
 func TestWALFullDisk(t *testing.T) {
-	for _, room := range []int64{0, 1000} {
+	for _, space := range []int64{0, 1000} {
 		for _, killed := range []bool{false, true} {
-			t.Run(fmt.Sprintf("room %d killed %v", room, killed), func(t *testing.T) {
+			t.Run(fmt.Sprintf("space %d killed %v", space, killed), func(t *testing.T) {
 				dir := filled(t, 1, true)
-				full := WALDisk{SegmentBytes: testSegment, Files: fullFiles{fs.New(), room, killed}}
+				full := WALDisk{SegmentBytes: testSegment, Files: fullFiles{fs.New(), space, killed}}
 				logs, _, _, closer, err := full.Open(dir)
 				rig.Must(t, err)
 				last := uint64(1)

@@ -16,7 +16,7 @@ type inboundGuard struct {
 	// applied returns raft's applied index, and compacted the last index of the newest snapshot.
 	applied, compacted func() uint64
 	pauseSnapshots     func() (resume func(), ok bool)
-	room               Room // nil: all fits
+	space              DiskSpace // nil: all fits
 	log                hclog.Logger
 
 	appends   <-chan raft.RPC // the requests of append streams
@@ -30,7 +30,7 @@ type inboundGuard struct {
 
 func newInboundGuard(t raftNetwork, appends <-chan raft.RPC, onPreVote func(*raft.RequestPreVoteRequest), c Config) *inboundGuard {
 	g := &inboundGuard{
-		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, pauseSnapshots: c.PauseSnapshots, room: c.Room, log: c.Log,
+		raftNetwork: t, applied: c.Applied, compacted: c.Compacted, pauseSnapshots: c.PauseSnapshots, space: c.DiskSpace, log: c.Log,
 		appends: appends, onPreVote: onPreVote, checked: make(chan raft.RPC), closed: make(chan struct{}),
 	}
 	g.running.Go(g.run)
@@ -60,7 +60,7 @@ func (g *inboundGuard) run() {
 			g.handleSnapshot(rpc, req)
 		case *raft.AppendEntriesRequest:
 			trimAppend(req, g.compacted())
-			g.deliverIfRoom(rpc, req.Entries)
+			g.deliverIfFits(rpc, req.Entries)
 		case *raft.RequestPreVoteRequest:
 			g.onPreVote(req)
 			g.deliver(rpc)
@@ -89,23 +89,23 @@ func (g *inboundGuard) ask(command any, data io.Reader) (raft.RPCResponse, bool)
 	}
 }
 
-func (g *inboundGuard) deliverIfRoom(rpc raft.RPC, entries []*raft.Log) {
+func (g *inboundGuard) deliverIfFits(rpc raft.RPC, entries []*raft.Log) {
 	if g.fitsEntries(entries) {
 		g.deliver(rpc)
 	} else {
-		rpc.Respond(nil, ErrNoRoom)
+		rpc.Respond(nil, ErrNoSpace)
 	}
 }
 
 func (g *inboundGuard) fitsEntries(entries []*raft.Log) bool {
-	if g.room == nil || len(entries) == 0 {
+	if g.space == nil || len(entries) == 0 {
 		return true
 	}
 	bytes := 0
 	for _, e := range entries {
 		bytes += len(e.Data)
 	}
-	return g.room.FitsEntries(uint64(bytes))
+	return g.space.FitsEntries(uint64(bytes))
 }
 
 // handleSnapshot delivers a snapshot only if this server lacks its last entry. Otherwise it
@@ -130,8 +130,8 @@ func (g *inboundGuard) handleSnapshot(rpc raft.RPC, req *raft.InstallSnapshotReq
 // installSnapshot delivers the leader's snapshot, and keeps this server from taking its own meanwhile. Raft treats
 // whichever snapshot finishes last as the newest. If that were the older local one, its last index would go back.
 func (g *inboundGuard) installSnapshot(rpc raft.RPC, req *raft.InstallSnapshotRequest) {
-	if g.room != nil && !g.room.FitsCatchUp(uint64(req.Size)) {
-		rpc.Respond(nil, ErrNoRoom)
+	if g.space != nil && !g.space.FitsCatchUp(uint64(req.Size)) {
+		rpc.Respond(nil, ErrNoSpace)
 		return
 	}
 	resume, ok := g.pauseSnapshots()

@@ -29,7 +29,7 @@ const (
 	// backlog is how many accepted connections wait for raft to take them.
 	backlog = 64
 	// inFlight bounds the pipelined AppendEntries to one follower. There are
-	// seldom more than two, but raft 1.8 needs the room: a leader that steps down
+	// seldom more than two, but raft 1.8 needs the space: a leader that steps down
 	// stops reading responses, and with the default of 2 the sending goroutine
 	// then blocks forever, which delays Shutdown until its timeout.
 	inFlight = 64
@@ -37,21 +37,21 @@ const (
 	connsKept = 4
 )
 
-// Room says whether this server's disk can take what a leader sends.
-type Room interface {
+// DiskSpace says whether this server's disk can take what a leader sends.
+type DiskSpace interface {
 	FitsEntries(bytes uint64) bool
 	// FitsCatchUp is asked about a snapshot without which this server cannot follow the log.
 	FitsCatchUp(snapshotBytes uint64) bool
 }
 
-// ErrNoRoom is the response to entries or a snapshot that would fill this server's disk. The leader sends them again
+// ErrNoSpace is the response to entries or a snapshot that would fill this server's disk. The leader sends them again
 // within ten seconds.
-var ErrNoRoom = wire.Errorf(wire.Code_UNAVAILABLE, "the server's disk has no room")
+var ErrNoSpace = wire.Errorf(wire.Code_UNAVAILABLE, "the server's disk has no room")
 
 // errTakingSnapshot rejects the leader's snapshot while this server is writing its own. The leader retries.
 var errTakingSnapshot = wire.Errorf(wire.Code_UNAVAILABLE, "the server is writing a snapshot of its own")
 
-// Config configures a Transport. All fields but Room are required.
+// Config configures a Transport. All fields but DiskSpace are required.
 type Config struct {
 	// Self is this server's advertised address. Addresses returns Self for this
 	// server's id, and Address(id) for any other.
@@ -77,7 +77,7 @@ type Config struct {
 	// PauseSnapshots keeps this server from taking snapshots until resume is called. It reports false,
 	// and does not wait, if the server is taking one.
 	PauseSnapshots func() (resume func(), ok bool)
-	Room           Room
+	DiskSpace      DiskSpace
 
 	Clock     env.Clock
 	RPC       time.Duration // timeout of one request

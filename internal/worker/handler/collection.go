@@ -75,10 +75,10 @@ func (tx *Tx) withItems(id CollectionID, f func(l *wire.Collection, items state.
 	return f(l, o.drafts.over(id.Name, committed))
 }
 
-// checkRoomFor returns an error if storing the value as an item would exceed a limit: the size of a value, the number
+// checkItemLimits returns an error if storing the value as an item would exceed a limit: the size of a value, the number
 // or the bytes of the handler's changes, or the number of collections. l is the item's collection, or nil if the
 // collection must be created. tx.mu is held.
-func (tx *Tx) checkRoomFor(l *wire.Collection, value []byte) error {
+func (tx *Tx) checkItemLimits(l *wire.Collection, value []byte) error {
 	switch {
 	case len(value) > wire.ValueBytesMax:
 		return ErrValueTooLarge
@@ -120,7 +120,7 @@ func (tx *Tx) Append(list string, value []byte) (uint64, error) {
 	if err := id.check(l); err != nil {
 		return 0, err
 	}
-	if err := tx.checkRoomFor(l, value); err != nil {
+	if err := tx.checkItemLimits(l, value); err != nil {
 		return 0, err
 	}
 	n := l.GetLast() + 1
@@ -150,7 +150,7 @@ func (tx *Tx) SetItem(id CollectionID, key string, value []byte) error {
 		return ErrBadKey
 	}
 	return tx.withItems(id, func(l *wire.Collection, items state.Ordered) error {
-		if err := tx.checkRoomFor(l, value); err != nil {
+		if err := tx.checkItemLimits(l, value); err != nil {
 			return err
 		}
 		replaced, err := tx.replacedAt(l, items, key)

@@ -22,8 +22,8 @@ type TaskRunner interface {
 	Policy(session, name string) *TaskPolicy
 	// HasTasks reports whether the application has any task.
 	HasTasks() bool
-	// HasRoom reports whether this node is below its limit of running attempts, so that another attempt may begin.
-	HasRoom() bool
+	// HasCapacity reports whether this node is below its limit of running attempts, so that another attempt may begin.
+	HasCapacity() bool
 	// Start begins an attempt that the log has recorded. It does not block.
 	Start(TaskAttempt)
 }

@@ -23,9 +23,9 @@ const (
 	// client can keep up.
 	outputsMax      = wire.OutboxMax / 4
 	outputsBytesMax = wire.OutboxBytesMax / 4
-	// roomRetry is the delay before an attempt sends a report again that was refused because of a quota, a storage
+	// noSpaceRetry is the delay before an attempt sends a report again that was refused because of a quota, a storage
 	// limit or overload.
-	roomRetry = time.Second
+	noSpaceRetry = time.Second
 )
 
 // Attempt is the context of a task's function. It ends when the attempt times out, when it is
@@ -228,7 +228,7 @@ func (r *reporter) send(report *wire.TaskReport) error {
 		case wire.Code_OK, wire.Code_STATE_TOO_LARGE:
 			return err
 		case wire.Code_BUDGET_EXCEEDED, wire.Code_QUOTA_EXCEEDED, wire.Code_COLLECTIONS_FULL, wire.Code_OVERLOADED:
-			err = env.Sleep(r.ctx, r.cfg.Clock, roomRetry)
+			err = env.Sleep(r.ctx, r.cfg.Clock, noSpaceRetry)
 		}
 	}
 	r.cancel(err)

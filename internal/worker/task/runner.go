@@ -130,8 +130,8 @@ func (r *Runner) Policy(session, name string) *handler.TaskPolicy {
 // HasTasks implements handler.TaskRunner.
 func (r *Runner) HasTasks() bool { return len(r.cfg.Tasks) > 0 }
 
-// HasRoom implements handler.TaskRunner.
-func (r *Runner) HasRoom() bool {
+// HasCapacity implements handler.TaskRunner.
+func (r *Runner) HasCapacity() bool {
 	if r.Stats().Running < RunningMax {
 		return true
 	}

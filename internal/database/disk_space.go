@@ -9,9 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Room tells a database how much its file system can still take. Each Fits method counts the bytes as written if it
+// DiskSpace tells a database how much its file system can still take. Each Fits method counts the bytes as written if it
 // reports true.
-type Room interface {
+type DiskSpace interface {
 	// IsLow reports whether the free space is below the node's reserve.
 	IsLow() bool
 	// SpareBytes returns the free space above that reserve.
@@ -21,19 +21,19 @@ type Room interface {
 	FitsSnapshot(bytes uint64) bool
 }
 
-type ampleRoom struct{}
+type ampleSpace struct{}
 
-func (ampleRoom) IsLow() bool                { return false }
-func (ampleRoom) SpareBytes() uint64         { return math.MaxUint64 }
-func (ampleRoom) FitsWriteBack(uint64) bool  { return true }
-func (ampleRoom) FitsCompaction(uint64) bool { return true }
-func (ampleRoom) FitsSnapshot(uint64) bool   { return true }
+func (ampleSpace) IsLow() bool                { return false }
+func (ampleSpace) SpareBytes() uint64         { return math.MaxUint64 }
+func (ampleSpace) FitsWriteBack(uint64) bool  { return true }
+func (ampleSpace) FitsCompaction(uint64) bool { return true }
+func (ampleSpace) FitsSnapshot(uint64) bool   { return true }
 
-// ErrNoRoom ends a compaction, or refuses a snapshot, that would fill the disk. The database is unchanged.
-var ErrNoRoom = errors.New("the disk has no room for it")
+// ErrNoSpace ends a compaction, or refuses a snapshot, that would fill the disk. The database is unchanged.
+var ErrNoSpace = errors.New("the disk has no room for it")
 
-// roomPause is the time between two attempts to write to a disk without room.
-const roomPause = time.Second
+// noSpacePause is the time between two attempts to write to a disk without space.
+const noSpacePause = time.Second
 
 // pause waits for d. It returns errStopped if the database stops first.
 func (db *DB) pause(d time.Duration) error {
@@ -47,10 +47,10 @@ func (db *DB) pause(d time.Duration) error {
 	}
 }
 
-// awaitRoomFor waits until the disk can take a layer. Apply waits meanwhile, as it does for a slow disk.
-func (db *DB) awaitRoomFor(l *layer) error {
-	for !db.dir.cfg.Room.FitsWriteBack(uint64(l.bytes)) {
-		if err := db.pause(roomPause); err != nil {
+// awaitSpaceFor waits until the disk can take a layer. Apply waits meanwhile, as it does for a slow disk.
+func (db *DB) awaitSpaceFor(l *layer) error {
+	for !db.dir.cfg.DiskSpace.FitsWriteBack(uint64(l.bytes)) {
+		if err := db.pause(noSpacePause); err != nil {
 			return err
 		}
 	}
@@ -80,9 +80,9 @@ type compactionFile struct {
 }
 
 func (f compactionFile) Write(p []byte) (int, error) {
-	if !f.db.dir.cfg.Room.FitsCompaction(uint64(len(p))) && !mayEndValueFile(p) {
-		_ = f.db.pause(roomPause) // pebble begins the compaction again at once
-		return 0, ErrNoRoom
+	if !f.db.dir.cfg.DiskSpace.FitsCompaction(uint64(len(p))) && !mayEndValueFile(p) {
+		_ = f.db.pause(noSpacePause) // pebble begins the compaction again at once
+		return 0, ErrNoSpace
 	}
 	f.db.counters.compacted.Add(uint64(len(p)))
 	return f.File.Write(p)

@@ -9,22 +9,22 @@ import (
 	"github.com/baton-cluster/baton/internal/wire"
 )
 
-// Room reports how much free space a server's disk has. A server whose disk is full appends no entries, neither as a
+// DiskSpace reports how much free space a server's disk has. A server whose disk is full appends no entries, neither as a
 // follower nor as the leader. It keeps its log and its vote, and when space is free again it catches up like a server
 // that was down.
-type Room interface {
-	transport.Room
+type DiskSpace interface {
+	transport.DiskSpace
 	State() wire.DiskState
 }
 
-type ampleRoom struct{}
+type ampleSpace struct{}
 
-func (ampleRoom) FitsEntries(uint64) bool { return true }
-func (ampleRoom) FitsCatchUp(uint64) bool { return true }
-func (ampleRoom) State() wire.DiskState   { return wire.DiskOK }
+func (ampleSpace) FitsEntries(uint64) bool { return true }
+func (ampleSpace) FitsCatchUp(uint64) bool { return true }
+func (ampleSpace) State() wire.DiskState   { return wire.DiskOK }
 
 // DiskState reports whether the free space on this server's disk is sufficient, low or used up.
-func (g *Group) DiskState() wire.DiskState { return g.cfg.Room.State() }
+func (g *Group) DiskState() wire.DiskState { return g.cfg.DiskSpace.State() }
 
 // CannotAppend reports whether this server is unable to store log entries at present: its disk is full, or a write to
 // its disk has been hanging for Timings.IsolateAfter.

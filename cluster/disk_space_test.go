@@ -19,23 +19,23 @@ import (
 	"github.com/baton-cluster/baton/test/rig"
 )
 
-// testRoom is a disk whose state a test sets. It takes no entries and no snapshot while it is full.
-type testRoom struct {
+// testSpace is a disk whose state a test sets. It takes no entries and no snapshot while it is full.
+type testSpace struct {
 	state    atomic.Uint32
 	refusals atomic.Int64
 }
 
-func (r *testRoom) set(s wire.DiskState)       { r.state.Store(uint32(s)) }
-func (r *testRoom) State() wire.DiskState      { return wire.DiskState(r.state.Load()) }
-func (r *testRoom) IsLow() bool                { return r.State() != wire.DiskOK }
-func (r *testRoom) AwaitRoomForRepair(uint64)  { r.set(wire.DiskFull) }
-func (r *testRoom) SpareBytes() uint64         { return 1 << 40 }
-func (r *testRoom) FitsWriteBack(uint64) bool  { return true }
-func (r *testRoom) FitsCompaction(uint64) bool { return true }
-func (r *testRoom) FitsSnapshot(n uint64) bool { return r.FitsEntries(n) }
-func (r *testRoom) FitsCatchUp(n uint64) bool  { return r.FitsEntries(n) }
+func (r *testSpace) set(s wire.DiskState)       { r.state.Store(uint32(s)) }
+func (r *testSpace) State() wire.DiskState      { return wire.DiskState(r.state.Load()) }
+func (r *testSpace) IsLow() bool                { return r.State() != wire.DiskOK }
+func (r *testSpace) AwaitSpaceForRepair(uint64) { r.set(wire.DiskFull) }
+func (r *testSpace) SpareBytes() uint64         { return 1 << 40 }
+func (r *testSpace) FitsWriteBack(uint64) bool  { return true }
+func (r *testSpace) FitsCompaction(uint64) bool { return true }
+func (r *testSpace) FitsSnapshot(n uint64) bool { return r.FitsEntries(n) }
+func (r *testSpace) FitsCatchUp(n uint64) bool  { return r.FitsEntries(n) }
 
-func (r *testRoom) FitsEntries(uint64) bool {
+func (r *testSpace) FitsEntries(uint64) bool {
 	if r.State() != wire.DiskFull {
 		return true
 	}
@@ -43,15 +43,15 @@ func (r *testRoom) FitsEntries(uint64) bool {
 	return false
 }
 
-// clusterWithRooms returns a cluster whose logs have small files.
-func clusterWithRooms(t *testing.T, size int) []*testNode {
+// clusterWithTestSpace returns a cluster whose logs have small files.
+func clusterWithTestSpace(t *testing.T, size int) []*testNode {
 	return newCluster(t, size, func(c *Config) {
 		steady(c)
-		c.Room, c.Disk = &testRoom{}, raftlog.WALDisk{SegmentBytes: 1 << 20}
+		c.DiskSpace, c.Disk = &testSpace{}, raftlog.WALDisk{SegmentBytes: 1 << 20}
 	})
 }
 
-func roomOf(n *testNode) *testRoom { return n.c.cfg.Room.(*testRoom) }
+func spaceOf(n *testNode) *testSpace { return n.c.cfg.DiskSpace.(*testSpace) }
 
 // put writes a value to the session "s", and returns the result.
 func (w *testWorker) put(t *testing.T, n *testNode, epoch, seq uint64, key string, value []byte) wire.Code {
@@ -95,24 +95,24 @@ func filesWith(n *testNode, text []byte) (paths []string) {
 }
 
 // TestFullDiskStepsAside: a leader whose disk is low hands the lead on. With a full disk it appends nothing, the others go
-// on, and it catches up when it has room.
+// on, and it catches up when it has space.
 func TestFullDiskStepsAside(t *testing.T) {
 	t.Parallel()
-	nodes := clusterWithRooms(t, 3)
+	nodes := clusterWithTestSpace(t, 3)
 	cramped, others := leaderOf(t, nodes)
-	roomOf(others[0]).set(wire.DiskLow)
-	roomOf(cramped).set(wire.DiskLow)
-	rig.Eventually(t, "the node with room leads", others[1].c.IsLeader)
+	spaceOf(others[0]).set(wire.DiskLow)
+	spaceOf(cramped).set(wire.DiskLow)
+	rig.Eventually(t, "the node with space leads", others[1].c.IsLeader)
 	leader := others[1]
 	sameState(t, nodes)
 
-	roomOf(cramped).set(wire.DiskFull)
+	spaceOf(cramped).set(wire.DiskFull)
 	rig.Must(t, leader.c.Barrier(testCtx(t)))
-	rig.Eventually(t, "a refusal", func() bool { return roomOf(cramped).refusals.Load() > 0 })
+	rig.Eventually(t, "a refusal", func() bool { return spaceOf(cramped).refusals.Load() > 0 })
 	last := cramped.c.group.LastIndex()
 	register(t, leader, "worker")
-	refused := roomOf(cramped).refusals.Load()
-	rig.Eventually(t, "further refusals", func() bool { return roomOf(cramped).refusals.Load() > refused+1 })
+	refused := spaceOf(cramped).refusals.Load()
+	rig.Eventually(t, "further refusals", func() bool { return spaceOf(cramped).refusals.Load() > refused+1 })
 	if got := cramped.c.group.LastIndex(); got != last {
 		t.Errorf("a full disk took the entries %d to %d", last+1, got)
 	}
@@ -120,23 +120,23 @@ func TestFullDiskStepsAside(t *testing.T) {
 	if faults := cramped.c.Faults(); !slices.ContainsFunc(faults, isFull) || !cramped.c.CannotAppend() {
 		t.Errorf("the faults are %v", faults)
 	}
-	roomOf(cramped).set(wire.DiskOK)
+	spaceOf(cramped).set(wire.DiskOK)
 	sameState(t, nodes)
 }
 
-// TestFullLeaderAppendsNothing: a leader that no other node can replace keeps proposals until it has room.
+// TestFullLeaderAppendsNothing: a leader that no other node can replace keeps proposals until it has space.
 func TestFullLeaderAppendsNothing(t *testing.T) {
 	t.Parallel()
-	n := clusterWithRooms(t, 1)[0]
+	n := clusterWithTestSpace(t, 1)[0]
 	rig.Must(t, n.c.Barrier(testCtx(t)))
-	roomOf(n).set(wire.DiskFull)
+	spaceOf(n).set(wire.DiskFull)
 	done := make(chan error, 1)
 	n.c.Propose([]*wire.Command{tick()}, func(_ []*wire.Result, err error) { done <- err })
-	rig.Eventually(t, "refusals, or a result", func() bool { return roomOf(n).refusals.Load() > 1 || len(done) > 0 })
+	rig.Eventually(t, "refusals, or a result", func() bool { return spaceOf(n).refusals.Load() > 1 || len(done) > 0 })
 	if len(done) > 0 {
 		t.Fatal("the proposal was committed")
 	}
-	roomOf(n).set(wire.DiskOK)
+	spaceOf(n).set(wire.DiskOK)
 	rig.Must(t, <-done)
 }
 
@@ -145,7 +145,7 @@ func TestFullLeaderAppendsNothing(t *testing.T) {
 func TestShortCellLogsNoLargeWrites(t *testing.T) {
 	t.Parallel()
 	const large = 100_000
-	n := clusterWithRooms(t, 1)[0]
+	n := clusterWithTestSpace(t, 1)[0]
 	w := register(t, n, n.id.ID)
 	epoch := w.session(t, n, "s")
 	w.put(t, n, epoch, 1, "large", randomBytes(large))
@@ -170,7 +170,7 @@ func TestShortCellLogsNoLargeWrites(t *testing.T) {
 func TestDeletionFreesTheDisk(t *testing.T) {
 	t.Parallel()
 	const sessions, valueBytes = 110, 500_000
-	n := clusterWithRooms(t, 1)[0]
+	n := clusterWithTestSpace(t, 1)[0]
 	w := register(t, n, "worker")
 	epochs := map[string]uint64{}
 	for i := range sessions {
@@ -190,7 +190,7 @@ func TestDeletionFreesTheDisk(t *testing.T) {
 // TestErasure: an overwritten value leaves the files of each node, also of one that was down, and that gets a snapshot.
 func TestErasure(t *testing.T) {
 	t.Parallel()
-	nodes := clusterWithRooms(t, 3)
+	nodes := clusterWithTestSpace(t, 3)
 	leader, others := leaderOf(t, nodes)
 	w := register(t, leader, "worker")
 	epoch := w.session(t, leader, "s")
@@ -230,7 +230,7 @@ func TestErasure(t *testing.T) {
 // TestErasureNamesOlderReaders: an erasure waits for a backup of the former state, says so, and then goes on.
 func TestErasureNamesOlderReaders(t *testing.T) {
 	t.Parallel()
-	leader, _ := leaderOf(t, clusterWithRooms(t, 1))
+	leader, _ := leaderOf(t, clusterWithTestSpace(t, 1))
 	backup := leader.c.FSM().OpenBackup()
 	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
 	rig.Must(t, err)
@@ -253,7 +253,7 @@ func TestErasureNamesOlderReaders(t *testing.T) {
 // has come from another node. Until then the node does not count as erased.
 func TestErasureReachesOtherFiles(t *testing.T) {
 	t.Parallel()
-	leader, _ := leaderOf(t, clusterWithRooms(t, 1))
+	leader, _ := leaderOf(t, clusterWithTestSpace(t, 1))
 	reclaimer := leader.c.Reclaimer
 	_, err := leader.c.ProposeWait(testCtx(t), &wire.Command{Kind: &wire.Command_BeginErasure{BeginErasure: &wire.BeginErasure{}}})
 	rig.Must(t, err)

@@ -33,8 +33,8 @@ func storesValue(op *wire.KeyOp) bool {
 	return false
 }
 
-// WithoutRoom returns the command that takes the place of c, whose StoredBytes are not 0.
-func WithoutRoom(c *wire.Command) *wire.Command {
+// StripData returns the command that takes the place of c, whose StoredBytes are not 0.
+func StripData(c *wire.Command) *wire.Command {
 	if k := c.GetKeyWrite(); k != nil {
 		return &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{
 			Writer: k.Writer, Seq: k.Seq, Ack: k.Ack, Again: k.Again, User: k.User, WorkMax: k.WorkMax,
