@@ -32,7 +32,8 @@ type Levels struct {
 	applied atomic.Uint32 // the cluster's level in the local state machine
 }
 
-// recordApplied reads the cluster's level after it may have changed.
+// recordApplied copies the cluster's feature level from the local state machine to l.applied, and records it in the
+// data directory. Call it whenever that level may have changed.
 func (l *Levels) recordApplied() error {
 	l.view(func(st *store.Reader) { l.applied.Store(st.FeatureLevel()) })
 	return l.record.RaiseLevel(l.applied.Load())
@@ -52,12 +53,14 @@ func (l *Levels) checkCommands(cmds []*wire.Command) error {
 	return nil
 }
 
-// checkJoiner refuses a node whose build cannot read the log. The lock on changes of the servers is held.
+// checkJoiner refuses a joining node whose build is too old for the feature level that the log may hold. The caller
+// holds the lock on changes of the Raft servers, so Finalize cannot raise the level meanwhile.
 func (l *Levels) checkJoiner(req *wire.JoinReq) error {
 	return checkBuild("node "+req.GetName(), req.GetLevel(), l.record.Level())
 }
 
-// checkBuild returns WRONG_VERSION if a build of the level has cannot read the level needed.
+// checkBuild compares two feature levels: the highest that a build supports (has), and the one that it must read
+// (needed). It returns WRONG_VERSION if the build is too old. The argument who names the node in the error.
 func checkBuild(who string, has, needed uint32) error {
 	if has >= needed {
 		return nil
@@ -65,7 +68,8 @@ func checkBuild(who string, has, needed uint32) error {
 	return wire.Errorf(wire.Code_WRONG_VERSION, "%s runs a build of feature level %d, and needs %d: upgrade it", who, has, needed)
 }
 
-// prepare records that this node's log may get entries of a level.
+// prepare records in the data directory that this node's log may get entries of the given feature level, so that
+// older builds refuse the directory. It fails if this build does not support that level.
 func (l *Levels) prepare(level uint32) error {
 	if err := wire.CheckOldestLevel("the cluster", level); err != nil {
 		return err
@@ -80,7 +84,8 @@ func (l *Levels) serveLevel(_ context.Context, req *wire.LevelReq) (*wire.LevelR
 	return &wire.LevelResp{Level: wire.FeatureLevel, Node: l.cfg.ID}, l.prepare(req.GetPrepare())
 }
 
-// Check returns the levels and the refusals of Finalize, and changes nothing.
+// Check is a dry run of Finalize: it returns the levels before and after, and the error with which Finalize would
+// refuse. It changes nothing.
 func (l *Levels) Check(ctx context.Context) (from, to uint32, err error) {
 	return l.applied.Load(), wire.FeatureLevel, l.group.Voters().WithChangeLock(func() error { return l.callServers(ctx, 0) })
 }
@@ -92,7 +97,7 @@ func (l *Levels) Check(ctx context.Context) (from, to uint32, err error) {
 func (l *Levels) Finalize(ctx context.Context) (from, to uint32, err error) {
 	from = l.applied.Load()
 	return from, wire.FeatureLevel, l.group.Voters().WithChangeLock(func() error {
-		// The first round changes nothing, so that a refusal keeps the way back.
+		// The first round changes nothing, so that the nodes can still return to the older build after a refusal.
 		if err := l.callServers(ctx, 0); err != nil || from == wire.FeatureLevel {
 			return err
 		}
@@ -109,7 +114,8 @@ func (l *Levels) Finalize(ctx context.Context) (from, to uint32, err error) {
 	})
 }
 
-// callServers checks that all other servers have this build's level, and makes them record the level prepare.
+// callServers checks that each other Raft server responds, and runs a build of the same feature level as this one.
+// If the argument prepare is not 0, each server also records that level in its data directory.
 func (l *Levels) callServers(ctx context.Context, prepare uint32) error {
 	servers := l.group.Servers()
 	if len(servers) == 0 {

@@ -33,7 +33,9 @@ func storesValue(op *wire.KeyOp) bool {
 	return false
 }
 
-// StripData returns the command that takes the place of c, whose StoredBytes are not 0.
+// StripData returns a small copy of a Write or KeyWrite, without its data and with the flag NoRoom. A leader that
+// is short of disk space appends the copy instead of the command. The copy still identifies the request, so Apply
+// returns the first reply if the request is a duplicate, and otherwise refuses it. StoredBytes(c) must not be 0.
 func StripData(c *wire.Command) *wire.Command {
 	if k := c.GetKeyWrite(); k != nil {
 		return &wire.Command{Kind: &wire.Command_KeyWrite{KeyWrite: &wire.KeyWrite{

@@ -356,8 +356,10 @@ func checkMembers(tx *state.Tx, s *state.Session, changes []*wire.MemberChange) 
 	return wire.Code_OK
 }
 
-// isDeletion reports whether a Write is exempt from the budgets, so that a full cluster can be emptied (S9). It may
-// also cancel timers, or change the session that it closes.
+// isDeletion reports whether a Write counts as a deletion. The budgets do not apply to a deletion, so that a full
+// cluster can be emptied (S9). A Write counts if it deletes keys or items or cancels timers, and neither stores
+// data nor sets a timer. A Write that closes its session counts whatever else it changes, unless it sends a
+// message.
 func isDeletion(tx *state.Tx, c *wire.Write) bool {
 	switch {
 	case deletesOnly(c):

@@ -210,7 +210,7 @@ func (a *Authorizer) renew(ctx context.Context, r AuthRequest, last *wire.Grant)
 	g.FirstEpoch = last.GetFirstEpoch()
 	g.SecretVersion = last.GetSecretVersion()
 	g.LockOut = last.GetLockOut()
-	if bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) { // otherwise the session's type decides again (L6)
+	if bytes.Equal(g.GetClaimsHash(), last.GetClaimsHash()) { // otherwise the session's type decides again (U6)
 		g.Login = last.GetLogin()
 	}
 	return g, nil

@@ -29,8 +29,8 @@ type Grant struct {
 	// Code is OK if the promise was made. LEASE_BEHIND and LEASE_OTHER_CONFIG mean
 	// retry later. LEASE_WITHDRAWN and WORKER_FENCED end the incarnation.
 	Code wire.Code
-	// Leads is true if the server is the leader and had contact with a majority within the
-	// last lease length.
+	// Leads is true if the responding server is the Raft leader, and has recently reached a majority. The worker thus
+	// learns that it can reach a working leader. Without such responses it stops renewing its lease (L6).
 	Leads bool
 }
 

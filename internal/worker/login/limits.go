@@ -29,7 +29,7 @@ const (
 var errBusy = wire.Errorf(wire.Code_RETRY, "too many logins are being authorized, of this user or of all: retry")
 
 // key identifies the authorization requests that may share one result of the hook: requests for the same session, by
-// the same user, with the same claims (L6). The field claims is a hash.
+// the same user, with the same claims (U6). The field claims is a hash.
 type key struct {
 	session, user string
 	claims        [sha256.Size]byte

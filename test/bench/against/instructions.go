@@ -64,7 +64,7 @@ func (b *build) buildTapeTest(ctx context.Context) error {
 	return err
 }
 
-// addFirstTapeTest gives a revision that is older than tapeTest, such as release 0.2.0, its first version.
+// addFirstTapeTest gives a revision that is older than tapeTest the first version of that file.
 func (b *build) addFirstTapeTest(ctx context.Context) error {
 	commits, err := runCommand(ctx, b.root, "git", "log", "--diff-filter=A", "--reverse", "--format=%H", "--", tapeTest)
 	if err != nil {

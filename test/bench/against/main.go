@@ -1,4 +1,4 @@
-// Command against compares two commits of Baton, from release 0.2.0 on. It builds both, runs three nodes of each, and
+// Command against compares two commits of Baton, from release 0.3.0 on. It builds both, runs three nodes of each, and
 // lets them take turns. Run it with `make bench-against`; see ../README.md. It needs Linux and git.
 package main
 
