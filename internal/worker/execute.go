@@ -54,7 +54,7 @@ func (s *session) takeNextBatch() *batch {
 		return nil
 	}
 	began := s.w.cfg.Clock.Now()
-	if !s.isReady(wholeSession{}) {
+	if !s.isReady(wholeSessionLane{}) {
 		return nil
 	}
 	b, sources := &batch{s: s, act: s.act}, s.w.sources

@@ -10,12 +10,12 @@ const (
 // hold adds an unanswered request to the memory that the node counts for the request's client (P9). It counts until
 // release is called or the stream ends.
 func (a *attachment) hold(r *request, overheadBytes int) {
-	r.heldBytes = overheadBytes + len(r.method) + len(r.payload) + len(r.traceparent)
-	a.link.CountMemory(r.heldBytes)
+	r.chargedBytes = overheadBytes + len(r.method) + len(r.payload) + len(r.traceparent)
+	a.link.CountMemory(r.chargedBytes)
 }
 
 // release subtracts a request from the memory that the node counts for its client, after hold has added it.
-func (a *attachment) release(r *request) { a.link.CountMemory(-r.heldBytes) }
+func (a *attachment) release(r *request) { a.link.CountMemory(-r.chargedBytes) }
 
 // dropUnstarted drops a client's calls and queries that have not started, after its stream has ended. Their memory
 // would otherwise count against nobody's limit. The client sends them again when it reconnects. s.mu is held.

@@ -72,7 +72,7 @@ func (w *Worker) newCrashGuard(row *wire.SessionRow) *crashGuard {
 	}
 	previous, last := series[len(series)-2], series[len(series)-1]
 	record := &wire.Suspects{}
-	_ = proto.Unmarshal(row.GetSuspects(), record) // only noteAndUnlock writes it
+	_ = proto.Unmarshal(row.GetSuspects(), record) // only recordRunsAndUnlock writes it
 	return &crashGuard{
 		session: row.GetId(), epoch: row.GetEpoch(), owner: row.GetOwner(), propose: w.proposeAndWait, number: row.GetSuspectsNumber(),
 		previous: previous, gap: time.Duration(last.GetWallUs()-previous.GetWallUs()) * time.Microsecond,
@@ -106,7 +106,7 @@ func (g *crashGuard) beginRun(ctx context.Context, f handler.Fence, old bool) *w
 		run.Last, g.runs = true, slices.Delete(g.runs, i, i+1)
 	}
 	g.runs = append(g.runs[max(0, len(g.runs)+1-suspectsMax):], run)
-	g.noteAndUnlock(ctx)
+	g.recordRunsAndUnlock(ctx)
 	return run
 }
 
@@ -114,12 +114,12 @@ func (g *crashGuard) beginRun(ctx context.Context, f handler.Fence, old bool) *w
 func (g *crashGuard) endRun(ctx context.Context, run *wire.Suspects_Run) {
 	g.mu.Lock()
 	g.runs = slices.DeleteFunc(g.runs, func(r *wire.Suspects_Run) bool { return r == run })
-	g.noteAndUnlock(ctx)
+	g.recordRunsAndUnlock(ctx)
 }
 
-// noteAndUnlock unlocks g.mu, which the caller holds, and commits the list of running handlers to the log. It waits for
+// recordRunsAndUnlock unlocks g.mu, which the caller holds, and commits the list of running handlers to the log. It waits for
 // the commit until ctx ends. It ignores errors: a handler then runs without a record.
-func (g *crashGuard) noteAndUnlock(ctx context.Context) {
+func (g *crashGuard) recordRunsAndUnlock(ctx context.Context) {
 	g.number++
 	note := &wire.NoteRun{Session: g.session, Epoch: g.epoch, Owner: g.owner, Number: g.number}
 	note.Suspects, _ = proto.Marshal(&wire.Suspects{Runs: g.runs})

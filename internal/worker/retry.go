@@ -13,9 +13,9 @@ import (
 // The session's other work goes on while a lane pauses, and may free the space that the lane waits for.
 type lane any
 
-// wholeSession is the lane (the key of a backoff) that applies to all requests. While it pauses, the actor starts no
+// wholeSessionLane is the lane (the key of a backoff) that applies to all requests. While it pauses, the actor starts no
 // batch.
-type wholeSession struct{}
+type wholeSessionLane struct{}
 
 // retry is the backoff state of one lane, that is, of a group of requests whose first request has had no effect and
 // must run again. It is deleted when a Write of the lane takes effect.

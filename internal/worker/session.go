@@ -263,15 +263,15 @@ type request struct {
 	// again: this run commits the error as the request's reply. See policy.recordsRefusal.
 	refusal *wire.Reply
 	// permanent is set if the handler failed in a way that a retry would not change.
-	permanent   bool
-	reply       *wire.Reply      // the reply of the last run
-	label       uint64           // names the state after the last run, for the caches of apps
-	signals     []room.Addressed // the signals of the last run, which are sent once its Write has taken effect
-	attemptRef  *wire.AttemptRef // the attempt of a task that has made this call, or nil
-	report      *wire.AttemptRef // the attempt of a task that must still be current when the Write is applied, or nil
-	traceparent string           // the caller's trace context in W3C format, or empty
-	att         *attachment      // the stream on which a client sent the request; set when the request runs
-	heldBytes   int              // the memory for which the client is charged; see attachment.hold
+	permanent    bool
+	reply        *wire.Reply      // the reply of the last run
+	label        uint64           // names the state after the last run, for the caches of apps
+	signals      []room.Addressed // the signals of the last run, which are sent once its Write has taken effect
+	attemptRef   *wire.AttemptRef // the attempt of a task that has made this call, or nil
+	report       *wire.AttemptRef // the attempt of a task that must still be current when the Write is applied, or nil
+	traceparent  string           // the caller's trace context in W3C format, or empty
+	att          *attachment      // the stream on which a client sent the request; set when the request runs
+	chargedBytes int              // the memory for which the client is charged; see attachment.hold
 }
 
 // event holds the inputs of a handler that runs for an alarm, a message, a task's result or a hook, rather than for a

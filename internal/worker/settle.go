@@ -102,7 +102,7 @@ func (b *batch) handleTemporaryFailure(r *request, err error) {
 	case r.policy.hasCaller:
 		b.fail(r, err)
 	case r.policy.comesFirst:
-		b.s.pauseFor(wholeSession{}, overloadRetry)
+		b.s.pauseFor(wholeSessionLane{}, overloadRetry)
 	default:
 		b.s.pauseFor(r.lane, workRetry)
 	}
