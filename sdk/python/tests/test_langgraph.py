@@ -323,6 +323,18 @@ async def test_conformance_suite_of_langgraph():
     await in_task(work)
 
 
+async def test_cancelled_error_of_a_node_fails_invoke():
+    async def node(state):
+        raise asyncio.CancelledError
+
+    async def work(t):
+        saver = BatonSaver(t)
+        with pytest.raises(baton.PermanentError, match="CancelledError"):
+            await saver.invoke(one_node(node).compile(checkpointer=saver), {"log": []})
+
+    await in_task(work)
+
+
 async def test_graph_without_the_saver_is_refused():
     async def work(t):
         with pytest.raises(baton.PermanentError, match="checkpointer=saver"):

@@ -2,25 +2,25 @@
 
 import asyncio
 import base64
-import itertools
 import json
 import random
 from typing import Any
 
 import httpx
 import pytest
-from graphs.crashes import crash_at
+from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage, RemoveMessage, ToolMessage
 from langchain_core.tools import tool
+from langgraph.config import get_stream_writer
 from langgraph.errors import GraphInterrupt
-from langgraph.func import entrypoint, task
+from langgraph.func import entrypoint
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Interrupt, RetryPolicy, Send, interrupt
 
 import baton
 from baton._exchange import Exchange
-from baton.langgraph import Agent, _store, idempotency_key, idempotency_key_blocking
+from baton.langgraph import Agent, _store, default_show
 from baton.testing import TestSession
 
 pytestmark = pytest.mark.slow
@@ -30,6 +30,12 @@ class App:
     """`await app.start(input)` runs that method of an Agent in a call, and returns its reply as a client gets it."""
 
     def __init__(self, graph, **options):
+        self.session = TestSession(self._declare(graph, options))
+
+    def deploy(self, graph, **options):
+        self.session._driver.replace_app([self._declare(graph, options)])
+
+    def _declare(self, graph, options):
         type = baton.SessionType("s")
         self.agent = Agent(type, graph, **options)
 
@@ -41,7 +47,7 @@ class App:
         async def read(view) -> Any:
             return await self.function(view)
 
-        self.session = TestSession(type)
+        return type
 
     def __getattr__(self, name):
         return lambda *args, **options: self.call(lambda tx: getattr(self.agent, name)(tx, *args, **options))
@@ -101,29 +107,37 @@ def http_error(status):
     return httpx.HTTPStatusError("refused", request=None, response=httpx.Response(status))
 
 
+def wrapped(cause):
+    error = Exception("the provider has failed")
+    error.__cause__ = cause
+    return error
+
+
 @pytest.mark.parametrize(
-    "error, policy, expected",
+    "error, retry_on, expected",
     [
-        (ValueError(), None, 1),
-        (http_error(400), None, 1),
-        (baton.PermanentError(), None, 1),
-        (ExceptionGroup("", [KeyError()]), None, 1),
-        (http_error(429), None, 5),
-        (http_error(503), None, 5),
-        (TimeoutError(), None, 5),
-        (ConnectionError(), RetryPolicy(initial_interval=0, jitter=False, max_attempts=2), 2),
+        (ValueError(), (), 1),
+        (Exception("the budget is spent"), (), 1),
+        (http_error(400), (), 1),
+        (baton.PermanentError(), (Exception,), 1),
+        (ExceptionGroup("", [KeyError(), TimeoutError()]), (), 1),
+        (http_error(429), (), 5),
+        (wrapped(http_error(503)), (), 5),
+        (wrapped(httpx.ReadTimeout("")), (), 5),
+        (TimeoutError(), (), 5),
+        (KeyError(), (LookupError,), 5),
     ],
 )
 @pytest.mark.parametrize("nest", [False, True])
-async def test_only_a_transient_failure_is_retried(error, policy, expected, nest):
+async def test_only_a_transient_failure_is_retried(error, retry_on, expected, nest):
     runs = []
 
     async def fail(state):
         runs.append(None)
         raise error
 
-    graph = one_node(fail, retry_policy=policy)
-    app = App(one_node(graph) if nest else graph)
+    graph = one_node(fail)
+    app = App(one_node(graph) if nest else graph, retry_on=retry_on)
     assert await app.say("go") == "handler_error"
     assert len(runs) == expected
     assert await app.status() == {"running": False, "questions": [], "error": "handler_error"}
@@ -235,24 +249,6 @@ async def test_failed_edit_changes_nothing_and_its_error_goes():
     assert await app.texts() == ["go", "yes", "more"]
 
 
-async def test_edit_reaches_a_subgraph_with_a_state_of_its_own():
-    app = App(one_node(one_node(lambda state: {"messages": [AIMessage("reply")]}).builder.compile(checkpointer=True)))
-    await app.say("my secret")
-    first, second = await app.messages()
-    await app.edit({"messages": [RemoveMessage(first["id"]), AIMessage("changed", id=second["id"])]})
-    assert await app.run() is None
-    inline = [
-        base64.b64decode(entry["head"])
-        for entry in app.session.items(_store.entries).values()
-        if isinstance(entry, dict) and "head" in entry
-    ]
-    assert not any(
-        b"my secret" in data or b"reply" in data for data in [*inline, *app.session.items(_store.pieces).values()]
-    )
-    await app.say("next")
-    assert await app.texts() == ["changed", "next", "reply"]
-
-
 @pytest.mark.parametrize("end", ["stopped", "handler_error"])
 @pytest.mark.parametrize("earlier", [[], ["ask"]])
 async def test_retry_has_an_input_that_no_checkpoint_has(end, earlier):
@@ -307,73 +303,65 @@ async def test_question_that_cannot_be_answered_is_an_error():
 
 @pytest.mark.parametrize("nest", [False, True])
 async def test_cancelled_error_of_a_node_is_an_error(nest):
+    faults = [asyncio.CancelledError]
+
     async def node(state):
-        raise asyncio.CancelledError
+        if faults:
+            raise faults.pop()
+        return {"messages": [AIMessage("done")]}
 
-    assert await App(one_node(one_node(node)) if nest else one_node(node)).say("go") == "handler_error"
+    app = App(one_node(one_node(node)) if nest else one_node(node))
+    assert await app.say("go") == "handler_error"
+    await app.retry()
+    assert (await app.run(), await app.texts()) == (None, ["go", "done"])
 
 
-@pytest.mark.parametrize("options", [{}, {"show": lambda message: [message.text]}])
+async def test_node_may_cancel_its_subgraph():
+    began = asyncio.Event()
+
+    async def wait(state):
+        began.set()
+        await asyncio.Future()
+
+    inner = one_node(wait)
+
+    async def node(state):
+        running = asyncio.create_task(inner.ainvoke(state))
+        await began.wait()
+        running.cancel()
+        await asyncio.wait([running])
+
+    assert await App(one_node(node)).say("go") is None
+
+
+async def test_clients_get_events_and_show_knows_the_node():
+    async def work(state):
+        get_stream_writer()({"percent": 50})
+        return {"messages": [await GenericFakeChatModel(messages=iter(["done"])).ainvoke("go")]}
+
+    async def route(state):
+        await GenericFakeChatModel(messages=iter(["hidden"])).ainvoke("go")
+
+    def show(item, node):
+        return None if node == "node/route" else {**default_show(item), "id": None, "node": node}
+
+    app = App(
+        one_node(StateGraph(MessagesState).add_sequence([route, work]).add_edge(START, "route").compile()), show=show
+    )
+    assert await app.say("go") is None
+    assert [push.value["value"] for push in app.session.pushes[:-1]] == [
+        {"type": "custom", "data": {"percent": 50}, "id": None, "node": None},
+        {"type": "ai", "text": "done", "id": None, "node": "node/work"},
+    ]
+    assert [message["node"] for message in await app.messages()] == [None, None]
+
+
+@pytest.mark.parametrize("options", [{}, {"show": lambda message, node: [message.text]}])
 async def test_reply_may_have_a_lone_surrogate(options):
     app = App(one_node(lambda state: {"messages": [AIMessage("smile \ud83d")]}), **options)
     assert await app.say("go") is None
     assert "smile \ufffd" in str(app.session.pushes[0].value)
     assert len(await app.messages()) == 2
-
-
-async def test_key_of_an_entrypoint_waits_for_its_checkpoint():
-    for n in itertools.count(1):
-        keys = set()
-        commits = itertools.count(1)
-
-        @task
-        async def ask(order):
-            answer = interrupt(order)
-            keys.add((order, await idempotency_key()))
-            return answer
-
-        @entrypoint()
-        async def flow(input):
-            keys.add(("flow", await idempotency_key()))
-            answers = [await ask("A"), interrupt("own"), await ask("B")]
-            assert answers == ["to A", "to own", "to B"]
-
-        app = App(flow)
-        crash_at(app.session, lambda type: type == "call" and next(commits) == n and "before")
-        await app.start("go")
-        for question in "A", "own", "B":
-            assert await app.run() is None
-            await app.answer((await app.questions())[question], f"to {question}")
-        assert (await app.run(), await app.questions()) == (None, {})
-        assert len(keys) == len({key for _, key in keys}) == 3
-        if next(commits) <= n:
-            break
-
-
-async def test_keys_of_blocking_tools_and_of_retries():
-    keys = []
-
-    def pay(order: str):
-        keys.append(idempotency_key_blocking())
-        if len(keys) == 1:
-            raise ConnectionError
-        return "paid"
-
-    retrying = tool(pay, description="-").with_retry(wait_exponential_jitter=False)
-
-    async def node(state):
-        for _ in range(2):
-            await retrying.ainvoke({"order": f"A{len(keys)}"})
-
-    assert await App(one_node(node)).say("go") is None
-    assert keys[0] == keys[1] != keys[2]
-
-
-async def test_key_without_a_checkpoint_is_refused():
-    async def node(state):
-        await idempotency_key()
-
-    assert await App(one_node(one_node(node).builder.compile(checkpointer=False))).say("go") == "handler_error"
 
 
 async def test_large_thread_is_stored_once_stays_readable_and_can_shrink(monkeypatch):
@@ -432,7 +420,7 @@ async def test_threads_context_and_hook():
     app = App(
         one_node(lambda state, runtime: {"messages": [AIMessage(runtime.context["thread"])]}),
         context=context,
-        show=lambda message: message.text,
+        show=lambda message, node: message.text,
     )
 
     @app.agent.on_end
@@ -467,6 +455,27 @@ async def test_hook_that_raises_does_not_block_the_thread(caplog):
 
 def test_what_cannot_be_supported_is_refused_at_once():
     builder = one_node(lambda state: None).builder
-    for graph in builder, builder.compile(checkpointer=True), one_node(builder.compile(interrupt_before=["node"])):
-        with pytest.raises(TypeError):
-            App(graph)
+    retried = one_node(lambda state: None, retry_policy=RetryPolicy())
+    for graph, options, advice in [
+        (builder, {}, "compiled"),
+        (builder.compile(checkpointer=True), {}, "without a checkpointer"),
+        (one_node(builder.compile(interrupt_before=["node"])), {}, r"interrupt\(\)"),
+        (one_node(builder.compile(checkpointer=True)), {}, "checkpointer=True"),
+        (retried, {}, "retry_on"),
+        (one_node(retried), {}, "retry_on"),
+        (entrypoint(retry_policy=RetryPolicy())(lambda input: None), {}, "retry_on"),
+        (builder.compile(), {"retry_on": KeyError}, "tuple"),
+        (builder.compile(), {"show": lambda message: None}, r"show\(item, node\)"),
+    ]:
+        with pytest.raises(TypeError, match=advice):
+            App(graph, **options)
+
+
+async def test_subgraph_with_a_state_of_its_own_is_refused_in_a_tool(caplog):
+    graphs = [one_node(lambda state: None).builder.compile(checkpointer=True)]
+
+    async def delegate(order: str):
+        await graphs[0].ainvoke({"messages": [order]})
+
+    assert await App(with_tool(delegate, "A")).say("go") == "handler_error"
+    assert "checkpointer=True" in caplog.text

@@ -9,23 +9,29 @@ The intended differences are these, and docs/reference/langgraph.md has them too
 3. An edit, a pruning and the option `history` delete checkpoints. So a script forks only where Baton still has the checkpoint.
 4. An edit runs no edges, and ends an unfinished run. So within a turn a script makes only an edit that fails.
 5. An answer to a question that is not open is refused. Baton.answer checks that, and Plain sends none.
-6. An edit also changes the messages of a subgraph with checkpointer=True. Plain.edit does the same.
+
+The odd seeds have an agent from create_agent, with some of LangChain's middleware for limits, retries, approvals and summaries.
 """
 
 import asyncio
 import hashlib
 import itertools
+import json
 import logging
 import os
 import random
 import sys
+from typing import Any
 
 from crashes import crash_at
+from langchain.agents.middleware.model_call_limit import ModelCallLimitExceededError
+from langchain.agents.middleware.tool_call_limit import ToolCallLimitExceededError
 from langchain_core.messages import RemoveMessage
 from langgraph.checkpoint.memory import InMemorySaver
+from langgraph.constants import END
 from langgraph.errors import GraphRecursionError
 from langgraph.types import Command
-from scripts import World, make_graph, make_script, remove
+from scripts import World, make_answer, make_graph, make_script, remove
 
 import baton
 from baton.langgraph import Agent, BatonSaver, _store, idempotency_key
@@ -40,7 +46,7 @@ class Plain:
 
     def __init__(self, script):
         self.script = script
-        self.world = World(make_key=lambda: asyncio.sleep(0))
+        self.world = World(make_key=lambda *name: None)
         self.graph = make_graph(script, self.world).copy({"checkpointer": InMemorySaver()})
         self.questions = {}
         self.error = None
@@ -60,10 +66,7 @@ class Plain:
 
     async def edit(self, message):
         await self.graph.aupdate_state(CONFIG, remove(message), "model" if "model" in self.graph.nodes else "agent")
-        if self.script.nesting == "stateful":
-            await self.graph.aupdate_state(
-                {"configurable": {"thread_id": "main", "checkpoint_ns": "agent"}}, remove(message), "model"
-            )
+        await self.graph.aupdate_state(CONFIG, None, END)
 
     async def prune(self):
         pass
@@ -78,10 +81,12 @@ class Plain:
         self.error = None
         try:
             result = await self.graph.ainvoke(input, config, durability="sync")
-            self.questions = {interrupt.value: interrupt.id for interrupt in result.get("__interrupt__", ())}
+            self.questions = {
+                json.dumps(interrupt.value): interrupt.id for interrupt in result.get("__interrupt__", ())
+            }
         except GraphRecursionError:
             self.error = "recursion_limit"
-        except ValueError:
+        except (ValueError, ModelCallLimitExceededError, ToolCallLimitExceededError):
             self.error = "handler_error"
         await settle()
 
@@ -107,7 +112,7 @@ class Baton:
             self.result = await self.function(tx)
 
         @type.task
-        async def command(t, answers: dict[str, str]):
+        async def command(t, answers: dict[str, Any]):
             saver = BatonSaver(t)
             await saver.invoke(make_graph(script, self.world).copy({"checkpointer": saver}), Command(resume=answers))
 
@@ -183,7 +188,7 @@ class Baton:
             for collection in (_store.checkpoints, _store.entries, _store.pieces)
             for key in self.session.items(collection)
         ]
-        assert left in ([], ["commits"]), left
+        assert set(left) <= {"commits", "salt"}, left
 
     async def _answer_all(self, tx, ids):
         *others, last = ids
@@ -212,7 +217,8 @@ class Baton:
         assert self.world.failures <= 1 + self.crashes, "a permanent failure was retried"
         self.error = self.session.pushes[-1].value["error"]
         self.session.pushes.clear()
-        self.questions = {question.value: question.id for question in (await self._call(self.agent.status)).questions}
+        status = await self._call(self.agent.status)
+        self.questions = {json.dumps(question.value): question.id for question in status.questions}
 
     def _disturb(self):
         if self.errors_left and self.chance.random() < 0.08:
@@ -256,15 +262,21 @@ async def observe(side):
     }
 
 
-async def perform(script, plain, ours, kind, argument):
+async def say(side, text, checkpoint=None):
+    side.world.turn += 1
+    side.world.rounds = json.loads(text)["rounds"]
+    await side.say(text, checkpoint)
+
+
+async def perform(plain, ours, kind, argument):
     sides = plain, ours
     chance = random.Random(argument)
     if kind == "say":
         for side in sides:
-            await side.say(argument)
+            await say(side, argument)
     elif kind == "answer" and plain.questions:
         questions = chance.sample(sorted(plain.questions), chance.randint(1, len(plain.questions)))
-        answers = {question: f"{chance.choice(['yes', 'yes', 'yes', 'no'])} to {question}" for question in questions}
+        answers = {question: make_answer(json.loads(question), chance.random() < 0.75) for question in questions}
         for side in sides:
             await side.answer(answers)
     elif kind == "mend" and plain.error:
@@ -278,7 +290,7 @@ async def perform(script, plain, ours, kind, argument):
         index = chance.randrange(1, count - 1)
         for side in sides:
             await side.edit((await side.read(list_messages))[index])
-    elif kind == "fork" and script.nesting != "stateful":  # LangGraph does not take such a subgraph back reliably
+    elif kind == "fork":
         ends = [
             index
             for index, state in enumerate(await ours.read(list_checkpoints))
@@ -286,7 +298,7 @@ async def perform(script, plain, ours, kind, argument):
         ]
         for side in sides if ends else ():
             state = (await side.read(list_checkpoints))[ends[-1]]
-            await side.say('{"rounds": []}', state.config["configurable"]["checkpoint_id"])
+            await say(side, '{"rounds": []}', state.config["configurable"]["checkpoint_id"])
     elif kind in ("prune", "delete"):
         for side in sides:
             await getattr(side, kind)()
@@ -297,7 +309,7 @@ async def compare(seed):
     plain = Plain(script)
     ours = Baton(script, seed)
     for number, (kind, argument) in enumerate(script.actions):
-        await perform(script, plain, ours, kind, argument)
+        await perform(plain, ours, kind, argument)
         expected = await observe(plain)
         seen = await observe(ours)
         for name in expected:
@@ -306,9 +318,7 @@ async def compare(seed):
             )
     ours.session.stop()
     keys = ours.world.keys
-    assert {order: len(keys[order]) for order in keys} == {order: plain.world.calls[order] for order in keys}, (
-        f"keys of effects: {dict(keys)}"
-    )
+    assert all(len(used) == 1 for used in keys.values()), f"an effect has two keys: {dict(keys)}"
     assert len(set().union(*keys.values())) == sum(map(len, keys.values())), "two effects share a key"
 
 

@@ -1,7 +1,12 @@
 """Runs the graphs of LangGraph in sessions, and keeps their threads there; see docs/guides/langgraph.md."""
 
+from ._versions import check_versions
+
+check_versions()  # first, because another version may lack what the modules below import
+
 from ._agent import Agent, Ended, Status
-from ._keys import idempotency_key, idempotency_key_blocking
+from ._keys import idempotency_key
+from ._messages import Event, default_show
 from ._questions import Question
 from ._saver import BatonSaver
 from ._store import keep_checkpoints
@@ -10,9 +15,10 @@ __all__ = [
     "Agent",
     "BatonSaver",
     "Ended",
+    "Event",
     "Question",
     "Status",
+    "default_show",
     "idempotency_key",
-    "idempotency_key_blocking",
     "keep_checkpoints",
 ]

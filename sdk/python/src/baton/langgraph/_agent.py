@@ -2,8 +2,10 @@
 
 import base64
 import dataclasses
+import inspect
 import json
 import logging
+import secrets
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
@@ -21,10 +23,12 @@ from . import _edits, _failures
 from . import _store as store
 from ._checkpoints import STATE_BYTES_MAX
 from ._deltas import has_deltas
-from ._messages import Graph, close_tool_calls, find_messages, mend_text, read_state, show_message
+from ._messages import Event, Graph, close_tool_calls, default_show, find_messages, mend_text, read_state
 from ._prune import refuse_deltas
 from ._questions import Question
-from ._saver import BREAKPOINTS, DEFAULT_THREAD, BatonSaver, has_breakpoints
+from ._refusals import find_refusal
+from ._saver import DEFAULT_THREAD, BatonSaver
+from ._serializer import CheckedSerializer
 
 log = logging.getLogger("baton")
 
@@ -67,6 +71,9 @@ class _Work:
     value: tuple[str, str] | None = None
     checkpoint: str | None = None
     keep: int = 1
+    #: The name of the turn that it begins. It is kept with the input, because `retry` starts another task.
+    #: Release 0.3 leaves it out.
+    turn: str | None = None
 
 
 @dataclass
@@ -101,6 +108,7 @@ class _Input:
         entry = {
             "value": list(work.value or ()),
             "checkpoint": work.checkpoint,
+            "turn": work.turn,
             "latest": await _find_latest_id(tx, thread),
         }
         store.entries.set(tx, store.input_key(thread), entry)
@@ -111,7 +119,7 @@ class _Input:
         entry = await store.entries.get(tx, store.input_key(thread))
         if not entry or entry["latest"] != await _find_latest_id(tx, thread):
             return None
-        return _Work("start", (entry["value"][0], entry["value"][1]), entry["checkpoint"])
+        return _Work("start", (entry["value"][0], entry["value"][1]), entry["checkpoint"], turn=entry.get("turn"))
 
     @staticmethod
     def delete(tx: Tx[Any], thread: str) -> None:
@@ -121,11 +129,17 @@ class _Input:
 class Agent:
     """Runs a compiled graph in the sessions of a type. Call its methods from your handlers: it adds none that a client can call.
 
-    It adds the task `turn`, whose outputs are the graph's tokens and messages, and pushes an Ended with the topic `ended`.
+    It adds the task `turn`, whose outputs are the graph's tokens, messages and events, and pushes an Ended with the topic `ended`.
     A thread does one thing at a time. Meanwhile the methods that begin another raise the AppError `busy`.
 
-    `history` is the number of checkpoints that a thread keeps after each run; by default it keeps all. `context` returns the
-    context of a run. `show` returns what clients get of a message or a token, or None. `attempts` and `timeout` are the task's.
+    history: the number of checkpoints that a thread keeps after each run. By default it keeps all.
+    context: returns the context of a run.
+    show: returns what clients get of a token, a message or an Event, or None to hide it. Its second argument is the node,
+        such as "model", or "tools/model" in a subgraph. That is None for an Event, and for a message read from the thread.
+    retry_on: the types of errors that are worth another attempt, beside those of connections, timeouts and HTTP statuses.
+    attempts, timeout: those of the task.
+
+    Raises TypeError for a graph with a RetryPolicy, a static breakpoint, or a subgraph with checkpointer=True.
     """
 
     def __init__(
@@ -135,7 +149,8 @@ class Agent:
         *,
         history: int | None = None,
         context: Callable[[Task[Any]], Awaitable[Any]] | None = None,
-        show: Callable[[BaseMessage], Any] = show_message,
+        show: Callable[[BaseMessage | Event, str | None], Any] = default_show,
+        retry_on: tuple[type[Exception], ...] = (),
         serde: SerializerProtocol | None = None,
         max_bytes: int | None = STATE_BYTES_MAX,
         attempts: int | None = None,
@@ -143,8 +158,10 @@ class Agent:
     ) -> None:
         if not isinstance(graph, Pregel) or graph.checkpointer:
             raise TypeError("pass a graph that is compiled without a checkpointer, such as builder.compile()")
-        if has_breakpoints(graph):
-            raise TypeError(BREAKPOINTS)
+        if refusal := find_refusal(graph):
+            raise TypeError(refusal)
+        _check_show(show)
+        _failures.check_retry_on(retry_on)
         if history is not None and history < 1:
             raise ValueError(f"history must be at least 1, not {history}")
         if history and has_deltas(graph):
@@ -153,6 +170,7 @@ class Agent:
         self._history = history
         self._context = context
         self._show = show
+        self._retry_on = retry_on
         self._serde = serde
         self._max_bytes = max_bytes
         self._on_end: Callable[[Tx[Any], Ended], Awaitable[None]] | None = None
@@ -180,11 +198,10 @@ class Agent:
     ) -> None:
         """Runs the graph with an input, which withdraws the open questions. With a `checkpoint` it forks the thread there."""
         await _check_checkpoint(tx, thread, checkpoint)
-        work = _Work("start", self._pack(tx, input), checkpoint)
+        work = _Work("start", self._pack(tx, input), checkpoint, turn=secrets.token_hex(16))
         self._begin(tx, thread, work)
-        if isinstance(input, Command) or (
-            input is None and not checkpoint
-        ):  # these continue a run, and may take effect without a checkpoint
+        # These continue a run, and may take effect without a checkpoint.
+        if isinstance(input, Command) or (input is None and not checkpoint):
             _Input.delete(tx, thread)
         else:
             await _Input.save(tx, thread, work)
@@ -225,7 +242,7 @@ class Agent:
     async def edit(self, tx: Tx[Any], update: Mapping[str, Any], *, thread: str = DEFAULT_THREAD) -> None:
         """Applies an update with the state's reducers, and deletes all earlier checkpoints. So what the update removes is gone.
 
-        It ends an unfinished run, whose nodes would otherwise run again under new idempotency keys. If it fails, it changes nothing.
+        It ends an unfinished run, and withdraws its questions. If it fails, it changes nothing.
         """
         if not update or not update.keys() <= self._graph.channels.keys():
             raise ValueError("an update needs one or more keys of the graph's state")
@@ -264,7 +281,8 @@ class Agent:
         )
         page: list[Any] = []
         size = 0
-        for shown in map(self._show, reversed(messages[:end])):
+        for message in reversed(messages[:end]):
+            shown = self._show(message, None)
             if shown is None:
                 continue
             size += len(json.dumps(shown, default=str))
@@ -278,13 +296,13 @@ class Agent:
         return self._attach(self._saver(source))
 
     def _saver(self, source: Reader) -> BatonSaver:
-        return BatonSaver(source, serde=self._serde, max_bytes=self._max_bytes)
+        return BatonSaver(source, serde=self._serde, max_bytes=self._max_bytes, retry_on=self._retry_on)
 
     def _attach(self, saver: BatonSaver) -> Graph:
         return self._graph.copy({"checkpointer": saver})
 
     def _pack(self, tx: Tx[Any], value: Any) -> tuple[str, str]:
-        type, data = self._saver(tx).serde.dumps_typed(value)
+        type, data = CheckedSerializer(self._saver(tx).serde).dumps_typed(value)
         return type, base64.b64encode(data).decode()
 
     def _check_prunable(self) -> None:
@@ -330,8 +348,9 @@ class Agent:
 
     async def _perform(self, t: Task[Any], work: _Work) -> None:
         saver = self._saver(t)
-        value = saver.serde.loads_typed((work.value[0], base64.b64decode(work.value[1]))) if work.value else None
+        serde = CheckedSerializer(saver.serde)
         try:
+            value = serde.loads_typed((work.value[0], base64.b64decode(work.value[1]))) if work.value else None
             if work.kind == "delete":
                 await saver.adelete_thread(t.key)
             elif work.kind == "prune":
@@ -339,22 +358,23 @@ class Agent:
             elif work.kind == "edit":
                 await self._edit(t, value or {})
             else:
-                await self._run(t, saver, value, work.checkpoint)
+                await self._run(t, saver, value, work)
         except Exception as error:
-            if _failures.is_permanent(error):
-                raise _failures.make_permanent(error) from error
-            raise
+            if _failures.is_transient(error, self._retry_on):
+                raise
+            raise _failures.make_permanent(error) from error
 
-    async def _run(self, t: Task[Any], saver: BatonSaver, input: Any, checkpoint: str | None) -> None:
+    async def _run(self, t: Task[Any], saver: BatonSaver, input: Any, work: _Work) -> None:
         if not t.resume:
             graph = self._attach(saver)
-            config = _select(t.key, checkpoint)
+            config = _select(t.key, work.checkpoint)
             options = {"context": await self._context(t)} if self._context else {}
-            async with aclosing(
-                saver.stream_messages(graph, await close_tool_calls(graph, config, input), config, **options)
-            ) as messages:
-                async for message in messages:
-                    if (shown := self._show(message)) is not None:
+            # Only in a replay did release 0.3 give out keys before its first write, which would show that it has run.
+            turn = "" if work.turn is None and input is None and work.checkpoint else work.turn
+            input = await close_tool_calls(graph, config, input)
+            async with aclosing(saver.stream_outputs(graph, input, config, turn, options)) as outputs:
+                async for item, node in outputs:
+                    if (shown := self._show(item, node)) is not None:
                         await t.emit(mend_text(shown))
             # The note is read last, because an answer that closes the question changes it too.
             if await saver.is_stalled(_select(t.key)) and (await _Note.read(t, t.key) or _Note()).work != "again":
@@ -369,10 +389,17 @@ class Agent:
 
     async def _edit(self, t: Task[Any], update: dict[str, Any]) -> None:
         saver = BatonSaver(t, serde=self._serde, max_bytes=self._max_bytes and self._max_bytes + _EDIT_SLACK_BYTES)
-        unsaved, config = await saver.begin(update, _select(t.key))
+        unsaved, _ = await saver.begin(update, _select(t.key))
         if unsaved:
-            await _edits.edit(t, saver, self._graph, config, update)
+            await _edits.edit(saver, self._graph, _select(t.key), update)
         await saver.aprune([t.key])
+
+
+def _check_show(show: Callable[..., Any]) -> None:
+    try:
+        inspect.signature(show).bind(None, None)
+    except TypeError:
+        raise TypeError("show gets a message or an Event, and its node: declare it as show(item, node)") from None
 
 
 def _select(thread: str, checkpoint: str | None = None) -> RunnableConfig:

@@ -2,9 +2,9 @@
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
 from datetime import UTC, datetime
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import (
@@ -20,20 +20,19 @@ from langgraph.checkpoint.base.id import uuid6
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
 
-from baton import AppError, Reader, Task, Tx
+from baton import AppError, PermanentError, Reader, Task, Tx
 
-from . import _keys
 from . import _store as store
 from ._blobs import Loader, Version, size_of
-from ._calls import CALL, Call
 from ._commits import Commits
 from ._deltas import read_history
-from ._fingerprint import fingerprint, sketch
 from ._prune import prune
 from ._questions import as_list
-from ._runs import Progress, StepLimit, run_key
-from ._scopes import find_scope
+from ._refusals import STATEFUL_SUBGRAPH
+from ._runs import Progress, run_key
+from ._serializer import CheckedSerializer
 from ._store import ASKED, COMMAND_TASK, GIVEN, RESULT, TAKEN, Blob, Record, Writes, digest, place, to_config
+from ._watcher import Watcher
 
 T = TypeVar("T")
 
@@ -41,10 +40,6 @@ T = TypeVar("T")
 STATE_BYTES_MAX = 14 << 20
 # A thread that is full still takes some pending writes, as for an update that shortens it.
 _WRITE_SLACK_BYTES = 512 << 10
-# The flag with which LangGraph tells a subgraph to continue from its last checkpoint.
-_RESUMING = "__pregel_resuming"
-# In the metadata of a subgraph's checkpoint: what the keys of its nodes derive from.
-_ORIGIN = "baton_origin"
 
 
 class Checkpoints(BaseCheckpointSaver[str]):
@@ -61,20 +56,33 @@ class Checkpoints(BaseCheckpointSaver[str]):
         self._loop = asyncio.get_running_loop()
         #: The runs of the task, by thread.
         self._runs: dict[str, Progress] = {}
+        #: What follows the graph that is running, by thread.
+        self._watchers: dict[str, Watcher] = {}
+        #: The name of a thread in the session, by the id that its running graph has for it.
+        self._names: dict[str, str] = {}
         #: The values and the pending writes of the last checkpoint that was read or written, by thread and namespace.
         self._contents: dict[tuple[str, str], tuple[list[Version], list[Version]]] = {}
         #: The namespace, checkpoint and task that have raised an interrupt, by its id. Outer tasks pass it on later.
         self._askers: dict[str, tuple[str, str, str]] = {}
-        if isinstance(context, Task):
-            _keys.follow(context)
+
+    @property
+    def _checked(self) -> CheckedSerializer:
+        """The attribute `serde` itself is not wrapped, because LangGraph replaces it in its strict mode, by its type."""
+        return CheckedSerializer(self.serde)
+
+    def _place(self, config: RunnableConfig) -> tuple[str, str, str | None]:
+        thread, ns, id = place(config)
+        return self._names.get(thread, thread), ns, id
 
     def get_next_version(self, current: str | None, channel: None) -> str:
         """Versions are unique, so that the branches of a thread do not replace each other's values."""
         return f"{int(str(current or 0).partition('.')[0]) + 1:012}.{secrets.token_hex(8)}"
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        thread, ns, id = place(config)
-        async with self._commits.turn:
+        thread, ns, id = self._place(config)
+        if ns and ":" not in ns and config["configurable"].get("checkpoint_map"):  # other subgraphs have a task's id
+            raise PermanentError(STATEFUL_SUBGRAPH)
+        async with self._commits.lock:
             if not ns and isinstance(self._source, (Task, Tx)):
                 await self._commits.observe(thread)
             record = await self._find_record(config)
@@ -83,9 +91,8 @@ class Checkpoints(BaseCheckpointSaver[str]):
             if not record:
                 return None
             saved = await self._load(record, *await self._load_body(record))
-            self._continue_run(config, record, saved.metadata)
-            if call := config["configurable"].get(CALL):
-                await self._restore_origin(call, config, record, saved.metadata)
+            if place(config)[0] in self._names:
+                await self._continue_run(config, record, saved)
             return saved
 
     async def alist(
@@ -114,13 +121,18 @@ class Checkpoints(BaseCheckpointSaver[str]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
-        _check_writer(config)
-        thread, ns, parent = place(config)
+        thread, ns, parent = self._place(config)
         values = checkpoint["channel_values"]
         commits = self._commits
-        if call := config["configurable"].get(CALL):
-            state = call.states[checkpoint["id"]] = sketch(values)
-            metadata = cast(CheckpointMetadata, {**metadata, _ORIGIN: [call.origin, state]})
+        progress = self._runs.get(thread)
+        is_step = metadata.get("source") == "loop"
+        if is_step and (watcher := self._watchers.get(thread)):
+            watcher.check_step(ns)
+        counters = {
+            channel: value
+            for channel, value in (progress.counters.get(ns, {}) if progress else {}).items()
+            if channel in checkpoint["channel_versions"] and channel not in values
+        }
         changed = {
             channel: await self._serialize(thread, values[channel]) for channel in new_versions if channel in values
         }
@@ -147,31 +159,41 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 parent=parent,
                 channels=list(values),
                 body=(await writer.add(body)).blob,
+                counters=counters,
             )
             writer.batch.record = record
             if (thread, ns) in commits.latest:
                 writer.batch.latest = commits.latest[thread, ns]
                 commits.latest[thread, ns] = record.id
-            if progress := self._runs.get(thread):
+            if progress:
                 record.run = progress.key
                 record.steps = progress.steps[ns] = (
                     1 if metadata.get("source") == "input" else progress.steps.get(ns, 0) + 1
                 )
-                progress.checkpoints.add(record.id)
                 progress.is_asking &= bool(ns)
                 progress.save(writer.batch.entries, advanced=progress.run.advanced or not ns)
+        if progress and is_step:
+            progress.check_steps(record.steps, config)
         return to_config(thread, ns, checkpoint["id"])
 
     async def aput_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
-        _check_writer(config)
-        thread, ns, id = place(config)
+        thread, ns, id = self._place(config)
         if task_id == COMMAND_TASK:  # the Command's copy of an answer would also answer the node's next question
             writes = [write for write in writes if write[0] != RESUME]
         slots: dict[str, list[Any]] = {}
         for channel, value in writes:
             slots.setdefault(str(-WRITES_IDX_MAP.get(channel, 0)), []).append([channel, value])
+        progress = self._runs.get(thread)
+        counters = {}
+        if progress and (watcher := self._watchers.get(thread)):
+            if RESULT in slots:
+                watcher.check_result(task_id)
+            # LangGraph has taken the updates of untracked channels out of the writes.
+            tracked = {channel for channel, _ in writes}
+            counters = {key: value for key, value in watcher.counters.pop(task_id, {}).items() if key not in tracked}
+            progress.counters.setdefault(ns, {}).update(counters)
         if not slots:
             return
         serialized = {slot: await self._serialize(thread, pairs) for slot, pairs in slots.items()}
@@ -192,9 +214,12 @@ class Checkpoints(BaseCheckpointSaver[str]):
                     taken=taken if slot == ASKED else None,
                     askers=askers if slot == ASKED else {},
                 )
+                if progress and counters and slot == RESULT:
+                    entry.counters = counters
+                    entry.run = progress.key
                 target = writer.batch.defaults if slot == RESULT and task_id != COMMAND_TASK else writer.batch.entries
                 target[f"{store.writes_prefix(thread, ns, id)}{task_id}/{slot}"] = store.to_entry(entry)
-            if progress := self._runs.get(thread):
+            if progress:
                 run = progress.run
                 progress.is_asking |= ASKED in slots and not ns
                 progress.save(
@@ -203,25 +228,21 @@ class Checkpoints(BaseCheckpointSaver[str]):
                     resumed=run.resumed or TAKEN in slots,
                 )
 
-    async def copy_checkpoint(self, saved: CheckpointTuple, values: dict[str, Any]) -> RunnableConfig:
-        """Saves a checkpoint again as the latest, with a new id, some new values and no pending writes."""
+    async def _copy_checkpoint(self, saved: CheckpointTuple) -> RunnableConfig:
+        """Saves a checkpoint again as the latest, with a new id and no pending writes."""
         thread, ns, _ = place(saved.config)
         checkpoint = saved.checkpoint.copy()
-        versions: ChannelVersions = {
-            channel: self.get_next_version(str(checkpoint["channel_versions"][channel]), None) for channel in values
-        }
         checkpoint["id"] = str(uuid6(clock_seq=saved.metadata.get("step", 0)))
         checkpoint["ts"] = datetime.now(UTC).isoformat()
-        checkpoint["channel_values"] = {**checkpoint["channel_values"], **values}
-        checkpoint["channel_versions"] = {**checkpoint["channel_versions"], **versions}
         parent = saved.parent_config or {"configurable": {"thread_id": thread, "checkpoint_ns": ns}}
-        return await self.aput(parent, checkpoint, {**saved.metadata, "source": "fork"}, versions)
+        return await self.aput(parent, checkpoint, {**saved.metadata, "source": "fork"}, {})
 
     async def adelete_thread(self, thread_id: str) -> None:
         """Deletes a thread. A call can delete up to 16 MiB, and a task any thread."""
-        async with self._commits.turn:
-            self._commits.forget(str(thread_id))
-            await store.delete_thread(self._source, str(thread_id))
+        thread = self._names.get(str(thread_id), str(thread_id))
+        async with self._commits.lock:
+            self._commits.forget(thread)
+            await store.delete_thread(self._source, thread)
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest", keep: int = 1) -> None:
         """Deletes all but the latest `keep` checkpoints of some threads, or with the strategy "delete" the threads.
@@ -231,16 +252,16 @@ class Checkpoints(BaseCheckpointSaver[str]):
         if isinstance(thread_ids, str) or strategy not in ("keep_latest", "delete") or keep < 1:
             raise ValueError('pass a list of threads, the strategy "keep_latest" or "delete", and a positive `keep`')
         task = self._source.idempotency_key if isinstance(self._source, Task) else ""
-        for thread in map(str, thread_ids):
+        for thread in [self._names.get(id, id) for id in map(str, thread_ids)]:
             if strategy == "delete":
                 await self.adelete_thread(thread)
                 continue
-            async with self._commits.turn:
+            async with self._commits.lock:
                 self._commits.forget(thread)
-                await prune(self._loader, self.serde, thread, keep, lambda number: run_key(thread, task, number))
+                await prune(self._loader, self._checked, thread, keep, lambda number: run_key(thread, task, number))
 
     async def aget_delta_channel_history(self, *, config: RunnableConfig, channels: Sequence[str]) -> Any:
-        return await read_history(self._loader, self.serde, await self._find_record(config), channels)
+        return await read_history(self._loader, self._checked, await self._find_record(config), channels)
 
     # LangGraph uses the blocking methods for a subgraph that a blocking node invokes, in another thread.
 
@@ -283,7 +304,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
     async def _serialize(self, thread: str, value: Any) -> tuple[str, bytes]:
         """Does not yield before it has the bytes, because the graph may go on to change the value."""
         try:
-            return self.serde.dumps_typed(value)
+            return self._checked.dumps_typed(value)
         except Exception:
             async with self._commits.writing(thread):  # fails all later writes
                 raise
@@ -300,44 +321,29 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 permanent=True,
             )
 
-    def _continue_run(self, config: RunnableConfig, record: Record, metadata: CheckpointMetadata) -> None:
-        """Lets a graph that has just loaded a checkpoint go on as it would have without a crash or a retry. It changes the graph's config."""
-        selected = config["configurable"]
-        scope = find_scope(config)
-        is_retry = bool(record.ns and scope and scope.is_retry)
-        if is_retry:
-            selected[_RESUMING] = metadata.get("parents") == selected.get("checkpoint_map")
-        progress = self._runs.get(record.thread)
-        if not progress or not (is_retry or (progress.is_repeated and record.id not in progress.checkpoints)):
+    async def _continue_run(self, config: RunnableConfig, record: Record, saved: CheckpointTuple) -> None:
+        """Gives a graph that has loaded a checkpoint the steps and the counters of the run's earlier attempts."""
+        progress = self._runs[record.thread]
+        ns = record.ns
+        if watcher := self._watchers.get(record.thread):
+            watcher.check_checkpoint(saved)
+        if not progress.is_repeated or ns in progress.steps:
             return
-        if (
-            record.ns
-            and selected.get(_RESUMING)
-            and progress.run.advanced
-            and metadata.get("parents") != selected.get("checkpoint_map")
-        ):
-            selected[_RESUMING] = (
-                False  # a subgraph with checkpointer=True has only the checkpoints of an earlier call, and must take its input
-            )
-        if record.run == progress.key and (not record.ns or selected.get(_RESUMING)) and "recursion_limit" in config:
-            limit = config["recursion_limit"] = StepLimit(config["recursion_limit"])
-            limit.used = progress.steps[record.ns] = record.steps
-
-    async def _restore_origin(
-        self, call: Call, config: RunnableConfig, record: Record, metadata: Mapping[str, Any]
-    ) -> None:
-        """Gives a subgraph that resumes the keys that it had, and one that forks new keys."""
-        origin, call.states[record.id] = metadata.get(_ORIGIN, (record.id, record.id))
-        if call.is_stateful and metadata.get("parents") != config["configurable"].get(
-            "checkpoint_map"
-        ):  # the checkpoint of an earlier call
-            return
-        latest = await store.find_latest(self._source, record.thread, record.ns) if place(config)[2] else None
-        call.origin = fingerprint([origin, latest.id]) if latest and latest.id != record.id else origin
+        writes: list[tuple[str, str, Any]] = []
+        if record.run == progress.key:
+            progress.check_steps(record.steps, config)
+            progress.steps[ns] = record.steps
+            # A checkpoint cannot fill an untracked channel, but the update of a Command can.
+            writes += [(COMMAND_TASK, channel, value) for channel, value in record.counters.items()]
+        for task, slots in (await store.find_writes(self._source, record.thread, ns, record.id)).items():
+            if RESULT in slots and slots[RESULT].run == progress.key:
+                writes += [(task, channel, value) for channel, value in slots[RESULT].counters.items()]
+        progress.counters[ns] = {channel: value for _, channel, value in writes}
+        assert saved.pending_writes is not None
+        saved.pending_writes.extend(writes)
 
     async def _find_record(self, config: RunnableConfig) -> Record | None:
-        thread, ns, id = place(config)
-        self._commits.namespaces.add(ns)
+        thread, ns, id = self._place(config)
         return await (
             store.find_record(self._source, thread, ns, id) if id else store.find_latest(self._source, thread, ns)
         )
@@ -346,8 +352,8 @@ class Checkpoints(BaseCheckpointSaver[str]):
         """Yields the selected records, the latest first."""
         selected = config.get("configurable", {})
         thread, ns, id = selected.get("thread_id"), selected.get("checkpoint_ns"), selected.get("checkpoint_id")
+        thread = self._names.get(str(thread), thread)
         if thread is not None and ns is not None and not id:
-            self._commits.namespaces.add(ns)
             prefix = f"{digest(str(thread))}/{digest(ns)}/"
             commit = await store.find_commit(self._source, str(thread), before) if before else None
             async for _, record in store.scan(
@@ -370,7 +376,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 yield record
 
     async def _load_body(self, record: Record) -> tuple[Checkpoint, CheckpointMetadata]:
-        checkpoint, metadata = await self._loader.decode(self.serde, record.thread, record.body)
+        checkpoint, metadata = await self._loader.decode(self._checked, record.thread, record.body)
         return checkpoint, metadata
 
     async def _load(self, record: Record, checkpoint: Checkpoint, metadata: CheckpointMetadata) -> CheckpointTuple:
@@ -385,21 +391,20 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 if not version or version.blob != Blob(**entry):
                     version = self._commits.values[thread, ns, channel] = await self._loader.load(Blob(**entry))
                 contents.append(version)
-                checkpoint["channel_values"][channel] = await self._loader.decode(self.serde, thread, version)
+                checkpoint["channel_values"][channel] = await self._loader.decode(self._checked, thread, version)
         pending = []
         writes: list[tuple[str, str, Any]] = []
         for task, slots in (await store.find_writes(self._source, thread, ns, record.id)).items():
             pairs = {}
             for slot, blob in slots.items():
                 pending.append(await self._loader.load(blob))
-                pairs[slot] = await self._loader.decode(self.serde, thread, pending[-1])
+                pairs[slot] = await self._loader.decode(self._checked, thread, pending[-1])
             if GIVEN in pairs:
                 pairs[TAKEN] = max(
                     pairs.pop(GIVEN), pairs.get(TAKEN, [[RESUME, []]]), key=lambda answers: len(as_list(answers[-1][1]))
                 )
             writes += [(task, channel, value) for slot in pairs.values() for channel, value in slot]
         self._contents[thread, ns] = contents, pending
-        self._commits.saved.add(record.id)
         parent = to_config(thread, ns, record.parent) if record.parent else None
         return CheckpointTuple(to_config(thread, ns, record.id), checkpoint, metadata, parent, writes)
 
@@ -412,9 +417,3 @@ class Checkpoints(BaseCheckpointSaver[str]):
 
         while saved := self._wait(next_one()):
             yield saved
-
-
-def _check_writer(config: RunnableConfig) -> None:
-    """A subgraph that a failed run has left running must not write beside its retry."""
-    if scope := find_scope(config):
-        scope.check_not_replaced()

@@ -14,27 +14,26 @@ class Commits:
     """Commits batches in order, and knows what the saver relies on. LangGraph makes shallow copies of a saver, which share it."""
 
     def __init__(self, loader: Loader) -> None:
-        self.turn = asyncio.Condition()
+        self.lock = asyncio.Lock()
         #: The id of the latest checkpoint, by thread and namespace.
         self.latest: dict[tuple[str, str], str] = {}
         #: The last value that was read or written, by thread, namespace and channel.
         self.values: dict[tuple[str, str, str], Version] = {}
-        #: The ids of the checkpoints that were read or written.
-        self.saved: set[str] = set()
-        #: The namespaces in which a graph has looked for checkpoints. A subgraph without a checkpointer does not.
-        self.namespaces: set[str] = set()
+        #: The name of a turn that begins with the next commit, by thread.
+        self.new_turns: dict[str, str] = {}
         self._loader = loader
         self._token = "run." + secrets.token_hex(8)
         #: The token that each thread had when it was read or written last.
         self._writers: dict[str, str] = {}
         self._failure: BaseException | None = None
 
-    async def observe(self, thread: str) -> None:
-        """Is called before a thread is read. Later writes fail if another saver writes after this call."""
+    async def observe(self, thread: str) -> str:
+        """Is called before a thread is read, and returns its turn. Later writes fail if another saver writes after this call."""
         writer = await store.find_writer(self._loader.source, thread)
         if self._writers.get(thread, writer) != writer:
             self.forget(thread)
         self._writers[thread] = writer
+        return store.turn_of(writer)
 
     def forget(self, thread: str) -> None:
         """Is called when parts of a thread may have been deleted."""
@@ -49,8 +48,7 @@ class Commits:
 
         After a failure it commits nothing, because LangGraph goes on as if the values were saved.
         """
-        async with self.turn:
-            self.turn.notify_all()  # those that wait get their turn after this commit
+        async with self.lock:
             if self._failure:
                 raise self._failure
             try:
@@ -58,20 +56,20 @@ class Commits:
                 yield writer
                 for batch in [*writer.earlier, writer.batch]:
                     if claims:
-                        batch.claim = Claim(thread=thread, token=self._token, expected=self._writers.get(thread))
-                        self._writers[thread] = self._token
+                        batch.claim = await self._claim(thread, is_last=batch is writer.batch)
                     await store.write(self._loader.source, batch)
                 self._loader.strings |= writer.strings
-                if writer.batch.record:
-                    self.saved.add(writer.batch.record.id)
             except BaseException as failure:
                 self._failure = (
                     failure if isinstance(failure, Exception) else ConnectionError("an earlier write was cancelled")
                 )
                 raise
 
-    async def wait_until_saved(self, checkpoints: set[str]) -> None:
-        async with self.turn:
-            await self.turn.wait_for(lambda: self._failure or checkpoints <= self.saved)
-        if self._failure:
-            raise self._failure
+    async def _claim(self, thread: str, *, is_last: bool) -> Claim:
+        expected = self._writers.get(thread)
+        if is_last and thread in self.new_turns:
+            turn = self.new_turns.pop(thread)
+        else:
+            turn = store.turn_of(await store.find_writer(self._loader.source, thread) if expected is None else expected)
+        token = self._writers[thread] = f"{self._token}/{turn}"
+        return Claim(thread=thread, token=token, expected=expected)

@@ -1,107 +1,54 @@
 """Idempotency keys for the effects of nodes and tools."""
 
-import asyncio
-from collections.abc import Coroutine
-from contextvars import ContextVar
-from typing import Any
+import hashlib
+import json
+from uuid import UUID
 
-from langchain_core.runnables import RunnableConfig
-from langchain_core.tracers.context import register_configure_hook
-from langgraph.config import get_config
+from baton import AppError, PermanentError
 
-from baton import PermanentError, Task
-
-from . import _loops, _nodes
-from ._commits import Commits
-from ._fingerprint import Opaque, fingerprint
-from ._scopes import Scopes, find_scope
+from . import _watcher
 
 
-class Keys(Scopes):
-    """Makes the keys in one attempt of a task.
+def idempotency_key(effect: str = "", *parts: str | int | UUID) -> str:
+    """Returns the key of one effect in the running turn, as in `idempotency_key("refund", order)`.
 
-    LangGraph derives a node's namespace from the id of a checkpoint, so it is the same in each run once that is saved.
-    Within a subgraph or a task, the call takes the place of the namespace, which is new if a retry runs the call anew.
-    The tools of one node share the namespace, and a provider may give them one id.
+    A turn begins with an input or a fork, and includes its answers and its retries. Equal arguments give one key
+    throughout the turn, whoever repeats the effect: Baton, a middleware, your own loop or the model. Any other turn in
+    the cluster has other keys. To have an effect twice in one turn, add a part that tells the two apart.
+
+    The key has 32 hexadecimal digits. Parts count by their text, so 7 and "7" give the same key.
+
+    Raises TypeError without the name of an effect, and PermanentError outside a graph that Baton runs. In a turn that
+    release 0.3 has worked on, it raises the AppError `old_turn`, and the run fails even if you catch that error.
     """
-
-    def __init__(self, task: Task[Any]) -> None:
-        super().__init__()
-        self.task = task
-        self.loop = asyncio.get_running_loop()
-
-    async def make(self, config: RunnableConfig) -> str:
-        selected = config["configurable"]
-        checkpoints = selected.get("checkpoint_map", {})
-        commits: Any = getattr(selected.get("__pregel_checkpointer"), "_commits", None)
-        ids = set(checkpoints.values())  # a task of the functional API repeats its graph's id under another namespace
-        is_saving = isinstance(commits, Commits) and selected.get("__pregel_durability") != "exit"
-        if not is_saving or ids != {id for ns, id in checkpoints.items() if ns in commits.namespaces}:
-            raise PermanentError(
-                'a key needs a saved checkpoint: use the BatonSaver, and neither checkpointer=False nor durability="exit"'
-            )
-        await commits.wait_until_saved(ids)
-        scope = find_scope(config)
-        if not scope:
-            raise PermanentError(
-                "Baton does not know this node: create the BatonSaver before the graph runs, and use a tested version of LangGraph"
-            )
-        if isinstance(scope.call, Opaque):
-            raise PermanentError(
-                f"a key stands for the arguments of its tool, and {scope.call} cannot be compared between runs:"
-                " pass plain data, dataclasses or Pydantic models, or annotate the argument with InjectedToolArg"
-            )
-        scope.check_not_replaced()
-        within = scope.node.within
-        if within and within.opaque:
-            raise PermanentError(
-                f"a key stands for the arguments of its task, and {within.opaque} cannot be compared between runs:"
-                " pass plain data, dataclasses or Pydantic models"
-            )
-        if within and within.is_ambiguous and not scope.call:
-            raise PermanentError(
-                f"a retry has called another {within.kind} with the same names and input, which may or may not have the same effect:"
-                " create it once, outside the node, and give different ones different names"
-            )
-        state = (
-            next((within.states[id] for id in ids if id in within.states), None) if within and not scope.call else None
+    if not isinstance(effect, str) or not effect:
+        raise TypeError(
+            'name the effect and what it acts on, and do not await the key: idempotency_key("refund", order)'
         )
-        return fingerprint([self.task.session, scope.node.place, state, scope.call])
+    texts = [_format_part(part) for part in parts]
+    watcher = _watcher.current.get()
+    if watcher is None:
+        raise PermanentError(
+            "only a graph in a task has idempotency keys: run it with an Agent, or with invoke, stream or begin of a"
+            " BatonSaver"
+        )
+    if not watcher.turn:
+        watcher.failure = AppError(
+            "old_turn",
+            f"release 0.3 has worked on this turn, and may have had the effect {effect!r} under another key:"
+            " finish the turn with the former app, or check the effect and begin a new turn with a new input",
+            permanent=True,
+        )
+        raise watcher.failure
+    return hashlib.sha256(json.dumps([watcher.turn, effect, *texts]).encode()).hexdigest()[:32]
 
 
-#: LangChain adds this handler to all that runs within the task.
-current: ContextVar[Keys | None] = ContextVar("baton.langgraph.keys", default=None)
-register_configure_hook(current, inheritable=True)
-_nodes.install(current.get)
-_loops.install(current.get)
-
-
-def follow(task: Task[Any]) -> None:
-    """Gives keys to the graphs that run in the present context from now on."""
-    keys = current.get()
-    if keys is None or keys.task is not task:
-        current.set(Keys(task))
-
-
-def idempotency_key() -> Coroutine[Any, Any, str]:
-    """Returns a key for the running call of a tool, or else for the running node.
-
-    The key is unique in the cluster, and the same whenever that call or node runs again.
-    """
-    return _current_keys().make(get_config())
-
-
-def idempotency_key_blocking() -> str:
-    """Is idempotency_key for a tool or a node that is not async."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return asyncio.run_coroutine_threadsafe(idempotency_key(), _current_keys().loop).result()
-    raise RuntimeError("this would block the event loop: use `await idempotency_key()`")
-
-
-def _current_keys() -> Keys:
-    keys = current.get()
-    if keys is None:
-        raise PermanentError("only a graph in a task has idempotency keys: run it with an Agent or a BatonSaver")
-    return keys
+def _format_part(part: object) -> str:
+    """Refuses a type whose text may differ between two processes."""
+    if isinstance(part, str):
+        return part
+    if isinstance(part, int):
+        return str(int(part))
+    if isinstance(part, UUID):
+        return str(part)
+    raise TypeError(f"a part of a key must be a string, an integer or a UUID, not {type(part).__name__}: pass an id")

@@ -1,16 +1,15 @@
 """The messages in the state of a graph."""
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 
-from langchain_core.messages import AIMessage, BaseMessage, RemoveMessage, ToolMessage
+from langchain_core.messages import AIMessage, BaseMessage, ToolMessage
 from langchain_core.runnables import RunnableConfig
 from langgraph.pregel import Pregel
 from langgraph.types import StateSnapshot
 
 from baton import AppError
-
-from ._scopes import NODE_RUN
 
 Graph = Pregel[Any, Any, Any, Any]
 
@@ -19,15 +18,29 @@ _CHARACTERS_MAX = 100_000
 _NO_RESULT = "This call was interrupted. It may or may not have taken effect."
 
 
-def show_message(message: BaseMessage) -> dict[str, Any]:
-    """Returns what clients get of a message or a token."""
-    text = message.text
-    shown = {
-        "id": message.id,
-        "type": "ai" if isinstance(message, AIMessage) else message.type,
-        "text": text[:_CHARACTERS_MAX],
-    }
+@dataclass(frozen=True)
+class Event:
+    """What a node or a tool has passed to the writer of `get_stream_writer()`."""
+
+    data: Any
+
+
+def default_show(item: BaseMessage | Event, node: str | None = None) -> dict[str, Any]:
+    """Returns `{id, type, text}` for a message or a token, and `{"type": "custom", "data": ...}` for an Event.
+
+    It cuts a text at 100,000 characters, and then adds `"cut": True`.
+    """
+    if isinstance(item, Event):
+        return {"type": "custom", "data": item.data}
+    text = item.text
+    shown = {"id": item.id, "type": "ai" if isinstance(item, AIMessage) else item.type, "text": text[:_CHARACTERS_MAX]}
     return {**shown, "cut": True} if len(text) > _CHARACTERS_MAX else shown
+
+
+def name_node(metadata: dict[str, Any]) -> str:
+    """Returns the node that has streamed a message, after the nodes that have called its subgraph: "tools/model"."""
+    calls = metadata["langgraph_checkpoint_ns"].split("|")
+    return "/".join(call.partition(":")[0] for call in calls if ":" in call)
 
 
 def mend_text(value: Any) -> Any:
@@ -39,30 +52,6 @@ def mend_text(value: Any) -> Any:
     if type(value) is dict:
         return {mend_text(key): mend_text(item) for key, item in value.items()}
     return value
-
-
-class Retractions:
-    """Voids what a node has streamed when it runs again within the process."""
-
-    def __init__(self) -> None:
-        #: The number of the last run of each node and the ids of its messages, by the node's namespace.
-        self._nodes: dict[str, tuple[int, list[str]]] = {}
-
-    def add(self, message: BaseMessage, metadata: dict[str, Any]) -> list[BaseMessage]:
-        """Returns what clients get for a message or a token."""
-        ns = metadata.get("langgraph_checkpoint_ns", "")
-        run = metadata.get(NODE_RUN, 0)
-        last, ids = self._nodes.setdefault(ns, (run, []))
-        if run < last:  # the failed run has left a model running
-            return []
-        removals: list[BaseMessage] = []
-        if run > last:
-            removals = [RemoveMessage(id) for id in ids]
-            ids = []
-            self._nodes[ns] = run, ids
-        if message.id and message.id not in ids:
-            ids.append(message.id)
-        return [*removals, message]
 
 
 def find_messages(state: StateSnapshot) -> list[BaseMessage]:

@@ -31,9 +31,8 @@ async def prune(
     """Keeps the latest checkpoints. `own_run` returns the key of a run of the present task. A crash leaves all that is kept intact."""
     source = loader.source
     prefix = digest(thread) + "/"
-    claim = Claim(
-        thread=thread, token=store.PRUNER + secrets.token_hex(8), expected=await store.find_writer(source, thread)
-    )
+    writer = await store.find_writer(source, thread)
+    claim = Claim(thread=thread, token=f"{store.PRUNER}{secrets.token_hex(8)}/{store.turn_of(writer)}", expected=writer)
     # An answer may be saved meanwhile. Its pieces are safe because they are listed before its entry.
     previous = {
         key: "" if "/string/" in key else split_piece(piece)[0]
@@ -82,7 +81,7 @@ async def prune(
 
 
 def _select(records: dict[str, Record], roots: dict[str, str | None], keep: int) -> dict[str, Record]:
-    """Returns the latest records of each namespace. The namespace of one call of a subgraph goes with the checkpoint that has made the call."""
+    """Returns the latest records of each namespace. A subgraph's records go with the checkpoint that has called it."""
     counts: Counter[str] = Counter()
     latest = {}
     for key, record in records.items():
@@ -90,11 +89,7 @@ def _select(records: dict[str, Record], roots: dict[str, str | None], keep: int)
         if counts[record.ns] <= keep:
             latest[key] = record
     outermost = {record.id for record in latest.values() if not record.ns}
-    return {
-        key: record
-        for key, record in latest.items()
-        if ":" not in record.ns or not roots[key] or roots[key] in outermost
-    }
+    return {key: record for key, record in latest.items() if not roots[key] or roots[key] in outermost}
 
 
 def _find_pieces(thread: str, blobs: list[Blob], previous: dict[str, str]) -> set[str]:

@@ -49,6 +49,8 @@ class Questions:
         self.open: list[Open] = []
         #: Some question was asked at this checkpoint.
         self.were_asked = False
+        #: The namespace of each task that has asked a question or passed one on, and has not ended.
+        self.askers: dict[str, str] = {}
         #: The last answer of each node that has not ended, by the id of its interrupt.
         self._answered: dict[str, Any] = {}
         self._loader = loader
@@ -59,9 +61,13 @@ class Questions:
     async def read(self) -> "Questions":
         found: dict[str, Open] = {}
         tasks = await self._find_writes(self._record.ns, self._record.id)
-        for slots in sorted([slots for slots in tasks.values() if ASKED in slots], key=lambda slots: slots[ASKED].path):
+        asking = [(task, slots) for task, slots in tasks.items() if ASKED in slots]
+        for task, slots in sorted(asking, key=lambda pair: pair[1][ASKED].path):
             self.were_asked = True
-            for interrupt in [] if RESULT in slots else await self._decode(slots[ASKED]):
+            if RESULT in slots:
+                continue
+            self.askers[task] = self._record.ns
+            for interrupt in await self._decode(slots[ASKED]):
                 if question := await self._find_open(interrupt.id, *slots[ASKED].askers[interrupt.id]):
                     found[interrupt.id] = question
         self.open = list(found.values())
@@ -101,6 +107,7 @@ class Questions:
         slots = (await self._find_writes(ns, checkpoint)).get(task, {})
         if ASKED not in slots or RESULT in slots:
             return None
+        self.askers[task] = ns
         taken = await self._decode(slots.get(TAKEN))
         answers = max(taken, await self._decode(slots.get(GIVEN)), key=len)
         asked = slots[ASKED]

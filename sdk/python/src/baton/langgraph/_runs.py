@@ -3,6 +3,9 @@
 import dataclasses
 from typing import Any
 
+from langchain_core.runnables import RunnableConfig
+from langgraph.errors import GraphRecursionError
+
 from ._store import digest
 
 
@@ -32,8 +35,8 @@ class Progress:
         self.is_repeated = is_repeated
         #: The number of checkpoints that the run has saved for the present call of a graph, by namespace.
         self.steps: dict[str, int] = {}
-        #: The checkpoints that this attempt has saved.
-        self.checkpoints: set[str] = set()
+        #: The latest value of each untracked counter, by namespace.
+        self.counters: dict[str, dict[str, Any]] = {}
         #: The outermost graph has asked a question since its last checkpoint.
         self.is_asking = False
         self._stored = dataclasses.asdict(run) if is_repeated else None
@@ -45,22 +48,13 @@ class Progress:
         if entry != self._stored:
             self._stored = entries[self.key] = entry
 
+    def check_steps(self, steps: int, config: RunnableConfig) -> None:
+        """Raises GraphRecursionError where LangGraph would have, had it counted the steps of the earlier attempts."""
+        limit = config.get("recursion_limit")
+        if self.is_repeated and limit and steps > limit + 1:  # the input takes one more checkpoint
+            raise GraphRecursionError(f"the attempts of this run have together reached its recursion_limit of {limit}")
+
 
 def run_key(thread: str, task: str, number: int) -> str:
     """Returns the key of a task's first, second, ... run. `task` is its idempotency key."""
     return f"{digest(thread)}/run/{digest(f'{task} {number}')}"
-
-
-class StepLimit(int):
-    """A recursion_limit of which earlier attempts have used a part.
-
-    Right after LangGraph has loaded a checkpoint, it computes its last step as `step + limit + 1`. Only that sum may shrink:
-    subgraphs inherit the limit, and LangGraph rejects one below 1.
-    """
-
-    used = 0
-
-    def __radd__(self, step: int) -> int:
-        used = self.used
-        self.used = 0
-        return step + int(self) - used

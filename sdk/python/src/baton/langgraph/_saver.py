@@ -1,9 +1,11 @@
 """Runs of a graph that outlast the attempts of a task."""
 
+import asyncio
 import dataclasses
 import itertools
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager
+import uuid
+from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
+from contextlib import aclosing, contextmanager
 from typing import Any
 
 from langchain_core.messages import BaseMessage
@@ -13,16 +15,18 @@ from langgraph.types import Command
 
 from baton import AppError, PermanentError, Reader, Task
 
-from . import _failures
+from . import _failures, _watcher
 from . import _store as store
 from ._checkpoints import STATE_BYTES_MAX, Checkpoints
-from ._messages import Graph, Retractions, read_added
+from ._messages import Event, Graph, name_node, read_added
 from ._questions import Question, Questions
+from ._refusals import BREAKPOINTS, find_refusal
 from ._runs import Progress, Run, run_key
-from ._store import place, to_config
+from ._store import digest, place, to_config
+from ._watcher import Watcher
 
 DEFAULT_THREAD = "main"
-BREAKPOINTS = "a later attempt would pass interrupt_before and interrupt_after unasked: call interrupt() in a node"
+_END = object()
 
 
 class BatonSaver(Checkpoints):
@@ -30,14 +34,22 @@ class BatonSaver(Checkpoints):
 
     In a task it needs `keep_checkpoints`. In a call it writes with the transaction, and in a query it only reads. The
     latest checkpoint is the one that was committed last. A run fails with the AppError `thread_changed` if another
-    has changed its thread meanwhile, and with `thread_too_large` if its state grows beyond `max_bytes`.
+    has changed its thread meanwhile, and with `thread_too_large` if its state grows beyond `max_bytes`. `retry_on`
+    has the types of errors that are worth another attempt, beside those of connections, timeouts and HTTP statuses.
     """
 
     def __init__(
-        self, context: Reader, *, serde: SerializerProtocol | None = None, max_bytes: int | None = STATE_BYTES_MAX
+        self,
+        context: Reader,
+        *,
+        serde: SerializerProtocol | None = None,
+        max_bytes: int | None = STATE_BYTES_MAX,
+        retry_on: tuple[type[Exception], ...] = (),
     ) -> None:
+        _failures.check_retry_on(retry_on)
         super().__init__(context, serde=serde, max_bytes=max_bytes)
-        #: Selects the session's default thread.
+        self._retry_on = retry_on
+        #: Selects the session's default thread, as for `aget_state`.
         self.config: RunnableConfig = {"configurable": {"thread_id": DEFAULT_THREAD}}
         self._numbers = itertools.count(1)
 
@@ -63,15 +75,21 @@ class BatonSaver(Checkpoints):
 
         Those are the arguments until the graph has saved its input. Later attempts continue from the last checkpoint, with
         the input None. That passes `interrupt_before` and `interrupt_after`, so ask for approvals with `interrupt()`.
+
+        The config has a `thread_id` that is unique in the cluster, and that only this saver knows. Run the graph in the
+        asyncio task that has called `begin`, so that it has idempotency keys.
         """
         progress, config = await self._find_run(config)
-        return await self._take_input(progress, input, config), config
+        input, config, watcher = await self._prepare(progress, None, input, config)
+        _watcher.current.set(watcher)
+        return input, config
 
     async def invoke(self, graph: Graph, input: Any, config: RunnableConfig | None = None, **options: Any) -> Any:
         """Is `graph.ainvoke` for a task. Each step is saved before the next begins, and a permanent failure ends the task."""
         check_graph(graph, options)
-        input, config = await self.begin(input, config)
-        async with self._failing(graph, config):
+        progress, config = await self._find_run(config)
+        input, config, watcher = await self._prepare(progress, graph, input, config)
+        with self._running(config), watcher.watching():
             return await graph.ainvoke(input, config, **{**options, "durability": "sync"})
 
     async def stream(
@@ -79,7 +97,8 @@ class BatonSaver(Checkpoints):
     ) -> AsyncGenerator[Any, None]:
         """Is `graph.astream` for a task, in the same way. A later attempt does not repeat what earlier ones have yielded."""
         check_graph(graph, options)
-        input, config = await self.begin(input, config)
+        progress, config = await self._find_run(config)
+        input, config, _ = await self._prepare(progress, graph, input, config)
         async with aclosing(self._stream(graph, input, config, options)) as stream:
             async for item in stream:
                 yield item
@@ -90,29 +109,39 @@ class BatonSaver(Checkpoints):
         """Is `stream` for the tokens and messages of the graph's nodes and subgraphs.
 
         A later attempt first yields the messages that earlier ones have saved, each as a whole, because the clients discard
-        the outputs of an attempt that has failed. If a node runs again within an attempt, a RemoveMessage voids each of its earlier messages.
+        the outputs of an attempt that has failed.
+        """
+        async with aclosing(self.stream_outputs(graph, input, config, None, options)) as outputs:
+            async for item, _ in outputs:
+                if isinstance(item, BaseMessage):
+                    yield item
+
+    async def stream_outputs(
+        self, graph: Graph, input: Any, config: RunnableConfig | None, turn: str | None, options: Mapping[str, Any]
+    ) -> AsyncGenerator[tuple[BaseMessage | Event, str | None], None]:
+        """Is `stream_messages` for an Agent, with custom events, and with the node of each message if that is known.
+
+        If the run begins a turn, the turn gets the name `turn`, or else a name that derives from the task.
         """
         check_graph(graph, options)
         progress, config = await self._find_run(config)
         thread, ns, _ = place(config)
         base = to_config(thread, ns, progress.run.base) if progress.run.base else None
-        if not progress.is_repeated and (input is None or isinstance(input, Command)):
+        if not progress.is_repeated and is_continuation(input):
             progress.run.earlier = [message.id for message in await read_added(graph, config, base) if message.id]
-        input = await self._take_input(progress, input, config)
+        input, run_config, _ = await self._prepare(progress, graph, input, config, turn)
         shown = set(progress.run.earlier)
-        has_begun = progress.run.advanced or input is None or isinstance(input, Command)
-        for message in await read_added(graph, config, base) if progress.is_repeated and has_begun else ():
+        for message in await read_added(graph, config, base) if progress.is_repeated and is_continuation(input) else ():
             if message.id not in shown:
                 shown.update([message.id] if message.id else [])
-                yield message
-        retractions = Retractions()
-        async with aclosing(
-            self._stream(graph, input, config, {**options, "stream_mode": "messages", "subgraphs": True})
-        ) as stream:
-            async for _, (message, metadata) in stream:
-                if message.id not in shown:  # the end of a subgraph repeats the messages of its earlier runs
-                    for one in retractions.add(message, metadata):
-                        yield one
+                yield message, None
+        options = {**options, "stream_mode": ["messages", "custom"], "subgraphs": True}
+        async with aclosing(self._stream(graph, input, run_config, options)) as stream:
+            async for _, mode, data in stream:
+                if mode == "custom":
+                    yield Event(data), None
+                elif data[0].id not in shown:  # the end of a subgraph repeats the messages of its earlier runs
+                    yield data[0], name_node(data[1])
 
     async def is_stalled(self, config: RunnableConfig) -> bool:
         """Returns whether the run has stopped at a question, and yet none is open."""
@@ -121,14 +150,14 @@ class BatonSaver(Checkpoints):
 
     def _complete(self, config: RunnableConfig | None) -> RunnableConfig:
         selected = {**self.config["configurable"], **(config or {}).get("configurable", {})}
-        selected["thread_id"] = str(selected["thread_id"])
+        selected["thread_id"] = self._place({"configurable": selected})[0]
         if not selected.get("checkpoint_id"):  # LangGraph takes even None for the wish to run finished nodes again
             selected.pop("checkpoint_id", None)
         return {**(config or {}), "configurable": selected}
 
     async def _read_questions(self, config: RunnableConfig) -> Questions | None:
         record = await self._find_record(config)
-        return await Questions(self._loader, self.serde, record).read() if record else None
+        return await Questions(self._loader, self._checked, record).read() if record else None
 
     async def _find_run(self, config: RunnableConfig | None) -> tuple[Progress, RunnableConfig]:
         if not isinstance(self._source, Task):
@@ -137,6 +166,7 @@ class BatonSaver(Checkpoints):
         thread, _, id = place(config)
         key = run_key(thread, self._source.idempotency_key, next(self._numbers))
         await self._commits.observe(thread)
+        self._watchers.pop(thread, None)
         if saved := await store.entries.get(self._source, key):
             run = Run(**saved)
         else:
@@ -146,6 +176,44 @@ class BatonSaver(Checkpoints):
         if run.advanced:
             config["configurable"].pop("checkpoint_id", None)
         return progress, config
+
+    async def _prepare(
+        self, progress: Progress, graph: Graph | None, input: Any, config: RunnableConfig, new_turn: str | None = None
+    ) -> tuple[Any, RunnableConfig, Watcher]:
+        """Returns the arguments of the graph, and what must follow it."""
+        thread = place(config)[0]
+        turn = await self._find_turn(progress, input, config, digest(progress.key) if new_turn is None else new_turn)
+        input = await self._take_input(progress, input, config)
+        continues = is_continuation(input)
+        # At a selected checkpoint, LangGraph begins the subgraphs anew, so their nodes get other tasks.
+        questions = await self._read_questions(config) if continues and not place(config)[2] else None
+        watcher = self._watchers[thread] = Watcher(
+            turn and f"{self._source.session} {turn}",
+            questions.askers if questions else {},
+            graph if continues else None,
+        )
+        id = await self._make_thread_id(thread)
+        return input, {**config, "configurable": {**config["configurable"], "thread_id": id}}, watcher
+
+    async def _find_turn(self, progress: Progress, input: Any, config: RunnableConfig, new_turn: str) -> str:
+        """Returns the name of the run's turn. A new turn is stored with the run's first write, whichever that is."""
+        thread, ns, selected = place(config)
+        self._commits.new_turns.pop(thread, None)
+        latest = await store.find_latest(self._source, thread, ns)
+        continues = latest and is_continuation(input) and selected in (None, latest.id)
+        if progress.is_repeated or continues:
+            return store.turn_of(await store.find_writer(self._source, thread))
+        self._commits.new_turns[thread] = new_turn
+        return new_turn
+
+    async def _make_thread_id(self, thread: str) -> str:
+        """Returns the id of a thread in the cluster. A later session with the same id has another salt."""
+        while not (salt := await store.entries.get(self._source, store.SALT)):
+            async with self._commits.writing(thread, claims=False) as writer:
+                writer.batch.defaults[store.SALT] = str(uuid.uuid4())  # the run of another thread may come first
+        id = str(uuid.uuid5(uuid.UUID(salt), thread))
+        self._names[id] = thread
+        return id
 
     async def _take_input(self, progress: Progress, input: Any, config: RunnableConfig) -> Any:
         """Returns what the graph has not yet saved of its input. It saves the answers in a Command itself."""
@@ -173,7 +241,7 @@ class BatonSaver(Checkpoints):
             del config["configurable"]["checkpoint_id"]
         elif saved := await self.aget_tuple(to_config(thread, ns, id or "")):
             progress.steps[ns] = -1  # the copy is no step
-            config["configurable"]["checkpoint_id"] = place(await self.copy_checkpoint(saved, {}))[2]
+            config["configurable"]["checkpoint_id"] = place(await self._copy_checkpoint(saved))[2]
 
     async def _save_answers(self, progress: Progress, resume: Any, config: RunnableConfig) -> None:
         thread, ns, id = place(config)
@@ -191,33 +259,49 @@ class BatonSaver(Checkpoints):
     async def _stream(
         self, graph: Graph, input: Any, config: RunnableConfig, options: Mapping[str, Any]
     ) -> AsyncGenerator[Any, None]:
+        watcher = self._watchers[self._place(config)[0]]
         stream: Any = graph.astream(input, config, **{**options, "durability": "sync"})
-        async with self._failing(graph, config), aclosing(stream):
-            async for item in stream:
-                yield item
+        with self._running(config):
+            async with aclosing(stream):
+                while True:
+                    with watcher.watching():  # not across a yield: the caller may be following another graph too
+                        item = await anext(stream, _END)
+                    if item is _END:
+                        return
+                    yield item
 
-    @asynccontextmanager
-    async def _failing(self, graph: Graph, config: RunnableConfig) -> AsyncIterator[None]:
+    @contextmanager
+    def _running(self, config: RunnableConfig) -> Iterator[None]:
+        """Surrounds the run of a graph, and makes each error permanent that another attempt would not mend."""
+        thread = self._place(config)[0]
+        watcher = self._watchers[thread]
         try:
             yield
-        except Exception as error:
-            latest: RunnableConfig = {"configurable": {"thread_id": place(config)[0]}}
-            if _failures.is_permanent(error) or _failures.has_own_retries(
-                graph, await graph.aget_state(latest, subgraphs=True), error
-            ):
-                raise _failures.make_permanent(error) from error
+            watcher.check_end(is_asking=self._runs[thread].is_asking)
+        except asyncio.CancelledError:
+            task = asyncio.current_task()
+            if watcher.failure and task and not task.cancelling():  # it is a node's own error
+                raise watcher.failure
             raise
+        except Exception as error:
+            if watcher.failure:
+                raise watcher.failure
+            if _failures.is_transient(error, self._retry_on):
+                raise
+            raise _failures.make_permanent(error) from error
+        finally:
+            self._watchers.pop(thread, None)
+
+
+def is_continuation(input: Any) -> bool:
+    """Returns whether a graph continues from its checkpoint with this input, instead of beginning at its start."""
+    return input is None or isinstance(input, Command)
 
 
 def check_graph(graph: Graph, options: Mapping[str, Any]) -> None:
     if not isinstance(graph.checkpointer, BatonSaver):
         raise PermanentError("the graph does not use this saver: compile it with checkpointer=saver")
-    if has_breakpoints(graph) or options.get("interrupt_before") or options.get("interrupt_after"):
+    if options.get("interrupt_before") or options.get("interrupt_after"):
         raise PermanentError(BREAKPOINTS)
-
-
-def has_breakpoints(graph: Graph) -> bool:
-    graphs = [graph, *(inner for _, inner in graph.get_subgraphs(recurse=True))]
-    return any(
-        getattr(one, "interrupt_before_nodes", None) or getattr(one, "interrupt_after_nodes", None) for one in graphs
-    )
+    if refusal := find_refusal(graph):
+        raise PermanentError(refusal)

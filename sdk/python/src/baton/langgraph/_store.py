@@ -7,11 +7,14 @@ All keys begin with a hash of their thread, THREAD. NS is a hash of a namespace.
                  THREAD/value/NS/HASH             the Blob of a channel in one version
                  THREAD/write/NS/ID/TASK/SLOT     the Writes of a node
                  THREAD/run/KEY                   the progress of a task's run of the graph; see _runs
-                 THREAD/writer                    the token of the saver that has written last; see Claim
+                 THREAD/writer                    the token of the saver that has written last, with the turn; see Claim
                  THREAD/agent                     what an Agent is doing, and how its last task has ended
                  THREAD/input                     the input of an Agent's run, while a checkpoint may not have it
     pieces       THREAD/CHAIN/END.TAG             a piece of a large Blob; see _blobs
                  THREAD/string/HASH/INDEX         a piece of a long string
+
+Two entries belong to no thread: `commits` is the number of the session's last commit, and `salt` is a random UUID, from
+which the ids derive that the graphs get for their threads.
 
 The former release reads these maps too. It ignores the keys and fields that it does not know, except in a run's entry.
 """
@@ -32,6 +35,7 @@ _WRITE = "langgraph.write"
 _DELETE = "langgraph.delete"
 _PRUNE = "langgraph.prune"
 _COMMITS = "commits"  # the key of the number of the session's last commit
+SALT = "salt"
 
 #: The task to which LangGraph attributes the writes of a Command.
 COMMAND_TASK = "00000000-0000-0000-0000-000000000000"
@@ -62,6 +66,9 @@ class Writes(Blob):
     taken: int | None = None
     #: For questions: the namespace, checkpoint and task that have asked, by the id of the interrupt. That may be within a subgraph.
     askers: dict[str, tuple[str, str, str]] = {}
+    #: For a result: the node's updates of untracked counters, and the key of the run in which they count.
+    counters: dict[str, Any] = {}
+    run: str = ""
 
 
 class Record(BaseModel):
@@ -76,10 +83,16 @@ class Record(BaseModel):
     #: The key of the run that has saved it, and how many checkpoints that run had then saved for this call of the graph.
     run: str = ""
     steps: int = 0
+    #: The untracked counters, which count only in that run.
+    counters: dict[str, Any] = {}
 
 
 class Claim(BaseModel):
-    """Makes a saver the writer of a thread. A saver relies on what it has read, so it must not write after another one has."""
+    """Makes a saver the writer of a thread. A saver relies on what it has read, so it must not write after another one has.
+
+    A token ends with a slash and the name of the thread's turn, which each writer passes on. Release 0.3 does not: any of
+    its writes takes the name away, also after a rollback. So a turn without a name may have had effects under other keys.
+    """
 
     thread: str
     token: str
@@ -199,6 +212,11 @@ async def find_commit(source: Reader, thread: str, id: str) -> int | None:
 
 async def find_writer(source: Reader, thread: str) -> str:
     return await entries.get(source, writer_key(thread)) or ""
+
+
+def turn_of(token: str) -> str:
+    """Returns the name of the turn in a writer's token, or the empty string."""
+    return token.partition("/")[2]
 
 
 async def find_writes(source: Reader, thread: str, ns: str, id: str) -> dict[str, dict[str, Writes]]:

@@ -1,0 +1,140 @@
+"""What the nodes of a running graph do, as far as its checkpointer is not told."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from langchain_core.callbacks import BaseCallbackHandler
+from langchain_core.tracers.context import register_configure_hook
+from langgraph.checkpoint.base import CheckpointTuple
+from langgraph.types import Command
+
+from baton import PermanentError
+
+from ._messages import Graph
+from ._refusals import check_next_nodes, refuse_change
+
+
+class _Node(NamedTuple):
+    #: LangGraph's id of the node's task, under which the checkpointer gets its writes.
+    task: str
+    #: What runs the node. It is None in a thread.
+    runner: "asyncio.Task[Any] | None"
+
+
+class Watcher(BaseCallbackHandler):
+    """Follows one attempt at running a graph through LangChain's callbacks, which reach subgraphs at any depth.
+
+    LangGraph goes on as if nothing had happened after a node was cancelled, after the node that an answer is for has
+    left the graph, and after a middleware has caught the refusal of a key. So the saver calls the `check` methods
+    before it saves any progress. A run that fails there leaves its thread at the step that went wrong.
+    """
+
+    run_inline = True
+    ignore_llm = True
+    ignore_chat_model = True
+
+    def __init__(self, turn: str, askers: dict[str, str], continued: Graph | None) -> None:
+        #: Identifies the turn in the cluster. It is empty if release 0.3 has worked on the turn.
+        self.turn = turn
+        #: Ends the run at its next check.
+        self.failure: Exception | None = None
+        #: The counters among the updates of each node that has ended, by task, until the saver takes them.
+        self.counters: dict[str, dict[str, Any]] = {}
+        #: The namespace of each task that has asked a question, and has not begun again in this attempt.
+        self._askers = askers
+        #: The graph, if it continues from a checkpoint and takes no new input.
+        self._continued = continued
+        self._nodes: dict[UUID, _Node] = {}
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Follows what begins within the block."""
+        token = current.set(self)
+        try:
+            yield
+        finally:
+            current.reset(token)
+
+    def check_checkpoint(self, saved: CheckpointTuple) -> None:
+        """Is called before a graph or a subgraph gets a checkpoint."""
+        if self._continued and not saved.config["configurable"]["checkpoint_ns"]:
+            check_next_nodes(self._continued, saved)
+
+    def check_result(self, task: str) -> None:
+        """Is called before a node's result is saved. The namespace of a subgraph has the task that calls it."""
+        self._check(any(task in ns for ns in self._askers.values()))
+
+    def check_step(self, ns: str) -> None:
+        """Is called before a graph or a subgraph saves its next checkpoint."""
+        self._check(ns in self._askers.values())
+
+    def check_end(self, *, is_asking: bool) -> None:
+        """Is called when the graph has returned. A new question may have kept it from reaching an earlier one."""
+        self._check(bool(self._askers) and not is_asking)
+
+    def _check(self, has_skipped_asker: bool) -> None:
+        if has_skipped_asker and not self.failure:
+            self.failure = refuse_change("a node that has asked a question")
+        if self.failure:
+            raise self.failure
+
+    def on_chain_start(
+        self, serialized: Any, inputs: Any, *, run_id: UUID, metadata: dict[str, Any] | None = None, **options: Any
+    ) -> None:
+        metadata = metadata or {}
+        task = metadata.get("langgraph_checkpoint_ns", "").rpartition(":")[2]
+        self._askers.pop(task, None)
+        if task and options.get("name") == metadata.get("langgraph_node"):
+            self._nodes[run_id] = _Node(task, _find_runner())
+
+    def on_chain_end(self, outputs: Any, *, run_id: UUID, **options: Any) -> None:
+        if node := self._nodes.pop(run_id, None):
+            self.counters[node.task] = _find_counters(outputs)
+
+    def on_chain_error(self, error: BaseException, *, run_id: UUID, **options: Any) -> None:
+        node = self._nodes.pop(run_id, None)
+        # LangGraph 1.1 takes a node that raises CancelledError by itself for one that has ended.
+        if isinstance(error, asyncio.CancelledError) and node and node.runner and not node.runner.cancelling():
+            self.failure = PermanentError("a node has raised CancelledError, although its run was not cancelled")
+            self.failure.__cause__ = error
+
+
+#: LangChain adds this handler to all that runs in the context.
+current: ContextVar[Watcher | None] = ContextVar("baton.langgraph.watcher", default=None)
+register_configure_hook(current, inheritable=True)
+
+
+def _find_runner() -> "asyncio.Task[Any] | None":
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
+def _find_counters(output: Any) -> dict[str, Any]:
+    """Returns the numbers and the dicts of numbers among a node's updates.
+
+    Other values do not count, because a graph may keep them out of its checkpoints for being secret or large.
+    """
+    if isinstance(output, Command):
+        return _find_counters(output.update)
+    if isinstance(output, (list, tuple)):
+        return {key: value for one in output if isinstance(one, Command) for key, value in _find_counters(one).items()}
+    if not isinstance(output, dict):
+        return {}
+    return {key: value for key, value in output.items() if type(key) is str and _is_counter(value)}
+
+
+def _is_counter(value: Any) -> bool:
+    if type(value) is dict:
+        return all(type(key) is str and _is_number(count) for key, count in value.items())
+    return _is_number(value)
+
+
+def _is_number(value: Any) -> bool:
+    """Leaves out what JSON may not carry exactly: huge integers, the infinities and NaN."""
+    return type(value) in (int, float) and abs(value) < 1 << 53

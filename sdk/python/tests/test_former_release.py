@@ -1,0 +1,96 @@
+"""Turns that pass between an app of release 0.3 and one of this release. The SDK of 0.3 comes from git."""
+
+import subprocess
+import sys
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from conftest import ROOT
+
+import baton
+
+STATES = ["running", "failed", "asking"]
+
+
+@pytest.fixture
+def former_sdk(tmp_path):
+    releases = dict(line.split() for line in (ROOT / "RELEASE").read_text().splitlines() if not line.startswith("#"))
+    archive = subprocess.run(
+        ["git", "archive", releases["0.3.0"], "sdk/python/src"], cwd=ROOT, check=True, stdout=subprocess.PIPE
+    )
+    subprocess.run(["tar", "x"], cwd=tmp_path, input=archive.stdout, check=True)
+    return tmp_path / "sdk" / "python" / "src"
+
+
+def wait_for(condition):
+    while not condition():
+        time.sleep(0.02)
+
+
+def wait_for_end(session):
+    """Returns the error of the run."""
+    wait_for(lambda: not session.query("status")["running"])
+    return session.query("status")["error"]
+
+
+def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, tmp_path):
+    payments = tmp_path / "payments"
+    payments.touch()
+
+    def keys(order):
+        return [line.split()[1] for line in payments.read_text().splitlines() if line.startswith(order + " ")]
+
+    @contextmanager
+    def app(sdk=None, trouble=""):
+        env = {"PAYMENTS": payments, "TROUBLE": trouble, **({"PYTHONPATH": sdk} if sdk else {})}
+        with cluster.running([sys.executable, Path(__file__).with_name("former_agent.py")], env) as process:
+            try:
+                yield
+            finally:
+                process.kill()
+
+    # The threads "back" have had a turn in this release before a rollback. This release begins the turn of "shared".
+    orders = [f"{history}-{state}" for history in ("old", "back") for state in STATES]
+    shared = "shared-asking-failed"
+    with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
+        sessions = {order: client.session(f"former:{order}") for order in [*orders, shared]}
+        for session in sessions.values():
+            session.open()
+
+        with app():
+            for order in [*orders[3:], shared]:
+                sessions[order].call("say", order if order == shared else "hello")
+                assert wait_for_end(sessions[order]) is None
+
+        with app(former_sdk, trouble="1"):
+            sessions[shared].call("go_on")
+            assert wait_for_end(sessions[shared]) == "handler_error"
+            for order in orders:
+                sessions[order].call("say", order)
+                wait_for(lambda: keys(order))
+                if "running" not in order:
+                    wait_for_end(sessions[order])
+
+        paid = payments.read_text()
+        with app():
+            for order, session in sessions.items():
+                if "running" not in order:
+                    session.call("go_on")
+                assert wait_for_end(session) == "old_turn", order
+        assert payments.read_text() == paid
+
+        with app(former_sdk):
+            for order in orders:
+                sessions[order].call("go_on")
+                assert wait_for_end(sessions[order]) is None
+                assert keys(order) == keys(order)[:1] * 2
+
+        with app():
+            for order, session in sessions.items():
+                session.call("say", "next")
+                assert wait_for_end(session) is None
+                assert session.query("texts")[-2:] == ["next", "paid"] and order in session.query("texts")
+                session.close()
+    assert len(set(keys("next"))) == len(sessions)

@@ -1,0 +1,259 @@
+"""What LangGraph would lose in silence: budgets in a crash, and objects and nodes in a deploy."""
+
+import dataclasses
+import datetime
+import enum
+import itertools
+import operator
+from decimal import Decimal
+from typing import Annotated, Any
+from uuid import UUID
+
+import pytest
+from graphs.crashes import crash_at
+from graphs.scripts import Model
+from langchain.agents import create_agent
+from langchain.agents.middleware import ModelCallLimitMiddleware
+from langchain_core.messages import AIMessage, ToolMessage
+from langchain_core.tools import tool
+from langgraph.channels import UntrackedValue
+from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.types import Send, interrupt
+from pydantic import BaseModel, create_model
+from test_turns import App, one_node, with_tool
+
+import baton
+from baton.langgraph import _store
+from baton.langgraph._serializer import CheckedSerializer
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("moment", ["before", "after"])
+@pytest.mark.parametrize("place", ["agent", "tool"])
+async def test_limit_of_calls_holds_through_a_crash_at_any_commit(place, moment):
+    orders = set()
+
+    @tool
+    async def refund(order: int) -> str:
+        """Refunds an order."""
+        orders.add(order)
+        return "refunded"
+
+    def reply(messages):
+        return AIMessage(
+            "", tool_calls=[{"name": "refund", "args": {"order": len(messages)}, "id": str(len(messages))}]
+        )
+
+    limit = ModelCallLimitMiddleware(run_limit=2, exit_behavior="error")
+    agent = create_agent(Model(reply=reply), [refund], middleware=[limit])
+
+    async def delegate(order: str):
+        await agent.ainvoke({"messages": [order]})
+
+    for n in itertools.count(1):
+        orders.clear()
+        commits = itertools.count(1)
+        app = App(agent if place == "agent" else with_tool(delegate, "A"))
+        crash_at(app.session, lambda type: type == "call" and next(commits) == n and moment)
+        assert (await app.say("go"), len(orders)) == ("handler_error", 2), n
+        if next(commits) <= n:
+            break
+
+
+class Budget(MessagesState):
+    spent: Annotated[int, UntrackedValue]
+    password: Annotated[str, UntrackedValue]
+
+
+async def test_untracked_counter_lasts_for_its_run_and_other_values_are_not_stored():
+    seen = []
+
+    def spend(state):
+        return {"spent": state.get("spent", 0) + 1, "password": "hunter2"}
+
+    def report(state):
+        seen.append((state["spent"], state.get("password")))
+        if len(seen) == 1:
+            raise ConnectionError
+
+    app = App(StateGraph(Budget).add_sequence([spend, report]).add_edge(START, "spend").compile())
+    assert [await app.say("go"), await app.say("go")] == [None, None]
+    assert seen == [(1, "hunter2"), (1, None), (1, "hunter2")]
+    assert "hunter2" not in str([app.session.items(_store.entries), app.session.items(_store.checkpoints)])
+
+
+@dataclasses.dataclass(frozen=True)
+class Item:
+    sku: str
+
+
+class Line(BaseModel):
+    sku: str
+
+
+class Order(BaseModel):
+    lines: list[Line] = []
+    note: Any = None
+
+
+class Size(enum.Enum):
+    LARGE = 1
+
+
+@dataclasses.dataclass
+class Derived:
+    total: int = dataclasses.field(init=False, default=0)
+
+
+def make_local():
+    @dataclasses.dataclass(frozen=True)
+    class Local:
+        sku: str
+
+    return Local("tea")
+
+
+class Cart(MessagesState):
+    cart: Annotated[list, operator.add]
+
+
+def with_cart(node):
+    return StateGraph(Cart).add_node("node", node).add_edge(START, "node").compile()
+
+
+class Reversal:
+    """A cipher."""
+
+    def encrypt(self, plaintext):
+        return "reversal", plaintext[::-1]
+
+    def decrypt(self, name, ciphertext):
+        return ciphertext[::-1]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Item("tea"),
+        Order(lines=[Line(sku="tea")], note={"by": ("post", None)}),
+        {Item("tea"), None},
+        [Size.LARGE, Decimal("1.5"), UUID(int=1), datetime.datetime.now(datetime.UTC), float("nan"), b"", {1: {}}],
+        Send("node", {"messages": [AIMessage("smile \ud83d")], "item": Item("tea")}),
+        ValueError("the error of a node"),
+    ],
+)
+def test_value_that_comes_back_is_stored(value):
+    serde = CheckedSerializer(JsonPlusSerializer())
+    assert serde.loads_typed(serde.dumps_typed(value)) is not None
+
+
+@pytest.mark.parametrize(
+    "value, path",
+    [
+        ([make_local()], "Local"),
+        ({"a": Derived()}, "Derived"),
+        ({(1, 2)}, "set"),
+        ({make_local()}, "an element of set"),
+        (Item(make_local()), "Item.sku"),
+        (Order(note=[Item("tea")]), r"Order.note\[0\]"),
+        (ToolMessage("", tool_call_id="1", artifact=Line(sku="tea")), "ToolMessage.artifact"),
+        (Send("node", make_local()), "Local"),
+    ],
+)
+def test_value_that_would_not_come_back_is_refused(value, path):
+    with pytest.raises(baton.AppError, match=f"unstorable_value.*{path} as None or as a dict"):
+        CheckedSerializer(JsonPlusSerializer()).dumps_typed(value)
+
+
+async def test_each_way_into_a_thread_is_checked():
+    def node(state):
+        text = state["messages"][-1].text
+        if text != "result":
+            interrupt(make_local() if text == "question" else "ok?")
+        return {"cart": [make_local()]}
+
+    app = App(with_cart(node))
+    assert [await app.say(text) for text in ("result", "question", "ask")] == ["unstorable_value"] * 2 + [None]
+    id = (await app.questions())["ok?"]
+    update = {"cart": [make_local()]}
+    for request in app.start(update), app.edit(update), app.answer(id, make_local()):
+        with pytest.raises(baton.ApplicationError, match="unstorable_value"):
+            await request
+
+
+@pytest.mark.parametrize("serde", [None, EncryptedSerializer(Reversal())])
+@pytest.mark.parametrize(
+    "value, name, replacement",
+    [
+        (Item("tea"), "Item", None),
+        (Item("tea"), "Item", dataclasses.make_dataclass("Item", ["name"])),
+        (Item(Size.LARGE), "Size", enum.Enum("Size", {"SMALL": 0})),
+        (Order(), "Order", None),
+        (Order(lines=[Line(sku="tea")]), "Order", create_model("Order", lines=(list[Line], ...), due=(int, ...))),
+    ],
+)
+async def test_object_that_a_deploy_cannot_build_is_refused_and_stays(value, name, replacement, serde, monkeypatch):
+    carts = []
+    app = App(with_cart(lambda state: carts.append(state["cart"]) or {"cart": [value]}), history=1, serde=serde)
+    await app.say("add")
+    with monkeypatch.context() as deploy:
+        deploy.setitem(globals(), name, replacement)
+        assert await app.say("add") == "unreadable_value"
+        await app.edit({"messages": ["more"]})
+        assert await app.run() == "unreadable_value"
+    assert await app.say("add") is None
+    assert carts == [[], [value]]
+
+
+def make_shop(effects, name, how):
+    """Returns a graph in which the node with that name asks, and another node runs beside it."""
+
+    def refund(state):
+        effects.append(interrupt("refund?"))
+
+    builder = StateGraph(MessagesState).add_node(name, refund).add_node("beside", lambda state: None)
+    builder.add_node("ship", lambda state: effects.append("shipped")).add_edge("beside", "ship")
+    builder.add_conditional_edges(START, lambda state: [Send(name, state) if how == "sent" else name, "beside"])
+    graph = builder.compile()
+
+    async def delegate(order: str):
+        await graph.ainvoke({"messages": []})
+
+    return {"subgraph": one_node(graph), "tool": with_tool(delegate, "A")}.get(how, graph)
+
+
+@pytest.mark.parametrize("how", ["edge", "sent", "subgraph", "tool"])
+async def test_answer_to_a_node_that_is_gone_fails_and_is_kept(how):
+    effects = []
+    app = App(make_shop(effects, "refund", how))
+    await app.say("go")
+    app.deploy(make_shop(effects, "approve_refund", how))
+    await app.answer((await app.questions())["refund?"], "yes")
+    assert (await app.run(), effects) == ("graph_changed", [])
+    app.deploy(make_shop(effects, "refund", how))
+    await app.retry()
+    assert (await app.run(), effects) == (None, ["yes", "shipped"])
+
+
+async def test_answer_to_the_only_node_of_a_subgraph_fails_if_that_is_gone():
+    def make(name):
+        return one_node(
+            StateGraph(MessagesState).add_node(name, lambda _: interrupt("?")).add_edge(START, name).compile()
+        )
+
+    app = App(make("refund"))
+    await app.say("go")
+    app.deploy(make("approve_refund"))
+    await app.answer((await app.questions())["?"], {})
+    assert await app.run() == "graph_changed"
+
+
+async def test_turn_whose_next_node_is_gone_fails_and_a_new_turn_runs():
+    app = App(one_node(lambda state: 1 / 0))
+    await app.say("go")
+    app.deploy(StateGraph(MessagesState).add_node("other", lambda state: None).add_edge(START, "other").compile())
+    await app.retry()
+    assert await app.run() == "graph_changed"
+    assert await app.say("again") is None
