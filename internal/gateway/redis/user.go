@@ -57,10 +57,9 @@ func (u *user) othersAreWriting() bool {
 	if u.s.cfg.Contended == nil {
 		return false
 	}
-	if now, at := int64(
-		time.Since(u.s.started),
-	), u.checkedAt.Load(); (at == 0 || now-at > int64(contendedCache)) &&
-		u.checkedAt.CompareAndSwap(at, now) {
+	now := int64(time.Since(u.s.started))
+	at := u.checkedAt.Load()
+	if (at == 0 || now-at > int64(contendedCache)) && u.checkedAt.CompareAndSwap(at, now) {
 		u.wasContended.Store(u.s.cfg.Contended(u.prefix))
 	}
 	return u.wasContended.Load()

@@ -142,7 +142,7 @@ func (r *run) planJobs(now time.Duration, nowUS uint64, s *store.Reader) []*move
 	return starts
 }
 
-// space says how many more sessions may begin to move, and in how many migrations.
+// capacity says how many more sessions may begin to move, and in how many migrations.
 type capacity struct{ sessions, moves int }
 
 // movesAllowedByPace returns how many sessions the job's own rate and concurrency allow to move now.

@@ -28,11 +28,11 @@ func (r Router) AppHooks(session string) (h handler.AppHooks) {
 	for _, c := range r.Pool.connections() {
 		if t := c.types[typ]; t != nil && strings.HasPrefix(session, c.prefix) && !c.leaving.Load() &&
 			(!versionsDiffer || t.StateVersion == version) {
-			h.Join, h.Leave, h.Expiry, h.Failure, isServed = h.Join ||
-				t.OnJoin, h.Leave ||
-				t.OnLeave, h.Expiry ||
-				t.OnExpiry, h.Failure ||
-				t.OnFailure, true
+			h.Join = h.Join || t.OnJoin
+			h.Leave = h.Leave || t.OnLeave
+			h.Expiry = h.Expiry || t.OnExpiry
+			h.Failure = h.Failure || t.OnFailure
+			isServed = true
 		}
 	}
 	if !isServed && r.isServedByApps(session) {

@@ -110,10 +110,8 @@ func TestBrokenLinkCostsTaskNothing(t *testing.T) {
 			time.Sleep(2 * returnWithin)
 			p.connectProcess(next, neverRespond)
 			err := <-done
-			if lost, _ := errors.AsType[task.LostError](
-				err,
-			); lost.Losses.GetCount() != want.Count ||
-				lost.Losses.GetExcused() != want.Excused {
+			lost, _ := errors.AsType[task.LostError](err)
+			if lost.Losses.GetCount() != want.Count || lost.Losses.GetExcused() != want.Excused {
 				t.Errorf("after process %s has connected: %v with the losses %v, want %v", next, err, lost.Losses, want)
 			}
 		})

@@ -75,10 +75,8 @@ func (r *run) failAsCrashed() error {
 	r.pool.crashed.Add(1)
 	r.pool.cfg.Log.Error(
 		"a request does not run again: app after app was lost while it ran",
-		"session",
-		r.req.Session,
-		"handler",
-		r.req.Name,
+		"session", r.req.Session,
+		"handler", r.req.Name,
 	)
 	return handler.PermanentError{
 		Err: wire.Errorf(
