@@ -1,5 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import WebSocket from 'ws'
+import { parseExactly } from './client/integers.js'
 import { Dispatcher, type Runtime } from './dispatcher.js'
 import { Outbox } from './outbox.js'
 import { maxMessageBytes, type NodeMessage, type NodesMessage, subprotocol } from './protocol.js'
@@ -80,7 +81,7 @@ export class Connection {
   #receive(text: string): void {
     this.#silentSeconds = 0
     try {
-      for (const message of JSON.parse(text)) this.#handle(message)
+      for (const message of parseExactly(text)) this.#handle(message)
     } catch (error) {
       this.terminate(`invalid message from the node: ${error}`)
     }

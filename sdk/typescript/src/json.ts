@@ -1,3 +1,5 @@
+import { parseExactly } from './client/integers.js'
+
 // The node closes the connection if it cannot parse a message, which happens at 10,000 levels.
 const maxDepth = 1000
 
@@ -28,7 +30,7 @@ function encodeChecked(value: unknown, subject: string, isStored: boolean): stri
     throw new InvalidValueError(
       `${subject} is not JSON: ${loss.path && loss.what ? `at ${loss.path} ` : ''}${loss.what ? `it contains ${loss.what}` : tooDeep}`,
     )
-  return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
+  return hasNegativeZero ? stringifyExactly(value) : JSON.stringify(value)
 }
 
 /** Is `encode` for a value that must be present, such as an item. */
@@ -37,22 +39,23 @@ export function encodeDefined(value: unknown, subject: string): string {
   return encode(value, subject)!
 }
 
-/** Returns the JSON text of a result of JSON.parse. */
+/** Returns the JSON text of a result of `parseExactly`, which may contain a bigint. */
 export function encodeParsed(value: unknown): string {
   hasNegativeZero = false
-  findLoss(value, 0, false)
-  return hasNegativeZero ? stringifyWithSigns(value) : JSON.stringify(value)
+  const loss = findLoss(value, 0, false)
+  return hasNegativeZero || loss ? stringifyExactly(value) : JSON.stringify(value)
 }
 
 // findLoss sets this, so that one walk over a value is enough.
 let hasNegativeZero = false
 
-/** JSON.stringify writes -0 as 0, although JSON.parse reads the sign. */
-function stringifyWithSigns(value: unknown): string {
-  if (Array.isArray(value)) return `[${value.map(stringifyWithSigns)}]`
+/** Is JSON.stringify, which writes -0 as 0 and refuses a bigint, for values that may contain those. */
+function stringifyExactly(value: unknown): string {
+  if (typeof value === 'bigint') return String(value)
+  if (Array.isArray(value)) return `[${value.map(stringifyExactly)}]`
   if (typeof value !== 'object' || value === null) return Object.is(value, -0) ? '-0.0' : JSON.stringify(value)
   const members = Object.entries(value).filter(([, member]) => member !== undefined)
-  return `{${members.map(([key, member]) => `${JSON.stringify(key)}:${stringifyWithSigns(member)}`)}}`
+  return `{${members.map(([key, member]) => `${JSON.stringify(key)}:${stringifyExactly(member)}`)}}`
 }
 
 // It would come back with the keys of Object.prototype, such as `constructor`, which its user wanted to avoid.
@@ -109,7 +112,7 @@ function hasSymbolKey(value: object): boolean {
 
 function describe(value: unknown): string {
   if (typeof value === 'number' || value === undefined) return String(value)
-  if (typeof value !== 'object') return typeof value === 'bigint' ? 'a BigInt' : `a ${typeof value}`
+  if (typeof value !== 'object') return typeof value === 'bigint' ? 'a BigInt; use a string' : `a ${typeof value}`
   const name = value!.constructor?.name || 'class'
   const advice =
     value instanceof Date
@@ -122,8 +125,9 @@ function describe(value: unknown): string {
   return `${/^[AEIO]/.test(name) ? 'an' : 'a'} ${name}; use ${advice}`
 }
 
+/** Parses a stored value. An integer that a number would round, which another language has stored, becomes a bigint. */
 export function decode(text: string | undefined): unknown {
-  return text === undefined ? undefined : JSON.parse(text)
+  return text === undefined ? undefined : parseExactly(text)
 }
 
 /** Returns the JSON text of `fields`, which must not be empty, with a further member that is given as text. */

@@ -387,3 +387,22 @@ test('the cache is bounded in versions and bytes', () => {
     [undefined, state, undefined],
   )
 })
+
+test('an integer that a handler in another language has stored is neither rounded nor overwritten', async t => {
+  const { peer } = await connectApp(
+    t,
+    defineSession({
+      state: { order: { id: 0, count: 0 } },
+      calls: {
+        count: tx => void tx.state.order.count++,
+        convert: tx => void (tx.state.order.id = String(tx.state.order.id)),
+      },
+      queries: { id: view => String(view.state.order.id) },
+    }),
+  )
+  const run = JSON.stringify([peer.run('id', { ...read, state: { order: { id: 'ID', count: 0 } } })])
+  peer.socket.send(run.replace('"ID"', '9007199254740993'))
+  assert.equal((await peer.receive()).reply, '9007199254740993')
+  assert.match((await peer.exchange('count')).error.message, /at \.id it contains a BigInt/)
+  assert.deepEqual((await peer.exchange('convert')).put, { order: { id: '9007199254740993', count: 0 } })
+})
