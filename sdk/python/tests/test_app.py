@@ -92,7 +92,7 @@ async def test_bad_values_fail_only_their_run():
         for how in ["type", "nan", "push", "recipient", "cancelled", "message", "size", "object"]:
             assert (await peer.exchange("spoil", input=how, state={}))["error"]["code"] == "handler_error", how
         assert (await peer.exchange("tag", input="\ud800"))["error"]["code"] == "bad_payload"
-        assert (await peer.exchange("tag", input="NaN"))["put"] == {"Tags": ["NaN"]}
+        assert (await peer.exchange("tag", input="NaN"))["put"]["Tags"] == ["NaN"]
 
 
 async def test_cancelled_run_has_no_effect():

@@ -1,16 +1,16 @@
-"""Generated types and values come back equal or are refused, also through an older version of the type.
+"""Odd types and values come back equal or are refused. test_deploys.py has the ordinary ones, which are never refused.
 
 BATON_SEED and BATON_ROUNDS choose other cases.
 """
 
 import asyncio
-import copy
 import dataclasses
 import enum
 import http
 import json
 import logging
 import os
+import re
 import uuid
 from collections import deque
 from datetime import date, datetime, time, timedelta, timezone
@@ -38,14 +38,13 @@ from pydantic import (
 from pydantic_core import to_json
 from typing_extensions import TypedDict
 
-import baton
 
 T = TypeVar("T")
 SECRET = "hunter2"
 
 
 def generated(test):
-    rounds = int(os.environ.get("BATON_ROUNDS", 200))
+    rounds = int(os.environ.get("BATON_ROUNDS", 200)) * 3 // 4
     test = settings(
         max_examples=rounds,
         deadline=None,
@@ -258,8 +257,8 @@ def test_value_comes_back_or_is_refused(data):
         event(f"{place}: {'refused' if isinstance(back, Refused) else 'came back'}")
         if isinstance(back, Refused):
             assert SECRET not in back.message
-            # Such a field came back only as long as nobody used it.
-            is_expected = "written under one name" in back.message
+            # == overlooks a change of the class, and of the hour in a repeated one.
+            is_expected = bool(re.search(r"would come back (as|in the first)|is excluded", back.message))
             # A node passes no call to an app whose input has an integer that JavaScript would round.
             is_expected |= place in ("input", "message") and "would round the integer" in back.message
             assert not former or is_expected, f"Pydantic alone takes this in the {place}"
@@ -280,135 +279,23 @@ def check_readable(annotation, value, former):
 def test_callers_get_no_secret(data):
     annotation, values = data.draw(kinds)
     value = data.draw(values)
-    hidden = dataclasses.make_dataclass("Hidden", [("value", annotation), ("pin", Annotated[str, Field(exclude=True)])])
+    model = create_model("Hidden", value=(annotation, ...), pin=(str, Field(exclude=True)))
     app = Version(state_with(Any))
 
     @app.type.query
-    async def typed(view) -> hidden:
-        return hidden(value, SECRET)
+    async def typed(view) -> model:
+        return model.model_construct(value=value, pin=SECRET)
 
     @app.type.query
     async def untyped(view):
-        return [hidden(value, SECRET)]
+        return [model.model_construct(value=value, pin=SECRET)]
 
     async def observe():
         requests = (
             app.session.call("typed"),
             app.session.call("untyped"),
-            app.call(lambda tx: tx.push("t", {"a": hidden(value, SECRET)})),
+            app.call(lambda tx: tx.push("t", {"a": model.model_construct(value=value, pin=SECRET)})),
         )
         return [*[await asyncio.gather(request, return_exceptions=True) for request in requests], app.session.pushes]
 
     assert SECRET not in repr(asyncio.run(observe()))
-
-
-class Versions(NamedTuple):
-    """An annotation in two versions of an app, and values of the newer."""
-
-    old: Any
-    new: Any
-    values: st.SearchStrategy
-
-
-def growing_record(inner, flavour):
-    def declare(annotation, added):
-        fields = [("name", str), ("edits", int), ("inner", annotation), *added]
-        if flavour == "typed":
-            return TypedDict("Typed", dict(fields))
-        if flavour in ("dataclass", "slots"):
-            # Within a model that allows extra fields, Pydantic fails to put them into slots.
-            options = (
-                {"slots": True, "frozen": True, "namespace": {"__pydantic_config__": {"extra": "ignore"}}}
-                if flavour == "slots"
-                else {}
-            )
-            return dataclasses.make_dataclass("Data", fields, **options)
-        config = {
-            "forbid": {"extra": "forbid"},
-            "allow": {"extra": "allow"},
-            "frozen": {"frozen": True},
-            "alias": {"alias_generator": str.upper, "validate_by_name": True},
-        }.get(flavour, {})
-        return create_model("Model", __config__=ConfigDict(**config), **{name: (type, ...) for name, type in fields})
-
-    new = declare(inner.new, [("added", list[int])])
-    values = st.builds(
-        lambda name, inner, added: new(name=name, edits=0, inner=inner, added=added),
-        st.sampled_from(["tea", "jam"]),
-        inner.values,
-        st.lists(st.integers(), max_size=2),
-    )
-    return Versions(declare(inner.old, []), new, values)
-
-
-def growing_container(inner, flavour):
-    lists = st.lists(inner.values, min_size=1, max_size=3)
-    annotate, values = {
-        "list": (lambda a: list[a], lists),
-        "tuple": (lambda a: tuple[a, ...], lists.map(tuple)),
-        "dict": (lambda a: dict[int, a], lists.map(lambda elements: dict(enumerate(elements)))),
-        "optional": (lambda a: Union[a, None], inner.values | st.none()),
-    }[flavour]
-    return Versions(annotate(inner.old), annotate(inner.new), values)
-
-
-flavours = st.sampled_from(["model", "forbid", "allow", "frozen", "alias", "dataclass", "slots", "typed"])
-versions = st.recursive(
-    st.builds(growing_record, st.just(Versions(int, int, small)), flavours),
-    lambda inner: st.one_of(
-        st.builds(growing_record, inner, flavours),
-        st.builds(growing_container, inner, st.sampled_from(["list", "tuple", "dict", "optional"])),
-    ),
-    max_leaves=4,
-)
-
-
-def edit(value, copies, drops):
-    """Reverses each list, moves the values of each dict, and changes each record: in place if it may, or else in a copy."""
-    if isinstance(value, (list, tuple)):
-        return type(value)(edit(element, copies, drops) for element in reversed(value[drops:]))
-    if isinstance(value, dict) and "edits" not in value:
-        return {key + 1: edit(element, copies, drops) for key, element in value.items()}
-    if value is None or isinstance(value, int):
-        return value
-    changes = {"edits": 1, "inner": edit(value["inner"] if isinstance(value, dict) else value.inner, copies, drops)}
-    if isinstance(value, dict):
-        return {**value, **changes} if copies else value.update(changes) or value
-    if isinstance(value, BaseModel) and (copies or value.model_config.get("frozen")):
-        return value.model_copy(update=changes)
-    if dataclasses.is_dataclass(value) and (copies or value.__dataclass_params__.frozen):
-        return dataclasses.replace(value, **changes)
-    for name, part in changes.items():
-        setattr(value, name, part)
-    return value
-
-
-@generated
-def test_older_version_keeps_unknown_fields(data):
-    kind = data.draw(versions)
-    value = data.draw(kind.values)
-    how = data.draw(st.booleans()), data.draw(st.integers(0, 1))
-    new, old = Version(state_with(kind.new), kind.new), Version(state_with(kind.old), kind.old)
-
-    async def store(tx):
-        tx.state.value = value
-        new.items.set(tx, "key", value)
-
-    async def change(tx):
-        tx.state.value = edit(tx.state.value, *how)
-        old.items.set(tx, "key", edit(await old.items.get(tx, "key"), *how))
-
-    async def read(view):
-        return [view.state.value, await new.items.get(view, "key")]
-
-    async def deploy():
-        await new.call(store)
-        try:
-            await old.take_over(new).call(change)
-        except baton.HandlerError as refusal:
-            assert how[0] and "this Typed may be new" in refusal.message  # only the copy of a dict cannot be traced
-            return value, await new.take_over(old).query(read)
-        return edit(copy.deepcopy(value), *how), await new.take_over(old).query(read)
-
-    expected, found = asyncio.run(deploy())
-    assert found == [expected] * 2

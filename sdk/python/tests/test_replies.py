@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from datetime import date
 from typing import Annotated, Any
 
+import pydantic
 import pytest
 from places import Version, pass_through
 from pydantic import (
     BaseModel,
     Field,
-    HttpUrl,
     SecretBytes,
     SecretStr,
     SerializeAsAny,
@@ -23,6 +23,18 @@ from pydantic import (
 import baton
 
 KEY = "key-123"
+
+
+@dataclass
+class Unresolved:
+    pool: "Missing" = None  # noqa: F821
+    pin: "Annotated[str, Field(exclude=True)]" = KEY
+
+
+@pydantic.dataclasses.dataclass
+class Member:
+    name: str = "ada"
+    pin: Annotated[str, Field(exclude=True)] = KEY
 
 
 @dataclass
@@ -81,7 +93,7 @@ async def send(annotation, make, is_push=False):
 
     try:
         reply = await app.session.call("give")
-    except baton.HandlerError as refusal:
+    except (baton.HandlerError, TypeError) as refusal:  # the second refuses the annotation
         return refusal
     return app.session.pushes[0].value if is_push else reply
 
@@ -93,6 +105,9 @@ async def send(annotation, make, is_push=False):
         lambda: {"a": filter(None, [User()])},
         lambda: [(user for user in [User()])],
         Connected,
+        Unresolved,
+        Member,
+        lambda: computed(lambda: [Member()]),
         lambda: create_model("Box", content=(Any, ...))(content=iter([User()])),
         lambda: Holder(base=Sub(), count=1),
         lambda: serialized(list),
@@ -116,17 +131,17 @@ async def test_excluded_field_reaches_no_caller(make):
 @pytest.mark.parametrize(
     "annotation, make, expected",
     [
-        (Any, lambda: reversed([User()]), [{"name": "ada"}]),
+        (Any, lambda: reversed([Member()]), [{"name": "ada"}]),
         (list[dict], lambda: reversed([{"a": 1}]), [{"a": 1}]),
-        (Any, lambda: computed(User, annotation=User), {"result": {"name": "ada"}}),
+        (Any, lambda: computed(Member, annotation=Member), {"result": {"name": "ada"}}),
         (dict[str, str], User, None),
         (Sequence[int], lambda: (1, 2), [1, 2]),
         (str | date, lambda: date(2030, 1, 2), "2030-01-02"),
         (SerializeAsAny[Base], lambda: create_model("More", __base__=Sub, more=(int, 1))(), {"more": 1}),
         (
-            sloppy := create_model("Sloppy", note=(str, None), url=(HttpUrl, "https://a.example")),
+            sloppy := create_model("Sloppy", note=(str, None), day=(date, "2030-01-02")),
             sloppy,
-            {"note": None, "url": "https://a.example"},
+            {"note": None, "day": "2030-01-02"},
         ),
     ],
 )
@@ -144,9 +159,8 @@ async def test_hidden_bytes_follow_the_config():
     assert await pass_through("state", Keys, keys) == keys
 
 
-async def test_default_of_another_type():
-    app = Version(create_model("State", base=(Base, {"token": "a"}), count=(int, 0)))
-    await app.call(lambda tx: setattr(tx.state, "count", 1))
-    assert app.stored == {"count": 1}
-    with pytest.raises(ValueError, match="state.key: .* SecretStr"):
+def test_default_of_another_type_is_refused_at_once():
+    with pytest.raises(TypeError, match="state.base: dict would come back as Base"):
+        Version(create_model("State", base=(Base, {"token": "a"})))
+    with pytest.raises(TypeError, match="state.key: .* SecretStr"):
         Version(create_model("State", key=(SecretStr, "")))

@@ -2,7 +2,6 @@
 
 import copy
 import dataclasses
-import inspect
 import json
 from dataclasses import dataclass
 from typing import Annotated, Literal
@@ -10,7 +9,7 @@ from typing import Annotated, Literal
 import pydantic
 import pytest
 from places import Version, state_with
-from pydantic import AfterValidator, AliasChoices, AliasPath, BaseModel, BeforeValidator, Field, Json, PlainSerializer
+from pydantic import AfterValidator, AliasChoices, BaseModel, BeforeValidator, Field, Json, PlainSerializer
 from typing_extensions import TypedDict
 
 import baton
@@ -66,35 +65,33 @@ async def rewrite(annotation, stored, change):
     return app.stored["value"]
 
 
-@pytest.mark.parametrize("cls", [Item, Line, Slotted])
-async def test_new_object_inherits_nothing(cls):
-    assert await rewrite(list[cls], [row("tea", paid=True)], lambda old: [cls(sku="jam", count=old[0].count)]) == [
-        row("jam")
-    ]
-    assert await rewrite(cls, row("tea", paid=True), lambda old: cls(sku=old.sku, count=1)) == row("tea", 1)
+@pytest.mark.parametrize("cls", [Item, Line, Slotted, Validated, Row])
+async def test_new_object_does_not_replace_one_with_unknown_fields(cls):
+    def rebuild(old):
+        return [cls(sku="tea", count=1)]
+
+    assert "state.value.0: this new" in await rewrite(list[cls], [row("tea", paid=True)], rebuild)
+    assert await rewrite(list[cls], [row("tea")], rebuild) == [row("tea", 1)]
+    assert await rewrite(list[cls], [row("a", z=1), row("b")], lambda old: old[1:]) == [row("b")]
+    assert await rewrite(list[cls], [row("a", z=1)], lambda old: rebuild(old) + old) == [row("tea", 1), row("a", z=1)]
 
 
-@pytest.mark.parametrize("cls", [Line, Slotted])
-@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda line: line])
-async def test_copy_of_a_dataclass_is_traced(cls, duplicate):
-    stored = [row("a", 0, z=7), row("b", 0, z=8), row("c", 0, z=9)]
-    changed = await rewrite(
-        list[cls], stored, lambda old: [dataclasses.replace(duplicate(line), sku="x", count=1) for line in old[1:]]
-    )
-    assert changed == [row("x", 1, z=8), row("x", 1, z=9)]
-    assert list(inspect.signature(cls).parameters) == ["sku", "count"]
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, lambda item: item.model_copy(deep=True)])
+async def test_copy_of_a_model_has_its_unknown_fields(duplicate):
+    stored = [row("a", z=7), row("b", z=8)]
+    assert await rewrite(list[Item], stored, lambda old: [duplicate(item) for item in old[::-1]]) == stored[::-1]
 
 
-async def test_copy_of_a_pydantic_dataclass_is_traced():
-    assert await rewrite(Validated, row("a", z=1), lambda old: dataclasses.replace(old, sku="b")) == row("b", z=1)
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, dataclasses.replace])
+async def test_copy_of_a_dataclass_is_refused(duplicate):
+    assert "state.value: this new Line may replace" in await rewrite(Line, row("a", z=1), duplicate)
 
 
-async def test_typed_dict_that_may_be_a_copy_is_refused():
-    assert "state.value.0: this Row may be new" in await rewrite(
-        list[Row], [row("a", z=1)], lambda old: [{**old[0], "count": 1}]
-    )
-    assert await rewrite(list[Row], [row("a")], lambda old: [{**old[0], "count": 1}]) == [row("a", 1)]
-    assert await rewrite(list[Row], [row("a", z=1), row("b")], lambda old: old[1:]) == [row("b")]
+async def test_object_is_not_moved_to_where_its_unknown_fields_have_no_place():
+    app = Version(pydantic.create_model("State", open=(Item | None, None), packed=(Json[Item] | None, None)))
+    app.stored = {"open": row("a", z=1)}
+    with pytest.raises(baton.HandlerError, match="state.packed: this write would lose"):
+        await app.call(lambda tx: vars(tx.state).update(open=None, packed=tx.state.open))
 
 
 async def test_typed_dict_that_may_be_a_copy_of_another_item_is_refused():
@@ -106,17 +103,8 @@ async def test_typed_dict_that_may_be_a_copy_of_another_item_is_refused():
         app.items.delete(tx, "old")
 
     await app.call(lambda tx: raw.set(tx, "old", row("a", z=1)))
-    with pytest.raises(baton.HandlerError, match="items: this Row may be new"):
+    with pytest.raises(baton.HandlerError, match="items: this new dict may replace"):
         await app.call(rename)
-
-
-async def test_typed_dict_is_told_by_its_place():
-    wide = TypedDict("Wide", {"id": int, "x": int, "y": int}, total=False)
-    narrow = TypedDict("Narrow", {"id": int, "note": str})
-    app = Version(pydantic.create_model("State", a=(wide, {}), b=(narrow | None, None)))
-    app.stored = {"a": {"id": 1, "note": "mine"}}
-    await app.call(lambda tx: tx.state.a.update(x=1))
-    assert app.stored == {"a": {"id": 1, "x": 1, "note": "mine"}}
 
 
 async def test_validator_of_an_element_does_not_move_its_fields():
@@ -133,21 +121,42 @@ BY_SKU = Annotated[
 @pytest.mark.parametrize(
     "annotation, store, change",
     [
-        (set[Item], lambda more: [row("a", **more), row("a")], lambda old: old | {Item(**row("b"))}),
+        (
+            set[Item],
+            lambda more: [row("a", **more), row("a")] if more else [row("a")],
+            lambda old: old | {Item(**row("b"))},
+        ),
         (
             Annotated[list[Item], AfterValidator(lambda items: items[-2:])],
-            lambda more: [row("a"), row("a", **more), row("a")],
+            lambda more: [row("a"), row("a", **more), row("a")] if more else [row("a"), row("a")],
             lambda old: old[:1],
         ),
-        (Json[Item], lambda more: json.dumps(row("a", **more)), lambda old: old.model_copy(update={"count": 1})),
+        (
+            Annotated[list[Item], AfterValidator(lambda items: sorted(items, key=lambda item: item.sku))],
+            lambda more: [row("b", **more), row("a")] if more else [row("a"), row("b")],
+            lambda old: old[:1],
+        ),
+        (
+            Annotated[
+                list[Item],
+                PlainSerializer(lambda items: items[::-1]),
+                AfterValidator(lambda items: sorted(items, key=lambda item: item.sku)),
+            ],
+            lambda more: [row("b", **more), row("a")],
+            lambda old: old[1:],
+        ),
+        (
+            Json[Item],
+            lambda more: json.dumps(row("a", **more), separators=(",", ":")),
+            lambda old: old.model_copy(update={"count": 1}),
+        ),
         (BY_SKU, lambda more: {"a": row("a", **more), "b": row("b")}, lambda old: old[:1]),
     ],
-    ids=["set", "validator", "json", "serializer"],
+    ids=["set", "trimming", "sorting", "reversing", "json", "serializer"],
 )
 async def test_fields_without_a_certain_owner_refuse_a_change(annotation, store, change):
     assert "of another version of the app" in await rewrite(annotation, store({"z": 1}), change)
     assert "of another version of the app" not in await rewrite(annotation, store({}), change)
-    assert await rewrite(annotation, store({"z": 1}), lambda old: None) is None
 
 
 async def test_default_that_differs_is_stored_in_elements_that_cannot_be_paired():
@@ -197,35 +206,6 @@ class Converted(BaseModel):
         return {"coins": fields["gold"]} if "gold" in fields else fields
 
 
-class Nested(BaseModel):
-    coins: int = Field(0, validation_alias=AliasChoices(AliasPath("purse", "gold"), "coins"))
-
-
-@pytest.mark.parametrize("cls", [Aliased, AliasedLast, Nested])
-@pytest.mark.parametrize("state_version", [0, 1])
-def test_former_name_is_refused(cls, state_version):
-    for state, item in [(cls, int), (state_with(list[cls]), int), (state_with(int), cls)]:
-        with pytest.raises(TypeError, match="coins is read under several names.*`migrate`"):
-            Version(state, item, state_version)
-
-
-class Shadowed(BaseModel, populate_by_name=True):
-    net: int = Field(0, alias="price")
-    price: int = Field(0, alias="gross")
-
-
-class Doubled(BaseModel):
-    net: int = Field(0, alias="price")
-    price: int = 0
-
-
-@pytest.mark.parametrize("cls", [Shadowed, Doubled])
-def test_field_that_reads_the_key_of_another_is_refused(cls):
-    for state, item in [(cls, int), (state_with(list[cls]), int), (state_with(int), cls)]:
-        with pytest.raises(TypeError, match="is read from the key under which (net|price) is stored"):
-            Version(state, item)
-
-
 async def test_fields_may_swap_their_names_in_the_code():
     class Swapped(BaseModel):
         a: int = Field(0, alias="b")
@@ -240,13 +220,12 @@ async def test_fields_may_swap_their_names_in_the_code():
 class Purses:
     """An app that calls a field `gold`, and a later one that stores it as `coins`. They have one state version."""
 
-    def __init__(self, cls, place, state_version):
+    def __init__(self, cls, place):
         self.place = place
         former = pydantic.create_model("Former", gold=(int, 0))
         self.classes = {"old": former, "new": cls}
         self.apps = {
-            age: Version(purse if place == "state" else state_with(purse), purse, state_version)
-            for age, purse in self.classes.items()
+            age: Version(purse if place == "state" else state_with(purse), purse) for age, purse in self.classes.items()
         }
         self.last = self.apps["old"]
 
@@ -275,28 +254,15 @@ class Purses:
         return await (app.call(add) if n else app.query(add))
 
 
-@pytest.mark.parametrize("cls", [ByName, Converted])
+@pytest.mark.parametrize("cls", [ByName, Converted, Aliased, AliasedLast])
 @pytest.mark.parametrize("place", ["state", "nested", "item"])
-@pytest.mark.parametrize("state_version", [0, 1])
-async def test_field_that_an_older_app_may_change_is_not_moved(cls, place, state_version):
-    purses = Purses(cls, place, state_version)
+async def test_field_that_an_older_app_may_change_is_not_moved(cls, place):
+    purses = Purses(cls, place)
     await purses.run("old", 500)
-    with pytest.raises(baton.HandlerError, match="move a stored field to a new name.*`migrate`"):
+    with pytest.raises(baton.HandlerError, match="another version of the app.*`migrate`"):
         await purses.run("new", 1)
     await purses.run("old", 10)
     assert await purses.run("new") == 510
-
-
-@pytest.mark.parametrize("cls", [ByName, Converted])
-@pytest.mark.parametrize("place", ["state", "nested", "item"])
-async def test_value_under_one_name_does_not_hide_that_under_another(cls, place):
-    purses = Purses(cls, place, 1)
-    await purses.run("new", 500)
-    await purses.run("old", 10)
-    for n in (0, 1):
-        with pytest.raises(baton.HandlerError, match="coins: the field is stored under two names.*`migrate`"):
-            await purses.run("new", n)
-    assert await purses.run("old") == 10
 
 
 @pytest.mark.parametrize("cls", [ByName, Converted])
@@ -309,6 +275,6 @@ async def test_migration_moves_the_field_of_an_item(cls):
         purse = await app.items.get(tx, "key")
         app.items.set(tx, "key", purse.model_copy(update=dict.fromkeys(cls.model_fields, 501)))
 
-    await app.call(lambda tx: raw.set(tx, "key", {"gold": 500, "z": 1}))
+    await app.call(lambda tx: raw.set(tx, "key", {"gold": 500}))
     await app.session.migrate({}, 0)
-    assert await app.query(lambda view: raw.get(view, "key")) == {"coins": 501, "z": 1}
+    assert await app.query(lambda view: raw.get(view, "key")) == {"coins": 501}

@@ -4,7 +4,6 @@ import asyncio
 import dataclasses
 import enum
 import functools
-import gc
 import ipaddress
 import itertools
 import random
@@ -14,7 +13,7 @@ import threading
 import time
 import uuid
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime
 from datetime import time as time_of_day
@@ -29,7 +28,10 @@ from places import PLACES, Refused, Version, pass_through, state_with
 from pydantic import (
     AfterValidator,
     BaseModel,
+    ConfigDict,
     Field,
+    FutureDate,
+    FutureDatetime,
     PrivateAttr,
     RootModel,
     Secret,
@@ -87,7 +89,7 @@ class Identified(BaseModel):
 
 class Derived(BaseModel, arbitrary_types_allowed=True):
     text: str
-    words: Annotated[tuple[int, ...], Field(exclude=True)] = ()
+    words: Annotated[tuple[str, ...], Field(exclude=True)] = ()
     pool: random.Random | None = Field(None, exclude=True)
 
     def model_post_init(self, context):
@@ -109,6 +111,37 @@ def changed_private():
     return value
 
 
+@dataclass
+class Holder:
+    hidden: Private = field(compare=False)
+
+
+@dataclass
+class Line:
+    sku: str
+    count: int = 1
+
+
+def misspelled():
+    line = Line("a")
+    line.cuont = 2
+    return line
+
+
+@dataclass(eq=False)
+class Usage:
+    tokens: int = 0
+
+    def __eq__(self, other):
+        return vars(self) == vars(other)
+
+
+def with_extra():
+    usage = Usage()
+    usage._cached = 1
+    return usage
+
+
 def cycle():
     value = []
     value.append(value)
@@ -123,7 +156,9 @@ def cycle():
         (dict[int, set[date]], {1: {date(2030, 1, 2)}}),
         (Sequence[Item], [Item(sku="a")]),
         (datetime, datetime(2030, 7, 1, tzinfo=ZoneInfo("Europe/Oslo"))),
-        (Any, Size.BIG),
+        (Size, "big"),
+        (Decimal, 0),
+        (deque[int], deque([1])),
         (Any, {"a": [1.5, None]}),
         (float, 1),
         (Identified, Identified()),
@@ -143,7 +178,7 @@ def cycle():
     ],
     ids=lambda case: type(case).__name__,
 )
-async def test_what_came_back_in_release_0_2_is_accepted(annotation, value):
+async def test_less_common_values_are_accepted(annotation, value):
     for place in PLACES if annotation != pydantic.Json[list[int]] else PLACES[:-1]:
         assert await pass_through(place, annotation, value) == value, place
 
@@ -166,12 +201,6 @@ Span = Annotated[
 ]
 
 
-@dataclass
-class Stay:
-    rooms: set[int]
-    days: Span
-
-
 @pytest.mark.parametrize(
     "annotation, make",
     [
@@ -181,9 +210,8 @@ class Stay:
         (set[Booking], lambda seats: {Booking(frozenset(seats)), Booking(frozenset([4]))}),
         (Annotated[set[int], pydantic.PlainValidator(set)], set),
         (Annotated[set[int], pydantic.PlainSerializer(list)], set),
-        (Stay, lambda seats: Stay(set(seats), {9, 10, 11})),
     ],
-    ids=["set", "root", "in containers", "in a set", "plain validator", "serializer", "beside a serializer"],
+    ids=["set", "root", "in containers", "in a set", "plain validator", "serializer"],
 )
 async def test_equal_sets_give_a_task_the_same_input(annotation, make):
     """After a restore, a task keeps its idempotency key only if its input has the same text."""
@@ -270,13 +298,13 @@ def by_id(contacts):
     ids=["sorted set", "reversed list", "wrapped list", "own exclude_unset", "sorted JSON"],
 )
 @pytest.mark.parametrize("email", [None, "bob@example.com"])
-async def test_unset_fields_stay_with_their_model_if_a_serializer_moves_it(annotation, make, email):
+async def test_unset_fields_stay_with_their_model_or_are_refused(annotation, make, email):
     for place in ["input", "task", "result", "alarm", "message"]:
         back = await pass_through(place, annotation, make([Contact(id=1), Contact(id=2, email=email)]))
-        assert [contact.model_dump(exclude_unset=True) for contact in by_id(back)] == [
-            {"id": 1},
-            {"id": 2, "email": email},
-        ], place
+        if isinstance(back, Refused):
+            assert ".email: a serializer or a validator changes whether the field is set" in back.message, place
+        else:
+            assert [contact.model_fields_set for contact in by_id(back)] == [{"id"}, {"id", "email"}], place
 
 
 async def test_models_that_differ_only_in_unset_fields_are_not_exchanged():
@@ -291,7 +319,7 @@ async def test_models_that_differ_only_in_unset_fields_are_not_exchanged():
         pydantic.PlainSerializer(lambda contacts: {"all": contacts}),
         pydantic.BeforeValidator(lambda data: data["all"]),
     ]
-    assert "a serializer moves models" in (await pass_through("task", moved, twins)).message
+    assert "changes whether the field is set" in (await pass_through("task", moved, twins)).message
 
 
 async def test_models_that_a_serializer_moves_and_changes_are_not_exchanged():
@@ -301,19 +329,7 @@ async def test_models_that_a_serializer_moves_and_changes_are_not_exchanged():
     back = await pass_through(
         "task", Annotated[list[Contact], tagged, AfterValidator(by_id)], [Contact(id=1), Contact(id=2, email=None)]
     )
-    assert "a serializer moves models" in back.message
-
-
-async def test_serializer_that_drops_none_leaves_other_fields_unset():
-    class Sparse(BaseModel):
-        note: str | None = None
-        role: str = "user"
-
-        @pydantic.model_serializer(mode="wrap")
-        def drop_none(self, write):
-            return {key: part for key, part in write(self).items() if part is not None}
-
-    assert "role" not in (await pass_through("input", Sparse, Sparse(note=None))).model_fields_set
+    assert "changes whether the field is set" in back.message
 
 
 async def test_time_in_a_repeated_hour_keeps_its_instant():
@@ -328,7 +344,7 @@ async def test_time_in_a_repeated_hour_keeps_its_instant():
         (Item | Twin, Twin(sku="a"), ": Twin would come back as Item"),
         (str | date, date(2030, 1, 2), ": date would come back as str"),
         (dict[str, Any], {"a": (1, 2)}, ".a: tuple would come back as list"),
-        (dict[str, Any], {"a": {1: 2}}, ".a.1: the key would not come back"),
+        (dict[str, Any], {"a": {1: 2}}, ".a.1: a key or member would not come back"),
         (dict[str, Any], {"a": float("nan")}, ".a: JSON has no NaN"),
         (list[float], [1, float("inf")], ".1: JSON has no NaN"),
         (list[bytes], [b"\xff"], ".0: the bytes are not UTF-8"),
@@ -337,7 +353,22 @@ async def test_time_in_a_repeated_hour_keeps_its_instant():
         (int, 10**5000, ""),
         (Any, [SecretStr(KEY)], ".0: SecretStr would come back as str"),
         (Annotated[int, AfterValidator(lambda n: n + 1)], 1, ": the int would come back changed"),
-        (Private, changed_private(), "._seen: a private attribute"),
+        (Private, changed_private(), ": a private attribute of Private"),
+        (Holder, Holder(changed_private()), ".hidden: a private attribute of Private"),
+        (list[Line], [misspelled()], ".0: Line has no field 'cuont'"),
+        (list[int], [True], ".0: bool would come back as int"),
+        (list[int], [1.0], ".0: float would come back as int"),
+        (list[bool], [1], ".0: int would come back as bool"),
+        (float, 2**53 + 1, ": int would come back as float"),
+        (float, Decimal("0.5"), ": Decimal would come back as float"),
+        (dict[str, Any], {"a": Size.BIG}, ".a: Size would come back as str"),
+        (Item, Item.model_construct(sku=Size.BIG), ".sku: Size would come back as str"),
+        (dict[str, int], {Size.BIG: 1}, ": Size would come back as str"),
+        (set[str], {Size.BIG}, ": Size would come back as str"),
+        (set[int], frozenset([1]), ": frozenset would come back as set"),
+        (dict[str, int], defaultdict(int), ": defaultdict would come back as dict"),
+        (datetime, datetime(2030, 10, 27, 2, 30, fold=1), ": the datetime would come back in the first"),
+        (Usage, with_extra(), ": the Usage would not equal itself"),
         (ById, ById(id=1, data={1}), ".data: set would come back as list"),
         (deque[int], deque([1], maxlen=2), ": the deque would come back with another maxlen"),
         (defaultdict[str, int], defaultdict(lambda: 100), ": the defaultdict would come back with another factory"),
@@ -353,31 +384,35 @@ async def test_refusal_names_the_field(annotation, value, expected):
         assert isinstance(back, Refused) and expected in back.message and KEY not in back.message, place
 
 
-async def test_reply_is_checked_by_its_annotation():
-    class Outward(BaseModel):
-        user_name: str = Field("", serialization_alias="userName")
+@pytest.mark.parametrize("flavour", ["model", "dataclass"])
+@pytest.mark.parametrize("bad", ["first", "second", "third"])
+async def test_each_field_of_the_state_is_checked(flavour, bad):
+    """The JSON of the bad value is new, or the one that is stored. Other fields change beside it, or do not."""
+    names = ["first", "second", "third"]
+    if flavour == "model":
+        app = Version(create_model("State", **dict.fromkeys(names, (Any, None))))
+    else:
+        app = Version(dataclasses.make_dataclass("State", [(name, Any, None) for name in names]))
+    stored = {"first": [1], "second": [2], "third": [3]}
 
-    for annotation, value in [
-        (Item, Noted(sku="a")),
-        (Item | Twin, Twin(sku="a")),
-        (int, "1"),
-        (Account, Account(key=KEY)),
-        (dict[str, Any], {"a": float("nan")}),
-        (Any, {1: 1, "1": 2}),
-        (Outward, Outward(user_name="ada")),
-        (Annotated[int, AfterValidator(lambda n: n + 1)], 1),
-    ]:
-        assert isinstance(await pass_through("reply", annotation, value), Refused), annotation
-    assert (
-        await pass_through(
-            "reply", TypedDict("Pin", {"pin": Annotated[str, Field(exclude=True)]}, total=False), {"pin": KEY}
-        )
-        == {}
-    )
+    def assign(values):
+        return lambda tx: vars(tx.state).update(values)
+
+    for name in names:
+        await app.call(assign({name: stored[name]}))
+    for values in [{bad: (4,)}, {bad: tuple(stored[bad])}, dict.fromkeys(names, 5) | {bad: (4,)}]:
+        with pytest.raises(baton.HandlerError, match=f"state.{bad}: tuple would come back as list"):
+            await app.call(assign(values))
+    assert app.stored == vars(app.session.state) == stored
+
+
+async def test_reply_within_the_app_has_its_json_form_and_no_mask():
+    assert "result.key: a reply carries no secret" in (await pass_through("reply", Account, Account(key=KEY))).message
+    assert isinstance(await pass_through("reply", int, "one"), Refused)
     assert await pass_through("reply", dict[str, Any], {"a": (date(2030, 1, 2),)}) == {"a": ["2030-01-02"]}
 
 
-@dataclass
+@pydantic.dataclasses.dataclass
 class Locked:
     pin: Annotated[str, Field(exclude=True)]
 
@@ -442,7 +477,6 @@ async def test_dict_in_place_of_a_model_shows_nothing_hidden():
         account: Account
 
     fields = {"name": "ada", "key": KEY, "pin": KEY}
-    presented = Annotated[int, pydantic.PlainSerializer(str)]
 
     async def reply(annotation, value):
         app = Version(baton.NoState)
@@ -457,21 +491,34 @@ async def test_dict_in_place_of_a_model_shows_nothing_hidden():
     for annotation, value in [
         (Account, fields | {"name": 1}),
         (list[Account], [fields | {"name": 1}]),
-        (tuple[Account, presented], (fields, 1)),
+        (Owner, Owner.model_construct(account=fields)),
+        (Account, Account.model_construct(key=KEY)),
+        (Any, Account.model_construct(key=KEY)),
         (Any, Owner.model_construct(account=fields)),
     ]:
         refusal = await reply(annotation, value)
         assert isinstance(refusal, baton.HandlerError) and KEY not in refusal.message, annotation
 
 
-def test_typed_dict_with_an_excluded_key_is_refused_at_once():
-    pin = TypedDict("Pin", {"pin": Annotated[str, Field(exclude=True)]})
-    for declare in [lambda: Version(state_with(pin)), lambda: baton.List("list", pin)]:
-        with pytest.raises(TypeError, match="Pin.pin is excluded"):
-            declare()
+@pytest.mark.parametrize(
+    "declare",
+    [lambda fields: TypedDict("Pin", fields), lambda fields: dataclasses.make_dataclass("Pin", fields.items())],
+)
+@pytest.mark.parametrize("exclusion", [Field(exclude=True), Field(exclude_if=bool)])
+def test_exclusion_outside_a_model_is_refused_at_once(declare, exclusion):
+    pin = declare({"pin": Annotated[str, exclusion]})
+    app = baton.SessionType("s")
+
+    @app.query
+    async def give(view) -> list[pin]:
+        pass
+
+    for use in [lambda: Version(state_with(pin)), lambda: baton.List("list", pin), app._definition.describe]:
+        with pytest.raises(TypeError, match="Pin.pin is excluded.*make its class a Pydantic model"):
+            use()
 
 
-async def test_unset_fields_stay_unset_in_inputs():
+async def test_unset_none_stays_unset_in_inputs():
     class Patch(BaseModel):
         kind: Literal["patch"] = "patch"
         a: int | None = None
@@ -483,9 +530,7 @@ async def test_unset_fields_stay_unset_in_inputs():
     patch.tags.append("new")
     for place in ["input", "task", "result", "alarm", "message"]:
         [back] = await pass_through(place, list[Patch], [patch])
-        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "tags": ["new"]} | (
-            {} if place == "input" else {"c": 3}
-        ), place
+        assert back.model_dump(exclude_unset=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}, place
     assert baton._codec.dump_input(patch, reveals=True) == {"kind": "patch", "a": None, "c": 3, "tags": ["new"]}
 
 
@@ -496,47 +541,12 @@ async def test_containers_come_back_as_their_annotations_say():
     assert (await pass_through("state", generous, defaultdict(lambda: 100)))["a"] == 100
 
 
-async def test_what_release_0_2_did_not_store_is_made_again():
-    class Guarded(BaseModel, arbitrary_types_allowed=True):
-        count: int = 0
-        lock: asyncio.Lock = Field(default_factory=asyncio.Lock, exclude=True)
-        trace: uuid.UUID = Field(default_factory=uuid.uuid4, exclude=True)
+def test_private_attribute_that_differs_each_time_is_refused_at_once():
+    class Guarded(BaseModel):
         _lock: Any = PrivateAttr(default_factory=threading.Lock)
 
-    app = Version(state_with(Guarded), Guarded)
-    app.stored = {"value": {"count": 1}}
-    await app.call(lambda tx: baton.Map("items", Any).set(tx, "key", {"count": 1}))
-    assert (await app.query(lambda view: app.items.get(view, "key"))).count == 1
-    await app.call(lambda tx: setattr(tx.state.value, "count", 2))
-    assert app.session.state.value.count == 2
-
-
-@pytest.mark.parametrize(
-    "factory, change",
-    [
-        (datetime.now, lambda value: setattr(value, "_made", datetime(2020, 1, 1))),
-        (uuid.uuid4, lambda value: delattr(value, "_made")),
-        (threading.Lock, lambda value: setattr(value, "_made", threading.Lock())),
-        (lambda: [uuid.uuid4()], lambda value: value._made.append(1)),
-        (lambda: {"lock": threading.Lock()}, lambda value: value._made.update(user="ada")),
-    ],
-)
-async def test_changed_private_attribute_is_refused_though_its_default_differs(factory, change):
-    class Stamped(BaseModel):
-        count: int = 0
-        _made: Any = PrivateAttr(default_factory=factory)
-
-    app = Version(Stamped)
-    await app.call(lambda tx: setattr(tx.state, "count", 1))
-    with pytest.raises(baton.HandlerError, match="state._made: a private attribute"):
-        await app.call(lambda tx: change(tx.state))
-    changed = Stamped()
-    change(changed)
-    for place in PLACES[:-1]:
-        assert isinstance(await pass_through(place, Stamped, Stamped().model_copy()), Stamped), place
-        assert "._made: a private attribute" in (await pass_through(place, Stamped, changed.model_copy())).message, (
-            place
-        )
+    with pytest.raises(TypeError, match="state: a private attribute of Guarded"):
+        Version(Guarded)
 
 
 async def test_default_from_an_initializer_has_one_value():
@@ -544,7 +554,7 @@ async def test_default_from_an_initializer_has_one_value():
         at: int = 0
 
         def model_post_init(self, context):
-            self.at = self.at or int(time.time())
+            self.at = self.at or random.getrandbits(53)
 
     class Checked(BaseModel):
         at: int = 0
@@ -632,12 +642,12 @@ def test_client_refuses_before_it_sends():
                 request()
 
 
-def test_field_with_two_names_is_refused_at_once():
-    for options in [{"serialization_alias": "b"}, {"validation_alias": "b"}]:
-        model = create_model("Model", a=(int, Field(0, **options)))
-        for declare in [lambda: baton.SessionType("s", state=model), lambda: baton.List("list", list[model])]:
-            with pytest.raises(TypeError, match="Model.a is written under one name"):
-                declare()
+@pytest.mark.parametrize("options", [{"serialization_alias": "b"}, {"validation_alias": "b"}])
+async def test_field_that_is_read_under_another_name_is_refused(options):
+    model = create_model("Model", a=(int, Field(0, **options)))
+    for place in ["state", "item"]:
+        back = await pass_through(place, model, model.model_construct(a=1))
+        assert ".a: the int would come back changed" in back.message and "one alias" in back.message
 
 
 def documents(flavour, default):
@@ -663,7 +673,7 @@ def documents(flavour, default):
 
 @pytest.mark.parametrize("flavour", ["model", "dataclass", "slots"])
 @pytest.mark.parametrize("stored", [{}, {"inner": {}}])
-async def test_assigned_default_is_stored(flavour, stored):
+async def test_first_call_stores_the_defaults(flavour, stored):
     def choose(tx):
         tx.state.sharing = tx.state.inner.sharing = tx.state.table["a"] = "private"
 
@@ -672,40 +682,15 @@ async def test_assigned_default_is_stored(flavour, stored):
     await old.call(choose)
     new = documents(flavour, "public").take_over(old)
     doc = new.session.state
-    assert [doc.sharing, doc.inner.sharing, doc.table["a"], doc.untouched] == [
-        "private",
-        "private",
-        "private",
-        "public",
-    ]
+    assert [doc.sharing, doc.inner.sharing, doc.table["a"], doc.untouched] == ["private"] * 4
     await new.call(lambda tx: delattr(tx.state, "sharing"))
     assert "sharing" not in new.stored
 
 
-@pytest.mark.parametrize(
-    "factory",
-    [
-        uuid.uuid4,
-        datetime.now,
-        date.today,
-        lambda: int(time.time()),
-        lambda: random.choice([1, 1, 1, 2]),
-        Identified,
-        functools.partial(next, itertools.count()),
-        lambda: [create_model("Day", day=(date, Field(default_factory=date.today)))()],
-    ],
-)
+@pytest.mark.parametrize("factory", [uuid.uuid4, Identified, functools.partial(next, itertools.count())])
 def test_default_that_differs_is_refused(factory):
-    with pytest.raises(TypeError, match="state.id: the default differs"):
+    with pytest.raises(TypeError, match="state.id.*: the default differs"):
         Version(create_model("State", id=(Any, Field(default_factory=factory))))
-
-
-def test_clock_of_the_garbage_collector_is_not_taken_for_a_default():
-    gc.callbacks.append(lambda phase, info: time.perf_counter())
-    try:
-        Version(create_model("State", rows=(list, Field(default_factory=lambda: [[] for _ in range(5000)]))))
-    finally:
-        gc.callbacks.pop()
 
 
 def test_other_defaults_without_one_value_are_refused():
@@ -719,7 +704,7 @@ def test_other_defaults_without_one_value_are_refused():
     shared = []
     for state in [
         Stamped,
-        create_model("State", id=(datetime, datetime.now().replace(microsecond=1))),
+        create_model("State", id=(str, None)),
         create_model("State", id=(list, Field(default_factory=lambda: shared))),
     ]:
         with pytest.raises(TypeError, match="state.id: "):
@@ -734,7 +719,7 @@ async def test_added_default_that_differs_is_stored_or_refused():
     await old.call(lambda tx: (setattr(tx.state, "value", [Item(sku="a")]), old.items.set(tx, "key", Item(sku="a"))))
     new.take_over(old)
     for read in [lambda view: view.state, lambda view: new.items.get(view, "key")]:
-        with pytest.raises(baton.HandlerError, match=r"\.id: the stored value lacks this field"):
+        with pytest.raises(baton.HandlerError, match=r"\.id: the default differs"):
             await new.query(read)
     assert await new.call(lambda tx: tx.state.value[0].id) == await new.query(lambda view: view.state.value[0].id)
 
@@ -747,12 +732,6 @@ async def test_default_from_other_fields_stays():
     app = Version(State)
     await app.call(lambda tx: setattr(tx.state, "title", "b"))
     assert app.session.state.slug == "a"
-
-
-@dataclass
-class Line:
-    sku: str
-    count: int = 1
 
 
 class Row(TypedDict):
@@ -795,14 +774,6 @@ class Dog(BaseModel, extra="forbid"):
             lambda items: {item for item in items if item.sku == "c"},
             [{"sku": "c", "count": 1, "note": "c"}],
         ),
-        (
-            Annotated[
-                list[Item], AfterValidator(lambda items: items[::-1] if items and items[0].sku == "b" else items)
-            ],
-            [{"sku": "b", "note": 2}, {"sku": "a", "note": 1}],
-            lambda items: items[:1],
-            [{"sku": "a", "note": 1}],
-        ),
         (RootModel[list[Item]], [{"sku": "a", "note": 1}], lambda items: items, [{"sku": "a", "note": 1}]),
         (
             list[Cat | Dog],
@@ -816,8 +787,6 @@ class Dog(BaseModel, extra="forbid"):
             lambda item: item.model_copy(update={"sku": "b"}, deep=True),
             {"sku": "b", "note": 1},
         ),
-        (Item, {"sku": "a", "note": 1}, lambda item: Item(sku="b"), {"sku": "b", "count": 1}),
-        (Line, {"sku": "a", "note": 1}, lambda line: dataclasses.replace(line, sku="b"), {"sku": "b", "note": 1}),
         (dict[str, int], {"a": 1, "b": 2}, lambda table: {"a": 1}, {"a": 1}),
     ],
     ids=lambda case: type(case).__name__,
@@ -879,3 +848,106 @@ async def test_forgotten_await_fails_only_its_run():
     forgotten[0].close()
     assert await app.call(lambda tx: asyncio.gather(app.items.get(tx, "key"), app.items.size(tx))) == [None, 0]
     assert app.stored == {}
+
+
+@pytest.mark.parametrize("kind", ["alarm", "task", "result", "message"])
+async def test_waiting_value_survives_a_deploy(kind):
+    def bill(cents, **more):
+        return create_model(
+            "Bill", __config__=ConfigDict(extra="forbid"), cents=(int, cents), note=(str | None, None), **more
+        )
+
+    new = bill(900, language=(str, "en"))
+    old = bill(500)
+    app = Version(baton.NoState)
+    got = []
+
+    async def take(context, input: new):
+        got.append(input)
+
+    async def give(t) -> new:
+        written = handler.reply
+        handler.reply = baton._codec.Codec(old, "result")
+        handler.reply.encode = written.encode
+        return new()
+
+    async def done(tx, outcome):
+        got.append(outcome.result)
+
+    if kind == "result":
+        app.type.done(app.type.task(give))(done)
+    else:
+        getattr(app.type, "call" if kind == "message" else kind)(take)
+    handler = baton._handlers.handler_of(give if kind == "result" else take)
+    write = {
+        "alarm": lambda tx: tx.set_alarm(take, new(), after=1),
+        "task": lambda tx: tx.start_task(take, new()),
+        "result": lambda tx: tx.start_task(give),
+        "message": lambda tx: tx.send("s:test", take, new()),
+    }[kind]
+
+    def write_and_roll_back(tx):
+        write(tx)
+        handler.input = baton._codec.Codec(old, "input")
+
+    await app.call(write_and_roll_back)
+    await app.session.run_tasks()
+    await app.session.advance(1)
+    assert [(type(value), value.model_dump(exclude_unset=True)) for value in got] == [(old, {"cents": 900})]
+
+
+async def test_excluded_default_of_a_nested_model_is_stored():
+    model = create_model("Model", tries=(int, Field(3, exclude=True)))
+    app = Version(state_with(model))
+    await app.call(lambda tx: setattr(tx.state, "value", model()))
+    assert app.stored == {"value": {"tries": 3}}
+
+
+@pytest.mark.parametrize("future, value", [(FutureDatetime, "2999-01-01T00:00:00Z"), (FutureDate, "2999-01-01")])
+async def test_time_in_the_future_is_not_stored(future, value):
+    reminder = create_model("Reminder", at=(future | None, None))
+    for place in ["state", "item", "alarm", "task", "result", "message"]:
+        try:
+            back = await pass_through(place, reminder, reminder(at=value))
+        except TypeError as refusal:
+            back = Refused(str(refusal))
+        assert "Reminder.at must lie in the future" in back.message, place
+    assert await pass_through("input", reminder, reminder(at=value)) == reminder(at=value)
+
+
+def test_iterable_is_not_stored():
+    with pytest.raises(TypeError, match="State.value is an Iterable"):
+        Version(state_with(Iterable[int]))
+
+
+@pydantic.dataclasses.dataclass(config=ConfigDict(validate_by_name=True))
+class ImageUrl:
+    """This and the next class have the features of the messages of pydantic-ai."""
+
+    url: str
+    _media_type: Annotated[str | None, Field(alias="media_type", default=None, exclude=True)] = field(
+        compare=False, default=None
+    )
+
+    @pydantic.computed_field
+    @property
+    def media_type(self) -> str:
+        return self._media_type or "image/png"
+
+
+@dataclass
+class Response:
+    parts: Sequence[str | ImageUrl]
+    id: Annotated[str | None, Field(validation_alias=pydantic.AliasChoices("id", "vendor_id"))] = None
+    timestamp: datetime = field(default_factory=datetime.now)
+
+    def __post_init__(self):
+        self.otel_metadata = None
+
+
+async def test_messages_of_a_library_are_stored():
+    history = [Response(["Hello", ImageUrl("a"), ImageUrl("b", media_type="image/gif")], id="1")]
+    for place in ["state", "item", "input"]:
+        back = await pass_through(place, list[Response], history)
+        assert back == history and back[0].parts[2].media_type == "image/gif", place
+    assert "keep it in the state" in (await pass_through("task", list[Response], history)).message

@@ -1,31 +1,44 @@
-"""The conversion of an application's values to JSON and back. A value comes back as it was written, or is refused."""
+"""The conversion of an application's values to JSON and back. It checks results, and follows four rules:
+
+1. A write parses its JSON again, and is refused unless the same value comes back (_comparison).
+2. A write is refused if it would lose stored JSON that this version of the app does not know (_unknown).
+3. The first call that uses the state stores all its fields (_shape).
+4. Callers get what Pydantic writes, which has no secret and no excluded field (_public).
+"""
 
 import contextlib
 import functools
 import json
-from collections.abc import Iterator, Mapping
-from typing import Any, Generic, TypeVar, cast
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any, Generic, TypeVar
 
 from pydantic import PydanticUndefinedAnnotation, PydanticUserError, TypeAdapter, ValidationError
-from pydantic_core import to_json
 
-from . import _defaults
-from ._conceal import check_hidden, conceal
+from ._comparison import Comparison
 from ._forbidden import drop_forbidden
-from ._forms import find_forms, keep_forms
 from ._json import SCALARS, encode_plain, to_plain
-from ._parts import SECRETS, SEQUENCES, SETS, parts, reveal, unwrap
-from ._refusals import Comparison, describe_invalid, describe_unwritable
-from ._schema import Schema, is_record
-from ._sets import sort_sets
-from ._slots import Slot
-from ._survey import Survey
-from ._unknown import RENAME_ADVICE, Part, Source, UnknownFields
-from ._unset import UnsetFields
+from ._parts import (
+    SECRETS,
+    SEQUENCES,
+    SETS,
+    descendants,
+    is_model,
+    is_record,
+    placed_parts,
+    unset_nones,
+    unwrap,
+)
+from ._problems import describe_invalid, describe_unwritable
+from ._public import MISTYPED, check_hidden, encode_public
+from ._schema import Schema
+from ._unknown import LOSS, Source, UnknownFields
 
 T = TypeVar("T")
 
-_ANY = Schema({"type": "any"})
+_VARIES = (
+    "the default differs each time, so two runs would see two values:"
+    " use a fixed default such as None, and assign the value in a call"
+)
 
 
 class Codec(Generic[T]):
@@ -39,68 +52,57 @@ class Codec(Generic[T]):
         self._serializer = self._adapter.serializer
         #: The types whose values need no check. An integer may have too many digits.
         self._exact = {cls for cls in (str, bool, type(None)) if annotation is Any or annotation is cls}
-        if self._adapter.pydantic_complete:
-            self.schema  # traces the private attributes of its models before a handler makes one
 
     @functools.cached_property
     def schema(self) -> Schema:
-        """Is read on first use if the annotation names later classes."""
+        """Is read on first use, because the annotation may name later classes."""
         return Schema(self._adapter.core_schema)
 
     @functools.cached_property
-    def root(self) -> Slot:
-        return Slot(self.schema, [self.schema.root])
+    def _comparison(self) -> Comparison:
+        return Comparison(self.schema)
 
-    def check_storable(self) -> None:
-        """Raises TypeError if the annotation alone shows that values would not come back."""
-        if not self._adapter.pydantic_complete:
-            return
-        self.check_unshared()
-        self.check_lasting()
-        self.check_names()
-        for layout in self.schema.typed_dicts:
-            for field in layout.fields.values():
-                if field.excluded:
-                    raise TypeError(
-                        f"{self.subject}: {layout.cls.__name__}.{field.name} is excluded, but a push would show it, because a dict"
-                        " does not know its TypedDict: use a model or a dataclass"
-                    )
-        if self.schema.misnamed and not (self.schema.has_validators or self.schema.has_serializers):
-            raise TypeError(
-                f"{self.subject}: {self.schema.misnamed[0]} is written under one name and read under another: give it one `alias`"
-            )
-
-    def check_unshared(self) -> None:
+    def check_type(self, *, is_stored: bool) -> None:
+        """Raises TypeError if the annotation alone shows a fault. One that names later classes is checked on use."""
         if self._adapter.pydantic_complete:
-            _defaults.check_unshared(self.schema, self.subject)
+            self._check_schema(TypeError, is_stored=is_stored)
 
-    def check_names(self, error: type[Exception] = TypeError) -> None:
-        """Refuses a type unless each field has one stored name, which no other field reads."""
-        if not self._adapter.pydantic_complete:
-            return
-        if self.schema.renamed:
-            raise error(f"{self.subject}: {self.schema.renamed[0]} is read under several names, {RENAME_ADVICE}")
-        for field, other in self.schema.shadowed:
-            raise error(
-                f"{self.subject}: {field} is read from the key under which {other} is stored: give each field an `alias` that is"
-                " neither the name nor the alias of another field"
-            )
-
-    def check_lasting(self, error: type[Exception] = TypeError) -> None:
-        """Refuses a type that would reject its stored values later."""
-        if self._adapter.pydantic_complete and self.schema.expires:
-            raise error(
-                f"{self.subject}: {self.schema.expiring_field()} must lie in the future, so it could not be read once its time has passed:"
-                " use datetime or date, and check the time in the handler"
-            )
+    def decode(self, plain: Any) -> T:
+        """Converts a caller's JSON. It is validated as JSON, so that a strict model accepts a date as a string."""
+        if self._annotation is Any:
+            return plain  # type: ignore[no-any-return]
+        try:
+            value: T = self._validator.validate_json(_to_text(plain))
+        except ValidationError as error:  # a caller may learn all that is wrong with its own input
+            raise ValueError(describe_invalid(error, self.subject)) from None
+        return value
 
     def decode_stored(self, plain: Any) -> T:
         """Is decode for a value that the app itself has written, maybe in a version with more fields."""
         return plain if self._annotation is Any else self.load(_to_text(plain))
 
-    def decode(self, plain: Any) -> T:
-        """Converts the result of json.loads. It is validated as JSON, so that a strict model accepts a date as a string."""
-        return plain if self._annotation is Any else self._parse(_to_text(plain), is_own=False)
+    def decode_reply(self, plain: Any) -> T:
+        """Is decode for a reply that stays within the app. It refuses one that has a mask in place of a secret."""
+        value = self.decode(plain)
+        for path, part in descendants(value, (self.subject,)) if self.schema.may_hide else ():
+            if isinstance(part, SECRETS) and to_plain(part) and to_plain(part) == to_plain(part.get_secret_value()):
+                place = self.schema.format_path(path)
+                raise ValueError(f"{place}: a reply carries no secret: read it from the state or from a collection")
+        return value
+
+    def decode_item(self, stored: Any, source: Source, unknown: UnknownFields | None) -> T:
+        """Converts an item of a collection. A transaction passes `unknown`, which notes what the type does not know."""
+        if self._annotation is Any:
+            return self.decode(stored)
+        text = _to_text(stored)
+        value = self.load(text)
+        if (unknown is None and not self.schema.runs_code) or (plain := self.dump(value)) == stored:
+            return value
+        if self.schema.runs_code:
+            self.check_steady(plain, text)
+        if unknown is not None:
+            self.note_read(value, plain, text, source, unknown)
+        return value
 
     def load(self, text: bytes) -> T:
         """Parses stored JSON, which may have fields of another version of the app."""
@@ -115,243 +117,127 @@ class Codec(Generic[T]):
         return self.load(known)
 
     def dump(self, value: T, *, reveals: bool = True) -> Any:
-        """Returns dicts, lists and scalars, with the secrets and the excluded fields if it `reveals` them. It checks nothing."""
+        """Returns dicts, lists and scalars, unchecked. They have secrets and excluded fields if it `reveals` them."""
         try:
-            plain = (
-                to_plain(value)
-                if self._annotation is Any
-                else self._serializer.to_python(value, mode="json", by_alias=True, round_trip=True, warnings=False)
-            )
-            return reveal(self.schema, value, plain) if reveals and self.schema.hides else plain
-        except (ValueError, TypeError):
+            if self._annotation is Any:
+                return to_plain(value)
+            plain = self._serializer.to_python(value, mode="json", by_alias=True, round_trip=True, warnings=False)
+            return _reveal(self.schema, value, plain, "utf8") if reveals and self.schema.may_hide else plain
+        except (ValueError, TypeError, RecursionError):
             raise self.unwritable(value) from None
 
-    def dump_loaded(self, stored: Any) -> Any:
-        """Returns the dump of the value that some stored JSON parses as."""
-        return self.dump(self.load(_to_text(stored)))
-
     def unwritable(self, value: T) -> ValueError:
-        return ValueError(describe_unwritable(self.schema, value, self.subject))
+        return ValueError(describe_unwritable(self.schema, value, (self.subject,)))
 
-    def decode_item(self, stored: Any, source: Source, unknown: UnknownFields | None) -> T:
-        """Converts an item of a collection, and notes its fields that the type does not know."""
-        if self._annotation is Any:
-            return self.decode(stored)
-        text = _to_text(stored)
-        value = self.load(text)
-        schema = self.schema
-        if unknown is not None:
-            unknown.forms.pop(source, None)
-        if type(value) in SCALARS and value == stored:
-            return value
-        if (unknown is not None or (schema.layouts and schema.may_misread)) and (plain := self.dump(value)) != stored:
-            stored = json.loads(text)  # the survey changes it
-            survey = Survey(self.root, source, unknown, lambda: self.dump_loaded(stored))
-            if survey.visit(self.root, value, plain, stored, (self.subject,)) and schema.has_validators:
-                _defaults.check_made(
-                    schema, value, lambda: self.load(text), lambda: self.load(encode_plain(plain)), self.subject
-                )
-            if unknown is not None:
-                survey.note_forms()
-                if forms := find_forms({self.subject: plain}, {self.subject: stored}):
-                    unknown.forms[source] = forms
-        if unknown:
-            unknown.note_read(self.root, value)
-        return value
+    def check(self, value: T, text: bytes, unknown: UnknownFields | None = None) -> None:
+        """Raises ValueError unless the JSON that is about to be stored parses as the value."""
+        try:
+            self._comparison.check(value, self.load(text), (self.subject,))
+        except ValueError as error:
+            if not unknown:
+                raise
+            # If the value comes back from its own JSON, then what was kept for another version is in its way.
+            self.check(value, self._to_json(value, self.dump(value)))
+            raise ValueError(f"{str(error).partition(': ')[0]}: {LOSS}") from None
 
-    def restore(self, value: T, plain: Any, unknown: UnknownFields, *, is_fallback: bool = False) -> list[Part]:
-        """Adds the unknown fields to a dump. A fallback leaves out those that a validator would read instead of a field."""
-        return unknown.restore(self.root, value, plain, (self.subject,), _check_record if is_fallback else None)
+    def check_steady(self, plain: Any, text: bytes) -> None:
+        """Raises ValueError unless some JSON parses as the value with this dump once more."""
+        again = self.dump(self.load(text))
+        if again != plain:
+            path = [self.subject]
+            while keys := [key for key in _shared_places(plain, again) if plain[key] != again[key]]:
+                path.append(keys[0])
+                plain, again = plain[keys[0]], again[keys[0]]
+            raise ValueError(f"{self.schema.format_path(path)}: {_VARIES}")
+
+    def note_read(self, value: T, plain: Any, text: bytes, source: Source, unknown: UnknownFields) -> None:
+        """Notes how the dump of a value differs from the JSON that the value was just parsed from."""
+        unknown.note_read(
+            self.schema, source, value, plain, json.loads(text), lambda known: self.dump(self.decode_stored(known))
+        )
 
     def encode_item(self, value: T, source: Source, unknown: UnknownFields | None) -> bytes:
         """Encodes an item of a collection, with its secrets, its excluded fields and its unknown fields."""
         if type(value) in self._exact and not unknown:
             return self._to_json(value, value)
-        refusal = None
-        for is_fallback in (False, True):  # a validator may make an excluded field, or use an unknown one
-            plain = self.dump(value, reveals=not is_fallback or self.schema.has_secrets)
-            found = self.restore(value, plain, unknown, is_fallback=is_fallback) if unknown else []
-            if unknown and source in unknown.forms:
-                plain = keep_forms(unknown.forms[source], {self.subject: plain}, (), fills=is_fallback)[self.subject]
-            text = self._to_json(value, plain)
-            try:
-                Comparison(self.schema).check(value, self.load(text), self.subject)
-                if unknown:
-                    unknown.note_write(self.root, source, found)
-                return text
-            except ValueError as error:
-                refusal = refusal or error
-        assert refusal
-        raise refusal
-
-    def encode(self, value: T, *, reveals: bool = False) -> bytes:
-        """Encodes an input, a result or a checkpoint. What fails goes to `on_failure` as plain JSON, so only a call `reveals` secrets."""
-        if type(value) in self._exact:
-            return self._to_json(value, value)
-        plain = self.dump_checked(value, self.subject, reveals=reveals)
-        if self.schema.has_sets or self.schema.has_validators:  # a validator may make a set
-            return self._encode_sorted(value, plain, reveals=reveals)
-        return encode_plain(plain)
-
-    def dump_checked(self, value: T, path: str, *, reveals: bool, is_annotated: bool = True) -> Any:
-        """Is dump, but refuses a value that would not come back. It leaves out unset fields, so that they come back unset.
-
-        The receiver may have other defaults: if the value waits on the nodes, or unless it `is_annotated` with this type. It then
-        gets all fields but those that are None. Only the input of a call, which `reveals` secrets, does not wait.
-        """
-        if not reveals:
-            self.check_lasting(ValueError)
-        comparison = Comparison(self.schema, revealed=reveals, allows_json=not is_annotated and self.schema.has_any)
-        try:
-            if self.schema.has_records:
-                return self._dump_without_unset(comparison, value, path, only_none=not (is_annotated and reveals))
-            return self._check_dump(comparison, value, self.dump(value, reveals=reveals), path)
-        except ValueError as refusal:
-            if not (reveals and self.schema.hides):
-                raise
-            try:  # a validator may make an excluded field
-                return self.dump_checked(value, path, reveals=False, is_annotated=is_annotated)
-            except ValueError:
-                raise refusal from None
-
-    def encode_reply(self, value: T) -> bytes:
-        """Encodes a value for a caller: with its computed fields, and without its secrets and its excluded fields."""
-        if self._annotation is Any:
-            return encode_public(value, self.subject)
-        if type(value) is self._annotation and type(value) in SCALARS:
-            return self._to_json(value, value)
-        if type(value) is dict and self.schema.has_records:
-            value = self._as_record(value)
-        elif (
-            type(value) is not self._annotation
-            and hasattr(type(value), "__next__")
-            and self.schema.root["type"] != "generator"
-        ):
-            value = cast(T, list(cast(Iterator[Any], value)))
-        plain = self._dump_public(value)
-        schema = self.schema
-        is_concealed = schema.has_any or schema.hides or schema.presents or schema.runs_code or schema.writes_as_any
-        if is_concealed:
-            conceal(schema, value, plain, self.subject, self._dump_public)
+        self._check_schema(ValueError, is_stored=True)
+        plain = self.dump(value)
+        path = (self.subject,)
+        if unknown:
+            for loss in unknown.losses(source):
+                raise ValueError(f"{self.schema.format_path(loss)}: {LOSS}")
+            unknown.restore(self.schema, value, plain, path)
         text = self._to_json(value, plain)
-        try:
-            self._check_reply(value, is_strict=True)
-        except ValueError:
-            self._check_reply(value, is_strict=False)
-            if not is_concealed:
-                conceal(_ANY, value, plain, self.subject, self._dump_public)
-                text = self._to_json(value, plain)
-        if schema.hides:
-            check_hidden(self._adapter, value, self.subject)
+        self.check(value, text, unknown)
+        if unknown:
+            unknown.note_write(self.schema, source, [(path, value)])
         return text
 
-    def decode_reply(self, plain: Any) -> T:
-        """Is decode for a reply that stays within the app. It refuses one that has lost a secret, or that parsing changes."""
-        value = self.decode(plain)
-        if self.schema.has_secrets:
-            _refuse_masks(self.schema, value, self.dump(value, reveals=False), self.subject)
-        if self.schema.presents and not self.schema.has_sets:
-            again = self._dump_public(value)
-            Comparison(_ANY).check(_common(plain, again), _common(again, plain), self.subject)
-        return value
+    def encode(self, value: T, *, reveals: bool = False, subject: str | None = None) -> bytes:
+        """Encodes an input, a result or a checkpoint.
 
-    def _dump_without_unset(self, comparison: Comparison, value: T, path: str, *, only_none: bool) -> Any:
-        unset = UnsetFields(self.schema, value, reveals=comparison.revealed, only_none=only_none)
-        plain = self.dump(value, reveals=comparison.revealed)
-        unset.omit(plain)
+        Only the input of a call `reveals` secrets. `on_failure` would get the others as plain JSON.
+        """
+        if type(value) in self._exact:
+            return self._to_json(value, value)
+        if not reveals:
+            self._check_schema(ValueError, is_stored=True)
+        with contextlib.suppress(Exception):  # a serializer and a validator may need the members of a set in one order
+            return self._encode_input(value, subject, reveals, _sort_members)
+        return self._encode_input(value, subject, reveals, lambda members: None)
+
+    def encode_reply(self, value: Any) -> bytes:
+        """Encodes a value for a caller: with its computed fields, and without its secrets and its excluded fields."""
+        if self._annotation is Any or (type(value) is self._annotation and type(value) in SCALARS):
+            return encode_public(value, self.subject)
+        self._check_schema(ValueError, is_stored=False)
+        if isinstance(value, Iterator):
+            value = list(value)
         try:
-            self._check_dump(comparison, value, plain, path)
-        except ValueError:  # a union or a validator needs the fields
-            return self._check_dump(comparison, value, self.dump(value, reveals=comparison.revealed), path)
-        if unset.needs_check:
-            full = self.dump(value, reveals=comparison.revealed)
-            full_back = self._parse(encode_plain(full))
-            if unset.is_same_in(full_back):  # the serializer leaves the fields out itself
-                return self._check_dump(comparison, value, full, path)
-            unset.check(self._parse(encode_plain(plain)), full_back, path)
-        return plain
+            plain = self._serializer.to_python(value, mode="json", by_alias=True, warnings="error")
+        except (ValueError, TypeError):
+            value, plain = self._convert_reply(value)
+        check_hidden(value, plain, self.subject)
+        return self._to_json(value, plain)
 
-    def _check_dump(self, comparison: Comparison, value: T, plain: Any, path: str) -> Any:
-        back = self._parse(self._to_json(value, plain))
-        is_json_of_record = type(value) is dict and is_record(back)  # as a caller would send it
-        comparison.check(value, plain if is_json_of_record else back, path)
-        return plain
-
-    def _encode_sorted(self, value: T, plain: Any, *, reveals: bool) -> bytes:
-        """Encodes a checked dump so that equal sets have the same text, on which the idempotency key of a task can depend."""
-        unsorted = encode_plain(plain)
-        for in_serializers in (True, False):  # the order that a serializer has chosen may have a meaning
-            ordered = json.loads(unsorted)
-            sort_sets(self.root, value, ordered, in_serializers=in_serializers)
-            if ordered == plain:
-                break
-            with contextlib.suppress(Exception):  # a validator may raise anything for another order
-                self._check_dump(Comparison(self.schema, revealed=reveals), value, ordered, self.subject)
-                return encode_plain(ordered)
-        return unsorted
-
-    def _as_record(self, value: T) -> T:
-        """Returns the record that a dict stands for, so that its class decides what callers get, or else the dict."""
+    def _convert_reply(self, value: Any) -> tuple[T, Any]:
+        """Gives a value its annotated type, as a dict in place of a model. Returns the result and its dump."""
         try:
-            back = self._parse(self._to_json(value, self.dump(value)))
-        except ValueError:
-            return value
-        return back if is_record(back) else value
-
-    def _check_reply(self, value: T, *, is_strict: bool) -> None:
-        """Unless it `is_strict`, a part may come back in its JSON form, and a default need not have its field's type."""
-        schema = self.schema
-        if schema.writes_as_any:
-            return
+            value = self._validator.validate_python(value)
+        except ValidationError as error:
+            raise ValueError(describe_invalid(error, self.subject, self.schema)) from None
         try:
-            plain = self.dump(value)
-            if not is_strict:
-                UnsetFields(schema, value, reveals=True, only_none=False).omit(plain)
-            back = self._parse(self._to_json(value, plain))
-        except ValueError:
-            if schema.presents or schema.hides:  # callers get JSON that need not parse
-                return
-            raise
-        Comparison(
-            schema, allows_json=schema.has_any or not is_strict, allows_hidden=True, allows_changes=schema.presents
-        ).check(value, back, self.subject)
-
-    def _dump_public(self, value: T) -> Any:
-        try:
-            return self._serializer.to_python(value, mode="json", by_alias=True, warnings=False)
+            plain = self._serializer.to_python(value, mode="json", by_alias=True, warnings=False)
         except (ValueError, TypeError):
             raise self.unwritable(value) from None
+        if self.schema.may_hide:  # the validator does not look into models
+            try:
+                self._serializer.to_python(value, mode="json", warnings="error")
+            except (ValueError, TypeError):
+                raise ValueError(f"{self.subject}: {MISTYPED}") from None
+        return value, plain
+
+    def _encode_input(self, value: T, subject: str | None, reveals: bool, sort: Callable[[list[Any]], None]) -> bytes:
+        plain = self.dump(value, reveals=reveals)
+        if self._annotation is not Any:  # which takes neither models nor sets
+            _normalize(self.schema, value, plain, sort)
+        text = self._to_json(value, plain)
+        back = self.load(text)
+        if type(value) is dict and is_record(back):  # it is the JSON of the record, as a caller would send it
+            back = plain
+        comparison = Comparison(self.schema, is_revealed=reveals, keeps_unset=self._annotation is not Any)
+        comparison.check(value, back, (subject or self.subject,))
+        return text
+
+    def _check_schema(self, error: type[Exception], *, is_stored: bool) -> None:
+        if fault := self.schema.exposure or (is_stored and self.schema.expiry):
+            raise error(f"{self.subject}: {fault}")
 
     def _to_json(self, value: T, plain: Any) -> bytes:
         try:
             return encode_plain(plain)
         except ValueError:
             raise self.unwritable(value) from None
-
-    def _parse(self, text: bytes, *, is_own: bool = True) -> T:
-        """A caller may learn all that is wrong with its input, but nothing of a value that `is_own`."""
-        try:
-            value: T = self._validator.validate_json(text)
-        except ValueError as error:
-            raise ValueError(describe_invalid(error, self.subject, self.schema if is_own else None)) from None
-        return value
-
-
-def encode_public(value: object, subject: str) -> bytes:
-    """Returns the JSON of a value without an annotation, for callers. It has no secret and no excluded field."""
-    try:
-        if type(value) in SCALARS:
-            return to_json(value)
-        if type(value) is not dict and isinstance(value, Iterator):
-            value = list(value)
-        plain = to_plain(value)
-        text = encode_plain(plain)
-    except (ValueError, TypeError):
-        raise ValueError(describe_unwritable(_ANY, value, subject)) from None
-    if plain == value:
-        return text
-    conceal(_ANY, value, plain, subject, to_plain)
-    return encode_plain(plain)
 
 
 def dump_input(value: Any, path: str = "input", *, reveals: bool) -> Any:
@@ -371,9 +257,7 @@ def dump_input(value: Any, path: str = "input", *, reveals: bool) -> Any:
         return {key: dump_input(part, f"{path}.{key}", reveals=reveals) for key, part in zip(keys, value.values())}
     cls: type = type(value)
     codec = _codec_of(cls) if is_record(value) else None
-    if codec is None:
-        return json.loads(encode_public(value, path))
-    return codec.dump_checked(value, path, reveals=reveals, is_annotated=False)
+    return json.loads(codec.encode(value, reveals=reveals, subject=path) if codec else encode_public(value, path))
 
 
 @functools.lru_cache(maxsize=1024)
@@ -385,32 +269,51 @@ def _codec_of(cls: type) -> Codec[Any] | None:
         return None
 
 
-def _check_record(record: Any, plain: dict[str, Any]) -> None:
-    cls: type = type(record)
-    codec = _codec_of(cls) if is_record(record) else None
-    if codec:
-        Comparison(codec.schema).check(record, codec.load(encode_plain(plain)), "")
+def _reveal(schema: Schema, value: Any, plain: Any, bytes_mode: str) -> Any:
+    """Returns the dump of a value with its secrets and its excluded fields. It changes `plain`."""
+    value = unwrap(value)
+    if isinstance(value, SECRETS):
+        if plain != to_plain(value):  # a serializer of the application has written it
+            return plain
+        secret = value.get_secret_value()
+        return _reveal(schema, secret, to_plain(secret, bytes_mode), bytes_mode)
+    if type(plain) is dict and is_record(value):
+        for name, field in schema.fields(type(value)).items():
+            bytes_mode = field.bytes_mode
+            if field.excludes and field.key not in plain:
+                with contextlib.suppress(ValueError):  # it has no JSON, but a validator may make it again
+                    plain[field.key] = to_plain(getattr(value, name), bytes_mode)
+    for place, part in placed_parts(schema, value, plain).items():
+        if type(part) not in SCALARS:
+            plain[place] = _reveal(schema, part, plain[place], bytes_mode)
+    return plain
+
+
+def _normalize(schema: Schema, value: Any, plain: Any, sort: Callable[[list[Any]], None]) -> None:
+    """Sorts the sets in the dump of an input, and removes each unset None, so that a patch overwrites nothing."""
+    value = unwrap(value)
+    for place, part in placed_parts(schema, value, plain).items():
+        if type(part) not in SCALARS:
+            _normalize(schema, part, plain[place], sort)
+    if type(plain) is list and type(value) in SETS:  # a subclass may have an order of its own
+        sort(plain)
+    elif type(plain) is dict and is_model(value):
+        fields = schema.fields(type(value))
+        for name in unset_nones(value) & fields.keys():
+            if plain.get(fields[name].key, 0) is None:
+                del plain[fields[name].key]
+
+
+def _sort_members(members: list[Any]) -> None:
+    """Gives equal sets the same text, on which the idempotency key of a task depends."""
+    members.sort(key=encode_plain)
+
+
+def _shared_places(plain: Any, other: Any) -> list[Any]:
+    if type(plain) is dict and type(other) is dict:
+        return [key for key in plain if key in other]
+    return list(range(min(len(plain), len(other)))) if type(plain) is list and type(other) is list else []
 
 
 def _to_text(plain: Any) -> bytes:
     return json.dumps(plain).encode() if type(plain) is not int else b"%d" % plain
-
-
-def _common(plain: Any, other: Any) -> Any:
-    """Returns JSON without the keys that `other` lacks. The two may be from different versions of the app."""
-    if type(plain) is dict and type(other) is dict:
-        return {key: _common(part, other[key]) for key, part in plain.items() if key in other}
-    if type(plain) is list and type(other) is list and len(plain) == len(other):
-        return list(map(_common, plain, other))
-    return plain
-
-
-def _refuse_masks(schema: Schema, value: Any, plain: Any, path: str) -> None:
-    if (
-        isinstance(getattr(value, "root", value), SECRETS)
-        and plain
-        and to_plain(unwrap(value)) == plain == to_plain(value)
-    ):
-        raise ValueError(f"{path}: a reply carries no secret: read it from the state or from a collection")
-    for place, part in parts(schema, getattr(value, "root", value), plain):
-        _refuse_masks(schema, part, plain[place], f"{path}.{place}")

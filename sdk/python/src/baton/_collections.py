@@ -53,7 +53,7 @@ class Collection(Generic[K, T]):
         self.name = name
         self._codec: Codec[T] | None = None if item is bytes else Codec(item, name)
         if self._codec:
-            self._codec.check_storable()
+            self._codec.check_type(is_stored=True)
 
     @_awaited
     async def get(self, source: Reader, key: K) -> T | None:
@@ -88,7 +88,6 @@ class Collection(Generic[K, T]):
     def _encode(self, tx: Tx[Any], key: K | None, value: Any) -> bytes:
         if not self._codec:
             return b',"bytes":"%b"' % base64.b64encode(value)
-        self._codec.check_names(ValueError)  # the annotation may have named later classes
         return b',"value":' + self._codec.encode_item(value, (self.name, key), _transaction(tx)._unknown)
 
     def _decode(self, item: Message, unknown: UnknownFields | None = None) -> Any:

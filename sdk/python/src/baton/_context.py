@@ -7,11 +7,12 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, Literal, TypeVar, overload
 
-from ._codec import Codec, dump_input, encode_public
+from ._codec import Codec, dump_input
 from ._exchange import Exchange
 from ._handlers import OMITTED, Async, Definition, Function, handler_of
 from ._json import encode_plain
 from ._protocol import AppError, Caller, InvalidValueError, Member, Message, check_name, identity_of, member_of
+from ._public import encode_public
 from ._shape import Draft
 from ._state import Changes, State, to_state
 from ._unknown import UnknownFields
@@ -164,9 +165,6 @@ class Tx(View[S]):
     """
 
     __slots__ = ("_draft", "_unknown", "_effects", "_edit_bytes", "_closes")
-
-    #: Only a migration knows that no older app will get the session.
-    _may_rename = False
 
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         self._definition, self._message, self._exchange, self._base = definition, message, exchange, base
@@ -331,7 +329,7 @@ class Tx(View[S]):
             raise ValueError("a handler writes at most 3 MiB")
         self._add(b"edits", text)
 
-    def _unknown_fields(self) -> UnknownFields:
+    def _unknown_fields(self) -> UnknownFields | None:
         if self._unknown is None:
             self._unknown = UnknownFields()
         return self._unknown
@@ -356,8 +354,6 @@ class Tx(View[S]):
         changes, state = self._finish_state()
         if self._unknown:
             self._unknown.check_copies()
-        if self._unknown is not None and not self._may_rename:
-            self._unknown.check_no_rename()
         fields = _encode_changes(changes) if changes else b""
         for field, texts in self._effects.items():
             fields += b',"%b":[%b]' % (field, b",".join(texts))

@@ -112,12 +112,8 @@ class Handler:
 
     def check_types(self, kind: str) -> None:
         """Raises an exception for an annotation that a handler of some kind cannot have."""
-        self.input.check_unshared()
-        reply = self.reply
-        if kind in ("alarm", "task"):
-            self.input.check_lasting()
-        if kind == "task":
-            reply.check_lasting()
+        self.input.check_type(is_stored=kind in ("alarm", "task"))
+        self.reply.check_type(is_stored=kind == "task")
 
     def _annotation(self, name: str) -> Any:
         return typing.get_type_hints(self.function, include_extras=True).get(name, Any)

@@ -18,8 +18,6 @@ class Migration(Tx[dict[str, Any]]):
 
     __slots__ = ("_fields",)
 
-    _may_rename = True
-
     def __init__(self, definition: Definition, message: Message, exchange: Exchange, base: State) -> None:
         super().__init__(definition, message, exchange, base)
         self._fields = {key: json.loads(text) for key, text in base.items()}
@@ -28,6 +26,9 @@ class Migration(Tx[dict[str, Any]]):
     def state(self) -> dict[str, Any]:
         self._exchange.check_open()
         return self._fields
+
+    def _unknown_fields(self) -> None:
+        """No other version has a claim to the items, so a write drops what their class does not know."""
 
     def _finish_state(self) -> tuple[Changes, State | None]:
         """Raises ValueError unless the fields are JSON that the type's class can read. Otherwise no handler could run again."""

@@ -8,7 +8,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from ._errors import BatonError
-from ._refusals import describe_invalid
+from ._problems import describe_invalid
 
 SUBPROTOCOL = "baton-app.1"
 MESSAGE_BYTES_MAX = 8 << 20

@@ -13,8 +13,10 @@ Changes = dict[str, bytes | None]
 class State(dict[str, bytes]):
     """The JSON of each key, also of the keys that no handler knows. Its keys never change, so runs can share it."""
 
-    #: It is known that loading and dumping it gives the same JSON, so it has no unknown and no missing nested fields.
+    #: It is known that the state's class writes all of this JSON and no more, so no field is unknown or missing.
     is_exact = False
+    #: It is known that each load gives the same value.
+    is_steady = False
 
 
 def to_state(values: Mapping[str, Any]) -> State:
