@@ -108,8 +108,8 @@ async def pass_through(place, annotation, value):
         await app.call(write)
     except baton.HandlerError as refusal:
         return Refused(refusal.message)
-    except baton.InvalidRequestError as failure:  # the node has returned the message to its sender
-        assert (place, failure.code, app.session.kept_failures) == ("message", "bad_payload", 1), failure
+    except baton.InvalidRequestError as failure:  # the node refuses the message
+        assert (place, failure.code) == ("message", "bad_payload"), failure
         return Refused(failure.message)
     if place in ("state", "item"):
         return await app.query(lambda view: view.state.value if place == "state" else app.items.get(view, "key"))

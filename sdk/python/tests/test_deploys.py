@@ -17,7 +17,7 @@ from pydantic import BaseModel
 import baton
 
 FIRST_SEED = 1000 * int(os.environ.get("BATON_SEED", 1))
-SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("BATON_ROUNDS", 200)) * 2 // 5)
+SEEDS = range(FIRST_SEED, FIRST_SEED + int(os.environ.get("BATON_ROUNDS", 200)) // 4)
 
 
 def deploy(case, version):

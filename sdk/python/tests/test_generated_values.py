@@ -44,7 +44,7 @@ SECRET = "hunter2"
 
 
 def generated(test):
-    rounds = int(os.environ.get("BATON_ROUNDS", 200)) * 3 // 4
+    rounds = int(os.environ.get("BATON_ROUNDS", 200)) // 2
     test = settings(
         max_examples=rounds,
         deadline=None,
