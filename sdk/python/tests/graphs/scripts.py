@@ -62,7 +62,7 @@ def _make_round(chance, number, stock):
 
     Each turn has the same orders, and the model may repeat one in the same step or in a later step.
     """
-    asks = "tool retries" not in (stock or ())  # that middleware takes an interrupt for a failure
+    asks = "tool retries" not in (stock or ())  # a retry within the node would ask again, and only Baton's side fails
     if chance.random() < 0.15:
         args = {"order": f"{number}.bad", "questions": chance.randint(0, asks), "size": 0, "fails": True}
         return [{"id": "call_0" if stock is None else f"call_{chance.random()}", "args": args}]

@@ -4,6 +4,7 @@ from typing import Any
 
 from langgraph.checkpoint.base import CheckpointTuple
 from langgraph.checkpoint.serde.types import TASKS
+from langgraph.constants import END
 
 from baton import AppError
 
@@ -44,7 +45,7 @@ def check_next_nodes(graph: Graph, saved: CheckpointTuple) -> None:
     names = [send.node for send in sends]
     names += [channel.removeprefix(_TRIGGER) for channel in channels if channel.startswith(_TRIGGER)]
     for name in names:
-        if name not in graph.nodes:
+        if name != END and name not in graph.nodes:
             raise refuse_change(f"the node {name!r}")
 
 
