@@ -33,7 +33,9 @@ func checkerRuns(m Mutant) (runs []checkerRun) {
 		}})
 	}
 	if m.Cells {
-		runs = append(runs, checkerRun{"test/sim", "TestCellsGrowAndShrink", []string{"BATON_SIM_SEEDS=" + simSeeds}})
+		// The run without faults comes first. It is the stricter one: no call may fail, and no live state may be lost.
+		const withAndWithoutFaults = "TestCellsGrowAndShrink(Unnoticed)?"
+		runs = append(runs, checkerRun{"test/sim", withAndWithoutFaults, []string{"BATON_SIM_SEEDS=" + simSeeds}})
 	}
 	return runs
 }
