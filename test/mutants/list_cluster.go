@@ -46,7 +46,6 @@ var clusterMutants = []Mutant{
 		Fault:     "an owner that only the leader has lost is fenced while it holds its lease",
 		Package:   "test/sim",
 		Test:      "TestOwnerThatOnlyTheLeaderLostReadsNothingStale",
-		Storm:     "closed-port",
 		Nemesis:   "estrange",
 		Edits: []Edit{
 			{
