@@ -1,6 +1,7 @@
 """An agent for the SDK of this release or of 0.3. It pays, and notes each key in the file PAYMENTS.
 
 The message says what happens after the payment while TROUBLE is set: the run goes on for ever, fails, or asks.
+A message with "approval" asks before the payment.
 """
 
 import asyncio
@@ -18,6 +19,8 @@ from baton.langgraph import Agent, Status, idempotency_key
 
 async def pay(state):
     order = state["messages"][-1].text
+    if "approval" in order:
+        interrupt("pay?")
     with contextlib.suppress(baton.AppError):  # as a middleware for retries does
         key = (
             idempotency_key("pay", order) if inspect.signature(idempotency_key).parameters else await idempotency_key()
@@ -49,6 +52,11 @@ async def go_on(tx) -> None:
         await assistant.answer(tx, status.questions[0].id, True)
     elif status.error:
         await assistant.retry(tx)
+
+
+@agent.call
+async def prune(tx) -> None:
+    await assistant.prune(tx)
 
 
 @agent.query

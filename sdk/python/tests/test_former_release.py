@@ -35,13 +35,20 @@ def wait_for_end(session):
     return session.query("status")["error"]
 
 
-def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, tmp_path):
-    payments = tmp_path / "payments"
-    payments.touch()
+@pytest.fixture
+def payments(tmp_path):
+    path = tmp_path / "payments"
+    path.touch()
+    return path
 
-    def keys(order):
-        return [line.split()[1] for line in payments.read_text().splitlines() if line.startswith(order + " ")]
 
+@pytest.fixture
+def keys(payments):
+    return lambda order: [line.split()[1] for line in payments.read_text().splitlines() if line.startswith(order + " ")]
+
+
+@pytest.fixture
+def app(cluster, payments):
     @contextmanager
     def app(sdk=None, trouble=""):
         env = {"PAYMENTS": payments, "TROUBLE": trouble, **({"PYTHONPATH": sdk} if sdk else {})}
@@ -51,9 +58,13 @@ def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, 
             finally:
                 process.kill()
 
+    return app
+
+
+def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, app, payments, keys):
     # The threads "back" have had a turn in this release before a rollback. This release begins the turn of "shared".
     orders = [f"{history}-{state}" for history in ("old", "back") for state in STATES]
-    shared = "shared-asking-failed"
+    shared = "shared-approval-failed"
     with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
         sessions = {order: client.session(f"former:{order}") for order in [*orders, shared]}
         for session in sessions.values():
@@ -94,3 +105,39 @@ def test_turn_of_the_former_release_never_gets_another_key(cluster, former_sdk, 
                 assert session.query("texts")[-2:] == ["next", "paid"] and order in session.query("texts")
                 session.close()
     assert len(set(keys("next"))) == len(sessions)
+
+
+def test_former_release_cannot_continue_a_turn_that_has_had_a_key(cluster, former_sdk, app, keys):
+    orders = [*STATES, "approval-failed", "pruned-failed"]
+    with baton.BackEnd(cluster.urls, cluster.token, timeout=60) as client:
+        sessions = {order: client.session(f"former:held-{order}") for order in orders}
+        with app(trouble="1"):
+            for order, session in sessions.items():
+                session.open()
+                session.call("say", order)
+                if "approval" in order:
+                    wait_for_end(session)
+                    session.call("go_on")
+                wait_for(lambda: keys(order))
+                if order != "running":
+                    wait_for_end(session)
+
+        with app(former_sdk):
+            sessions["pruned-failed"].call("prune")
+            for order, session in sessions.items():
+                wait_for_end(session)
+                session.call("go_on")
+                assert (wait_for_end(session), len(keys(order))) == ("handler_error", 1), order
+
+        with app():
+            for order, session in sessions.items():
+                session.call("go_on")
+                assert wait_for_end(session) is None
+                assert keys(order) == keys(order)[:1] * 2
+
+        with app(former_sdk):
+            for order, session in sessions.items():
+                session.call("say", "next")
+                assert wait_for_end(session) is None
+                assert session.query("texts") == [order, "paid", "next", "paid"]
+                session.close()

@@ -17,15 +17,16 @@ from langchain.agents.middleware import ModelCallLimitMiddleware
 from langchain_core.messages import AIMessage, ToolMessage
 from langchain_core.tools import tool
 from langgraph.channels import UntrackedValue
+from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.graph import START, MessagesState, StateGraph
-from langgraph.types import Send, interrupt
+from langgraph.types import Command, Send, interrupt
 from pydantic import BaseModel, create_model
 from test_turns import App, one_node, with_tool
 
 import baton
-from baton.langgraph import _store
+from baton.langgraph import _store, idempotency_key
 from baton.langgraph._serializer import CheckedSerializer
 
 
@@ -67,8 +68,19 @@ class Budget(MessagesState):
     password: Annotated[str, UntrackedValue]
 
 
-async def test_untracked_counter_lasts_for_its_run_and_other_values_are_not_stored():
+@pytest.mark.parametrize("handler", ["this release", "0.3"])
+async def test_untracked_counter_lasts_for_its_run_and_other_values_are_not_stored(handler, monkeypatch):
     seen = []
+    write = _store.write
+
+    async def write_known_fields(source, batch):
+        """In a mixed deploy, an app of 0.3 may handle the write. Its Batch has only these fields."""
+        record = dict.fromkeys(["thread", "ns", "id", "parent", "channels", "body", "run", "steps"], True)
+        known = dict.fromkeys(["pieces", "entries", "defaults", "latest", "claim"], True) | {"record": record}
+        await write(source, _store.Batch(**batch.model_dump(include=known)))
+
+    if handler == "0.3":
+        monkeypatch.setattr(_store, "write", write_known_fields)
 
     def spend(state):
         return {"spent": state.get("spent", 0) + 1, "password": "hunter2"}
@@ -257,3 +269,75 @@ async def test_turn_whose_next_node_is_gone_fails_and_a_new_turn_runs():
     await app.retry()
     assert await app.run() == "graph_changed"
     assert await app.say("again") is None
+
+
+def make_failing(name):
+    return StateGraph(MessagesState).add_node(name, lambda state: 1 / 0).add_edge(START, name).compile()
+
+
+async def test_next_node_of_a_subgraph_fails_if_it_is_gone():
+    app = App(one_node(one_node(make_failing("refund"))))
+    await app.say("go")
+    for name, error in ("approve_refund", "graph_changed"), ("refund", "handler_error"):
+        app.deploy(one_node(one_node(make_failing(name))))
+        await app.retry()
+        assert await app.run() == error
+
+
+async def test_next_node_of_a_graph_that_a_function_calls_is_skipped_as_in_plain_langgraph():
+    def make(name):
+        async def delegate(state):
+            await make_failing(name).ainvoke(state)
+
+        return one_node(delegate)
+
+    plain = {"checkpointer": InMemorySaver()}
+    config = {"configurable": {"thread_id": "main"}}
+    with pytest.raises(ZeroDivisionError):
+        await make("refund").copy(plain).ainvoke({"messages": ["go"]}, config)
+    await make("approve_refund").copy(plain).ainvoke(None, config)
+
+    app = App(make("refund"))
+    assert await app.say("go") == "handler_error"
+    app.deploy(make("approve_refund"))
+    await app.retry()
+    assert await app.run() is None
+
+
+@pytest.mark.parametrize("route", ["edge", "send", "join", "deferred"])
+async def test_only_the_checkpoint_of_an_unfinished_turn_is_held(route):
+    def pay(state):
+        idempotency_key("pay")
+        interrupt("go on?")
+
+    builder = StateGraph(MessagesState).add_node("a", lambda state: None).add_node("b", lambda state: None)
+    builder.add_node(pay, defer=route == "deferred").add_edge(START, "a").add_edge(START, "b")
+    if route == "send":
+        builder.add_conditional_edges("a", lambda state: Send("pay", state))
+    else:
+        builder.add_edge(["a", "b"] if route == "join" else "a", "pay")
+    app = App(builder.compile())
+
+    def held():
+        return [
+            key.split("/")[3]
+            for key, entry in app.session.items(_store.entries).items()
+            if "/hold/" in key and "turn" in entry
+        ]
+
+    async def check_turn():
+        assert await app.run() is None
+        assert held() == (await app.checkpoints())[:1]
+        await app.answer((await app.questions())["go on?"], "yes")
+        assert (await app.run(), held()) == (None, [])
+
+    await app.say("abandoned")
+    await app.start({"messages": ["fork"]}, checkpoint=(await app.checkpoints())[1])
+    await check_turn()
+    await app.start(None, checkpoint=(await app.checkpoints())[1])
+    await check_turn()
+    await app.start(Command(goto=Send("pay", {})))
+    await check_turn()
+    await app.say("edited")
+    await app.edit({"messages": ["more"]})
+    assert (await app.run(), held()) == (None, [])

@@ -40,6 +40,7 @@ def idempotency_key(effect: str = "", *parts: str | int | UUID) -> str:
             permanent=True,
         )
         raise watcher.failure
+    watcher.may_have_keys = True
     return hashlib.sha256(json.dumps([watcher.turn, effect, *texts]).encode()).hexdigest()[:32]
 
 

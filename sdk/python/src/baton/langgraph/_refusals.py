@@ -5,6 +5,7 @@ from typing import Any
 from langgraph.checkpoint.base import CheckpointTuple
 from langgraph.checkpoint.serde.types import TASKS
 from langgraph.constants import END
+from langgraph.pregel import Pregel
 
 from baton import AppError
 
@@ -19,8 +20,8 @@ _RETRY_POLICY = (
     "a RetryPolicy would ask answered questions again, and multiply the attempts: remove it."
     " Baton retries a step from its checkpoint, and takes further types of errors in the option retry_on"
 )
-# Begins the name of the channel that makes a node run in the next step.
-_TRIGGER = "branch:to:"
+#: Begins the name of the channel that makes a node run in the next step.
+TRIGGER = "branch:to:"
 
 
 def find_refusal(graph: Graph) -> str | None:
@@ -36,6 +37,16 @@ def find_refusal(graph: Graph) -> str | None:
     return None
 
 
+def find_graph(graph: Graph, ns: str) -> Graph | None:
+    """Returns the graph of a namespace, if each subgraph on the way is a node itself. A function may call any graph."""
+    for call in ns.split("|") if ns else ():
+        node = graph.nodes.get(call.partition(":")[0])
+        if not node or not isinstance(node.bound, Pregel):
+            return None
+        graph = node.bound
+    return graph
+
+
 def check_next_nodes(graph: Graph, saved: CheckpointTuple) -> None:
     """Raises AppError if a checkpoint continues with a node that the graph lacks. LangGraph would skip that node."""
     values = saved.checkpoint["channel_values"]
@@ -43,7 +54,7 @@ def check_next_nodes(graph: Graph, saved: CheckpointTuple) -> None:
     sends = [*values.get(TASKS, ()), *(value for channel, value in writes if channel == TASKS)]
     channels = [*values, *(channel for channel, _ in writes)]
     names = [send.node for send in sends]
-    names += [channel.removeprefix(_TRIGGER) for channel in channels if channel.startswith(_TRIGGER)]
+    names += [channel.removeprefix(TRIGGER) for channel in channels if channel.startswith(TRIGGER)]
     for name in names:
         if name != END and name not in graph.nodes:
             raise refuse_change(f"the node {name!r}")

@@ -15,7 +15,7 @@ from langgraph.types import Command
 from baton import PermanentError
 
 from ._messages import Graph
-from ._refusals import check_next_nodes, refuse_change
+from ._refusals import check_next_nodes, find_graph, refuse_change
 
 
 class _Node(NamedTuple):
@@ -40,6 +40,8 @@ class Watcher(BaseCallbackHandler):
     def __init__(self, turn: str, askers: dict[str, str], continued: Graph | None) -> None:
         #: Identifies the turn in the cluster. It is empty if release 0.3 has worked on the turn.
         self.turn = turn
+        #: The turn may have got an idempotency key, in this attempt or before.
+        self.may_have_keys = False
         #: Ends the run at its next check.
         self.failure: Exception | None = None
         #: The counters among the updates of each node that has ended, by task, until the saver takes them.
@@ -61,8 +63,8 @@ class Watcher(BaseCallbackHandler):
 
     def check_checkpoint(self, saved: CheckpointTuple) -> None:
         """Is called before a graph or a subgraph gets a checkpoint."""
-        if self._continued and not saved.config["configurable"]["checkpoint_ns"]:
-            check_next_nodes(self._continued, saved)
+        if self._continued and (graph := find_graph(self._continued, saved.config["configurable"]["checkpoint_ns"])):
+            check_next_nodes(graph, saved)
 
     def check_result(self, task: str) -> None:
         """Is called before a node's result is saved. The namespace of a subgraph has the task that calls it."""

@@ -1,0 +1,52 @@
+"""Keeps an app of release 0.3 from continuing a turn of this release, whose effects it would repeat under other keys.
+
+A hold is a pending write of the checkpoint from which the turn would continue. No serializer knows its type, so 0.3
+fails when it loads that checkpoint, before it runs a node. This release skips it. The commit of the thread's next
+checkpoint releases the hold, by replacing it with an empty write: in a mixed deploy 0.3 may handle that commit, and its
+handler deletes nothing.
+"""
+
+from langgraph.checkpoint.base import Checkpoint
+from langgraph.checkpoint.serde.base import SerializerProtocol
+from langgraph.checkpoint.serde.types import TASKS
+from langgraph.constants import END, START
+
+from baton import Reader
+
+from . import _store as store
+from ._blobs import Writer
+from ._refusals import TRIGGER
+
+# Release 0.3 logs it as an unknown type of serialization.
+_TYPE = "an unfinished turn that only release 0.4 or later can continue"
+# Begins the name of the channel that waits for several nodes.
+_JOIN = "join:"
+
+
+def has_next_step(checkpoint: Checkpoint) -> bool:
+    values = checkpoint["channel_values"]
+    return (
+        START in values
+        or bool(values.get(TASKS))
+        or any(channel.startswith(TRIGGER) and channel != TRIGGER + END for channel in values)
+        or any(channel.startswith(_JOIN) for channel in checkpoint.get("updated_channels") or ())
+    )
+
+
+async def find(source: Reader, thread: str, checkpoint: str) -> str:
+    """Returns the name of the turn that holds a checkpoint, or the empty string."""
+    entry = await store.entries.get(source, _key(thread, checkpoint))
+    return store.Writes(**entry).turn if entry else ""
+
+
+def add(writer: Writer, thread: str, checkpoint: str, turn: str) -> None:
+    writer.batch.entries[_key(thread, checkpoint)] = store.to_entry(store.Writes(type=_TYPE, head="", turn=turn))
+
+
+async def release(writer: Writer, serde: SerializerProtocol, thread: str, checkpoint: str) -> None:
+    empty = await writer.add(serde.dumps_typed([]))
+    writer.batch.entries[_key(thread, checkpoint)] = store.to_entry(empty.blob)
+
+
+def _key(thread: str, checkpoint: str) -> str:
+    return f"{store.writes_prefix(thread, '', checkpoint)}{store.HOLD_TASK}/{store.RESULT}"
