@@ -1,28 +1,31 @@
 """What LangGraph would lose in silence: budgets in a crash, and objects and nodes in a deploy."""
 
+import collections
 import dataclasses
 import datetime
 import enum
 import itertools
 import operator
 from decimal import Decimal
-from typing import Annotated, Any
+from typing import Annotated, Any, Generic, TypeVar
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pytest
 from graphs.crashes import crash_at
 from graphs.scripts import Model
 from langchain.agents import create_agent
 from langchain.agents.middleware import ModelCallLimitMiddleware
-from langchain_core.messages import AIMessage, ToolMessage
+from langchain_core.documents import Document
+from langchain_core.messages import AIMessage, AIMessageChunk, ChatMessage, HumanMessage, RemoveMessage, ToolMessage
 from langchain_core.tools import tool
 from langgraph.channels import UntrackedValue
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 from langgraph.graph import START, MessagesState, StateGraph
-from langgraph.types import Command, Send, interrupt
-from pydantic import BaseModel, create_model
+from langgraph.types import Command, Interrupt, Overwrite, Send, interrupt
+from pydantic import BaseModel, Field, SecretStr, computed_field, create_model, field_validator
 from test_turns import App, one_node, with_tool
 
 import baton
@@ -119,6 +122,69 @@ class Derived:
     total: int = dataclasses.field(init=False, default=0)
 
 
+class Account(BaseModel):
+    user_id: int = Field(0, alias="userId")
+    cost: int = Field(0, exclude=True)
+    _visits: int = 0
+
+
+class NamedAccount(Account, validate_by_name=True):
+    pass
+
+
+class Gift(Line):
+    wrapped: bool = False
+
+
+class Taxed(BaseModel):
+    cents: int
+
+    @field_validator("cents")
+    @classmethod
+    def add_tax(cls, cents):
+        return cents * 2
+
+
+T = TypeVar("T")
+
+
+class Box(BaseModel, Generic[T]):
+    content: T
+
+
+class Parcel(BaseModel, extra="allow"):
+    box: Box[int] = Box(content=1)
+    weight: float = 0
+    code: SecretStr = SecretStr("1234")
+
+    @computed_field
+    def postage(self) -> float:
+        return self.weight * 2
+
+
+@dataclasses.dataclass(eq=False)
+class Ticket:
+    number: int
+
+
+class Ring:
+    """Only pickle stores it."""
+
+    def __init__(self):
+        self.next = self
+
+
+def changed(value, **attributes):
+    for name, part in attributes.items():
+        setattr(value, name, part)
+    return value
+
+
+CALL = {"name": "refund", "args": {"order": 1}, "id": "1"}
+RAW_CALLS = {"tool_calls": [{"id": "1", "type": "function", "function": {"name": "refund", "arguments": "{}"}}]}
+USAGE = {"input_tokens": 1, "output_tokens": 1, "total_tokens": 2, "input_token_details": {"flex_cache_read": 1}}
+
+
 def make_local():
     @dataclasses.dataclass(frozen=True)
     class Local:
@@ -153,7 +219,16 @@ class Reversal:
         {Item("tea"), None},
         [Size.LARGE, Decimal("1.5"), UUID(int=1), datetime.datetime.now(datetime.UTC), float("nan"), b"", {1: {}}],
         Send("node", {"messages": [AIMessage("smile \ud83d")], "item": Item("tea")}),
-        ValueError("the error of a node"),
+        [NamedAccount(userId=7), Account(), Parcel(label="fragile"), Ticket(1), {Ticket(1)}, Document("text")],
+        [Decimal("NaN"), collections.Counter("tea"), collections.deque([(1, 2)]), AIMessage("tea").text],
+        datetime.datetime(2025, 10, 26, 2, 30, tzinfo=ZoneInfo("Europe/Berlin")),
+        [Command(update={"a": (1,)}, goto=Send("node", 1), resume={}), (Interrupt("ok?"),), Overwrite([1])],
+        [HumanMessage([{"type": "text", "text": "hi"}]), ChatMessage("", role="critic"), RemoveMessage("1")],
+        ToolMessage("", tool_call_id="1", artifact={"score": float("nan")}, status="error"),
+        AIMessage("", additional_kwargs=RAW_CALLS, response_metadata={"logprobs": None}, usage_metadata=USAGE),
+        changed(AIMessage(""), tool_calls=[CALL], usage_metadata=USAGE, id="1"),
+        [AIMessageChunk("", tool_calls=[CALL]), AIMessageChunk("a", usage_metadata=USAGE) + AIMessageChunk("b")],
+        AIMessageChunk("", tool_call_chunks=[{**CALL, "args": '{"or', "index": 0}], chunk_position="last"),
     ],
 )
 def test_value_that_comes_back_is_stored(value):
@@ -161,21 +236,36 @@ def test_value_that_comes_back_is_stored(value):
     assert serde.loads_typed(serde.dumps_typed(value)) is not None
 
 
+def test_object_without_equality_is_compared_by_its_state():
+    serde = CheckedSerializer(JsonPlusSerializer(pickle_fallback=True))
+    ring = serde.loads_typed(serde.dumps_typed(Ring()))
+    assert ring.next is ring
+
+
 @pytest.mark.parametrize(
-    "value, path",
+    "value, change",
     [
-        ([make_local()], "Local"),
-        ({"a": Derived()}, "Derived"),
-        ({(1, 2)}, "set"),
-        ({make_local()}, "an element of set"),
-        (Item(make_local()), "Item.sku"),
-        (Order(note=[Item("tea")]), r"Order.note\[0\]"),
-        (ToolMessage("", tool_call_id="1", artifact=Line(sku="tea")), "ToolMessage.artifact"),
-        (Send("node", make_local()), "Local"),
+        ([make_local()], "Local as None"),
+        ({"a": Derived()}, "Derived as None"),
+        ({(1, 2)}, "set as None"),
+        ({make_local()}, "set with other elements"),
+        (Item(make_local()), "Item.sku as None"),
+        (Order(note=[Item("tea")]), r"Order.note\[0\] as dict"),
+        (ToolMessage("", tool_call_id="1", artifact=Line(sku="tea")), "ToolMessage.artifact as dict"),
+        (Send("node", make_local()), "Send.arg as None"),
+        (Account(userId=7), "Account.user_id with another value"),
+        ({"a": [Account(cost=7)]}, "Account.cost with another value"),
+        (changed(Account(), _visits=7), "Account._visits with another value"),
+        (Order(lines=[Gift(sku="tea")]), r"Order.lines\[0\] as Line"),
+        (Interrupt(Taxed(cents=7)), "Interrupt.value.cents with another value"),
+        (changed(AIMessage("", additional_kwargs=RAW_CALLS), tool_calls=[]), "tool_calls with another length"),
+        ({UUID(int=1): 1}, "a dict with other keys"),
+        (collections.deque([1], maxlen=3), "deque.maxlen as None"),
+        ({"error": ValueError()}, "ValueError as str"),
     ],
 )
-def test_value_that_would_not_come_back_is_refused(value, path):
-    with pytest.raises(baton.AppError, match=f"unstorable_value.*{path} as None or as a dict"):
+def test_value_that_would_not_come_back_is_refused(value, change):
+    with pytest.raises(baton.AppError, match=f"unstorable_value.*{change}: use plain data"):
         CheckedSerializer(JsonPlusSerializer()).dumps_typed(value)
 
 
@@ -204,6 +294,8 @@ async def test_each_way_into_a_thread_is_checked():
         (Item(Size.LARGE), "Size", enum.Enum("Size", {"SMALL": 0})),
         (Order(), "Order", None),
         (Order(lines=[Line(sku="tea")]), "Order", create_model("Order", lines=(list[Line], ...), due=(int, ...))),
+        (Order(note="paid"), "Order", create_model("Order", lines=(list[Line], []))),
+        (Order(lines=[Line(sku="tea")]), "Order", create_model("Order", lines=(list[Account], []), note=(Any, None))),
     ],
 )
 async def test_object_that_a_deploy_cannot_build_is_refused_and_stays(value, name, replacement, serde, monkeypatch):
@@ -217,6 +309,72 @@ async def test_object_that_a_deploy_cannot_build_is_refused_and_stays(value, nam
         assert await app.run() == "unreadable_value"
     assert await app.say("add") is None
     assert carts == [[], [value]]
+
+
+def test_model_that_allows_extra_fields_keeps_a_removed_field_until_it_is_deleted(monkeypatch):
+    serde = CheckedSerializer(JsonPlusSerializer())
+    stored = serde.dumps_typed(Order(note="paid"))
+    strict = create_model("Order", lines=(list[Line], []))
+    monkeypatch.setitem(globals(), "Order", strict)
+    with pytest.raises(baton.AppError, match=r'unreadable_value.*Order\.note.*extra="allow"'):
+        serde.loads_typed(stored)
+
+    monkeypatch.setitem(globals(), "Order", create_model("Order", __base__=strict, __cls_kwargs__={"extra": "allow"}))
+    order = serde.loads_typed(stored)
+    assert serde.dumps_typed(order) == stored
+    del order.note
+    stored = serde.dumps_typed(order)
+    monkeypatch.setitem(globals(), "Order", strict)
+    assert serde.loads_typed(stored) == strict()
+
+
+@pytest.mark.parametrize("history", [None, 1])
+async def test_key_that_a_graph_does_not_know_is_kept(history):
+    carts = []
+    newer = with_cart(lambda state: carts.append(state["cart"]) or {"cart": ["tea" * 1000]})
+    app = App(newer, history=history)
+    await app.say("add")
+    app.deploy(one_node(lambda state: None), history=history)
+    assert await app.say("older") is None
+    await app.edit({"messages": ["more"]})
+    assert [await app.run(), await app.say("older")] == [None, None]
+    app.deploy(newer, history=history)
+    assert await app.say("add") is None
+    assert carts == [[], ["tea" * 1000]]
+
+
+async def test_key_that_a_graph_does_not_know_counts_towards_the_size():
+    app = App(with_cart(lambda state: {"cart": ["x" * 6000]}), max_bytes=10_000)
+    assert await app.say("add") is None
+    app.deploy(one_node(lambda state: {"messages": ["x" * 6000]}), max_bytes=10_000)
+    assert await app.say("older") == "thread_too_large"
+
+
+async def test_saved_result_for_a_key_that_is_gone_fails_and_is_kept():
+    carts = []
+
+    def make(state):
+        builder = StateGraph(state).add_node("add", lambda _: {"cart": ["tea"]}).add_edge(START, "add")
+        builder.add_node("ask", lambda _: interrupt("ok?")).add_edge(START, "ask")
+        return builder.add_node("ship", lambda state: carts.append(state.get("cart"))).add_edge("ask", "ship").compile()
+
+    app = App(make(Cart))
+    await app.say("go")
+    app.deploy(make(MessagesState))
+    await app.answer((await app.questions())["ok?"], {})
+    assert await app.run() == "graph_changed"
+    app.deploy(make(Cart))
+    await app.retry()
+    assert (await app.run(), carts) == (None, [["tea"]])
+
+
+async def test_node_of_an_abandoned_turn_is_not_kept():
+    app = App(make_failing("refund"))
+    await app.say("go")
+    app.deploy(one_node(lambda state: interrupt("ok?")))
+    await app.say("again")
+    await app.answer((await app.questions())["ok?"], {})
+    assert await app.run() is None
 
 
 def make_shop(effects, name, how):

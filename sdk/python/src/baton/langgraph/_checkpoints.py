@@ -2,7 +2,7 @@
 
 import asyncio
 import secrets
-from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Container, Coroutine, Iterator, Sequence
 from datetime import UTC, datetime
 from typing import Any, TypeVar
 
@@ -18,7 +18,8 @@ from langgraph.checkpoint.base import (
 )
 from langgraph.checkpoint.base.id import uuid6
 from langgraph.checkpoint.serde.base import SerializerProtocol
-from langgraph.checkpoint.serde.types import INTERRUPT, RESUME
+from langgraph.checkpoint.serde.types import ERROR, INTERRUPT, RESUME
+from langgraph.constants import START
 
 from baton import AppError, PermanentError, Reader, Task, Tx
 
@@ -29,7 +30,7 @@ from ._commits import Commits
 from ._deltas import read_history
 from ._prune import prune
 from ._questions import as_list
-from ._refusals import STATEFUL_SUBGRAPH
+from ._refusals import STATEFUL_SUBGRAPH, TRIGGER
 from ._runs import Progress, run_key
 from ._serializer import CheckedSerializer
 from ._store import ASKED, COMMAND_TASK, COUNTERS, GIVEN, RESULT, TAKEN, Blob, Record, Writes, digest, place, to_config
@@ -149,8 +150,12 @@ class Checkpoints(BaseCheckpointSaver[str]):
                 writer.batch.entries[store.value_key(thread, ns, channel, new_versions[channel])] = store.to_entry(
                     version.blob
                 )
+            for channel in new_versions.keys() - values.keys():
+                commits.values.pop((thread, ns, channel), None)
             contents = [
-                commits.values[thread, ns, channel] for channel in values if (thread, ns, channel) in commits.values
+                commits.values[thread, ns, channel]
+                for channel in _list_channels(checkpoint, values)
+                if (thread, ns, channel) in commits.values
             ]
             self._check_size(thread, ns, contents, 0)
             self._contents[thread, ns] = contents, []
@@ -193,6 +198,8 @@ class Checkpoints(BaseCheckpointSaver[str]):
             writes = [write for write in writes if write[0] != RESUME]
         slots: dict[str, list[Any]] = {}
         for channel, value in writes:
+            if channel == ERROR and isinstance(value, BaseException):
+                value = repr(value)  # as LangGraph's serializer would return it
             slots.setdefault(str(-WRITES_IDX_MAP.get(channel, 0)), []).append([channel, value])
         progress = self._runs.get(thread)
         counters = {}
@@ -409,7 +416,7 @@ class Checkpoints(BaseCheckpointSaver[str]):
         thread = record.thread
         ns = record.ns
         contents = []
-        for channel in filter(checkpoint["channel_versions"].__contains__, record.channels):
+        for channel in _list_channels(checkpoint, record.channels):
             if entry := await store.entries.get(
                 self._source, store.value_key(thread, ns, channel, checkpoint["channel_versions"][channel])
             ):
@@ -418,6 +425,8 @@ class Checkpoints(BaseCheckpointSaver[str]):
                     version = self._commits.values[thread, ns, channel] = await self._loader.load(Blob(**entry))
                 contents.append(version)
                 checkpoint["channel_values"][channel] = await self._loader.decode(self._checked, thread, version)
+            else:
+                self._commits.values.pop((thread, ns, channel), None)
         pending = []
         writes: list[tuple[str, str, Any]] = []
         for task, slots in (await store.find_writes(self._source, thread, ns, record.id)).items():
@@ -443,3 +452,16 @@ class Checkpoints(BaseCheckpointSaver[str]):
 
         while saved := self._wait(next_one()):
             yield saved
+
+
+def _list_channels(checkpoint: Checkpoint, filled: Container[str]) -> list[str]:
+    """Returns the channels that may have a value in a checkpoint. Its graph has had values for those in `filled`.
+
+    A graph passes on the versions of the channels that it does not know, so they keep their values for a graph that
+    does. The trigger of an unknown node is not kept: its turn was abandoned.
+    """
+    return [
+        channel
+        for channel in checkpoint["channel_versions"]
+        if channel in filled or not (channel == START or channel.startswith(TRIGGER))
+    ]

@@ -4,6 +4,9 @@ A hold is a pending write of the checkpoint from which the turn would continue. 
 fails when it loads that checkpoint, before it runs a node. This release skips it. The commit of the thread's next
 checkpoint releases the hold, by replacing it with an empty write: in a mixed deploy 0.3 may handle that commit, and its
 handler deletes nothing.
+
+A replay holds the earlier checkpoint at which it begins. If it is abandoned before it has saved one of its own, that
+hold stays until a run continues from there, or the checkpoint is pruned.
 """
 
 from langgraph.checkpoint.base import Checkpoint

@@ -10,6 +10,7 @@ from langgraph.pregel import Pregel
 from baton import AppError
 
 from ._messages import Graph
+from ._store import COMMAND_TASK
 
 BREAKPOINTS = "a later attempt would pass interrupt_before and interrupt_after unasked: call interrupt() in a node"
 STATEFUL_SUBGRAPH = (
@@ -60,10 +61,18 @@ def check_next_nodes(graph: Graph, saved: CheckpointTuple) -> None:
             raise refuse_change(f"the node {name!r}")
 
 
-def refuse_change(node: str) -> AppError:
+def check_results(graph: Graph, saved: CheckpointTuple) -> None:
+    """Raises AppError if a finished node has written a key that the graph lacks. LangGraph would drop that write."""
+    for task, channel, _ in saved.pending_writes or ():
+        is_reserved = channel.startswith(("__", TRIGGER))
+        if task != COMMAND_TASK and not is_reserved and channel not in graph.channels:
+            raise refuse_change(f"a saved result for the key {channel!r}")
+
+
+def refuse_change(part: str) -> AppError:
     return AppError(
         "graph_changed",
-        f"the turn must continue with {node}, which is no longer in the graph:"
-        " restore that node and retry, or begin a new turn with a new input",
+        f"the turn must continue with {part}, which is no longer in the graph:"
+        " restore it and retry, or begin a new turn with a new input",
         permanent=True,
     )

@@ -1,127 +1,115 @@
-"""Checks that objects come back from LangGraph's serializer.
+"""Checks that values come back from LangGraph's serializer.
 
-That serializer returns None or a dict, without an error, for an object that it cannot build again. The graph would go
-on with that, and its next checkpoint would replace the stored object.
+That serializer raises no error for what it cannot build again: it returns None, a dict, or a model without some of its
+values. The graph would go on with that, and its next checkpoint would replace the stored object.
 """
 
-import dataclasses
-from collections import deque
-from collections.abc import Iterator, Mapping, Set
 from typing import Any
 
 import ormsgpack
-from langchain_core.messages import BaseMessage
 from langgraph.checkpoint.serde.base import SerializerProtocol
 from langgraph.checkpoint.serde.encrypted import EncryptedSerializer
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
-from langgraph.types import Send
 from pydantic import BaseModel
 
 from baton import AppError
 
-_SCALARS = frozenset([type(None), bool, int, float, str, bytes])
-# LangChain's own messages always come back. They are most of a long thread, so neither check builds them again.
+from .._parts import is_record, named_parts
+from ._differences import find_difference
+
+# LangChain's own messages keep any stored field. They are most of a long thread, so a read does not build them twice.
 _MESSAGES = "langchain_core.messages."
 
 
 class CheckedSerializer(SerializerProtocol):
-    """Wraps a serializer, and raises an AppError for an object that would come back as None or as a dict."""
+    """Wraps a serializer. It raises an AppError for a value that would come back changed, or that loading would cut."""
 
     def __init__(self, serde: SerializerProtocol) -> None:
         self._serde = serde
 
     def dumps_typed(self, obj: Any) -> tuple[str, bytes]:
         data = self._serde.dumps_typed(obj)
-        for one in _find_objects(obj):
-            alone = self._serde.dumps_typed(one)
-            losses = _compare(one, self._serde.loads_typed(alone), type(one).__qualname__)
-            if lost := next(losses, None) or _find_unreadable(self._serde, *alone):
-                raise AppError(
-                    "unstorable_value",
-                    f"LangGraph's serializer would return {lost} as None or as a dict: use plain data there, as from"
-                    " model_dump(), or a class at the top level of a module, whose constructor takes all its fields",
-                    permanent=True,
-                )
+        if change := find_difference(obj, self._serde.loads_typed(data)):
+            raise _refuse_write(f"would return {change}")
+        if loss := _find_loss(self._serde, *data):
+            raise _refuse_write(f"could not read back {loss}")
         return data
 
     def loads_typed(self, data: tuple[str, bytes]) -> Any:
         value = self._serde.loads_typed(data)
-        if lost := _find_unreadable(self._serde, *data):
+        if loss := _find_loss(self._serde, *data):
             raise AppError(
                 "unreadable_value",
-                f"the thread has an object of the class {lost}, which this app cannot build: keep that class under"
-                " that name, let it accept the stored fields, and allow it in the serializer; or delete the thread",
+                f"the thread has {loss}, which this app cannot load: keep that class under that name, allow it in"
+                ' the serializer, and let it keep all stored fields, as a model does with extra="allow";'
+                " or deploy the app that has stored it, or delete the thread",
                 permanent=True,
             )
         return value
 
 
-def _find_objects(value: Any) -> list[Any]:
-    """Returns the outermost parts of a value that are not known to come back."""
-    kind = type(value)
-    if kind is list or kind is tuple or kind is dict:
-        parts = value.values() if kind is dict else value
-        return [one for part in parts if type(part) not in _SCALARS for one in _find_objects(part)]
-    if kind is Send:
-        return _find_objects(value.arg)
-    if kind.__module__.startswith(_MESSAGES) and isinstance(value, BaseMessage):
-        return [value] if _find_objects([vars(value), value.model_extra]) else []
-    return [] if kind in _SCALARS else [value]
+def _refuse_write(problem: str) -> AppError:
+    return AppError(
+        "unstorable_value",
+        f"LangGraph's serializer {problem}: use plain data there, or a class at the top level of a module whose"
+        " constructor takes all its fields by name and leaves them as they are. In a model, annotate each field with"
+        " its exact class, exclude none, keep no data in private attributes, and set validate_by_name=True for aliases",
+        permanent=True,
+    )
 
 
-def _compare(value: Any, copy: Any, path: str) -> Iterator[str]:
-    """Yields the path of each part of a value that its copy has as None or as a dict."""
-    if value is None:
-        return
-    if copy is None or (isinstance(copy, dict) and not isinstance(value, Mapping)):
-        yield path
-    elif isinstance(value, Set):
-        if isinstance(copy, Set) and None in copy and None not in value:
-            yield f"an element of {path}"
-    else:
-        copies = _list_parts(copy)
-        for step, part in _list_parts(value).items():
-            yield from _compare(part, copies.get(step), path + step)
+def _find_loss(serde: SerializerProtocol, format: str, data: bytes) -> str | None:
+    """Returns a stored object that the serializer does not build, or a stored field that it drops, if there is one.
 
-
-def _list_parts(value: Any) -> dict[str, Any]:
-    """Returns the parts of a value by the last step of their paths. It leaves out keys, which may be secret."""
-    if isinstance(value, (list, tuple, deque, Mapping)):
-        parts = value.values() if isinstance(value, Mapping) else value
-        return {f"[{index}]": part for index, part in enumerate(parts)}
-    if isinstance(value, Send):
-        return {".arg": value.arg}
-    if isinstance(value, BaseModel):
-        names = [*type(value).model_fields, *(value.model_extra or ())]
-    elif dataclasses.is_dataclass(value):
-        names = [field.name for field in dataclasses.fields(value)]
-    else:
-        names = []
-    return {f".{name}": getattr(value, name, None) for name in names}
-
-
-def _find_unreadable(serde: SerializerProtocol, format: str, data: bytes) -> str | None:
-    """Returns the class of a stored object that the serializer does not build, if there is one.
-
-    In MessagePack each object is an extension, which begins with the module and the name of its class.
+    In MessagePack each object is an extension: a list of the module and the name of its class, and of its content.
     """
     if isinstance(serde, EncryptedSerializer):
         format, _, cipher = format.partition("+")
-        return _find_unreadable(serde.serde, format, serde.cipher.decrypt(cipher, data) if cipher else data)
+        return _find_loss(serde.serde, format, serde.cipher.decrypt(cipher, data) if cipher else data)
     if format != "msgpack" or not isinstance(serde, JsonPlusSerializer):
         return None
-    lost = []
+    losses = []
 
     def check_extension(code: int, content: bytes) -> None:
-        fields = ormsgpack.unpackb(content, ext_hook=check_extension, option=ormsgpack.OPT_NON_STR_KEYS)
-        name = ".".join(part for part in fields[:2] if isinstance(part, str)) if isinstance(fields, list) else ""
-        if not name.startswith(_MESSAGES):
-            built = serde.loads_typed((format, ormsgpack.packb(ormsgpack.Ext(code, content))))
-            if built is None or type(built) is dict or _has_raw_field(built):
-                lost.append(name)
+        stored = ormsgpack.unpackb(content, ext_hook=check_extension, option=ormsgpack.OPT_NON_STR_KEYS)
+        name = ".".join(part for part in stored[:2] if isinstance(part, str)) if isinstance(stored, list) else ""
+        if name.startswith(_MESSAGES):
+            return
+        built = serde.loads_typed((format, ormsgpack.packb(ormsgpack.Ext(code, content))))
+        if built is None or type(built) is dict or _has_raw_field(built):
+            losses.append(f"an object of the class {name}")
+        elif is_record(built) and isinstance(stored[2], dict):
+            new_format, written = serde.dumps_typed(built)
+            if new_format == format and (path := _find_dropped(stored[2], _read_fields(written), built)):
+                losses.append(f"the field {name}{path}")
 
     ormsgpack.unpackb(data, ext_hook=check_extension, option=ormsgpack.OPT_NON_STR_KEYS)
-    return lost[0] if lost else None
+    return losses[0] if losses else None
+
+
+def _read_fields(data: bytes) -> Any:
+    """Returns the fields of a serialized object. An ellipsis stands for each object within it."""
+
+    def read(code: int, content: bytes) -> Any:
+        return ormsgpack.unpackb(content, ext_hook=lambda *_: ..., option=ormsgpack.OPT_NON_STR_KEYS)[2]
+
+    return ormsgpack.unpackb(data, ext_hook=read, option=ormsgpack.OPT_NON_STR_KEYS)
+
+
+def _find_dropped(stored: Any, written: Any, built: Any) -> str | None:
+    """Returns the path of a stored part that is missing when the object that was built of it is written again.
+
+    Values may differ, as those of computed fields do. A path has the position of a dict's key, which may be secret.
+    """
+    if not isinstance(stored, (dict, list)) or written is ...:  # a list may have become a set
+        return None
+    kept = named_parts(written)
+    parts = named_parts(built)
+    for index, (key, part) in enumerate(named_parts(stored).items()):
+        rest = _find_dropped(part, kept[key], parts.get(key)) if key in kept else ""
+        if rest is not None:
+            return (f".{key}" if is_record(built) else f"[{index}]") + rest
+    return None
 
 
 def _has_raw_field(value: Any) -> bool:

@@ -82,7 +82,7 @@ class Record(BaseModel):
     ns: str
     id: str
     parent: str | None
-    #: The channels that have a value.
+    #: The channels that have a value, of those that its graph knows.
     channels: list[str]
     #: The checkpoint without these values, and its metadata.
     body: Blob

@@ -15,7 +15,7 @@ from langgraph.types import Command
 from baton import PermanentError
 
 from ._messages import Graph
-from ._refusals import check_next_nodes, find_graph, refuse_change
+from ._refusals import check_next_nodes, check_results, find_graph, refuse_change
 
 
 class _Node(NamedTuple):
@@ -65,6 +65,7 @@ class Watcher(BaseCallbackHandler):
         """Is called before a graph or a subgraph gets a checkpoint."""
         if self._continued and (graph := find_graph(self._continued, saved.config["configurable"]["checkpoint_ns"])):
             check_next_nodes(graph, saved)
+            check_results(graph, saved)
 
     def check_result(self, task: str) -> None:
         """Is called before a node's result is saved. The namespace of a subgraph has the task that calls it."""
