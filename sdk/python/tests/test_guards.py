@@ -255,7 +255,7 @@ def test_object_without_equality_is_compared_by_its_state():
         (Send("node", make_local()), "Send.arg as None"),
         (Account(userId=7), "Account.user_id with another value"),
         ({"a": [Account(cost=7)]}, "Account.cost with another value"),
-        (changed(Account(), _visits=7), "Account._visits with another value"),
+        (changed(Account(), _visits=7), "Account with another private attribute"),
         (Order(lines=[Gift(sku="tea")]), r"Order.lines\[0\] as Line"),
         (Interrupt(Taxed(cents=7)), "Interrupt.value.cents with another value"),
         (changed(AIMessage("", additional_kwargs=RAW_CALLS), tool_calls=[]), "tool_calls with another length"),

@@ -4,6 +4,7 @@ The operator == is not enough: it rejects NaN and objects that do not define it,
 fields. So values are compared part by part.
 """
 
+import copy
 import re
 from collections import deque
 from collections.abc import Mapping, Set
@@ -11,6 +12,7 @@ from datetime import datetime
 from typing import Any
 
 from langgraph.types import Send
+from pydantic import BaseModel
 
 from .._comparison import is_equal
 from .._parts import is_model, is_record, named_parts
@@ -52,7 +54,11 @@ class _Comparison:
             if isinstance(value, Set):
                 return None if self._are_same_sets(value, back) else f"{place} with other elements"
             if (fields := _list_fields(value)) is not None:
-                return self._compare_fields(fields, _list_fields(back) or {}, place)
+                if found := self._compare_fields(fields, _list_fields(back) or {}, place):
+                    return found
+                if is_model(value) and not _have_same_private_attributes(value, back):
+                    return f"{place} with another private attribute"
+                return None
         if _are_same_leaves(value, back):
             return None
         if cls is not type(back):
@@ -105,7 +111,7 @@ class _Comparison:
 def _list_fields(value: Any) -> Mapping[str, Any] | None:
     """Returns None unless the value has named parts."""
     if is_model(value):
-        fields = {**named_parts(value), **(value.__pydantic_private__ or {})}
+        fields = named_parts(value)
         if value.model_extra:  # a model that allows extra fields takes its stored computed fields for such
             return {name: part for name, part in fields.items() if name not in type(value).model_computed_fields}
         return fields
@@ -116,6 +122,16 @@ def _list_fields(value: Any) -> Mapping[str, Any] | None:
     if isinstance(value, deque):
         return {"maxlen": value.maxlen, "items": list(value)}
     return None
+
+
+def _have_same_private_attributes(value: BaseModel, back: BaseModel) -> bool:
+    """The == of BaseModel compares private attributes. It gets copies without fields, so that nothing else counts."""
+    copies = [copy.copy(value), copy.copy(back)]
+    for model in copies:
+        vars(model).update(dict.fromkeys(vars(model)))
+        if model.model_extra:
+            model.model_extra.clear()
+    return BaseModel.__eq__(*copies) is True
 
 
 def _is_same_scalar(value: Any, back: Any) -> bool:
