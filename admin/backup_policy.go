@@ -11,6 +11,12 @@ type BackupPolicy struct {
 	Target string `json:"target"`
 	// Endpoint is the URL of the bucket's store. Empty: each node's AWS_ENDPOINT_URL, or Amazon S3.
 	Endpoint string `json:"endpoint,omitempty"`
+	// Region is the bucket's region. Empty: each node follows the region that the store names.
+	Region string `json:"region,omitempty"`
+	// SSE is the server-side encryption that each upload asks for: "AES256" or "aws:kms". Empty: the bucket's default.
+	SSE string `json:"sse,omitempty"`
+	// SSEKey is the id, alias or ARN of the key for "aws:kms". Empty: the store's default key.
+	SSEKey string `json:"sse_key,omitempty"`
 	// EncryptTo holds up to 8 public keys. They also encrypt the result of [Client.SaveSnapshot]. Empty: no encryption.
 	EncryptTo []string `json:"encrypt_to"`
 	// IntervalUS is the time between two uploads of the log, from a second to a minute.
@@ -49,10 +55,14 @@ func (p BackupPause) String() string {
 }
 
 // BackupPolicyChange holds new values for the fields of a [BackupPolicy]. A nil field keeps its value, except that a new
-// Target without an Endpoint removes the endpoint.
+// Target removes the former Endpoint, Region, SSE and SSEKey, and a new SSE removes the former SSEKey. The last three
+// need feature level 3.
 type BackupPolicyChange struct {
 	Target     *string   `json:"target,omitempty"`
 	Endpoint   *string   `json:"endpoint,omitempty"`
+	Region     *string   `json:"region,omitempty"`
+	SSE        *string   `json:"sse,omitempty"`
+	SSEKey     *string   `json:"sse_key,omitempty"`
 	EncryptTo  *[]string `json:"encrypt_to,omitempty"`
 	IntervalUS *int64    `json:"interval_us,omitempty"`
 	RetainUS   *int64    `json:"retain_us,omitempty"`

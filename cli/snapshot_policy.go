@@ -33,8 +33,10 @@ func newSnapshotPolicyCmd(con *console) *cobra.Command {
 func printBackupPolicy(con *console, p admin.BackupPolicy) {
 	con.print(p, func(w io.Writer) {
 		fmt.Fprintf(w, "to          %s\n", cmp.Or(p.Target, "none"))
-		if p.Endpoint != "" {
-			fmt.Fprintf(w, "endpoint    %s\n", p.Endpoint)
+		for _, option := range [][2]string{{"endpoint", p.Endpoint}, {"region", p.Region}, {"sse", p.SSE}, {"sse-key", p.SSEKey}} {
+			if option[1] != "" {
+				fmt.Fprintf(w, "%-11s %s\n", option[0], option[1])
+			}
 		}
 		fmt.Fprintf(w, "encrypt-to  %s\n", cmp.Or(strings.Join(p.EncryptTo, ","), "none"))
 		fmt.Fprintf(w, "interval    %s\nretain      %s\n", formatDays(p.IntervalUS), formatRetention(p.RetainUS))
@@ -55,12 +57,16 @@ func newSnapshotPolicySetCmd(con *console) *cobra.Command {
 		Use:   "set NAME=VALUE...",
 		Short: "Change the backup policy while the cluster runs",
 		Long: "  to          the absolute path of a directory that all nodes share, s3://BUCKET/PREFIX, or none\n" +
-			"  endpoint    the URL of a store other than Amazon S3, or none; give it again with each new target\n" +
+			"  endpoint    the URL of a store other than Amazon S3, or none\n" +
+			"  region      the bucket's region, if its store does not name it, or none\n" +
+			"  sse         the server-side encryption that each upload asks for: AES256, aws:kms or none\n" +
+			"  sse-key     the id, alias or ARN of the key for aws:kms, or none\n" +
 			"  encrypt-to  public keys age1…[,…] from `baton snapshot keygen`, or none; they also encrypt `snapshot save`\n" +
 			"  interval    the time between two uploads of the log, 1s to 1m; at first 10s\n" +
 			"  retain      how long each moment can be restored, such as 36h or 30d, or forever; at first 7d\n\n" +
-			"What you leave out stays. The nodes use their own credentials for a bucket, and the leader tests a new target\n" +
-			"first. After this command, the flags of nodes no longer change the policy.",
+			"What you leave out stays, but a new target removes endpoint, region, sse and sse-key. The nodes use their\n" +
+			"own credentials for a bucket, and the leader tests a new target first.\n" +
+			"After this command, the flags of nodes no longer change the policy.",
 		Example: "  baton snapshot policy set to=s3://backups/shop encrypt-to=age1…\n  baton snapshot policy set retain=30d",
 		Args:    cobra.MinimumNArgs(1),
 	}
@@ -111,6 +117,12 @@ func addPolicyChange(c *admin.BackupPolicyChange, arg string) error {
 		}
 	case "endpoint":
 		c.Endpoint = &value
+	case "region":
+		c.Region = &value
+	case "sse":
+		c.SSE = &value
+	case "sse-key":
+		c.SSEKey = &value
 	case "encrypt-to":
 		keys := strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
 		c.EncryptTo = new(nonNil(keys))
@@ -130,7 +142,7 @@ func addPolicyChange(c *admin.BackupPolicyChange, arg string) error {
 		}
 		c.RetainUS = new(max(time.Duration(d), 0).Microseconds())
 	default:
-		return errors.New("the policy has the parts to, endpoint, encrypt-to, interval and retain")
+		return errors.New("the policy has the parts to, endpoint, region, sse, sse-key, encrypt-to, interval and retain")
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func PolicyAfterLockOut(st *Reader, kept []string) *wire.BackupPolicy {
 			next.Pause.NeedsKeys = true
 		case isRevoked(part):
 			next.Pause.NeedsTarget = true
-			next.Target, next.Endpoint = "", ""
+			next.RemoveTarget()
 		case !part.IsKey:
 			next.Makers.Target = part.Maker
 		case part.Value == "":
@@ -63,7 +63,7 @@ func PolicyAfterLockOut(st *Reader, kept []string) *wire.BackupPolicy {
 // otherwise save its backups unencrypted. Later builds recognize the pause, and do not use those keys.
 func convertPauseToLevel2(next, old *wire.BackupPolicy) {
 	next.By = wire.PausedAtLevel2
-	next.Target, next.Endpoint = "", ""
+	next.RemoveTarget()
 	next.Makers, next.Pause = nil, nil
 	if len(next.Keys) == 0 {
 		next.Keys = old.Keys

@@ -112,7 +112,7 @@ func beginNewChain(tx *state.Tx, b Recovery) {
 	if old := tx.BackupPolicy(); old != nil && b.NoBackups {
 		update(tx, state.BackupPolicies, old, func(p *wire.BackupPolicy) {
 			p.Version++
-			p.Target, p.Endpoint = "", ""
+			p.RemoveTarget()
 			p.ByOperator, p.By = true, truncateNote(b.By)
 			if p.Makers != nil {
 				p.Makers.Target = ""

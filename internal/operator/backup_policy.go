@@ -3,6 +3,7 @@ package operator
 import (
 	"cmp"
 	"context"
+	"path/filepath"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,8 +15,9 @@ import (
 	"github.com/baton-cluster/baton/store"
 )
 
-// checkTargetTimeout bounds the test of a new target.
-const checkTargetTimeout = 8 * time.Second
+// checkTargetTimeout bounds the test of a new target. It leaves time to retry stalled requests, within the minute for which
+// the command waits.
+const checkTargetTimeout = 45 * time.Second
 
 // backupPolicy reads and changes the cluster's backup policy. store/backup_policy.go has the rules.
 type backupPolicy struct{ cfg *Config }
@@ -54,6 +56,7 @@ func (b backupPolicy) get(ctx context.Context, _ struct{}) (admin.BackupPolicy, 
 func describeBackupPolicy(p *wire.BackupPolicy) admin.BackupPolicy {
 	return admin.BackupPolicy{
 		Target: p.GetTarget(), Endpoint: p.GetEndpoint(), EncryptTo: nonNil(p.GetKeys()),
+		Region: p.GetRegion(), SSE: p.GetSse(), SSEKey: p.GetSseKey(),
 		IntervalUS: int64(p.GetIntervalUs()), RetainUS: int64(p.GetRetainUs()), By: p.GetBy(), Paused: describeBackupPause(p),
 	}
 }
@@ -92,8 +95,27 @@ func (b backupPolicy) set(ctx context.Context, change admin.BackupPolicyChange) 
 		return admin.BackupPolicy{}, wire.Errorf(wire.Code_RETRY, "the policy was changed meanwhile, or the cell is recovering: retry")
 	}
 	// The record of the request omits texts, because an invalid one may be a secret.
-	b.cfg.Audit.Info("audit", "operator", next.By, "method", admin.MethodSetBackupPolicy.Path, "outcome", "changed",
-		"target", next.Target, "endpoint", next.Endpoint, "encrypt_to", next.Keys)
+	b.cfg.Audit.Info(
+		"audit",
+		"operator",
+		next.By,
+		"method",
+		admin.MethodSetBackupPolicy.Path,
+		"outcome",
+		"changed",
+		"target",
+		next.Target,
+		"endpoint",
+		next.Endpoint,
+		"encrypt_to",
+		next.Keys,
+		"region",
+		next.Region,
+		"sse",
+		next.Sse,
+		"sse_key",
+		next.SseKey,
+	)
 	out := describeBackupPolicy(next)
 	out.Lagging = b.cfg.Cells.Labels(b.cfg.Cells.SpreadSettings(ctx))
 	return out, nil
@@ -112,12 +134,7 @@ func (b backupPolicy) prepare(ctx context.Context, old *wire.BackupPolicy, chang
 		return nil, wire.Errorf(wire.Code_BAD_REQUEST, "the policy is unchanged, because %v", describeBackupPause(old))
 	}
 	next.ByOperator, next.By = true, cmp.Or(change.By, "operator")
-	if change.Target != nil && *change.Target != old.Target {
-		next.Target, next.Endpoint = *change.Target, ""
-	}
-	if change.Endpoint != nil {
-		next.Endpoint = *change.Endpoint
-	}
+	changeTarget(next, change)
 	if change.EncryptTo != nil {
 		next.Keys = *change.EncryptTo
 	}
@@ -138,6 +155,26 @@ func (b backupPolicy) prepare(ctx context.Context, old *wire.BackupPolicy, chang
 	return next, b.checkTarget(ctx, old, next)
 }
 
+// changeTarget applies the parts of a change that concern the target.
+func changeTarget(p *wire.BackupPolicy, change admin.BackupPolicyChange) {
+	if change.Target != nil && *change.Target != p.Target {
+		p.RemoveTarget()
+		p.Target = *change.Target
+	}
+	if change.Endpoint != nil {
+		p.Endpoint = *change.Endpoint
+	}
+	if change.Region != nil {
+		p.Region = *change.Region
+	}
+	if change.SSE != nil && *change.SSE != p.Sse {
+		p.Sse, p.SseKey = *change.SSE, ""
+	}
+	if change.SSEKey != nil {
+		p.SseKey = *change.SSEKey
+	}
+}
+
 // remainingPause returns the part of a pause that a change does not end, or nil. pause may be nil.
 func remainingPause(pause *wire.BackupPause, change admin.BackupPolicyChange) *wire.BackupPause {
 	rest := &wire.BackupPause{
@@ -151,10 +188,21 @@ func remainingPause(pause *wire.BackupPause, change admin.BackupPolicyChange) *w
 }
 
 func (b backupPolicy) checkTarget(ctx context.Context, old, next *wire.BackupPolicy) error {
+	var allowsOptions bool // they came with the same feature level as the makers
+	b.cfg.State.View(func(st *store.Reader) { allowsOptions = store.RecordsBackupMakers(st) })
+	beginsToDelete := old.GetRetainUs() == 0 && next.GetRetainUs() != 0
 	switch {
 	case next.Target == "" && next.Endpoint != "":
 		return wire.Errorf(wire.Code_BAD_REQUEST, "an endpoint needs a bucket as the target")
-	case next.Target == "" || next.HasSameTarget(old):
+	case next.HasBucketOptions() && (next.Target == "" || filepath.IsAbs(next.Target)):
+		return wire.Errorf(wire.Code_BAD_REQUEST, "a region and server-side encryption need a bucket as the target")
+	case next.HasBucketOptions() && !allowsOptions:
+		return wire.Errorf(
+			wire.Code_UPGRADE_NOT_FINAL,
+			"a region and server-side encryption need feature level %d in all cells: run `baton upgrade finalize`",
+			wire.BucketOptionsLevel,
+		)
+	case next.Target == "" || next.HasSameAccess(old) && !beginsToDelete:
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTargetTimeout)

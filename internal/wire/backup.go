@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"regexp"
 	"slices"
 	"time"
 )
@@ -16,6 +17,21 @@ const (
 	BackupKeysMax         = 8
 	// backupTextBytesMax bounds the target, the endpoint and each key. A post-quantum key has about 2,000 bytes.
 	backupTextBytesMax = 2048
+)
+
+// BucketOptionsLevel is the feature level from which a BackupPolicy has the fields region, sse and sse_key.
+const BucketOptionsLevel = 3
+
+// The values of BackupPolicy.Sse.
+const (
+	SSEStoreKey = "AES256"
+	SSEKMS      = "aws:kms"
+)
+
+var (
+	// A region becomes a part of a host name.
+	regionPattern = regexp.MustCompile(`^[\w-]{0,64}$`)
+	sseKeyPattern = regexp.MustCompile(`^[!-~]*$`)
 )
 
 // Check returns BAD_REQUEST if a field of the policy is out of bounds. It parses neither the target nor the keys.
@@ -35,6 +51,14 @@ func (p *BackupPolicy) Check() error {
 		return Errorf(Code_BAD_REQUEST, "the target of backups, its endpoint and each key may have at most %d bytes", backupTextBytesMax)
 	case p.GetMakers() != nil && len(p.GetMakers().GetKeys()) != len(p.GetKeys()):
 		return Errorf(Code_BAD_REQUEST, "each key of backups must have one maker")
+	case !regionPattern.MatchString(p.GetRegion()):
+		return Errorf(Code_BAD_REQUEST, "the region of backups must be a name such as eu-west-1")
+	case !slices.Contains([]string{"", SSEStoreKey, SSEKMS}, p.GetSse()):
+		return Errorf(Code_BAD_REQUEST, "the server-side encryption of backups must be %s, %s or none", SSEStoreKey, SSEKMS)
+	case p.GetSseKey() != "" && p.GetSse() != SSEKMS:
+		return Errorf(Code_BAD_REQUEST, "a key for server-side encryption needs sse=%s", SSEKMS)
+	case isTooLong(p.GetSseKey()) || !sseKeyPattern.MatchString(p.GetSseKey()):
+		return Errorf(Code_BAD_REQUEST, "the key for server-side encryption must be the id, alias or ARN of a key")
 	}
 	return nil
 }
@@ -42,6 +66,21 @@ func (p *BackupPolicy) Check() error {
 // HasSameTarget reports whether two policies name the same directory or bucket. Either may be nil.
 func (p *BackupPolicy) HasSameTarget(other *BackupPolicy) bool {
 	return p.GetTarget() == other.GetTarget() && p.GetEndpoint() == other.GetEndpoint()
+}
+
+// HasSameAccess reports whether two policies name the same target, with the same options. Either may be nil.
+func (p *BackupPolicy) HasSameAccess(other *BackupPolicy) bool {
+	hasSameEncryption := p.GetSse() == other.GetSse() && p.GetSseKey() == other.GetSseKey()
+	return p.HasSameTarget(other) && p.GetRegion() == other.GetRegion() && hasSameEncryption
+}
+
+// HasBucketOptions reports whether the policy names a region or server-side encryption. p may be nil.
+func (p *BackupPolicy) HasBucketOptions() bool { return p.GetRegion() != "" || p.GetSse() != "" }
+
+// RemoveTarget removes the target, with its endpoint and its options.
+func (p *BackupPolicy) RemoveTarget() {
+	p.Target, p.Endpoint = "", ""
+	p.Region, p.Sse, p.SseKey = "", "", ""
 }
 
 // NeedsBase reports whether a new base is needed: this epoch has none, or the log has a gap after the newest one.

@@ -34,12 +34,13 @@ type BackupPart struct {
 	// Value is the key or the target. It is empty if Maker has removed the target, or the last key.
 	Value    string
 	Endpoint string // of a target
+	SSEKey   string // of a target
 	Maker    string // the id of a Credential, or UnknownMaker
 }
 
 // ID returns a name of the part that depends only on its content.
 func (b BackupPart) ID() string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%t %x %x", b.IsKey, b.Value, b.Endpoint))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%t %x %x %x", b.IsKey, b.Value, b.Endpoint, b.SSEKey))
 	return hex.EncodeToString(sum[:IDBytes])
 }
 
@@ -50,7 +51,7 @@ func (p *BackupPolicy) Parts() (parts []BackupPart) {
 	}
 	makers := p.makersOrUnknown()
 	if makers.Target != "" {
-		parts = append(parts, BackupPart{Value: p.Target, Endpoint: p.Endpoint, Maker: makers.Target})
+		parts = append(parts, BackupPart{Value: p.Target, Endpoint: p.Endpoint, SSEKey: p.SseKey, Maker: makers.Target})
 	}
 	for i, key := range p.GetKeys() {
 		parts = append(parts, BackupPart{IsKey: true, Value: key, Maker: makers.Keys[i]})
@@ -94,7 +95,13 @@ func (p *BackupPolicy) RecordMakers(old *BackupPolicy, c BackupChange) {
 		}
 		return formerMaker
 	}
-	makers := &BackupMakers{Target: choose(former.Target, !p.HasSameTarget(old), c.NamesTarget)}
+	// Whoever controls the key of the server-side encryption can make the files unreadable, so that key is a part of the
+	// target. But a request that names only that key does not vouch for the target of somebody else.
+	hasNewSSEKey := p.SseKey != "" && p.SseKey != old.GetSseKey()
+	makers := &BackupMakers{Target: choose(former.Target, !p.HasSameTarget(old) || hasNewSSEKey && c.NamesTarget, c.NamesTarget)}
+	if hasNewSSEKey && makers.Target != c.Maker {
+		makers.Target = UnknownMaker
+	}
 	for _, key := range p.Keys {
 		var formerMaker string
 		if i := slices.Index(old.GetKeys(), key); i >= 0 {

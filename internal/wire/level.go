@@ -43,6 +43,9 @@ func CheckOldestLevel(subject string, level uint32) error {
 var fieldLevels = map[protoreflect.FullName]uint32{
 	"baton.wire.v1.BackupPolicy.makers":       BackupMakersLevel,
 	"baton.wire.v1.BackupPolicy.pause":        BackupMakersLevel,
+	"baton.wire.v1.BackupPolicy.region":       BucketOptionsLevel,
+	"baton.wire.v1.BackupPolicy.sse":          BucketOptionsLevel,
+	"baton.wire.v1.BackupPolicy.sse_key":      BucketOptionsLevel,
 	"baton.wire.v1.LockOut.kept_backup_parts": BackupMakersLevel,
 	"baton.wire.v1.SetBackupPolicy.maker":     BackupMakersLevel,
 }

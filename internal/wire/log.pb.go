@@ -10017,17 +10017,21 @@ func (x *SealedKeys) GetCiphertext() []byte {
 
 // BackupPolicy says where the cluster keeps its archive, and how all backups are protected.
 type BackupPolicy struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                         // rises with each change
-	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`                            // an absolute path, or s3://BUCKET/PREFIX; empty: no archive
-	Endpoint      string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                        // the URL of the bucket's store; empty: each node's default
-	Keys          []string               `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`                                // public keys of age; none: no encryption
-	IntervalUs    uint64                 `protobuf:"varint,5,opt,name=interval_us,json=intervalUs,proto3" json:"interval_us,omitempty"` // between two segments
-	RetainUs      uint64                 `protobuf:"varint,6,opt,name=retain_us,json=retainUs,proto3" json:"retain_us,omitempty"`       // 0: for ever
-	ByOperator    bool                   `protobuf:"varint,7,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"` // an operator has set the policy, so the flags of nodes no longer add to it
-	By            string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
-	Makers        *BackupMakers          `protobuf:"bytes,9,opt,name=makers,proto3" json:"makers,omitempty"` // absent if the policy was last changed below BackupMakersLevel
-	Pause         *BackupPause           `protobuf:"bytes,10,opt,name=pause,proto3" json:"pause,omitempty"`  // read it with BackupPolicy.Paused
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Version    uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`                         // rises with each change
+	Target     string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`                            // an absolute path, or s3://BUCKET/PREFIX; empty: no archive
+	Endpoint   string                 `protobuf:"bytes,3,opt,name=endpoint,proto3" json:"endpoint,omitempty"`                        // the URL of the bucket's store; empty: each node's default
+	Keys       []string               `protobuf:"bytes,4,rep,name=keys,proto3" json:"keys,omitempty"`                                // public keys of age; none: no encryption
+	IntervalUs uint64                 `protobuf:"varint,5,opt,name=interval_us,json=intervalUs,proto3" json:"interval_us,omitempty"` // between two segments
+	RetainUs   uint64                 `protobuf:"varint,6,opt,name=retain_us,json=retainUs,proto3" json:"retain_us,omitempty"`       // 0: for ever
+	ByOperator bool                   `protobuf:"varint,7,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"` // an operator has set the policy, so the flags of nodes no longer add to it
+	By         string                 `protobuf:"bytes,8,opt,name=by,proto3" json:"by,omitempty"`
+	Makers     *BackupMakers          `protobuf:"bytes,9,opt,name=makers,proto3" json:"makers,omitempty"` // absent if the policy was last changed below BackupMakersLevel
+	Pause      *BackupPause           `protobuf:"bytes,10,opt,name=pause,proto3" json:"pause,omitempty"`  // read it with BackupPolicy.Paused
+	// These fields are options of the bucket. A change does not begin a new archive.
+	Region        string `protobuf:"bytes,11,opt,name=region,proto3" json:"region,omitempty"`               // empty: each node finds the bucket's region
+	Sse           string `protobuf:"bytes,12,opt,name=sse,proto3" json:"sse,omitempty"`                     // the header x-amz-server-side-encryption of each upload: AES256 or aws:kms; empty: no header
+	SseKey        string `protobuf:"bytes,13,opt,name=sse_key,json=sseKey,proto3" json:"sse_key,omitempty"` // the id of the key for aws:kms; empty: the store's default
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10125,6 +10129,27 @@ func (x *BackupPolicy) GetPause() *BackupPause {
 		return x.Pause
 	}
 	return nil
+}
+
+func (x *BackupPolicy) GetRegion() string {
+	if x != nil {
+		return x.Region
+	}
+	return ""
+}
+
+func (x *BackupPolicy) GetSse() string {
+	if x != nil {
+		return x.Sse
+	}
+	return ""
+}
+
+func (x *BackupPolicy) GetSseKey() string {
+	if x != nil {
+		return x.SseKey
+	}
+	return ""
 }
 
 // BackupMakers says who has set the parts of a BackupPolicy. Each value is the id of a Credential, or UnknownMaker.
@@ -17496,7 +17521,7 @@ const file_wire_log_proto_rawDesc = "" +
 	"credential\x12\x1e\n" +
 	"\n" +
 	"ciphertext\x18\x02 \x01(\fR\n" +
-	"ciphertext\"\xc6\x02\n" +
+	"ciphertext\"\x89\x03\n" +
 	"\fBackupPolicy\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1a\n" +
@@ -17510,7 +17535,10 @@ const file_wire_log_proto_rawDesc = "" +
 	"\x02by\x18\b \x01(\tR\x02by\x123\n" +
 	"\x06makers\x18\t \x01(\v2\x1b.baton.wire.v1.BackupMakersR\x06makers\x120\n" +
 	"\x05pause\x18\n" +
-	" \x01(\v2\x1a.baton.wire.v1.BackupPauseR\x05pause\"S\n" +
+	" \x01(\v2\x1a.baton.wire.v1.BackupPauseR\x05pause\x12\x16\n" +
+	"\x06region\x18\v \x01(\tR\x06region\x12\x10\n" +
+	"\x03sse\x18\f \x01(\tR\x03sse\x12\x17\n" +
+	"\asse_key\x18\r \x01(\tR\x06sseKey\"S\n" +
 	"\fBackupMakers\x12\x16\n" +
 	"\x06target\x18\x01 \x01(\tR\x06target\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\tR\x04keys\x12\x17\n" +

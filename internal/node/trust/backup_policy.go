@@ -22,6 +22,9 @@ func describeBackupPart(part wire.BackupPart) admin.LockOutItem {
 	if part.Endpoint != "" {
 		item.Name += " at " + part.Endpoint
 	}
+	if part.SSEKey != "" {
+		item.Name += " with the key " + part.SSEKey
+	}
 	if strings.ContainsFunc(item.Name, func(r rune) bool { return !unicode.IsPrint(r) }) { // it could hide its line in a terminal
 		item.Name = strconv.Quote(item.Name)
 	}
