@@ -51,7 +51,7 @@ func TestContinuousBackup(t *testing.T) {
 	m.expect(t, exitOK, "token revoke shop")
 	m.expect(t, exitRefused, "session restore cart --overwrite --at 2001-01-01T00:00:00Z", "cannot restore 2001", "it has the moments from")
 	m.expect(t, exitRefused, "session restore cart --overwrite --at 2101-01-01T00:00:00Z", "cannot restore 2101")
-	restored := m.expect(t, exitOK, "session restore cart --overwrite --at "+before, "replayed", "reached", "--from-cluster")
+	restored := m.expect(t, exitOK, "session restore cart --overwrite --at "+before, "read ", "reached", "--from-cluster")
 	m.expect(t, exitOK, "session export cart", "Lovelace")
 	m.expect(t, exitOK, regexp.MustCompile(`to undo: \S+ (.*)`).FindStringSubmatch(restored.stdout)[1])
 	m.expect(t, exitOK, "session export cart", "Babbage")

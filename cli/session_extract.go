@@ -92,6 +92,7 @@ func (s sourceFlags) extractFromArchive(ctx context.Context, con *console, a *op
 		}
 		plan.EarlyEnds = nil
 	}
+	a.readsOn = own != ""
 	return restore.ReadCells(wanted.matches, func(readCell func(io.Reader) error) error {
 		return a.replayEach(ctx, con, plan, func(r *archive.Reader, cut archive.Cut, state *fsm.FSM) (bool, error) {
 			if err := readAsBackup(ctx, state, readCell); err != nil {

@@ -159,6 +159,10 @@ func (c *sessionRestore) extract(ctx context.Context, a *admin.Client, wanted se
 		return nil, usageError{errors.New("the cluster has no continuous backup: name a backup with --from"), "baton session restore"}
 	case c.from == "":
 		c.from, c.source.endpoint = c.policy.Target, cmp.Or(c.source.endpoint, c.policy.Endpoint)
+		c.source.region = c.policy.Region
+		if err := awaitPath(ctx, c.from); err != nil {
+			return nil, err
+		}
 		if strings.HasPrefix(c.from, "/") && !isDir(c.from) {
 			return nil, localError{
 				fmt.Errorf("the cluster's backup is in %s, which this machine does not have: name its path here with --from", c.from),

@@ -38,6 +38,7 @@ func (c *sessionRestore) prepareUndo(ctx context.Context, a *admin.Client, repla
 	u := &undo{from: c.policy.Target, before: replaced.live, last: map[string]uint64{}}
 	u.source = sourceFlags{
 		endpoint:    cmp.Or(c.policy.Endpoint, c.source.endpoint),
+		region:      c.policy.Region,
 		keyFile:     c.source.keyFile,
 		fromCluster: u.before.ClusterID,
 	}

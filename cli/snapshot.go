@@ -14,7 +14,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/fsm"
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/server"
@@ -22,8 +21,8 @@ import (
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
 
-// snapshotTimeout is the default timeout of "snapshot save". It is long because a backup contains
-// the cluster's whole state.
+// snapshotTimeout is how long "snapshot save" waits for the next byte by default. It is long because a node collects
+// the files of all cells before it sends any.
 const snapshotTimeout = 10 * time.Minute
 
 // enrolTimeout bounds the request for a certificate in "snapshot restore".
@@ -91,6 +90,7 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 	}
 	r.addFlags(cmd)
 	r.setDefaultTimeout(snapshotTimeout)
+	cmd.Flags().Lookup("timeout").Usage = "give up if no data arrives for this time"
 	encryptTo := cmd.Flags().
 		StringSlice("encrypt-to", nil, "encrypt the backup to these public keys age1…[,…]; not if the cluster's policy has keys, to which the nodes encrypt it")
 	cmd.RunE = con.wrapRun(func(ctx context.Context, args []string) error {
@@ -104,9 +104,12 @@ func newSnapshotSaveCmd(con *console) *cobra.Command {
 		if err != nil || len(keys) == 0 && cmd.Flags().Changed("encrypt-to") { // an unset variable in a script must not turn encryption off
 			return usageError{fmt.Errorf("--encrypt-to: %w", cmp.Or(err, errors.New("no key is given"))), "baton snapshot save"}
 		}
-		return r.callAdmin(ctx, func(ctx context.Context, a *admin.Client) error {
-			return saveSnapshot(ctx, con, download{a, keys, findLocalData(con)}, args[0])
-		})
+		a, err := r.dialAdmin(ctx)
+		if err != nil {
+			return err
+		}
+		defer a.Close()
+		return saveSnapshot(ctx, con, download{a, keys, findLocalData(con), r.timeout}, args[0])
 	})
 	return cmd
 }

@@ -62,12 +62,17 @@ func (s *sourceFlags) addFromClusterFlag(f *pflag.FlagSet) {
 type openedArchive struct {
 	reader   archive.Reader
 	clusters []*archive.Cluster
+	// readsOn is set if the caller of replayEach also reads the log after each cut, which then counts in the progress.
+	readsOn bool
 }
 
 // openArchive returns the continuous backup at source. It returns nil if source is a file, or if source has no
 // continuous backup and no flag asks for one.
 func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedArchive, error) {
 	needsArchive := s.at.isSet() || s.fromCluster != ""
+	if err := awaitPath(ctx, source); err != nil {
+		return nil, err
+	}
 	location, name := splitSnapshotSource(source)
 	if source == standardStream || name != "" {
 		if needsArchive {
@@ -78,7 +83,7 @@ func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedAr
 		}
 		return nil, nil
 	}
-	target, err := newBackupTarget(location, s.endpoint)
+	target, err := s.openTarget(location)
 	if err != nil {
 		return nil, usageError{err, "baton snapshot"}
 	}
@@ -86,7 +91,7 @@ func (s *sourceFlags) openArchive(ctx context.Context, source string) (*openedAr
 	if err != nil {
 		return nil, localError{err}
 	}
-	a := &openedArchive{archive.Reader{Target: target}, archive.Clusters(chains)}
+	a := &openedArchive{reader: archive.Reader{Target: target}, clusters: archive.Clusters(chains)}
 	if !needsArchive && len(a.clusters) == 0 {
 		return nil, nil
 	}
@@ -125,7 +130,11 @@ func (a *openedArchive) replayEach(
 	more := true
 	for i := 0; more && i < len(plan.Cuts); i++ {
 		cut, reader := plan.Cuts[i], a.reader
-		reader.OnRead = newProgress(con).counter(cut.Bytes())
+		total := cut.Bytes()
+		if a.readsOn {
+			total += cut.BytesAfter()
+		}
+		reader.OnRead = newProgress(con).counter(total)
 		if err := reader.WithScratch(func(r *archive.Reader, state *fsm.FSM) error {
 			reached, err := r.Replay(ctx, cut, state)
 			if err == nil {
@@ -185,7 +194,7 @@ func (p *progress) report(done, total int64) {
 		return
 	}
 	p.printed, p.isDone = time.Now(), done >= total
-	p.con.logf("replayed %s of %s", formatSize(uint64(done)), formatSize(uint64(total)))
+	p.con.logf("read %s of %s", formatSize(uint64(done)), formatSize(uint64(total)))
 }
 
 // counter returns the archive.Reader.OnRead for files of a total size.

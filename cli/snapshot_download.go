@@ -5,15 +5,18 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/baton-cluster/baton"
 	"github.com/baton-cluster/baton/admin"
 	"github.com/baton-cluster/baton/internal/node/resources"
+	"github.com/baton-cluster/baton/internal/transfer"
 	"github.com/baton-cluster/baton/server"
 	"github.com/baton-cluster/baton/server/backup"
 )
@@ -31,6 +34,19 @@ type download struct {
 	keys  backup.PublicKeys // to which the command encrypts
 	// data is the data directory of this machine's node, whose disk must keep its reserve. It may be empty.
 	data string
+	// silence is how long the cluster may send nothing.
+	silence time.Duration
+}
+
+// receive writes the cluster's backup to w, for as long as its bytes arrive.
+func (d download) receive(ctx context.Context, w io.Writer) (int64, error) {
+	ctx, stop := transfer.Watch(ctx, d.silence)
+	defer stop(nil)
+	n, err := d.admin.SaveSnapshot(ctx, io.MultiWriter(w, transfer.ProgressWriter(ctx)))
+	if err != nil && errors.Is(context.Cause(ctx), transfer.ErrStalled) {
+		return n, &baton.Error{Code: baton.CodeDeadlineExceeded, Message: fmt.Sprintf("no data has arrived for %v: %v", d.silence, err)}
+	}
+	return n, err
 }
 
 // guard returns the writer for the file f.
@@ -55,7 +71,7 @@ func (d download) writeTo(ctx context.Context, f *os.File) (saved savedJSON, err
 	if len(d.keys) > 0 {
 		return d.encryptTo(ctx, f)
 	}
-	if saved.Bytes, err = d.admin.SaveSnapshot(ctx, d.guard(f)); err != nil {
+	if saved.Bytes, err = d.receive(ctx, d.guard(f)); err != nil {
 		return saved, err
 	}
 	content := readUntilInterrupted(ctx, io.NewSectionReader(f, 0, saved.Bytes))
@@ -82,7 +98,7 @@ func (d download) encryptTo(ctx context.Context, f *os.File) (savedJSON, error) 
 		return err
 	})
 	err := d.keys.Encrypt(d.guard(f), func(plain io.Writer) error {
-		_, err := d.admin.SaveSnapshot(ctx, io.MultiWriter(plain, w))
+		_, err := d.receive(ctx, io.MultiWriter(plain, w))
 		return err
 	})
 	_ = w.Close()

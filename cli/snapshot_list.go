@@ -52,6 +52,9 @@ func newSnapshotListCmd(con *console) *cobra.Command {
 		if err != nil {
 			return usageError{err, "baton snapshot list"}
 		}
+		if err := awaitPath(ctx, args[0]); err != nil {
+			return err
+		}
 		listed, err := listTarget(ctx, target)
 		if err != nil {
 			return localError{err}

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/spf13/pflag"
 
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/transfer"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 )
@@ -21,6 +24,8 @@ const snapshotSourceHelp = "SOURCE is a file, - for standard input, or s3://BUCK
 // sourceFlags are the flags of the commands that read a backup.
 type sourceFlags struct {
 	endpoint, keyFile string
+	// region is that of the running cluster's policy, if the source is its target. It has no flag.
+	region string
 	// These are for a continuous backup.
 	at          momentFlag
 	fromCluster string
@@ -92,8 +97,15 @@ func (s *sourceFlags) openContent(ctx context.Context, con *console, source stri
 	if source == standardStream {
 		return io.NopCloser(con.Stdin), 0, nil
 	}
+	if info, err := os.Stat(source); err == nil && !info.Mode().IsRegular() && !info.IsDir() {
+		pipe, err := os.Open(source) // its writer may be silent for any time
+		if err != nil {
+			return nil, 0, localError{err}
+		}
+		return pipe, 0, nil
+	}
 	location, name := splitSnapshotSource(source)
-	target, err := newBackupTarget(location, s.endpoint)
+	target, err := s.openTarget(location)
 	if err != nil {
 		return nil, 0, usageError{err, "baton snapshot"}
 	}
@@ -105,6 +117,27 @@ func (s *sourceFlags) openContent(ctx context.Context, con *console, source stri
 		return nil, 0, localError{fmt.Errorf("cannot read %s in %v: %w", name, target, err)}
 	}
 	return r, size, nil
+}
+
+// openTarget returns the target for a directory or an s3:// URL.
+func (s *sourceFlags) openTarget(location string) (backup.Target, error) {
+	target, err := newBackupTarget(location, s.endpoint)
+	if err != nil {
+		return nil, err
+	}
+	return backup.WithOptions(target, backup.BucketOptions{Region: s.region})
+}
+
+// awaitPath fails if the file system of a path hangs. The path need not exist, and may be any SOURCE.
+func awaitPath(ctx context.Context, path string) error {
+	err := transfer.Run(ctx, env.NewHangGuard(), func(context.Context) error {
+		_, _ = os.Stat(path)
+		return nil
+	})
+	if err != nil {
+		return explainInterrupt(ctx, localError{fmt.Errorf("cannot read %s: %w", path, err)})
+	}
+	return nil
 }
 
 // firstCell is the name of the cell that a cluster begins with.

@@ -62,8 +62,16 @@ func (b *Backups) policy() *wire.BackupPolicy {
 	return p
 }
 
-// openBackupTarget returns the target that a policy names.
-func (c *Config) openBackupTarget(location, endpoint string) (backup.Target, error) {
+// openBackupTarget returns the target that a policy names, with the policy's options.
+func (c *Config) openBackupTarget(p *wire.BackupPolicy) (backup.Target, error) {
+	target, err := c.findBackupTarget(p.GetTarget(), p.GetEndpoint())
+	if err != nil {
+		return nil, err
+	}
+	return backup.WithOptions(target, backup.BucketOptions{Region: p.GetRegion(), SSE: p.GetSse(), SSEKey: p.GetSseKey()})
+}
+
+func (c *Config) findBackupTarget(location, endpoint string) (backup.Target, error) {
 	switch {
 	case c.Backups.policy().HasSameTarget(&wire.BackupPolicy{Target: location, Endpoint: endpoint}):
 		return c.Backups.To, nil
@@ -77,10 +85,11 @@ func (c *Config) openBackupTarget(location, endpoint string) (backup.Target, err
 
 // checkBackupTarget implements operator.Config.CheckBackupTarget.
 func (c *Config) checkBackupTarget(ctx context.Context, p *wire.BackupPolicy) error {
-	target, err := c.openBackupTarget(p.GetTarget(), p.GetEndpoint())
-	if err == nil {
-		_, err = env.NewHangGuard().Run(ctx, func() error { return archiver.CheckWritable(ctx, target) })
+	target, err := c.openBackupTarget(p)
+	if err != nil {
+		return err
 	}
+	_, err = env.NewHangGuard().Run(ctx, func() error { return archiver.CheckWritable(ctx, target, p, "") })
 	return err
 }
 

@@ -1,19 +1,33 @@
 package archive
 
 import (
+	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"sync"
 
 	"github.com/baton-cluster/baton/fsm"
+	"github.com/baton-cluster/baton/internal/transfer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/store"
 )
 
-// segmentsAhead is how many segments are fetched at once. Most are small, so a bucket's latency would set the pace.
-const segmentsAhead = 8
+// These constants bound how far eachSegment works ahead of its caller.
+const (
+	// requestsMax is how many segments are downloaded at once. Most are small, so a bucket's latency would set the pace.
+	requestsMax = 128
+	// filesAhead is larger, so that the downloads go on while one of them stalls.
+	filesAhead = 2048
+	// bytesAhead bounds the size of those files. No writer makes a single segment as large.
+	bytesAhead = 64 << 20
+	// decodedAhead is small, because a file of any size may decompress to 32 MiB.
+	decodedAhead = 3
+)
 
 // Reader reads the content of an archive. Its methods fail with SNAPSHOT_BAD for a file that is damaged, or is not what its
 // name says, and with WRONG_VERSION for a file of a newer build. Each error names the file.
@@ -24,27 +38,44 @@ type Reader struct {
 	OnRead func(bytes int64) error
 }
 
-// read calls use with the decrypted content of a file.
-func (r *Reader) read(ctx context.Context, f File, onRead func(int64) error, use func(io.Reader) error) error {
-	content, _, err := r.Target.Open(ctx, f.Name())
+// open returns the content of a file. Its request outlasts a short outage, because it is one of many.
+func (r *Reader) open(ctx context.Context, f File) (io.ReadCloser, int64, error) {
+	content, size, err := r.Target.Open(transfer.Patiently(ctx), f.Name())
 	if err != nil {
-		return fmt.Errorf(
-			"cannot read %s in %v: %w; if the retention has just deleted that file, run the command again",
-			f.Name(),
-			r.Target,
-			err,
-		)
+		return nil, 0, r.errUnreadable(f, err)
 	}
-	defer content.Close()
-	source := &watchedReader{ctx: ctx, r: content, onRead: onRead}
-	err = backup.Read(source, r.Keys, func(_ backup.Info, plain io.Reader) error { return use(plain) })
-	switch {
-	case source.err != nil: // the file itself may be intact
-		return fmt.Errorf("cannot read %s in %v: %w", f.Name(), r.Target, source.err)
-	case err != nil:
+	return content, size, nil
+}
+
+// errUnreadable is the error for a file that may itself be intact.
+func (r *Reader) errUnreadable(f File, err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; if the retention has just deleted that file, run the command again", err)
+	}
+	return fmt.Errorf("cannot read %s in %v: %w", f.Name(), r.Target, err)
+}
+
+// decrypt calls use with the plain content of a file.
+func (r *Reader) decrypt(f File, content io.Reader, use func(io.Reader) error) error {
+	if err := backup.Read(content, r.Keys, func(_ backup.Info, plain io.Reader) error { return use(plain) }); err != nil {
 		return errInFile(f, err)
 	}
 	return nil
+}
+
+// read calls use with the plain content of a file, while it arrives.
+func (r *Reader) read(ctx context.Context, f File, onRead func(int64) error, use func(io.Reader) error) error {
+	content, _, err := r.open(ctx, f)
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	source := &watchedReader{ctx: ctx, r: content, onRead: onRead}
+	err = r.decrypt(f, source, use)
+	if source.err != nil {
+		return r.errUnreadable(f, source.err)
+	}
+	return err
 }
 
 func errInFile(f File, err error) error {
@@ -97,8 +128,27 @@ func (r *Reader) LoadBase(ctx context.Context, f File, into *store.Store) error 
 	})
 }
 
-func (r *Reader) readSegment(ctx context.Context, f File) (s *fsm.Segment, err error) {
-	err = r.read(ctx, f, nil, func(content io.Reader) (err error) {
+// download returns the content of a segment's file. It reads no more than the listed size, if that is known.
+func (r *Reader) download(ctx context.Context, f File) ([]byte, error) {
+	content, size, err := r.open(ctx, f)
+	if err != nil {
+		return nil, err
+	}
+	defer content.Close()
+	limit := min(cmp.Or(f.Bytes, bytesAhead), bytesAhead)
+	var file bytes.Buffer
+	file.Grow(int(min(size, limit)) + bytes.MinRead)
+	if _, err := file.ReadFrom(io.LimitReader(content, limit+1)); err != nil {
+		return nil, r.errUnreadable(f, err)
+	}
+	if int64(file.Len()) > limit {
+		return nil, wire.Errorf(wire.Code_SNAPSHOT_BAD, "%s: it has more than %d bytes", f.Name(), limit)
+	}
+	return file.Bytes(), nil
+}
+
+func (r *Reader) decodeSegment(f File, file []byte) (s *fsm.Segment, err error) {
+	err = r.decrypt(f, bytes.NewReader(file), func(content io.Reader) (err error) {
 		s, err = fsm.ReadSegment(content)
 		if err != nil {
 			return err
@@ -112,32 +162,71 @@ func (r *Reader) readSegment(ctx context.Context, f File) (s *fsm.Segment, err e
 	return s, err
 }
 
-// eachSegment calls visit with each segment, in order, until it fails or returns false.
-func (r *Reader) eachSegment(ctx context.Context, files []File, visit func(File, *fsm.Segment) (more bool, err error)) error {
-	type fetched struct {
-		segment *fsm.Segment
-		err     error
+// fetch is a segment on its way to eachSegment.
+type fetch struct {
+	mayDecode chan struct{} // closed when the segment is one of the next decodedAhead
+	done      chan struct{} // closed when segment or err is set
+	segment   *fsm.Segment
+	err       error
+}
+
+// fetchSegment downloads a file while it holds one of the slots, and decodes it when its turn comes.
+func (r *Reader) fetchSegment(ctx context.Context, f File, slots chan struct{}, mayDecode <-chan struct{}) (*fsm.Segment, error) {
+	select {
+	case slots <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
+	file, err := r.download(ctx, f)
+	<-slots
+	if err != nil {
+		return nil, err
+	}
+	select {
+	case <-mayDecode:
+		return r.decodeSegment(f, file)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+// eachSegment calls visit with each segment, in order, until it fails or returns false. It downloads the later segments
+// meanwhile. The error of a later segment is returned only in its turn.
+func (r *Reader) eachSegment(ctx context.Context, files []File, visit func(File, *fsm.Segment) (more bool, err error)) error {
 	var fetchers sync.WaitGroup
 	defer fetchers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var queue []chan fetched
+	slots := make(chan struct{}, requestsMax)
+	var queue []*fetch // of the files from i on
+	var queuedBytes int64
+	decoding := 0 // the number of fetches in queue that may decode
 	for i, f := range files {
-		for len(queue) < min(segmentsAhead, len(files)-i) {
-			file, result := files[i+len(queue)], make(chan fetched, 1)
-			queue = append(queue, result)
+		for _, file := range files[i+len(queue):] {
+			if len(queue) == filesAhead || len(queue) > 0 && queuedBytes+file.Bytes > bytesAhead {
+				break
+			}
+			next := &fetch{mayDecode: make(chan struct{}), done: make(chan struct{})}
+			queue = append(queue, next)
+			queuedBytes += file.Bytes
 			fetchers.Go(func() {
-				segment, err := r.readSegment(ctx, file)
-				result <- fetched{segment, err}
+				defer close(next.done)
+				next.segment, next.err = r.fetchSegment(ctx, file, slots, next.mayDecode)
 			})
 		}
-		next := <-queue[0]
-		queue = queue[1:]
-		if next.err != nil {
-			return next.err
+		for ; decoding < min(decodedAhead, len(queue)); decoding++ {
+			close(queue[decoding].mayDecode)
 		}
-		more, err := visit(f, next.segment)
+		head := queue[0]
+		<-head.done
+		queue[0] = nil // so that the segment can be freed
+		queue = queue[1:]
+		queuedBytes -= f.Bytes
+		decoding--
+		if err := cmp.Or(head.err, ctx.Err()); err != nil {
+			return err
+		}
+		more, err := visit(f, head.segment)
 		if err == nil && r.OnRead != nil {
 			err = r.OnRead(f.Bytes)
 		}

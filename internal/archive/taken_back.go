@@ -48,6 +48,21 @@ func (r *Reader) TakenBack(ctx context.Context, chain *Chain, restored *store.Re
 	return list.lines
 }
 
+// BytesAfter returns the size of the segments after the cut, which TakenBack reads.
+func (c Cut) BytesAfter() (bytes int64) {
+	if c.Chain == nil {
+		return 0
+	}
+	last := c.Base.Last
+	if n := len(c.Segments); n > 0 {
+		last = c.Segments[n-1].Last
+	}
+	for _, f := range c.Chain.SegmentsAfter(last) {
+		bytes += f.Bytes
+	}
+	return bytes
+}
+
 // withdrawals collects the lines of TakenBack.
 type withdrawals struct {
 	restored  *store.Reader

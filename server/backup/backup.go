@@ -12,12 +12,16 @@ import (
 	"time"
 )
 
-// Target is a flat set of files that holds backups. Its methods must be safe for concurrent use.
+// Target is a flat set of files that holds backups. Its methods must be safe for concurrent use. An error wraps
+// [io/fs.ErrPermission] if the target has denied the request.
+//
+// No request has a total time limit. A node gives up on a request that has been silent for a minute. For a Target of
+// your own, only the reads of Put's data count as progress.
 type Target interface {
 	// Put stores data durably under name. List and Open must not see the file before it is complete.
 	// If a read of data fails, Put fails and stores nothing.
 	Put(ctx context.Context, name string, data io.Reader) error
-	// Open returns the content of a file, and its size in bytes.
+	// Open returns the content of a file, and its size in bytes. The error for a missing file wraps [io/fs.ErrNotExist].
 	Open(ctx context.Context, name string) (io.ReadCloser, int64, error)
 	// List returns the sizes in bytes, by name, of the complete files whose names begin with prefix. The prefix begins
 	// with [NamePrefix].
@@ -29,6 +33,32 @@ type Target interface {
 	// String names the target in the cluster's policy, in its status and in logs. It must not contain secrets.
 	String() string
 }
+
+// BucketOptions are the parts of a cluster's policy that only a bucket has.
+type BucketOptions struct {
+	// Region is the bucket's region. Empty: the region that the store names.
+	Region string
+	// SSE is the server-side encryption that each upload asks for: "AES256" or "aws:kms". Empty: the bucket's default.
+	SSE string
+	// SSEKey is the id, alias or ARN of the key for "aws:kms". Empty: the store's default key.
+	SSEKey string
+}
+
+// WithOptions returns a copy of t that has the given options, or t itself if no option is set. It fails unless t has
+// the method WithOptions(BucketOptions) Target, as the buckets of package s3 do.
+func WithOptions(t Target, options BucketOptions) (Target, error) {
+	if options == (BucketOptions{}) {
+		return t, nil
+	}
+	bucket, ok := t.(interface{ WithOptions(BucketOptions) Target })
+	if !ok {
+		return nil, fmt.Errorf("%v has neither a region nor server-side encryption", t)
+	}
+	return bucket.WithOptions(options), nil
+}
+
+// ProbePrefix begins the names of the small files with which nodes test a target.
+const ProbePrefix = NamePrefix + "probe-"
 
 // The name of a backup is NamePrefix, then TIME-CLUSTER-INDEX, then NameSuffix. The file of a cell has
 // .CELL.SUM before the suffix.

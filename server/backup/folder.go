@@ -1,20 +1,30 @@
 package backup
 
 import (
+	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
+
+	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/transfer"
 )
 
 const (
 	// partialSuffix marks a file that Put has not completed.
 	partialSuffix = ".part"
-	// copyStep is the number of bytes after which Put checks its context.
-	copyStep = 4 << 20
+	// copyStep is the number of bytes after which Put syncs, and checks its context. A single sync at the end of a large
+	// file could take so long that it would count as a stall.
+	copyStep = 16 << 20
+	// readStep and listStep are the numbers of bytes and of names that one system call reads.
+	readStep = 256 << 10
+	listStep = 256
 )
 
 // Folder is a [Target] in the directory with this path. Put creates the directory if it does not
@@ -60,43 +70,117 @@ func copyAndSync(ctx context.Context, to *os.File, from io.Reader) error {
 		if err == io.EOF {
 			return to.Sync()
 		}
+		if err == nil {
+			err = to.Sync()
+		}
 		if err != nil {
 			return err
 		}
 	}
 }
 
-// Open implements [Target].
-func (f Folder) Open(_ context.Context, name string) (io.ReadCloser, int64, error) {
-	file, err := os.Open(f.path(name))
-	if err != nil {
-		return nil, 0, err
-	}
-	info, err := file.Stat()
-	if err != nil {
-		return nil, 0, errors.Join(err, file.Close())
-	}
-	return file, info.Size(), nil
+// Open implements [Target]. A read that fails or hangs goes on at its offset in the file, which is opened again. Open and
+// the reads fail when ctx ends, or when the file system has not responded for a minute.
+func (f Folder) Open(ctx context.Context, name string) (io.ReadCloser, int64, error) {
+	return transfer.Download(ctx, func(ctx context.Context, offset int64) (transfer.Body, error) {
+		var body transfer.Body
+		err := transfer.Run(ctx, env.NewHangGuard(), func(context.Context) (err error) {
+			body, err = openAt(ctx, f.path(name), offset)
+			return err
+		})
+		switch {
+		case errors.Is(err, syscall.EIO), errors.Is(err, syscall.ESTALE), errors.Is(err, syscall.ETIMEDOUT):
+			return transfer.Body{}, transfer.Temporary(err)
+		case err != nil:
+			return transfer.Body{}, err
+		}
+		return body, nil
+	})
 }
 
-// List implements [Target]. A directory that does not exist is empty.
-func (f Folder) List(_ context.Context, prefix string) (map[string]int64, error) {
-	entries, err := os.ReadDir(string(f))
-	if ignoreMissing(err) != nil {
+func openAt(ctx context.Context, path string, offset int64) (transfer.Body, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return transfer.Body{}, err
+	}
+	info, err := file.Stat()
+	if err == nil && !info.Mode().IsRegular() {
+		err = fmt.Errorf("%s is not a regular file", path)
+	}
+	if err != nil {
+		return transfer.Body{}, errors.Join(err, file.Close())
+	}
+	rest := io.NewSectionReader(file, offset, info.Size()-offset)
+	reader := &fileReader{ctx: ctx, Closer: file, buffered: bufio.NewReaderSize(rest, int(min(info.Size(), readStep)))}
+	return transfer.Body{ReadCloser: reader, Size: info.Size()}, nil
+}
+
+// fileReader is a file whose reads return when ctx ends. A read that is left behind fills only the reader's own buffer.
+// Read must not be called again after an error.
+type fileReader struct {
+	ctx context.Context
+	io.Closer
+	buffered *bufio.Reader
+}
+
+func (r *fileReader) Read(p []byte) (int, error) {
+	if r.buffered.Buffered() == 0 {
+		err := transfer.Run(r.ctx, env.NewHangGuard(), func(context.Context) error {
+			_, err := r.buffered.Peek(1)
+			return err
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	return r.buffered.Read(p)
+}
+
+// List implements [Target]. A directory that does not exist is empty. List fails when ctx ends, or when the file system
+// has not responded for a minute.
+func (f Folder) List(ctx context.Context, prefix string) (map[string]int64, error) {
+	files := map[string]int64{}
+	err := transfer.Run(ctx, env.NewHangGuard(), func(ctx context.Context) error {
+		return f.eachEntry(ctx, func(e fs.DirEntry) error {
+			if !e.Type().IsRegular() || !strings.HasPrefix(e.Name(), prefix) || strings.HasSuffix(e.Name(), partialSuffix) {
+				return nil
+			}
+			info, err := e.Info()
+			if err == nil {
+				files[e.Name()] = info.Size()
+			}
+			return ignoreMissing(err)
+		})
+	})
+	if err != nil {
 		return nil, err
 	}
-	files := map[string]int64{}
-	for _, e := range entries {
-		if !e.Type().IsRegular() || !strings.HasPrefix(e.Name(), prefix) || strings.HasSuffix(e.Name(), partialSuffix) {
-			continue
+	return files, nil
+}
+
+// eachEntry calls visit with each entry of the directory, if that exists, and reports each as progress.
+func (f Folder) eachEntry(ctx context.Context, visit func(fs.DirEntry) error) error {
+	dir, err := os.Open(string(f))
+	if err != nil {
+		return ignoreMissing(err)
+	}
+	defer dir.Close()
+	for ctx.Err() == nil {
+		entries, err := dir.ReadDir(listStep)
+		if err == io.EOF {
+			return nil
 		}
-		if info, err := e.Info(); err == nil {
-			files[e.Name()] = info.Size()
-		} else if ignoreMissing(err) != nil {
-			return nil, err
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if err := visit(e); err != nil {
+				return err
+			}
+			transfer.Progress(ctx)
 		}
 	}
-	return files, nil
+	return ctx.Err()
 }
 
 // Remove implements [Target].
@@ -106,14 +190,14 @@ func (f Folder) Remove(_ context.Context, name string) error {
 
 // RemovePartial implements [Target].
 func (f Folder) RemovePartial(ctx context.Context, match func(name string) bool) error {
-	entries, err := os.ReadDir(string(f))
-	err = ignoreMissing(err)
-	for _, e := range entries {
+	var failures error
+	err := f.eachEntry(ctx, func(e fs.DirEntry) error {
 		if name, ok := strings.CutSuffix(e.Name(), partialSuffix); ok && match(name) {
-			err = errors.Join(err, f.Remove(ctx, e.Name()))
+			failures = errors.Join(failures, f.Remove(ctx, e.Name()))
 		}
-	}
-	return err
+		return nil
+	})
+	return errors.Join(err, failures)
 }
 
 func ignoreMissing(err error) error {

@@ -48,7 +48,7 @@ type Config struct {
 	Log   Log
 	State State
 	// OpenTarget returns the target of a policy, with this node's credentials.
-	OpenTarget func(location, endpoint string) (backup.Target, error)
+	OpenTarget func(*wire.BackupPolicy) (backup.Target, error)
 	// OpenBase returns the present state as a backup, encrypted as the policy says. The caller closes it. The plain content
 	// passes through the writer that pace returns. info has Index and Sum.
 	OpenBase func(pace func(io.Writer) io.Writer) (content io.ReadCloser, info backup.Info, err error)

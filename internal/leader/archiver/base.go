@@ -17,8 +17,6 @@ const (
 	// After each block, a base pauses for restFactor times as long as the block took to encode, but at most for restMax.
 	restFactor = 4
 	restMax    = 100 * time.Millisecond
-	// stallTimeout is how long the target may accept no byte of a base.
-	stallTimeout = 2 * time.Minute
 )
 
 // baseUpload is one attempt to write a base.
@@ -56,7 +54,7 @@ func (u *baseUpload) run(ctx context.Context) error {
 	}
 	file := archive.File{Chain: v.chain, Last: info.Index, Time: archive.TimeOf(opened.nowUS), Sum: info.Sum, HasSum: true}
 	go u.watch(ctx, v, cancel)
-	if err := u.to.run(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
+	if err := u.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
 		return u.to.put(ctx, t, file.Name(), io.TeeReader(content, byteCounter{&u.bytes}))
 	}); err != nil {
 		if errors.Is(context.Cause(ctx), errPolicyChanged) {
@@ -75,17 +73,11 @@ func (u *baseUpload) run(ctx context.Context) error {
 
 var errPolicyChanged = errors.New("the target or the keys have changed")
 
-// watch ends the upload if it stalls, or if the policy no longer wants it. A large base may take any time otherwise.
+// watch ends the upload if the policy no longer wants it.
 func (u *baseUpload) watch(ctx context.Context, v view, cancel context.CancelCauseFunc) {
-	sent, since := int64(0), u.cfg.Clock.Now()
 	for env.Sleep(ctx, u.cfg.Clock, pollEvery) == nil {
-		switch now := u.cfg.Clock.Now(); {
-		case u.cfg.view().progress.GetEpoch() != v.progress.GetEpoch():
+		if u.cfg.view().progress.GetEpoch() != v.progress.GetEpoch() {
 			cancel(errPolicyChanged)
-		case u.bytes.Load() > sent:
-			sent, since = u.bytes.Load(), now
-		case now-since >= stallTimeout:
-			cancel(errors.New("the upload of a base has stalled"))
 		}
 	}
 }

@@ -2,19 +2,17 @@ package archiver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/transfer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 )
-
-// requestTimeout bounds each request to the target, except the upload of a base.
-const requestTimeout = time.Minute
 
 // connection is the access of one task to the policy's target, and records that task's failures.
 type connection struct {
@@ -39,8 +37,8 @@ func newConnection(cfg *Config, consequence string) *connection {
 func (c *connection) open(p *wire.BackupPolicy) (backup.Target, env.HangGuard, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.target == nil || !c.opened.HasSameTarget(p) {
-		target, err := c.cfg.OpenTarget(p.GetTarget(), p.GetEndpoint())
+	if c.target == nil || !c.opened.HasSameAccess(p) {
+		target, err := c.cfg.OpenTarget(p)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -49,24 +47,18 @@ func (c *connection) open(p *wire.BackupPolicy) (backup.Target, env.HangGuard, e
 	return c.target, c.guard, nil
 }
 
-// run runs request, but returns when ctx ends. After an error, request may still be running.
-func (c *connection) run(ctx context.Context, p *wire.BackupPolicy, request func(context.Context, backup.Target) error) error {
+// call runs request for as long as it makes progress. It returns when ctx ends, or when the target has been silent for
+// transfer.Patience. After an error, request may still be running.
+func (c *connection) call(ctx context.Context, p *wire.BackupPolicy, request func(context.Context, backup.Target) error) error {
 	target, guard, err := c.open(p)
 	if err != nil {
 		return err
 	}
-	hangs, err := guard.Run(ctx, func() error { return request(ctx, target) })
-	if hangs {
-		return fmt.Errorf("no response from %v: %w", target, context.Cause(ctx))
+	err = transfer.Run(ctx, guard, func(ctx context.Context) error { return request(ctx, target) })
+	if errors.Is(err, transfer.ErrStalled) {
+		return fmt.Errorf("%v: %w", target, err)
 	}
 	return err
-}
-
-// call is run with requestTimeout.
-func (c *connection) call(ctx context.Context, p *wire.BackupPolicy, request func(context.Context, backup.Target) error) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	return c.run(ctx, p, request)
 }
 
 // put stores a file. In a directory it leaves the reserve of the node's disk free.
@@ -74,7 +66,7 @@ func (c *connection) put(ctx context.Context, t backup.Target, name string, cont
 	if dir, ok := t.(backup.Folder); ok {
 		content = io.TeeReader(content, c.cfg.KeepReserve(io.Discard, string(dir)))
 	}
-	if err := t.Put(ctx, name, content); err != nil {
+	if err := t.Put(ctx, name, io.TeeReader(content, transfer.ProgressWriter(ctx))); err != nil {
 		return fmt.Errorf("cannot write to %v: %w", t, err)
 	}
 	return nil

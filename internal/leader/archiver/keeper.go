@@ -131,10 +131,14 @@ func (k *keeper) removeExpired(ctx context.Context, v view, chain *archive.Chain
 
 // removePartial deletes the unfinished uploads that the chain has passed. So a deposed leader spares those of its successor.
 func (k *keeper) removePartial(ctx context.Context, v view) error {
-	return k.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
+	err := k.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error {
 		return t.RemovePartial(ctx, func(name string) bool {
 			f, ok := archive.ParseName(name)
 			return ok && f.Chain == v.chain && f.Last <= v.progress.GetIndex()
 		})
 	})
+	if isDeletionDenied(v.policy, err) {
+		return nil
+	}
+	return err
 }

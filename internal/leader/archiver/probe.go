@@ -4,12 +4,17 @@ import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
 	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/env"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 )
 
@@ -36,7 +41,7 @@ func (p *prober) run(ctx context.Context) {
 		if v.progress == nil || isSame && p.cfg.Clock.Now() < due {
 			continue
 		}
-		err := p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v) })
+		err := p.to.call(ctx, v.policy, func(ctx context.Context, t backup.Target) error { return probe(ctx, t, v, p.cfg.Name) })
 		p.to.report(ctx, v.policy, err)
 		probed, due = v, p.cfg.Clock.Now()+probeEvery
 		if err != nil {
@@ -45,8 +50,8 @@ func (p *prober) run(ctx context.Context) {
 	}
 }
 
-func probe(ctx context.Context, t backup.Target, v view) error {
-	if err := CheckWritable(ctx, t); err != nil {
+func probe(ctx context.Context, t backup.Target, v view, node string) error {
+	if err := CheckWritable(ctx, t, v.policy, node); err != nil {
 		return err
 	}
 	chains, err := archive.List(ctx, t, v.chain.BasePrefix())
@@ -59,14 +64,45 @@ func probe(ctx context.Context, t backup.Target, v view) error {
 	return nil
 }
 
-// CheckWritable writes a small file to a target, and deletes it.
-func CheckWritable(ctx context.Context, t backup.Target) error {
-	name := backup.NamePrefix + "probe-" + rand.Text()
+// CheckWritable writes a small file to the target of a policy, and deletes it. The file's name depends on owner.
+//
+// A policy that retains for ever needs no permission to delete. The file then stays, and later calls of the same owner
+// write no other file. The calls of the empty owner always write.
+func CheckWritable(ctx context.Context, t backup.Target, p *wire.BackupPolicy, owner string) error {
+	sum := sha256.Sum256([]byte(owner))
+	prefix := backup.ProbePrefix + hex.EncodeToString(sum[:4]) + "-"
+	// The listing comes first, because some stores create a mistyped bucket for an upload.
+	left, err := t.List(ctx, prefix)
+	if err != nil {
+		return fmt.Errorf("cannot list %v: %w", t, err)
+	}
+	for name := range left {
+		switch err := t.Remove(ctx, name); {
+		case err == nil:
+		case !isDeletionDenied(p, err):
+			return errCannotDelete(t, err)
+		case owner != "":
+			return nil
+		}
+	}
+	name := prefix + rand.Text()
 	if err := t.Put(ctx, name, bytes.NewReader([]byte("probe\n"))); err != nil {
 		return fmt.Errorf("cannot write to %v: %w", t, err)
 	}
-	if err := t.Remove(ctx, name); err != nil {
-		return fmt.Errorf("cannot delete in %v: %w", t, err)
+	if err := t.Remove(ctx, name); err != nil && !isDeletionDenied(p, err) {
+		return errCannotDelete(t, err)
 	}
 	return nil
+}
+
+func errCannotDelete(t backup.Target, err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("cannot delete in %v, which only retain=forever can do without: %w", t, err)
+	}
+	return fmt.Errorf("cannot delete in %v: %w", t, err)
+}
+
+// isDeletionDenied reports whether err denies a deletion that the policy can do without.
+func isDeletionDenied(p *wire.BackupPolicy, err error) bool {
+	return p.GetRetainUs() == 0 && errors.Is(err, fs.ErrPermission)
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/baton-cluster/baton/cluster/datadir"
 	"github.com/baton-cluster/baton/cluster/offline"
 	"github.com/baton-cluster/baton/internal/archive"
+	"github.com/baton-cluster/baton/internal/env"
 	"github.com/baton-cluster/baton/internal/pki"
+	"github.com/baton-cluster/baton/internal/transfer"
 	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/rpcnet"
 	"github.com/baton-cluster/baton/server/backup"
@@ -46,9 +48,7 @@ func CheckFounding(ctx context.Context, cfg FoundingConfig, onListen func(time.D
 		return nil
 	}
 	if cfg.Backups != nil {
-		listing, cancel := context.WithTimeout(ctx, time.Minute)
-		other, err := findClusterAt(listing, cfg.Backups)
-		cancel()
+		other, err := findClusterAt(ctx, cfg.Backups)
 		if err != nil {
 			return fmt.Errorf("a new cluster is founded only if its backup target has no backups: %w", err)
 		}
@@ -131,7 +131,11 @@ func (h callerHost) Error() string { return string(h) }
 
 // findClusterAt returns the id of a cluster that has backups at a target, or "".
 func findClusterAt(ctx context.Context, t backup.Target) (string, error) {
-	chains, err := archive.List(ctx, t, archive.NamePrefix)
+	var chains []*archive.Chain
+	err := transfer.Run(ctx, env.NewHangGuard(), func(ctx context.Context) (err error) {
+		chains, err = archive.List(ctx, t, archive.NamePrefix)
+		return err
+	})
 	if err != nil || len(chains) == 0 {
 		return "", err
 	}

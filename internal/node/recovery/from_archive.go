@@ -37,6 +37,9 @@ func RestoreAt(ctx context.Context, c NewCluster, from ArchiveSource, last LastS
 	}
 	err = c.restore(ctx, last, func(draft *offline.Draft) (err error) {
 		done, total := int64(0), cut.Bytes()
+		if !c.Empty {
+			total += cut.BytesAfter()
+		}
 		r := archive.Reader{Target: from.Target, Keys: c.BackupKeys, OnRead: func(bytes int64) error {
 			done += bytes
 			if from.OnProgress != nil {
