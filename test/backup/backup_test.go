@@ -1,18 +1,28 @@
-// Package backup_test runs continuous backups against a real S3-compatible store and a real Prometheus.
+// Package backup_test runs continuous backups against real S3 servers and a real Prometheus. A proxy breaks and stalls a
+// tenth of the requests to the store.
 package backup_test
 
 import (
 	"bytes"
 	"context"
 	"crypto/rand"
+	"errors"
+	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/baton-cluster/baton/admin"
+	"github.com/baton-cluster/baton/internal/archive"
 	"github.com/baton-cluster/baton/internal/lab/localcluster"
+	"github.com/baton-cluster/baton/internal/leader/archiver"
+	"github.com/baton-cluster/baton/internal/wire"
 	"github.com/baton-cluster/baton/server/backup"
 	"github.com/baton-cluster/baton/server/backup/s3"
 	"github.com/baton-cluster/baton/test/rig"
@@ -25,7 +35,7 @@ const (
 
 func TestBackupsToS3(t *testing.T) {
 	if os.Getenv("BATON_BACKUP") == "" {
-		t.Skip("needs SeaweedFS and Prometheus: make test-backup")
+		t.Skip("needs an S3 server and Prometheus: make test-backup")
 	}
 	t.Setenv("XDG_STATE_HOME", t.TempDir())
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -34,6 +44,7 @@ func TestBackupsToS3(t *testing.T) {
 	target, err := s3.New(location, store.endpoint)
 	rig.Must(t, err)
 	t.Run("uploads in parts", func(t *testing.T) { testMultipart(ctx, t, store, target) })
+	t.Run("names what is missing", func(t *testing.T) { testMissing(ctx, t, store, target) })
 
 	c := newCluster(t, "--backup-to", location, "--backup-endpoint", store.endpoint)
 	var scraped []string
@@ -51,10 +62,13 @@ func TestBackupsToS3(t *testing.T) {
 	counters := openCounters(t, c)
 	prom.awaitSeries(t, 1, "baton_backup_unarchived_age_seconds > 15")
 	prom.awaitSeries(t, 1, `ALERTS{alertname="BatonBackupIsBehind"}`)
-	st, err := c.Status(ctx)
-	if err != nil || st.Backup.Error == "" || st.Backup.Last.IsZero() {
-		t.Errorf("the status without a store: %+v, %v", st.Backup, err)
-	}
+	var st admin.Status
+	rig.Await(t, "the error in the status", func() (err error) {
+		if st, err = c.Status(ctx); err == nil && (st.Backup.Error == "" || st.Backup.Last.IsZero()) {
+			err = fmt.Errorf("%+v", st.Backup)
+		}
+		return err
+	})
 	t.Logf(
 		"%d sessions were opened without the store; the alert is raised, and the status has the error %q",
 		len(counters),
@@ -83,7 +97,54 @@ func testMultipart(ctx context.Context, t *testing.T, store *store, target backu
 	}
 	rig.Must(t, target.RemovePartial(ctx, func(name string) bool { return name == abandoned }))
 	left, err := store.ListMultipartUploads(ctx, bucket, "", "", "", "", 10)
+	// A lost response to the beginning of the large upload leaves a further upload.
+	left.Uploads = slices.DeleteFunc(left.Uploads, func(u minio.ObjectMultipartInfo) bool { return u.Key == "shop/"+name })
 	if err != nil || len(left.Uploads) != 1 || left.Uploads[0].Key != "shop/"+running {
 		t.Errorf("the unfinished uploads are %+v, %v", left.Uploads, err)
+	}
+}
+
+func testMissing(ctx context.Context, t *testing.T, store *store, target backup.Target) {
+	if _, _, err := target.Open(ctx, backup.NamePrefix+"missing"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a missing file: %v", err)
+	}
+	rig.Must(t, target.Remove(ctx, backup.NamePrefix+"missing"))
+	t.Setenv("AWS_REGION", "us-east-1") // so that no request for the region notices the mistake
+	mistyped, err := s3.New("s3://mistyped/shop", store.endpoint)
+	rig.Must(t, err)
+	if err := archiver.CheckWritable(ctx, mistyped, &wire.BackupPolicy{}, ""); err == nil {
+		t.Error("a mistyped bucket is accepted")
+	}
+}
+
+// TestBucketOptions sets a region and server-side encryption, for a key that may not delete.
+func TestBucketOptions(t *testing.T) {
+	if os.Getenv("BATON_BACKUP") == "" {
+		t.Skip("needs an S3 server: make test-backup")
+	}
+	store := startStore(t)
+	store.proxy.deniesDeletion.Store(true)
+	c := startEncrypting(t)
+	set := []string{"snapshot", "policy", "set", "to=" + location, "endpoint=" + store.endpoint, "region=us-east-1", "sse=AES256"}
+	if err := runBaton(nil, set...); err == nil || !strings.Contains(err.Error(), "retain=forever") {
+		t.Fatalf("with a retention: %v", err)
+	}
+	rig.Must(t, runBaton(nil, append(set, "retain=forever")...))
+	openCounters(t, c)
+	awaitShipped(t, c)
+	rig.Must(t, runBaton(nil, "snapshot", "verify", location, "--backup-endpoint", store.endpoint, "--live"))
+	if st, err := c.Status(t.Context()); err != nil || st.Backup.Error != "" || len(st.Backup.Unreachable) > 0 {
+		t.Errorf("%+v, %v", st.Backup, err)
+	}
+	files := 0
+	for object := range store.ListObjectsIter(t.Context(), bucket, minio.ListObjectsOptions{Prefix: "shop/" + archive.NamePrefix}) {
+		info, err := store.StatObject(t.Context(), bucket, object.Key, minio.StatObjectOptions{})
+		if err != nil || info.Metadata.Get("X-Amz-Server-Side-Encryption") != "AES256" {
+			t.Errorf("%s has %v, %v", object.Key, info.Metadata, err)
+		}
+		files++
+	}
+	if files == 0 {
+		t.Error("the bucket has no chain")
 	}
 }

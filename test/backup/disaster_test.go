@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// lossMax is the age from which an acknowledged write must survive the loss of all disks.
+	// lossMax is the age from which an acknowledged write must survive the loss of all disks, if the target works.
 	lossMax = 20 * time.Second
 	// loadFor is how long the load runs before and after the leader is killed.
 	loadFor = 17 * time.Second
@@ -152,12 +152,12 @@ func loseAllDisks(t *testing.T, c *localcluster.Cluster, store *store) {
 	stop()
 	load.Wait()
 	restoreAll(t, c, store)
-	checkCounters(t, c, counters, lost.Add(-lossMax), lost)
+	checkCounters(t, c, counters, store.proxy.goBack(lost, lossMax), lost)
 }
 
 func needStore(t *testing.T) (*store, *localcluster.Cluster) {
 	if os.Getenv("BATON_BACKUP") == "" {
-		t.Skip("needs SeaweedFS: make test-backup")
+		t.Skip("needs an S3 server: make test-backup")
 	}
 	store := startStore(t)
 	return store, newCluster(t, "--backup-to", location, "--backup-endpoint", store.endpoint)

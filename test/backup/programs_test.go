@@ -2,6 +2,7 @@ package backup_test
 
 import (
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -76,22 +77,37 @@ func runBaton(out any, args ...string) error {
 	return json.Unmarshal(stdout, out)
 }
 
-// store is a SeaweedFS that requires credentials and has one bucket.
+// store is an S3 server that requires credentials and has one bucket. Its client and addr reach it directly, and
+// endpoint is the URL of its proxy.
 type store struct {
 	process
 	minio.Core
+	addr     string
+	proxy    *proxy
 	endpoint string
 }
 
-// startStore also puts the credentials into the environment.
+// startStore starts MinIO if BATON_BACKUP is "minio", and otherwise SeaweedFS. It puts the credentials into the
+// environment.
 func startStore(t *testing.T) *store {
 	ports := freePorts(t, seaweed.Ports)
-	args, err := seaweed.Prepare(t.TempDir(), [seaweed.Ports]int(ports))
-	rig.Must(t, err)
 	addr := localcluster.HostPort(ports[0])
 	client, err := seaweed.NewClient(addr)
 	rig.Must(t, err)
-	s := &store{startProcess(t, "weed", args...), minio.Core{Client: client}, "http://" + addr}
+	s := &store{Core: minio.Core{Client: client}, addr: addr}
+	if os.Getenv("BATON_BACKUP") == "minio" {
+		t.Setenv("MINIO_ROOT_USER", seaweed.AccessKey)
+		t.Setenv("MINIO_ROOT_PASSWORD", seaweed.SecretKey)
+		t.Setenv("MINIO_KMS_SECRET_KEY", "test:"+base64.StdEncoding.EncodeToString(make([]byte, 32)))
+		t.Setenv("MINIO_BROWSER", "off")
+		t.Setenv("MINIO_UPDATE", "off")
+		s.process = startProcess(t, "minio", "server", t.TempDir(), "--address", addr, "--certs-dir", t.TempDir())
+	} else {
+		args, err := seaweed.Prepare(t.TempDir(), [seaweed.Ports]int(ports))
+		rig.Must(t, err)
+		s.process = startProcess(t, "weed", args...)
+	}
+	s.proxy, s.endpoint = startProxy(t, addr)
 	rig.Await(t, "the store", func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 		defer cancel()

@@ -81,7 +81,7 @@ func hashExport(t *testing.T, id string) [sha256.Size]byte {
 // A closed session of 50 MB returns from an encrypted backup in a bucket, and no call of another session fails.
 func TestSessionRestoreUnderLoad(t *testing.T) {
 	if os.Getenv("BATON_BACKUP") == "" {
-		t.Skip("needs SeaweedFS: make test-backup")
+		t.Skip("needs an S3 server: make test-backup")
 	}
 	ctx, store := t.Context(), startStore(t)
 	c := startEncrypting(t, "--backup-to", location, "--backup-endpoint", store.endpoint)
